@@ -141,9 +141,11 @@ def run_plan(plan: Plan) -> Outcome:
 
 
 @contextmanager
-def etcd_cluster(nodes: int, directory: Path) -> Iterator[tuple[list[subprocess.Popen[bytes]], list[int]]]:
+def etcd_cluster(
+    nodes: int, directory: Path, ports: list[int] | None = None
+) -> Iterator[tuple[list[subprocess.Popen[bytes]], list[int]]]:
     """Run `nodes` etcds with their data and logs below `directory`; give the processes and their client ports."""
-    ports = free_ports(2 * nodes)
+    ports = ports or free_ports(2 * nodes)
     clients, peers = ports[:nodes], ports[nodes:]
     members = ",".join(f"n{index}=http://{HOST}:{port}" for index, port in enumerate(peers))
     with ExitStack() as stack:

@@ -1,6 +1,7 @@
 """Measure what paxoskv promises, on this machine: python -m scripts.measure --help
 
     compare    put and get beside etcd, round by round, so that a noisy machine disturbs both alike
+    etcd       the same Go program against etcd and against paxoskv's port for etcd's clients, in turns
     latency    one client's puts beside etcd's, in turns of a tenth of a second
     failover   the longest gap in writes after kill -9 of the leader, try by try
     size       resident memory, throughput and elections as the keys grow
@@ -32,6 +33,7 @@ from typing import Any
 import click
 import uvloop
 
+from scripts.etcd.load import WORKLOADS, run_load
 from scripts.measure import checkpoints, life, links, queues, replacements
 from scripts.measure.clusters import cluster, secured, standstill
 from scripts.measure.life_page import page
@@ -94,6 +96,32 @@ def compare(parent: Path, rounds: int, seconds: float) -> None:
             "ratio": spread([our["ops_per_s"] / their["ops_per_s"] for our, their in zip(ours, theirs, strict=True)]),
             **{f"etcd_{name}": spread([run[name] for run in theirs]) for name in ("ops_per_s", "p50_ms", "p99_ms")},
             **{f"paxoskv_{name}": spread([run[name] for run in ours]) for name in ("ops_per_s", "p50_ms", "p99_ms")},
+        }
+    click.echo(json.dumps(document))
+
+
+@main.command("etcd")
+@click.option("--work", type=click.Choice(list(WORKLOADS)), multiple=True, default=("put", "get"), help="Repeatable.")
+@click.option("--rounds", type=click.IntRange(1, 100), default=5)
+@click.option("--seconds", type=click.FloatRange(0.5, 600), default=4.0)
+@click.option("--base-port", type=click.IntRange(1024, 65_000), help="Default: one that is free.")
+@click.pass_obj
+def etcd_command(parent: Path, work: tuple[str, ...], rounds: int, seconds: float, base_port: int | None) -> None:
+    """Load etcd and paxoskv in turn with etcd's Go client; each `ratio` is paxoskv's figure over etcd's."""
+    document = {}
+    for name in work:
+        theirs, ours = [], []
+        for number in range(rounds):
+            click.echo(f"{name}: round {number + 1} of {rounds}", err=True)
+            theirs.append(run_load("etcd", WORKLOADS[name], seconds, parent, base_port))
+            ours.append(run_load("paxoskv", WORKLOADS[name], seconds, parent, base_port))
+        document[name] = {
+            figure: {
+                "ratio": spread([our[figure] / their[figure] for our, their in zip(ours, theirs, strict=True)]),
+                "etcd": spread([run[figure] for run in theirs]),
+                "paxoskv": spread([run[figure] for run in ours]),
+            }
+            for figure in ("ops_per_s", "p50_ms", "p99_ms", "server_us_per_op", "client_us_per_op")
         }
     click.echo(json.dumps(document))
 

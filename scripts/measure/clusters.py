@@ -71,12 +71,12 @@ def resident_mb(pid: int) -> float:
 
 
 def free_base(nodes: int) -> int:
-    """Return a base port whose client and peer ports were free a moment ago, below those that the kernel hands out."""
+    """Return a base port whose nodes' ports were free a moment ago, below those that the kernel hands out."""
     for _ in range(100):
         base = random.randrange(10_000, 30_000)
         try:
             with ExitStack() as stack:
-                for offset in (*range(1, nodes + 1), *range(101, nodes + 101)):
+                for offset in (*range(1, nodes + 1), *range(101, nodes + 101), *range(201, nodes + 201)):
                     stack.enter_context(socket.create_server(("127.0.0.1", base + offset)))
         except OSError:
             continue
@@ -85,9 +85,9 @@ def free_base(nodes: int) -> int:
 
 
 @contextmanager
-def cluster(parent: Path, nodes: int = 3, *more: str) -> Iterator[Cluster]:
+def cluster(parent: Path, nodes: int = 3, *more: str, base_port: int | None = None) -> Iterator[Cluster]:
     """Run a cluster in a temporary directory below `parent`. more: arguments of `paxoskv cluster up`."""
-    base_port = free_base(nodes)
+    base_port = base_port or free_base(nodes)
     with tempfile.TemporaryDirectory(prefix=".measure-", dir=parent) as temporary:
         made = Cluster(Path(temporary) / "cluster", base_port, nodes)
         made.verb("up", "--detach", "--nodes", str(nodes), "--base-port", str(base_port), *more)

@@ -1,0 +1,225 @@
+// Load puts a closed-loop load on a server of etcd's v3 API and prints the result as one JSON document.
+// Any failed call or wrong answer ends it with exit code 1.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"math/rand"
+	"os"
+	"sort"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/clientv3"
+)
+
+var (
+	endpoint    = flag.String("endpoint", "", "HOST:PORT of the server")
+	op          = flag.String("op", "put", "put, get, range, txn, lease or watch")
+	clients     = flag.Int("clients", 64, "goroutines, each with one call at a time")
+	connections = flag.Int("connections", 8, "connections that the goroutines share")
+	seconds     = flag.Float64("seconds", 4, "duration of the load")
+	valueSize   = flag.Int("value-size", 256, "bytes of a value")
+	keys        = flag.Int("keys", 10000, "number of keys; a range reads all of them")
+	watchers    = flag.Int("watchers", 100, "with -op watch: watches, each of which receives every put")
+	pids        = flag.String("pids", "", "processes of the servers, with commas, whose processor time is reported")
+
+	ctx   = context.Background()
+	value string
+)
+
+const prefix = "load/"
+
+var operations = map[string]func(c *clientv3.Client, number int) error{
+	"put": put, "get": get, "range": getRange, "txn": txn, "lease": lease, "watch": put,
+}
+
+func key(number int) string { return fmt.Sprintf("%s%08d", prefix, number%*keys) }
+
+func put(c *clientv3.Client, number int) error {
+	_, err := c.Put(ctx, key(number), value)
+	return err
+}
+
+func get(c *clientv3.Client, number int) error { return read(c, 1, key(number)) }
+
+func getRange(c *clientv3.Client, _ int) error { return read(c, *keys, prefix, clientv3.WithPrefix()) }
+
+// read is linearizable, which is the client's default.
+func read(c *clientv3.Client, count int, from string, options ...clientv3.OpOption) error {
+	answer, err := c.Get(ctx, from, options...)
+	if err == nil && (len(answer.Kvs) != count || string(answer.Kvs[count-1].Value) != value) {
+		return fmt.Errorf("a read of %s did not return what was written", from)
+	}
+	return err
+}
+
+// txn has three compares, which always hold, and three puts.
+func txn(c *clientv3.Client, number int) error {
+	var compares []clientv3.Cmp
+	var puts []clientv3.Op
+	for i := number; i < number+3; i++ {
+		compares = append(compares, clientv3.Compare(clientv3.Version(key(i)), "<", 1<<30))
+		puts = append(puts, clientv3.OpPut(key(i), value))
+	}
+	answer, err := c.Txn(ctx).If(compares...).Then(puts...).Commit()
+	if err == nil && !answer.Succeeded {
+		return errors.New("the compares of a transaction did not hold")
+	}
+	return err
+}
+
+// lease grants a lease, attaches a key and revokes the lease. The three calls count as one operation.
+func lease(c *clientv3.Client, number int) error {
+	granted, err := c.Grant(ctx, 60)
+	if err != nil {
+		return err
+	}
+	if _, err = c.Put(ctx, key(number), value, clientv3.WithLease(granted.ID)); err != nil {
+		return err
+	}
+	_, err = c.Revoke(ctx, granted.ID)
+	return err
+}
+
+// watch starts the watchers. The function that it returns waits until each has received all puts.
+func watch(pool []*clientv3.Client) func(puts int) {
+	const last = prefix + "last"
+	counts := make(chan int)
+	for i := 0; i < *watchers; i++ {
+		changes := pool[i%len(pool)].Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+		<-changes
+		go func() {
+			count := 0
+			for change := range changes {
+				check(change.Err())
+				for _, event := range change.Events {
+					if string(event.Kv.Key) == last {
+						counts <- count
+						return
+					}
+					count++
+				}
+			}
+			log.Fatal("a watch ended early")
+		}()
+	}
+	return func(puts int) {
+		_, err := pool[0].Put(ctx, last, "")
+		check(err)
+		for i := 0; i < *watchers; i++ {
+			if count := <-counts; count != puts {
+				log.Fatalf("a watcher received %d events for %d puts", count, puts)
+			}
+		}
+	}
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func inParallel(pool []*clientv3.Client, count int, work func(c *clientv3.Client, index int)) {
+	var group sync.WaitGroup
+	group.Add(count)
+	for i := 0; i < count; i++ {
+		go func(index int) {
+			defer group.Done()
+			work(pool[index%len(pool)], index)
+		}(i)
+	}
+	group.Wait()
+}
+
+// processorSeconds returns the user and kernel time of the processes so far. Linux counts it in hundredths.
+func processorSeconds(pids string) (total float64) {
+	for _, pid := range strings.Fields(strings.ReplaceAll(pids, ",", " ")) {
+		stat, err := os.ReadFile("/proc/" + pid + "/stat")
+		check(err)
+		afterName := string(stat[strings.LastIndex(string(stat), ")")+1:])
+		for _, field := range strings.Fields(afterName)[11:13] {
+			ticks, err := strconv.ParseFloat(field, 64)
+			check(err)
+			total += ticks / 100
+		}
+	}
+	return total
+}
+
+// prepare opens the connections, and writes the keys that the load will read.
+func prepare() (pool []*clientv3.Client) {
+	noise := make([]byte, *valueSize)
+	rand.Read(noise)
+	value = string(noise)
+	for i := 0; i < *connections; i++ {
+		c, err := clientv3.New(clientv3.Config{Endpoints: []string{*endpoint}})
+		check(err)
+		check(put(c, 0))
+		pool = append(pool, c)
+	}
+	if *op == "get" || *op == "range" {
+		const writers = 64
+		inParallel(pool, writers, func(c *clientv3.Client, index int) {
+			for number := index; number < *keys; number += writers {
+				check(put(c, number))
+			}
+		})
+	}
+	return pool
+}
+
+// run returns the latency of every operation in milliseconds.
+func run(pool []*clientv3.Client) (latencies []float64) {
+	var lock sync.Mutex
+	began := time.Now()
+	inParallel(pool, *clients, func(c *clientv3.Client, _ int) {
+		var own []float64
+		for len(own) == 0 || time.Since(began).Seconds() < *seconds {
+			asked := time.Now()
+			check(operations[*op](c, rand.Intn(*keys)))
+			own = append(own, time.Since(asked).Seconds()*1e3)
+		}
+		lock.Lock()
+		defer lock.Unlock()
+		latencies = append(latencies, own...)
+	})
+	return latencies
+}
+
+func main() {
+	flag.Parse()
+	if *endpoint == "" || operations[*op] == nil || *clients < 1 || *connections < 1 || *keys < 1 || *valueSize < 0 {
+		flag.Usage()
+		os.Exit(2)
+	}
+	// The client waits for ever for a server that is away.
+	time.AfterFunc(time.Duration(*seconds+120)*time.Second, func() { log.Fatal("the server does not answer") })
+	pool := prepare()
+	awaitWatchers, opsPerCall := func(int) {}, 1
+	if *op == "watch" {
+		awaitWatchers, opsPerCall = watch(pool), *watchers
+	}
+	began, serversBefore, ownBefore := time.Now(), processorSeconds(*pids), processorSeconds("self")
+	latencies := run(pool)
+	awaitWatchers(len(latencies))
+	elapsed, servers, own := time.Since(began), processorSeconds(*pids), processorSeconds("self")
+	sort.Float64s(latencies)
+	ops := float64(len(latencies) * opsPerCall)
+	check(json.NewEncoder(os.Stdout).Encode(map[string]float64{
+		"ops":              ops,
+		"ops_per_s":        ops / elapsed.Seconds(),
+		"p50_ms":           latencies[len(latencies)/2],
+		"p99_ms":           latencies[len(latencies)*99/100],
+		"server_us_per_op": (servers - serversBefore) * 1e6 / ops,
+		"client_us_per_op": (own - ownBefore) * 1e6 / ops,
+	}))
+}
