@@ -2,6 +2,7 @@
 
     compare    put and get beside etcd, round by round, so that a noisy machine disturbs both alike
     etcd       the same Go program against etcd and against paxoskv's port for etcd's clients, in turns
+    cost       processor time or instructions per put and per get, also in turns with another checkout
     latency    one client's puts beside etcd's, in turns of a tenth of a second
     failover   the longest gap in writes after kill -9 of the leader, try by try
     size       resident memory, throughput and elections as the keys grow
@@ -34,7 +35,7 @@ import click
 import uvloop
 
 from scripts.etcd.load import WORKLOADS, run_load
-from scripts.measure import checkpoints, life, links, queues, replacements
+from scripts.measure import checkpoints, clusters, cost, life, links, queues, replacements
 from scripts.measure.clusters import cluster, secured, standstill
 from scripts.measure.life_page import page
 from scripts.measure.restarts import Nodes
@@ -70,10 +71,53 @@ def spread(numbers: list[float]) -> dict[str, float]:
 
 @click.group()
 @click.option("--dir", "parent", type=click.Path(file_okay=False, exists=True, path_type=Path), default=Path("."))
+@click.option("--ports", type=click.IntRange(1024, 65535), nargs=2, metavar="FIRST LAST", help="Where nodes listen.")
 @click.pass_context
-def main(context: click.Context, parent: Path) -> None:
+def main(context: click.Context, parent: Path, ports: tuple[int, int] | None) -> None:
     """Measure paxoskv on this machine."""
     context.obj = parent
+    if ports is not None:
+        clusters.ports = range(*ports)
+        if len(clusters.ports) <= clusters.PORTS_PER_CLUSTER:
+            raise click.UsageError(f"--ports needs a range of more than {clusters.PORTS_PER_CLUSTER} ports.")
+
+
+beside_option = click.option(
+    "--beside",
+    type=click.Path(exists=True, dir_okay=False, executable=True, path_type=Path),
+    metavar="PYTHON",
+    help="The interpreter of another checkout, which is measured in turns with this one.",
+)
+
+
+@main.command("cost")
+@beside_option
+@click.option("--instructions", is_flag=True, help="Count instructions with callgrind, instead of microseconds.")
+@click.option("--rounds", type=click.IntRange(1, 100), help="Default: 9, or 1 with --instructions.")
+@click.option("--operations", type=click.IntRange(64), help="In each round. Default: 12800, or 2560.")
+@click.option("--value-bytes", type=click.IntRange(0, 1 << 17), default=256)
+@click.pass_obj
+def cost_command(
+    parent: Path, beside: Path | None, instructions: bool, rounds: int | None, operations: int | None, value_bytes: int
+) -> None:
+    """Measure the cost of a put and of a get at 64 clients; `ratio` is this checkout's over that of --beside."""
+    meter, usual_rounds, usual_count = (cost.Callgrind, 1, 2_560) if instructions else (cost.Stopwatch, 9, 12_800)
+    pythons = {"paxoskv": sys.executable} | ({"beside": str(beside.absolute())} if beside else {})
+    document: dict[str, Any] = {"unit": "instructions" if instructions else "microseconds"}
+    with ExitStack() as stack:
+        rigs = {name: stack.enter_context(cost.rig(parent, one, meter, value_bytes)) for name, one in pythons.items()}
+        for op, _ in LOADS:
+            runs = [
+                {name: rig.cost(op, operations or usual_count) for name, rig in rigs.items()}
+                for _ in range(rounds or usual_rounds)
+            ]
+            document[op] = {
+                name: {part: round(statistics.median(run[name][part] for run in runs), 1) for part in parts}
+                for name, parts in runs[0].items()
+            }
+            if beside:
+                document[op]["ratio"] = spread([run["paxoskv"]["all"] / run["beside"]["all"] for run in runs])
+    click.echo(json.dumps(document))
 
 
 @main.command()

@@ -9,12 +9,17 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 import click
+
+ports = range(10_000, 30_000)
+"""Where clusters listen. The kernel hands out higher ports to outgoing connections."""
+PORTS_PER_CLUSTER = 400
 
 
 class Cluster:
@@ -70,10 +75,15 @@ def resident_mb(pid: int) -> float:
     return round(kilobytes / 1024, 1)
 
 
+def processor_s(pid: int) -> float:
+    """Return the processor time that all threads of a process have used, in user and kernel mode (Linux)."""
+    return time.clock_gettime(~pid << 3 | 2)  # the clock that clock_getcpuclockid(3) names
+
+
 def free_base(nodes: int) -> int:
-    """Return a base port whose nodes' ports were free a moment ago, below those that the kernel hands out."""
+    """Return a base port whose nodes' ports were free a moment ago."""
     for _ in range(100):
-        base = random.randrange(10_000, 30_000)
+        base = random.choice(ports[:-PORTS_PER_CLUSTER])
         try:
             with ExitStack() as stack:
                 for offset in (*range(1, nodes + 1), *range(101, nodes + 101), *range(201, nodes + 201)):
