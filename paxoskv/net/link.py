@@ -24,6 +24,9 @@ _RETRY_S_MIN = 0.02
 _RETRY_S_MAX = 0.25
 _REFUSED_RETRY_S = 2.0
 
+START_GRACE_S = 1.0
+"""Nodes never start at the same instant. For this long, a new link does not warn that its peer's port is closed."""
+
 
 class LinkOwner(Protocol):
     """Who hears what becomes of a link."""
@@ -209,13 +212,15 @@ class PeerLink:
     async def run(self) -> None:
         """Keep the link up until cancelled, or left."""
         retry_s, complaint = _RETRY_S_MIN, ""
+        clock = asyncio.get_running_loop().time
+        warn_from_s = clock() + START_GRACE_S
         while not self._is_left:
             try:
                 await self._connect_once()
                 retry_s, complaint = _RETRY_S_MIN, ""
                 continue
             except ConnectionRefusedError:
-                problem = "nobody listens there"
+                problem = "nobody listens there" if clock() >= warn_from_s else complaint
                 self._owner.on_peer_gone(self.peer)
             except Refused as refused:
                 problem = f"refused: {refused}"

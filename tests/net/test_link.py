@@ -285,3 +285,17 @@ async def test_a_peer_that_does_not_read_costs_a_bounded_queue(owner: Owner, pee
     running.cancel()
     with pytest.raises(asyncio.CancelledError):
         await running
+
+
+@pytest.mark.parametrize(("grace_s", "warnings"), [(3600, 0), (0, 1)])
+async def test_a_closed_port_is_logged_once_and_only_after_the_start(
+    owner, peer, caplog, monkeypatch, grace_s, warnings
+):
+    monkeypatch.setattr("paxoskv.net.link.START_GRACE_S", grace_s)
+    await peer.stop()
+    link = PeerLink(2, (LOOPBACK, peer.port), lambda: HELLO, owner, QUEUE_BYTES_MAX)
+    running = asyncio.create_task(link.run())
+    await eventually(lambda: owner.events.count(("gone", 2)) >= 3)
+    link.leave()
+    await running
+    assert caplog.messages.count("peer unreachable") == warnings
