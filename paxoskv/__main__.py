@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 
@@ -18,7 +19,11 @@ def main() -> None:
     collect_seldom()  # before the rest is imported
     from paxoskv import cli
 
-    cli.main()
+    gc.freeze()  # modules are never garbage
+    try:
+        cli.main()
+    finally:
+        gc.freeze()  # otherwise the interpreter collects several times on exit: a seventh of a short command
 
 
 def _open_missing_streams() -> None:

@@ -172,6 +172,13 @@ def test_imports_run_downward_only(path: Path) -> None:
     assert list(layer_violations(package_of(path), ast.parse(path.read_bytes()))) == []
 
 
+def test_a_command_on_keys_loads_neither_recipes_nor_a_node() -> None:
+    code = "import sys, paxoskv.cli.keys; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
+    assert "paxoskv.client.client" in loaded
+    assert {"paxoskv.client.recipes", "paxoskv.node", "paxoskv.paxos", "sqlite3"}.isdisjoint(loaded)
+
+
 def test_a_node_without_a_page_loads_no_client() -> None:
     """Those of all clusters in tests have none, and would take a fifth longer to start."""
     code = "import sys, paxoskv.cli.app, paxoskv.cli.node, paxoskv.node.process; print(*sys.modules)"

@@ -35,30 +35,15 @@ their status), `attendance` (who takes part), `advice` (what is wrong), `users`,
 
 from __future__ import annotations
 
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
 from paxoskv.client import ops
 from paxoskv.client.calls.base import Consistency
 from paxoskv.client.client import Client, connect
 from paxoskv.client.events import Batch, Event
 from paxoskv.client.lease import Lease
 from paxoskv.client.probe import node_status
-from paxoskv.client.recipes import (
-    Barrier,
-    Cache,
-    Claim,
-    Contender,
-    Counter,
-    Election,
-    Hit,
-    Item,
-    Lock,
-    Partitioner,
-    PeriodicJob,
-    Queue,
-    RateLimiter,
-    Registration,
-    RWLock,
-    Semaphore,
-)
 from paxoskv.client.results import (
     AppendResult,
     BackupResult,
@@ -85,6 +70,38 @@ from paxoskv.client.tls import tls_context
 from paxoskv.client.transaction import Transaction
 from paxoskv.client.typed import JSON, Codec, TypedStore
 from paxoskv.client.watch import Watch
+
+if TYPE_CHECKING:
+    from paxoskv.client.recipes import (
+        Barrier,
+        Cache,
+        Claim,
+        Contender,
+        Counter,
+        Election,
+        Hit,
+        Item,
+        Lock,
+        Partitioner,
+        PeriodicJob,
+        Queue,
+        RateLimiter,
+        Registration,
+        RWLock,
+        Semaphore,
+    )
+else:  # a type checker would accept every name
+
+    def __getattr__(name: str) -> Any:
+        """Import the recipes on first use. Most commands and programs need none."""
+        if name != "recipes" and name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        recipes = import_module(f"{__name__}.recipes")
+        return recipes if name == "recipes" else getattr(recipes, name)
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})
+
 
 __all__ = [
     "JSON",

@@ -31,6 +31,7 @@ def run(config: NodeConfig, doors: Iterable[Door] = ()) -> int:
         return USAGE
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     collect_seldom()
+    gc.freeze()  # the collection after loading need not visit the modules
     with structured_logs(level=config.log_level, format=config.log_format, node=config.node) as logs:
         try:
             _run_loop()(_main(config, logs, doors))
