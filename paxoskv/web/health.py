@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from paxoskv.net import protocol
+from paxoskv.node.local_connection import Failed, LocalConnection
 from paxoskv.node.server import Node
 from paxoskv.node.service import Service
-from paxoskv.web.connection import Failed, LocalConnection
 
 READ_TIMEOUT_S = 0.8
 """Below the second that a probe of Kubernetes waits by default, so that it hears why."""

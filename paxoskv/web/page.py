@@ -66,10 +66,11 @@ from aiohttp import web
 from paxoskv.kv import commands
 from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.net import protocol
+from paxoskv.node.local_connection import Failed
 from paxoskv.node.logins import SECRET_CHARS_MAX
 from paxoskv.node.recent import STEP_S
 from paxoskv.web import edits, past
-from paxoskv.web.connection import Failed, Visitor
+from paxoskv.web.connection import Visitor
 from paxoskv.web.entries import from_id
 from paxoskv.web.logins import LOGIN_S, Login
 from paxoskv.web.overview import overview

@@ -15,7 +15,8 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.rights import READ, Interval
 from paxoskv.net import protocol
 from paxoskv.node.answers import denial
-from paxoskv.web.connection import Failed, Visitor
+from paxoskv.node.local_connection import Failed
+from paxoskv.web.connection import Visitor
 from paxoskv.web.seen import Seen
 from paxoskv.web.slices import Steps
 

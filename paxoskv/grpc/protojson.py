@@ -1,0 +1,88 @@
+"""The JSON form of protobuf messages: 64-bit numbers as strings, bytes in base64, enums by name, no zero values."""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode, b64encode
+from enum import EnumType
+from functools import cache
+from typing import Any
+
+from paxoskv.grpc.protobuf import DEPTH_MAX, BadMessage, Field, M, Message, UInt32, UInt64, fields_of
+from paxoskv.untrusted import shown
+
+_RANGES = {int: range(-(1 << 63), 1 << 63), UInt64: range(1 << 64), UInt32: range(1 << 32)}
+_ENUM_RANGE = range(-(1 << 31), 1 << 31)
+_DIGITS = re.compile(r"-?[0-9]{1,20}")
+_EXPECTED = {bytes: "a string in base64", str: "a string", bool: "true or false"}
+
+
+def to_json(message: Message) -> dict[str, Any]:
+    """Return a message as a JSON object."""
+    return {
+        field.name: [_written(field, one) for one in value] if field.is_repeated else _written(field, value)
+        for field in fields_of(type(message))
+        if (value := getattr(message, field.name))
+    }
+
+
+def _written(field: Field, value: Any) -> Any:
+    kind = field.type
+    if kind is bytes:
+        return b64encode(value).decode()
+    if kind is int or kind is UInt64:
+        return str(value)
+    if field.is_message:
+        return to_json(value)
+    return field.type(value).name if isinstance(kind, EnumType) else value
+
+
+def from_json(cls: type[M], document: Any, depth: int = 1) -> M:
+    """Return the message of a JSON object. Names may be in camelCase; unknown ones are ignored. Raises: BadMessage."""
+    if type(document) is not dict:
+        raise BadMessage(f"a {cls.__name__} is a JSON object, not {shown(document)}")
+    if depth > DEPTH_MAX:
+        raise BadMessage(f"more than {DEPTH_MAX} messages are nested")
+    message = cls()
+    by_name = _fields_by_name(type(message))
+    for name, raw in document.items():
+        if raw is None or (field := by_name.get(name)) is None:
+            continue
+        if field.is_repeated and type(raw) is not list:
+            raise BadMessage(f"{name} is an array, not {shown(raw)}")
+        value = [_read(field, one, depth) for one in raw] if field.is_repeated else _read(field, raw, depth)
+        setattr(message, field.name, value)
+    return message
+
+
+@cache
+def _fields_by_name(cls: Any) -> dict[str, Field]:
+    return {
+        name: field
+        for field in fields_of(cls)
+        for name in (field.name, re.sub("_(.)", lambda match: match[1].upper(), field.name))
+    }
+
+
+def _read(field: Field, raw: Any, depth: int) -> Any:
+    kind = field.type
+    if field.is_message:
+        return from_json(kind, raw, depth + 1)
+    if kind is bytes and type(raw) is str:
+        text = raw.replace("\n", "").replace("\r", "")
+        try:
+            return b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True)
+        except ValueError as error:
+            raise BadMessage(f"{field.name} is not base64: {error}") from None
+    if kind in _EXPECTED:
+        if type(raw) is kind:
+            return raw
+        raise BadMessage(f"{field.name} is {_EXPECTED[kind]}, not {shown(raw)}")
+    names = getattr(kind, "__members__", {})
+    if type(raw) is str and raw in names:
+        return names[raw]
+    if (type(raw) is str and _DIGITS.fullmatch(raw)) or (type(raw) is float and raw.is_integer()):
+        raw = int(raw)
+    if type(raw) is int and raw in _RANGES.get(kind, _ENUM_RANGE):
+        return raw
+    raise BadMessage(f"{field.name} is {' or '.join(names) or 'an integer of 64 bits'}, not {shown(raw)}")

@@ -1,0 +1,286 @@
+"""The server side of gRPC: connections, and the calls on them."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable, Container
+from functools import partial
+from struct import Struct
+from typing import Any
+from urllib.parse import quote
+
+from paxoskv.grpc import hpack, http2
+from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, Violation, frame
+from paxoskv.grpc.inbox import Inbox
+from paxoskv.grpc.status import Code, RpcError
+
+MESSAGE_BYTES_MAX = 2 << 20
+STREAMS_MAX = 4096
+"""Open calls on one connection. Clients queue further calls."""
+CONNECTION_BYTES_MAX = 128 << 20
+SERVER_BYTES_MAX = 512 << 20
+"""Bytes of open requests, on one connection and on all of them together (P33)."""
+HANDSHAKE_S = 15.0
+STUCK_S = 60.0
+"""A client that reads nothing for this long, while answers wait for it, is disconnected (H5)."""
+
+_WINDOW_STEP = 64 << 10
+_STREAM_WINDOW = MESSAGE_BYTES_MAX + 2 * _WINDOW_STEP
+"""Every message fits, also while one step of the window has not been returned yet."""
+_STATUS_CHARS_MAX = 500
+_UNQUOTED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
+
+_RESPONSE = {b":status": b"200", b"content-type": b"application/grpc"}
+_RESPONSE_BLOCK = hpack.encode(_RESPONSE)
+_OK_BLOCK = hpack.encode({b"grpc-status": b"0"})
+_RESPONSE_HEAD = frame(HEADERS, END_HEADERS, 0, _RESPONSE_BLOCK)[:5]
+_OK_HEAD = frame(HEADERS, END_HEADERS | END_STREAM, 0, _OK_BLOCK)[:5]
+_before_message = Struct(f">5sI{len(_RESPONSE_BLOCK)}sIxIxI").pack
+_after_message = Struct(f">5sI{len(_OK_BLOCK)}s").pack
+_message_head = http2.MESSAGE_HEAD.unpack_from
+
+
+class Server:
+    """All gRPC connections of a port.
+
+    dispatch: called with a call, its path and its request. It must not raise.
+    streaming: paths whose clients send many messages. These calls are dispatched at once, with an empty request.
+    """
+
+    def __init__(self, dispatch: Callable[[ServerCall, bytes, bytes], None], streaming: Container[bytes]) -> None:
+        self.dispatch = dispatch
+        self.streaming = streaming
+        self.connections: dict[ServerConnection, None] = {}
+        self.request_bytes = 0
+
+    def close(self, reason: str) -> None:
+        """End all connections."""
+        for connection in list(self.connections):
+            connection.close(reason)
+
+
+class ServerConnection(http2.Connection["ServerCall"]):
+    """The connection of one client. peername: its address. certificate: its verified one, if it has shown any."""
+
+    def __init__(self, server: Server) -> None:
+        super().__init__(http2.PREFACE)
+        self.server = server
+        self.request_bytes = 0
+        self._timer = self.loop.call_later(HANDSHAKE_S, self._check_handshake)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self.server.connections[self] = None
+        self.peername = ":".join(map(str, (transport.get_extra_info("peername") or ())[:2]))
+        self.certificate: dict[str, Any] | None = transport.get_extra_info("peercert")
+        if (sock := transport.get_extra_info("socket")) is not None:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # an idle client may vanish without a word
+        self.send_settings({http2.MAX_CONCURRENT_STREAMS: STREAMS_MAX, http2.INITIAL_WINDOW_SIZE: _STREAM_WINDOW})
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._timer.cancel()
+        del self.server.connections[self]
+        super().connection_lost(exc)
+
+    def close(self, reason: str, code: int = http2.NO_ERROR) -> None:
+        if self.closed_because is None:
+            self._abort_when_stuck()
+        super().close(reason, code)
+
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        self._abort_when_stuck()
+
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        if self.closed_because is None:
+            self._timer.cancel()
+
+    def _abort_when_stuck(self) -> None:
+        self._timer.cancel()
+        self._timer = self.loop.call_later(STUCK_S, self.transport.abort)
+
+    def _check_handshake(self) -> None:
+        if not self.has_settings:
+            self.close(f"no SETTINGS within {HANDSHAKE_S:g} s", http2.PROTOCOL_ERROR)
+
+    @property
+    def last_accepted(self) -> int:
+        return self.last_stream
+
+    def on_headers(self, stream: int, headers: hpack.Headers, is_last: int) -> None:
+        if not stream & 1:
+            raise Violation(http2.PROTOCOL_ERROR, f"a client cannot open stream {stream}")
+        if stream <= self.last_stream:
+            raise Violation(http2.PROTOCOL_ERROR, f"stream {stream} was opened before")
+        self.last_stream = stream
+        call = self.streams[stream] = ServerCall(self, stream, headers)
+        if len(self.streams) > STREAMS_MAX:
+            self.count_overhead()
+            self.reset(call, http2.REFUSED_STREAM, "too many streams")
+        elif headers.get(b":method") != b"POST" or headers.get(b"content-type", b"")[:16] != b"application/grpc":
+            self.count_overhead()
+            call.fail(RpcError(Code.INTERNAL, "only gRPC is served over HTTP/2: use HTTP/1.1 for the rest"), b"415")
+        else:
+            if (path := headers.get(b":path", b"")) in self.server.streaming:
+                call.begin_streaming(path)
+            if is_last:
+                call.on_data(b"", is_last)
+
+
+class ServerCall(http2.Stream):
+    """One call. It ends with `finish`, `end` or `fail`; after that, or once the client has gone, nothing is sent.
+
+    metadata: the headers of the request. on_cancel: called if the client gives up first.
+    """
+
+    __slots__ = (
+        "_charged_bytes",
+        "_has_answered",
+        "_has_request_ended",
+        "_inbox",
+        "_is_dispatched",
+        "_unreturned_bytes",
+        "is_open",
+        "metadata",
+        "on_cancel",
+        "peer",
+    )
+
+    def __init__(self, connection: ServerConnection, stream: int, metadata: hpack.Headers) -> None:
+        self.id = stream
+        self.window = connection.stream_window
+        self.peer = connection
+        self.metadata = metadata
+        self.is_open = True
+        self.on_cancel: Callable[[], object] | None = None
+        self._inbox: Inbox | None = None
+        self._has_answered = self._has_request_ended = self._is_dispatched = False
+        self._charged_bytes = self._unreturned_bytes = 0
+
+    # The request
+
+    def begin_streaming(self, path: bytes) -> None:
+        """Dispatch a call whose handler reads the requests with `receive`."""
+        self._inbox, self._is_dispatched = Inbox(MESSAGE_BYTES_MAX, self._on_read), True
+        self.peer.server.dispatch(self, path, b"")
+
+    async def receive(self) -> bytes | None:
+        """Wait for the next request. Return None after the last one. Raises: RpcError."""
+        return None if self._inbox is None else await self._inbox.receive()
+
+    def on_data(self, data: bytes, is_last: int) -> None:
+        peer, server, size = self.peer, self.peer.server, len(data)
+        if self._has_request_ended:
+            raise Violation(http2.STREAM_CLOSED, f"data follows the end of stream {self.id}")
+        self._has_request_ended = is_last != 0
+        if not self.is_open:
+            return
+        self._charged_bytes += size
+        peer.request_bytes += size
+        server.request_bytes += size
+        if peer.request_bytes > CONNECTION_BYTES_MAX or server.request_bytes > SERVER_BYTES_MAX:
+            self.fail(RpcError(Code.RESOURCE_EXHAUSTED, "grpc: too many bytes of requests are open: try again"))
+        elif is_last and self._inbox is None and size >= 5 and _message_head(data) == (0, size - 5):
+            server.dispatch(self, self.metadata.get(b":path", b""), data[5:])
+        else:
+            self._collect(data)
+
+    def _collect(self, data: bytes) -> None:
+        if self._charged_bytes + self._unreturned_bytes > _STREAM_WINDOW:
+            raise Violation(http2.FLOW_CONTROL_ERROR, f"stream {self.id} exceeds its window")
+        inbox = self._inbox = self._inbox or Inbox(MESSAGE_BYTES_MAX, lambda size: None)
+        inbox.add(data, self._has_request_ended)
+        if self._is_dispatched:
+            return
+        try:
+            request = inbox.take()
+        except RpcError as error:
+            self.fail(error)
+            return
+        if request is not None:
+            self._is_dispatched = True
+            self.peer.server.dispatch(self, self.metadata.get(b":path", b""), request)
+        elif inbox.has_ended:
+            self.fail(RpcError(Code.INTERNAL, "grpc: the call ends without a complete request"))
+
+    def _on_read(self, size: int) -> None:
+        if not self.is_open:
+            return
+        self._release(size)
+        self._unreturned_bytes += size
+        if self._unreturned_bytes >= _WINDOW_STEP:
+            self.peer.widen(self.id, self._unreturned_bytes)
+            self._unreturned_bytes = 0
+
+    def _release(self, size: int) -> None:
+        self._charged_bytes -= size
+        self.peer.request_bytes -= size
+        self.peer.server.request_bytes -= size
+
+    def on_closed(self, reason: str) -> None:
+        self._release(self._charged_bytes)
+        on_cancel = self.on_cancel if self.is_open else None
+        self.is_open, self.on_cancel, self._inbox = False, None, None
+        if on_cancel is not None:
+            on_cancel()
+
+    # The response
+
+    @property
+    def is_writable(self) -> bool:
+        """Whether the client reads what is sent. If not, large responses should not even be built (H5)."""
+        return self.is_open and self.peer.is_writable(self)
+
+    def hold(self, work: Callable[[], object]) -> None:
+        """Call `work` when the call becomes writable."""
+        if self.is_open:
+            self.peer.hold(self, work)
+
+    def send(self, message: bytes) -> None:
+        """Send one of many responses."""
+        if not self.is_open:
+            return
+        if not self._has_answered:
+            self._has_answered = True
+            self.peer.write(frame(HEADERS, END_HEADERS, self.id, _RESPONSE_BLOCK))
+        self.peer.send_message(self, message)
+
+    def finish(self, message: bytes) -> None:
+        """Send the only response, and end the call."""
+        peer, stream, size = self.peer, self.id, len(message) + 5
+        fits = size <= FRAME_BYTES_MAX and size <= self.window and size <= peer.window
+        if not (fits and self.is_open and self._has_request_ended):
+            self.send(message)
+            self.end()
+            return
+        # Nearly all calls end here, so their three frames are built at once.
+        head = _before_message(_RESPONSE_HEAD, stream, _RESPONSE_BLOCK, size << 8 | DATA, stream, size - 5)
+        peer.write(head + message + _after_message(_OK_HEAD, stream, _OK_BLOCK))
+        peer.window -= size
+        peer.messages_sent += 1
+        self.is_open = False
+        peer.drop(self, "")
+
+    def end(self) -> None:
+        """End the call with success."""
+        self._end({b"grpc-status": b"0"})
+
+    def fail(self, error: RpcError, http_status: bytes = b"200") -> None:
+        """End the call with an error."""
+        message = quote(error.message[:_STATUS_CHARS_MAX], _UNQUOTED, errors="replace").encode()
+        self._end({b"grpc-status": b"%d" % error.code, b"grpc-message": message}, http_status)
+
+    def _end(self, trailers: dict[bytes, bytes], http_status: bytes = b"200") -> None:
+        if self.is_open:
+            self.is_open = False
+            headers = {} if self._has_answered else {**_RESPONSE, b":status": http_status}
+            self.peer.after_messages(self, partial(self._send_trailers, hpack.encode(headers | trailers)))
+
+    def _send_trailers(self, block: bytes) -> None:
+        self.peer.write(frame(HEADERS, END_HEADERS | END_STREAM, self.id, block))
+        if self._has_request_ended:
+            self.peer.drop(self, "")
+        else:
+            self.peer.reset(self, http2.NO_ERROR, "")
