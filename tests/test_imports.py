@@ -56,7 +56,7 @@ MAY_IMPORT = {
     "net": {"packing", "paxos", "untrusted"},
     "storage": {"histogram", "paxos", "untrusted", "version"},
     "backup": {"packing", "storage", "kv", "paxos"},
-    "client": {"backup", "net", "kv", "errors", "untrusted"},
+    "client": {"backup", "net", "kv", "errors", "packing", "untrusted"},
     "sync": {"client", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"},
     "web": {"etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "storage", "untrusted"},

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -18,7 +19,8 @@ from paxoskv.client.watch_streams import WatchStreams
 from paxoskv.errors import PaxoskvError, TooLarge, Unavailable
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
-from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, frame
+from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
+from paxoskv.packing import pack
 
 _REFUSALS_BEFORE_LEAVING = 3
 """Attempts of one request that a node may call unavailable before another node is asked."""
@@ -83,36 +85,33 @@ class Channel:
 
         Raises: TooLarge if no frame can hold it.
         """
-        self._number += 1
-        framed = _framed(kind, self._number, fields)
-        return Request(self._number, framed, parse, deadline_s, is_write)
+        self._number = number = self._number + 1
+        payload = _checked(pack((kind, number, *fields)))
+        return Request(number, payload, parse, deadline_s, is_write, self._loop.create_future())
 
     def reword(self, request: Request, kind: int, *fields: Any) -> None:
-        """Have the next attempts of a request, which is not open, say the same in other words. Raises: TooLarge."""
-        request.framed = _framed(kind, request.number, fields)
+        """Replace the payload of a request that is not open, for its next attempts. Raises: TooLarge."""
+        request.payload = _checked(pack((kind, request.number, *fields)))
 
-    async def perform(self, request: Request) -> Any:
-        """Return the request's result. Not for a request that is still open; a finished one may come again.
+    def perform(self, request: Request) -> asyncio.Future[Any]:
+        """Send a request, and return the future of its result. The caller awaits it at once.
 
-        Raises: PaxoskvError. A cancelled caller leaves nothing behind that would be sent again (P39).
+        Raises: PaxoskvError, here or from the future. A request whose caller is cancelled is not sent again (P39).
         """
         if self.closed_because:
             raise RuntimeError(self.closed_because)
         if request.deadline_s <= self._loop.time():
             raise request.give_up(self._why_overdue())
-        request.outcome = self._loop.create_future()
         self._open[request.number] = request
         self._send_or_wait(request)
         if self._timer is None or request.deadline_s < self._timer_s:
             self._set_timer()
-        try:
-            outcome = await request.outcome
-        except asyncio.CancelledError:
-            self._abandon(request)
-            raise
-        if isinstance(outcome, PaxoskvError):
-            raise outcome
-        return outcome
+        return request.outcome
+
+    def repeat(self, request: Request) -> asyncio.Future[Any]:
+        """Perform a request again that has finished."""
+        request.outcome = self._loop.create_future()
+        return self.perform(request)
 
     def close(self, reason: str) -> None:
         """End every request and watch, and take no more."""
@@ -210,6 +209,7 @@ class Channel:
         if connection is not None and self._has_room(connection):
             self._send(request, connection)
             return
+        self._watch_caller(request)
         if request.is_urgent:
             self._waiting.appendleft(request)
         else:
@@ -233,11 +233,11 @@ class Channel:
             self._pump()
 
     def _send(self, request: Request, connection: Connection) -> None:
-        if not self._is_owed(connection):
+        if not self._in_flight and not self._is_owed(connection):
             connection.heard_s = self._loop.time()
         self._in_flight += 1
         request.in_flight = True
-        connection.send_frame(request.framed)
+        connection.send(request.payload)
 
     def _pump(self) -> None:
         """Send what waits, as far as the connection and the limit allow."""
@@ -256,6 +256,7 @@ class Channel:
             if request.outcome.done():
                 del self._open[request.number]
             else:
+                self._watch_caller(request)
                 self._waiting.appendleft(request)
 
     # Ending and retrying
@@ -265,12 +266,22 @@ class Channel:
         if request.timer is not None:
             request.timer.cancel()
             request.timer = None
-        if not request.outcome.done():
+        if request.outcome.done():
+            return
+        if isinstance(outcome, PaxoskvError):
+            request.outcome.set_exception(outcome)
+        else:
             request.outcome.set_result(outcome)
 
-    def _abandon(self, request: Request) -> None:
-        """The caller is gone. An attempt in flight keeps its place until its answer, but is not repeated."""
-        if not request.in_flight and request.number in self._open:
+    def _watch_caller(self, request: Request) -> None:
+        """Drop a request that has to wait if its caller is cancelled. Most never wait, and need no callback."""
+        if request.watched is not request.outcome:
+            request.watched = request.outcome
+            request.outcome.add_done_callback(partial(self._abandon, request))
+
+    def _abandon(self, request: Request, outcome: asyncio.Future[Any]) -> None:
+        """An attempt in flight keeps its place until its answer arrives, but is not repeated."""
+        if outcome.cancelled() and not request.in_flight and request.number in self._open:
             self._finish(request, None)
 
     def _on_refusal(self, request: Request, refusal: answers.Refusal) -> None:
@@ -282,6 +293,7 @@ class Channel:
             self._finish(request, final)
             return
         pause_s = max(backoff_s(request.retries, self._random), refusal.retry_after_s)
+        self._watch_caller(request)
         request.timer = self._loop.call_later(pause_s, self._retry, request)
         helpless = refusal.status in _HELPLESS and request.retries % _REFUSALS_BEFORE_LEAVING == 0
         if helpless or refusal.status == protocol.SHUTTING_DOWN:
@@ -289,7 +301,8 @@ class Channel:
 
     def _retry(self, request: Request) -> None:
         request.timer = None
-        self._send_or_wait(request)
+        if not request.outcome.done():
+            self._send_or_wait(request)
 
     # The one timer
 
@@ -329,8 +342,7 @@ class Channel:
         return self.trouble if connection is None else f"{connection.endpoint} did not answer in time"
 
 
-def _framed(kind: int, number: int, fields: tuple[Any, ...]) -> bytes:
-    payload = protocol.encode(kind, number, *fields)
+def _checked(payload: bytes) -> bytes:
     if len(payload) > CLIENT_FRAME_BYTES_MAX:
         raise TooLarge(f"the request has {len(payload)} bytes: {_ALLOWED}")
-    return frame(payload)
+    return payload

@@ -141,17 +141,20 @@ class Connection(FrameStream):
         if not self._welcomed:
             self._on_welcome(fields)
             return
-        request = fields[0]
-        if type(request) is not int or len(fields) < 2 or type(fields[1]) is not int:
-            raise ProtocolError("an answer begins with the number of its request and a status")
-        if request == LOGIN_NUMBER:
-            if len(fields) < 3 or self._said is None or self._said.done():
-                raise ProtocolError("an answer to a login that nobody waits for")
-            self._said.set_result(fields)
-        elif request:
-            self._listener.on_answer(self, request, fields[1], fields)
-        else:
-            self._on_news(fields)
+        for message in fields if type(fields[0]) is tuple and self._bundled_bytes else (fields,):
+            if self.closed_because is not None:
+                return
+            if type(message) is not tuple or len(message) < 2 or not type(message[0]) is type(message[1]) is int:
+                raise ProtocolError("an answer begins with the number of its request and a status")
+            request = message[0]
+            if request == LOGIN_NUMBER:
+                if len(message) < 3 or self._said is None or self._said.done():
+                    raise ProtocolError("an answer to a login that nobody waits for")
+                self._said.set_result(message)
+            elif request:
+                self._listener.on_answer(self, request, message[1], message)
+            else:
+                self._on_news(message)
 
     def look_whether_it_takes(self) -> None:
         """Count it as a sign of life that the node has taken a part of what is on its way since the last look.
@@ -185,7 +188,7 @@ class Connection(FrameStream):
         super().connection_made(transport)
         if self._transport is not None:
             self._transport.set_write_buffer_limits(high=WRITE_BYTES_MAX)
-        self.send(protocol.encode(protocol.MAGIC, protocol.PROTOCOL))
+        self.send(protocol.encode(protocol.MAGIC, protocol.PROTOCOL, [protocol.BUNDLES]))
 
     def connection_lost(self, error: Exception | None) -> None:
         """Under TLS 1.3 a node that refuses our certificate says so when we believe to be connected."""
@@ -218,6 +221,8 @@ class Connection(FrameStream):
             raise ProtocolError(f"a welcome of protocol {protocol.PROTOCOL} was expected")
         self.cluster, self.node = words(fields[2]), number(fields[3])
         self._take_leader(*fields[4:7])
+        if len(fields) > 7 and type(fields[7]) is tuple and protocol.BUNDLES in fields[7]:
+            self.start_bundling()
         self._welcomed = True
         self.hello_done(ANSWER_FRAME_BYTES_MAX)
         self._decide()

@@ -8,6 +8,8 @@ from copy import copy
 from random import Random
 from typing import Any
 
+from msgspec import Struct
+
 from paxoskv.client.answers import Refusal
 from paxoskv.errors import (
     BadRequest,
@@ -60,46 +62,31 @@ _FINAL: dict[int, Callable[[str], PaxoskvError]] = {
 }
 
 
-class Request:
+class Request(Struct, eq=False):
     """A request and what became of its attempts. Every attempt asks for the same, under the same numbers (P25).
 
-    number: of the request, on every connection. framed: the request as it travels. parse: makes the result of an OK
+    number: of the request, on every connection. payload: the encoded request. parse: makes the result of an OK
     answer. deadline_s: loop time. is_write: whether a lost attempt may have changed the store; reads and the opening
     of a session may be repeated freely. is_urgent: goes before all others that wait for their turn.
-    outcome: resolves to the result or to a PaxoskvError as a value, which nobody must fetch; cancelled or resolved
-    means that nobody waits any more, and so that it is never sent again.
+    outcome: the result or a PaxoskvError. Once it is done or cancelled, the request is not sent again.
+    watched: the same future, once the channel has a callback on it.
     in_flight: sent on the present connection, unanswered. uncertain: an earlier attempt may have been applied.
     retries: attempts that a node turned down. last_refusal: its words. timer: ends the pause before the next attempt.
     """
 
-    __slots__ = (
-        "deadline_s",
-        "framed",
-        "in_flight",
-        "is_urgent",
-        "is_write",
-        "last_refusal",
-        "number",
-        "outcome",
-        "parse",
-        "retries",
-        "timer",
-        "uncertain",
-    )
-
-    def __init__(self, number: int, framed: bytes, parse: Parse, deadline_s: float, is_write: bool) -> None:
-        self.number = number
-        self.framed = framed
-        self.parse = parse
-        self.deadline_s = deadline_s
-        self.is_write = is_write
-        self.is_urgent = False
-        self.outcome: asyncio.Future[Any]
-        self.in_flight = False
-        self.uncertain = False
-        self.retries = 0
-        self.last_refusal: Refusal | None = None
-        self.timer: asyncio.TimerHandle | None = None
+    number: int
+    payload: bytes
+    parse: Parse
+    deadline_s: float
+    is_write: bool
+    outcome: asyncio.Future[Any]
+    watched: asyncio.Future[Any] | None = None
+    is_urgent: bool = False
+    in_flight: bool = False
+    uncertain: bool = False
+    retries: int = 0
+    last_refusal: Refusal | None = None
+    timer: asyncio.TimerHandle | None = None
 
     def lose_attempt(self) -> None:
         """The attempt in flight, if any, will never be answered."""

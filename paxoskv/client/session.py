@@ -186,7 +186,7 @@ class Writer:
             await asyncio.sleep(min(backoff_s(request.retries, self._random), max(left_s, 0.0)))
             with contextlib.suppress(TooLarge):  # by a few bytes of a larger number: the old words do as well
                 self._channel.reword(request, protocol.WRITE, encode())
-            ballot, reply = await self._channel.perform(request)
+            ballot, reply = await self._channel.repeat(request)
             if reply[0] not in CROWDED:
                 return ballot, reply
 

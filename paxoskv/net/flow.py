@@ -104,6 +104,14 @@ class Lane:
             self._carried[key] = self.position
         self._pump(write or self._write)
 
+    def send_message(self, payload: bytes, send: Callable[[bytes], None]) -> None:
+        """Send a payload as bulk. If it is short and may leave now, `send` takes it unframed, and may bundle it."""
+        if self._waiting or len(payload) > WHOLE_BYTES_MAX or self._sent - self._confirmed >= self._window.size:
+            self.send(cut(payload))
+        else:
+            self.position += len(payload)
+            self._release(payload, send)
+
     def on_marked(self, position: int) -> None:
         """The peer has read all that was sent before `position`; late and repeated answers say nothing."""
         marks = self._marks
@@ -123,12 +131,15 @@ class Lane:
 
     def _pump(self, write: Callable[[bytes], None]) -> None:
         while self._waiting and self._sent - self._confirmed < self._window.size:
-            piece = self._waiting.popleft()
-            self._sent += len(piece)
-            write(piece)
-            if self._sent - self._marked >= max(self._window.size // 4, MARKED_BYTES_MIN):
-                self._mark()
+            self._release(self._waiting.popleft(), write)
         if self._waiting and not self._marks:  # the window has shrunk since the last mark
+            self._mark()
+
+    def _release(self, data: bytes, write: Callable[[bytes], None]) -> None:
+        self._sent += len(data)
+        write(data)
+        unmarked = self._sent - self._marked
+        if unmarked >= MARKED_BYTES_MIN and unmarked >= self._window.size // 4:
             self._mark()
 
     def _mark(self) -> None:

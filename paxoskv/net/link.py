@@ -14,7 +14,7 @@ from paxoskv.net.flow import Lane
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX
 from paxoskv.net.node_names import PeerNames
 from paxoskv.net.peering import Hello, Life, Refused, decode_hello
-from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.protocol import BUNDLES, ProtocolError
 from paxoskv.net.stream import FrameStream, Traffic
 from paxoskv.net.tls import explain
 
@@ -90,6 +90,8 @@ class _Outbound(FrameStream):
             self.welcome.set_exception(refused)
         else:
             self.hello_done(PEER_FRAME_BYTES_MAX)
+            if BUNDLES in hello.features:
+                self.start_bundling()
             self.welcome.set_result(hello)
 
     def on_closed(self, reason: str) -> None:
@@ -143,7 +145,7 @@ class PeerLink:
         return self._stream is not None and self._stream.is_open
 
     def send(self, payload: bytes) -> None:
-        """Send one frame, or lose it."""
+        """Send one message of the node, not of the core, or lose it. It may travel in a bundle."""
         if self._stream is not None:
             self._stream.send(payload)
 
@@ -181,6 +183,13 @@ class PeerLink:
         """
         if self._lane is not None and self._stream is not None:
             self._lane.send(parcel, key, self._stream.send_at_once if at_once else None)
+
+    def offer(self, payload: bytes) -> bool:
+        """Send a message of the node as bulk if there is room; return whether there was."""
+        if self._lane is None or self._stream is None or not self._lane.has_room():
+            return False
+        self._lane.send_message(payload, self._stream.send)
+        return True
 
     def on_marked(self, position: int) -> None:
         """The peer has read all bulk before `position`."""

@@ -2,11 +2,17 @@
 
 Every payload is one msgpack array. A connection opens with a hello and its answer; nothing else is sent before.
 
-    hello    client -> server   [MAGIC, PROTOCOL]
-    welcome  server -> client   [MAGIC, PROTOCOL, cluster, node, leader, leader_endpoint {, endpoints}]
+    hello    client -> server   [MAGIC, PROTOCOL {, features}]
+    welcome  server -> client   [MAGIC, PROTOCOL, cluster, node, leader, leader_endpoint {, endpoints {, features}}]
     refusal  server -> client   [MAGIC, 0, reason {, WANTS_TLS}], then the connection closes
 
-endpoints: of the members, as far as the node knows, so that who knows one of them finds all.
+endpoints: of the members, as far as the node knows, so that a client that knows one of them finds all.
+features: names of extensions. The welcome repeats those of the hello that the node supports, and is shorter if there
+are none. With BUNDLES, either side may put up to BUNDLE_MAX of the messages below into one payload:
+
+    bundle   [message, ...]                         the first item is an array; bundles are not nested
+
+A node validates all requests of a bundle and then carries them out in order. A LOGIN counts for later frames only.
 
 Afterwards requests, each with a number the client chooses (from 1, not reused while open), in any depth. Fields in
 braces may be left out from the right, they are 0 then:
@@ -112,6 +118,8 @@ from paxoskv.untrusted import unpack
 
 MAGIC = "paxoskv"
 PROTOCOL = 1
+BUNDLES = "bundles"
+"""The feature by which a client or a peer announces that it reads bundles."""
 WANTS_TLS = 1
 """Why a refusal came in plain text: everything else is said under TLS there."""
 
@@ -220,6 +228,9 @@ _FIXARRAY = 0x90
 
 REQUEST_ITEMS_MAX = 16
 """Items of any array in what a client sends: a request has at most 13, what is longer inside it is opaque bytes."""
+BUNDLE_MAX = REQUEST_ITEMS_MAX
+"""Messages in one bundle. A longer one would save little more, and would need a looser limit on arrays."""
+_BUNDLE_HEADS = {count: pack((0,) * count)[:-count] for count in range(1, BUNDLE_MAX + 1)}
 
 
 class ProtocolError(ValueError):
@@ -240,6 +251,11 @@ def complete(first: int, part: bytes, items_in_part: int, *more: Any) -> bytes:
     """Return the payload `[first, *items, *more]`, the items encoded already, once for many payloads."""
     head = bytes((_FIXARRAY | 1 + items_in_part + len(more),))
     return b"".join((head, pack(first), part, *map(pack, more)))
+
+
+def bundle(messages: list[bytes]) -> bytes:
+    """Return one payload for 1 to BUNDLE_MAX encoded messages."""
+    return messages[0] if len(messages) == 1 else _BUNDLE_HEADS[len(messages)] + b"".join(messages)
 
 
 def prefix_end(prefix: bytes) -> bytes:

@@ -15,7 +15,7 @@ from termios import TIOCOUTQ
 from typing import cast
 
 from paxoskv.net.frames import FrameError, FrameReader, frame
-from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.protocol import BUNDLE_MAX, ProtocolError, bundle
 from paxoskv.net.tls import explain
 
 log = logging.getLogger(__name__)
@@ -26,9 +26,18 @@ _KEEPALIVE = (("TCP_KEEPIDLE", 30), ("TCP_KEEPALIVE", 30), ("TCP_KEEPINTVL", 10)
 second name is that of the first on macOS."""
 FLUSH_BYTES = 64 << 10
 """Frames of one turn of the loop leave in one write, or in several of about this size."""
+BUNDLED_BYTES = 2 << 10
+"""Only shorter messages are bundled, so a bundle stays far below every limit on frames."""
 
 Act = Callable[[], object]
 """What is left to do with a payload once it is understood."""
+
+
+def act_on_all(acts: list[Act | None]) -> None:
+    """Act on the messages of a bundle, in order."""
+    for act in acts:
+        if act is not None:
+            act()
 
 
 class Traffic:
@@ -65,6 +74,8 @@ class FrameStream(asyncio.Protocol, ABC):
         self._loop = asyncio.get_running_loop()
         self._outgoing: list[bytes] = []
         self._outgoing_bytes = 0
+        self._bundle: list[bytes] = []
+        self._bundled_bytes = 0
         self._turn_bytes = 0
         self._transport: asyncio.Transport | None = None
         self._hello_timer: asyncio.TimerHandle | None = None
@@ -102,37 +113,60 @@ class FrameStream(asyncio.Protocol, ABC):
         transport = self._transport
         return 0 if transport is None else transport.get_write_buffer_size() + _unacknowledged_bytes(transport)
 
+    def start_bundling(self) -> None:
+        """Let short messages share frames from now on. The other side must have announced `protocol.BUNDLES`."""
+        self._bundled_bytes = BUNDLED_BYTES
+
     def send(self, payload: bytes) -> None:
-        """Send one frame at the end of this turn of the loop, together with what else the turn brings.
+        """Send one message at the end of this turn of the loop, together with the others of the turn.
 
         Nothing is sent on a closed connection. A reader too slow for its queue is cut off (P33).
         """
-        if self._transport is not None and self.closed_because is None:
+        size_bytes = len(payload)
+        if size_bytes < self._bundled_bytes:
+            if not self._turn_bytes:
+                self._loop.call_soon(self._end_turn)
+            self._turn_bytes += size_bytes
+            self._bundle.append(payload)
+            if len(self._bundle) == BUNDLE_MAX:
+                self._end_bundle()
+        elif self._transport is not None and self.closed_because is None:
             self.send_frame(frame(payload))
 
     def send_frame(self, framed: bytes) -> None:
         """Send what is a whole frame already, on an open connection."""
         if not self._turn_bytes:
             self._loop.call_soon(self._end_turn)
-        size_bytes = len(framed)
-        self._outgoing.append(framed)
-        self._outgoing_bytes += size_bytes
-        self._turn_bytes += size_bytes
-        if self._outgoing_bytes > FLUSH_BYTES:
-            self.flush()
+        self._turn_bytes += len(framed)
+        if self._bundle:  # messages keep their order
+            self._end_bundle()
+        self._queue(framed)
 
     def send_at_once(self, framed: bytes) -> None:
         """Send a whole frame that somebody waits for, and before it what the turn has brought so far."""
-        if self._outgoing:
+        if self._outgoing or self._bundle:
             self.flush()
         if self._transport is not None and self.closed_because is None:
             self._write(self._transport, framed)
 
     def flush(self) -> None:
         """Write what the turn has brought so far."""
-        outgoing, self._outgoing, self._outgoing_bytes = self._outgoing, [], 0
-        if outgoing and self._transport is not None and self.closed_because is None:
-            self._write(self._transport, b"".join(outgoing) if len(outgoing) > 1 else outgoing[0])
+        if self._bundle:
+            self._end_bundle()
+        if self._outgoing:
+            outgoing, self._outgoing, self._outgoing_bytes = self._outgoing, [], 0
+            if self._transport is not None and self.closed_because is None:
+                self._write(self._transport, b"".join(outgoing))
+
+    def _end_bundle(self) -> None:
+        messages, self._bundle = self._bundle, []
+        self._queue(frame(bundle(messages)))
+
+    def _queue(self, framed: bytes) -> None:
+        self._outgoing.append(framed)
+        self._outgoing_bytes += len(framed)
+        if self._outgoing_bytes > FLUSH_BYTES:
+            self.flush()
 
     def _write(self, transport: asyncio.Transport, frames: bytes) -> None:
         self.traffic.sent_bytes += len(frames)

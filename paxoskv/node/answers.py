@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol
+
+from msgspec import Struct
 
 from paxoskv.net import protocol
 
@@ -36,9 +37,8 @@ def denial(user: str | None) -> str:
     return "nobody has logged in on this connection" if user is None else f"no role of the user {user} allows that"
 
 
-@dataclass(slots=True)
-class Waiter:
-    """One request that waits. No named tuple, which takes half as long again to make."""
+class Waiter(Struct):
+    """One request that waits. A Struct is constructed in C, and there is one for every request."""
 
     sink: Sink
     number: int

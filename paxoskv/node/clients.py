@@ -5,20 +5,22 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from paxoskv.kv.rights import Rights, is_name
 from paxoskv.net import protocol
-from paxoskv.net.checks import number
+from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 from paxoskv.net.node_names import client_name
 from paxoskv.net.peering import PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.net.stream import Act, FrameStream, Traffic
+from paxoskv.net.stream import Act, FrameStream, Traffic, act_on_all
 from paxoskv.node.answers import Waiter
 from paxoskv.node.logins import Logins
 from paxoskv.node.requests import Requests
 from paxoskv.node.watches import Watches
+from paxoskv.packing import pack
 from paxoskv.untrusted import shown
 
 WRITE_BYTES_MAX = 16 << 20
@@ -58,26 +60,28 @@ class ClientStream(FrameStream):
 
     def on_payload(self, payload: bytes) -> Act | None:
         fields = protocol.decode(payload, protocol.REQUEST_ITEMS_MAX)
-        if self._welcomed:
-            return self._on_request(fields)
-        self._on_hello(fields)
-        return None
+        if not self._welcomed:
+            self._on_hello(fields)
+            return None
+        if type(fields[0]) is tuple and self._bundled_bytes:
+            return partial(act_on_all, [self._on_request(request) for request in fields])
+        return self._on_request(fields)
 
     @property
     def is_writable(self) -> bool:
         """Whether there is room for more than small answers."""
         return not self._is_paused and self._turn_bytes < PAUSE_BYTES and self.closed_because is None
 
-    def answer(self, request: int, *fields: Any) -> None:
-        """Answer one request of this connection."""
-        kind = self._kinds.pop(request, protocol.WRITE) if self._kinds else protocol.WRITE
-        if fields[0] == protocol.OK:
+    def answer(self, *answer: Any) -> None:
+        """Answer one request of this connection. answer: its number, a status, and the other fields."""
+        kind = self._kinds.pop(answer[0], protocol.WRITE) if self._kinds else protocol.WRITE
+        if answer[1] == protocol.OK:
             self._clients.served[kind] += 1
         else:
-            self._clients.refused[kind, fields[0]] += 1
+            self._clients.refused[kind, answer[1]] += 1
         self._in_flight -= 1
         self._has_answered = True
-        self.send(protocol.encode(request, *fields))
+        self.send(pack(answer))
 
     def push(self, payload: bytes) -> None:
         """Send a payload that answers no request."""
@@ -151,11 +155,20 @@ class ClientStream(FrameStream):
             raise ProtocolError(f"client speaks protocol {shown(fields[1])}, this node {protocol.PROTOCOL}")
         self._welcomed = True
         self.hello_done(CLIENT_FRAME_BYTES_MAX)
-        self.send(self._clients.welcome())
+        if len(fields) > 2 and type(fields[2]) is tuple and protocol.BUNDLES in fields[2]:
+            self.send(self._clients.welcome([protocol.BUNDLES]))
+            self.start_bundling()
+        else:
+            self.send(self._clients.welcome())
 
-    def _on_request(self, fields: tuple[Any, ...]) -> Act | None:
-        if len(fields) < 2 or not number(fields[1]):
-            raise ProtocolError("a request is [kind, number, ...] with a number from 1")
+    def _on_request(self, fields: Any) -> Act | None:
+        if (
+            type(fields) is not tuple
+            or len(fields) < 2
+            or type(fields[1]) is not int
+            or not 0 < fields[1] <= NUMBER_MAX
+        ):
+            raise ProtocolError("a request is [kind, number, ...] with a number from 1 to 2**63 - 1")
         self._in_flight += 1
         kind = fields[0]
         if kind != protocol.WRITE:  # most are writes: what is not noted is one
@@ -225,9 +238,9 @@ class Clients:
         self._streams.pop(stream, None)
         self._watches.forget(stream)
 
-    def welcome(self) -> bytes:
-        """Return the answer to a hello."""
-        return protocol.encode(protocol.MAGIC, protocol.PROTOCOL, *self._identity, *self._leader())
+    def welcome(self, *more: Any) -> bytes:
+        """Return the answer to a hello. more: the fields after the endpoints."""
+        return protocol.encode(protocol.MAGIC, protocol.PROTOCOL, *self._identity, *self._leader(), *more)
 
     def on_leader(self) -> None:
         """Tell everybody who leads now."""

@@ -5,7 +5,9 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any
+
+from msgspec import Struct
 
 from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter
@@ -19,7 +21,7 @@ breaking a connection must not make us wait for ever (P31, P33)."""
 _NUMBER_BITS = 62
 
 
-class _Entry(NamedTuple):
+class _Entry(Struct):
     """A write on its way. since_s: when it left."""
 
     leader: int

@@ -10,6 +10,7 @@ from paxoskv.kv import gate
 from paxoskv.kv.founding import Founding
 from paxoskv.kv.members import VOTER
 from paxoskv.net.peering import Began, Hello, Life, Refused
+from paxoskv.net.protocol import BUNDLES
 from paxoskv.node import checkpointer, digests, disk_room, log_time, logins, membership, tolerance, transfers
 from paxoskv.node.exits import NodeFailure, Quarantined
 from paxoskv.node.founders import Founders
@@ -28,6 +29,7 @@ FEATURES: frozenset[str] = gate.FEATURES | {
     checkpointer.FEATURE,
     disk_room.FEATURE,
     tolerance.FEATURE,
+    BUNDLES,
 }
 """What this version understands beyond the protocol of peers, by name; a name is never used again (P35)."""
 

@@ -23,7 +23,7 @@ from paxoskv.net.peering import (
     Request,
 )
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.net.stream import Act
+from paxoskv.net.stream import Act, act_on_all
 from paxoskv.node import newcomers
 from paxoskv.node.answers import Sink, Waiter
 from paxoskv.node.digests import DIGEST_CHARS, FEATURE
@@ -36,6 +36,7 @@ from paxoskv.node.peer_events import PeerEvents, StatePart
 from paxoskv.node.supervisor import Supervisor
 from paxoskv.node.tolerance import FEATURE as VIEWS_FEATURE
 from paxoskv.node.transfers import FEATURE as TRANSFER_FEATURE
+from paxoskv.packing import pack
 from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.paxos.messages import Accept, Full, Heartbeat, Learn, Message, Promise, Recalled, TakeOver
 from paxoskv.paxos.quorum import Quorums
@@ -189,10 +190,7 @@ class Mesh:
     def forward(self, leader: int, number: int, command: bytes) -> bool:
         """Pass a client's write on; return whether a connection took it, and another one can bring the answer."""
         link = self._links.get(leader)
-        if link is None or leader not in self._inbound or not link.has_room():
-            return False
-        link.send_bulk(cut(protocol.encode(FORWARD, number, command)))
-        return True
+        return link is not None and leader in self._inbound and link.offer(pack((FORWARD, number, command)))
 
     def tell_idle(self, slot: Slot, elapsed_ms: int) -> None:
         """Tell all peers for how long nothing was put into the log since a slot."""
@@ -327,6 +325,10 @@ class Mesh:
         if codec.is_message(payload):  # as nearly always
             return self._hear(peer, payload)
         fields = protocol.decode(payload)
+        if type(fields[0]) is tuple:
+            if len(fields) > protocol.BUNDLE_MAX or not all(map(checks.items, fields)):
+                raise ProtocolError(f"a bundle has at most {protocol.BUNDLE_MAX} messages, and none is empty")
+            return partial(act_on_all, [self._understand(peer, message) for message in fields])
         if fields[0] == PIECE:
             _, whole, offset, size, part = checks.items(fields, 5)
             complete = pieces.add(checks.number(whole), checks.number(offset), checks.number(size), checks.blob(part))
@@ -347,6 +349,15 @@ class Mesh:
 
     def _understand(self, peer: int, fields: tuple[Any, ...]) -> Act | None:
         """Return what to do about a message of the nodes' own."""
+        if fields[0] == FORWARD:
+            _, number, command = checks.items(fields, 3)
+            if peer not in self._sinks:  # it could not be answered
+                return None
+            return self._events.on_forward(checks.blob(command), Waiter(self._sinks[peer], checks.number(number)))
+        if fields[0] == FORWARDED:
+            if len(fields) < 3:
+                raise ProtocolError("an answer to a forward has a number and a status")
+            return partial(self._events.on_forwarded, peer, checks.number(fields[1]), fields[2:])
         if fields[0] == STATE:
             _, slot, offset = checks.items(fields, 3)
             return partial(self._events.on_state_asked, peer, checks.number(slot), checks.number(offset))
@@ -357,15 +368,6 @@ class Mesh:
         if fields[0] == DIGESTS:
             _, marks, needed_slot = checks.items(fields, 3)
             return partial(self._events.on_digests, peer, _marks(marks), checks.number(needed_slot))
-        if fields[0] == FORWARD:
-            _, number, command = checks.items(fields, 3)
-            if peer not in self._sinks:  # it could not be answered
-                return None
-            return self._events.on_forward(checks.blob(command), Waiter(self._sinks[peer], checks.number(number)))
-        if fields[0] == FORWARDED:
-            if len(fields) < 3:
-                raise ProtocolError("an answer to a forward has a number and a status")
-            return partial(self._events.on_forwarded, peer, checks.number(fields[1]), fields[2:])
         if fields[0] == IDLE:
             _, slot, elapsed_ms = checks.items(fields, 3)
             return partial(self._events.on_idle, checks.number(slot), checks.number(elapsed_ms))
@@ -474,7 +476,7 @@ class _PeerSink:
         work()
 
     def answer(self, number: int, *fields: Any) -> None:
-        self._link.send(protocol.encode(FORWARDED, number, *fields))
+        self._link.send(pack((FORWARDED, number, *fields)))
 
     def flush(self) -> None:
         self._link.flush()

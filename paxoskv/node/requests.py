@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
@@ -61,7 +62,7 @@ class Requests:
         self._limits = limits
         self._status = status
         self._reads = reads
-        self._forwarded: dict[int, None] = {}
+        self._forwarded: OrderedDict[int, None] = OrderedDict()
         watching = WatchRequests(engine, watches, reads, limits)
         self._handlers: dict[int, Handler] = {
             protocol.WRITE: self._write,
@@ -139,7 +140,7 @@ class Requests:
             return None
         self._forwarded[waiter.number] = None
         if len(self._forwarded) > FORWARDED_MAX:
-            del self._forwarded[next(iter(self._forwarded))]
+            self._forwarded.popitem(last=False)  # a plain dict would scan past all deleted entries each time
         if self._engine.takes_writes:
             return self.write(command, waiter, is_forwarded=True)
         waiter.unavailable("the node that was taken for the leader does not lead")

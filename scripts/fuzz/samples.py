@@ -126,6 +126,7 @@ def peer_payloads(rng: Random, ballot: Ballot = BALLOT, slot: Slot = 1) -> list[
         *core,
         forward,
         answer,
+        (forward, answer, forward),
         (PIECE, 7, 0, len(bulk), bulk),
         (PIECE, 8, 0, len(bulk), bulk[:cut]),
         (PIECE, 8, cut, len(bulk), bulk[cut:]),
@@ -147,7 +148,7 @@ def requests(rng: Random) -> list[Tree]:
     mode = rng.choice(range(4))
     small = [rng.randrange(4) for _ in range(6)]
     writes = [(protocol.WRITE, number, command) for command in command_list(rng)]
-    return [
+    single: list[Tree] = [
         *writes,
         (protocol.GET, number, mode, key),
         (protocol.GET, number, mode, key, *small[:2]),
@@ -161,13 +162,19 @@ def requests(rng: Random) -> list[Tree]:
         (protocol.CANCEL, number, number % 8 + 1),
         (protocol.SYNC, number, mode),
     ]
+    return [*single, *bundles(rng, single)]
+
+
+def bundles(rng: Random, messages: list[Tree]) -> list[Tree]:
+    """Return short bundles of these messages, and a full one."""
+    return [tuple(rng.choices(messages, k=count)) for count in (1, 2, 3, protocol.BUNDLE_MAX)]
 
 
 def answers(rng: Random, number: int = 1) -> list[Tree]:
     """Return what a node says to a client, the welcome and a refusal first, then answers to the request `number`."""
     ballot, record = (3, 1), (b"value", 3, 12, 4, 0)
-    return [
-        (protocol.MAGIC, protocol.PROTOCOL, CLUSTER, NODE, NODE, "127.0.0.1:7301"),
+    single: list[Tree] = [
+        (protocol.MAGIC, protocol.PROTOCOL, CLUSTER, NODE, NODE, "127.0.0.1:7301", (), (protocol.BUNDLES,)),
         (protocol.MAGIC, 0, "no"),
         (number, protocol.OK, ballot, (0, 13, 41)),
         (number, protocol.OK, ballot, (0, 13, 41, 1)),
@@ -194,6 +201,7 @@ def answers(rng: Random, number: int = 1) -> list[Tree]:
         (0, protocol.LEADER, 2, "127.0.0.1:7302"),
         (0, protocol.GOODBYE, "going down"),
     ]
+    return [*single, *bundles(rng, single[2:])]
 
 
 def hellos(to_node: int = NODE, seq: int = SEQ) -> list[Tree]:
@@ -204,7 +212,7 @@ def hellos(to_node: int = NODE, seq: int = SEQ) -> list[Tree]:
     return [protocol.decode(hello.encode()), protocol.decode(peering.encode_refusal("who are you", hello.life))]
 
 
-HELLO: Tree = (protocol.MAGIC, protocol.PROTOCOL)
+HELLO: Tree = (protocol.MAGIC, protocol.PROTOCOL, (protocol.BUNDLES,))
 
 TOML = (
     b'node = 1\ndir = "/tmp/x"\ncluster = "1=127.0.0.1:7401,2=127.0.0.1:7402,3=[::1]:7403"\nwindow = 8\n',

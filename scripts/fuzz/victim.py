@@ -84,7 +84,8 @@ class Pipe(asyncio.Transport):
     def payloads(self) -> list[tuple[Any, ...]]:
         """Return what the node said so far, and forget it; every frame of its own has to be sound."""
         said, self.written = bytes(self.written), bytearray()
-        return [protocol.decode(payload) for payload in FrameReader(ANSWER_FRAME_BYTES_MAX).feed(said)]
+        decoded = map(protocol.decode, FrameReader(ANSWER_FRAME_BYTES_MAX).feed(said))
+        return [message for fields in decoded for message in (fields if type(fields[0]) is tuple else (fields,))]
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         return ("127.0.0.1", 9) if name == "peername" else default

@@ -206,7 +206,7 @@ class FakeNode:
         if self.greeting is not None:
             connection.transport.write(self.greeting)
             return
-        assert protocol.decode(payload) == (protocol.MAGIC, protocol.PROTOCOL), payload
+        assert protocol.decode(payload)[:2] == (protocol.MAGIC, protocol.PROTOCOL), payload
         connection.welcomed = True
         where = self.leader_endpoint or self.endpoint
         connection.send(protocol.MAGIC, protocol.PROTOCOL, self.cluster, self.number, self.leader, where)

@@ -477,6 +477,30 @@ async def test_a_write_is_passed_on_only_where_its_answer_can_come_back(node: No
     assert node.heard == [("forwarded", 2, 2, protocol.OK, (1, 2))]
 
 
+@pytest.mark.parametrize("is_announced", [True, False])
+async def test_forwards_and_answers_are_bundled_only_for_a_peer_that_announced_it(node, peer, is_announced):
+    peer.answer = frame(replace(HELLO, features=frozenset([protocol.BUNDLES] * is_announced)).encode())
+    await eventually(lambda: node.mesh.connected == [2])
+    node.mesh.redial(2, "the welcome has changed")
+    await eventually(lambda: node.mesh.connected == [2])
+    wire = await welcomed(node)
+    forwards = ((FORWARD, 1, b"one"), (FORWARD, 2, b"two"))
+    answers = ((FORWARDED, 1, protocol.OK, "done"), (FORWARDED, 2, protocol.OK, "done"))
+    assert all(node.mesh.forward(2, number, command) for _, number, command in forwards)
+    await eventually(lambda: peer.got)
+    wire.send(*forwards)
+    await eventually(lambda: peer.got == ([forwards, answers] if is_announced else [*forwards, *answers]))
+
+
+async def test_short_forwards_stop_when_the_leader_does_not_read(node, peer):
+    await eventually(lambda: node.mesh.connected == [2])
+    await welcomed(node)
+    link = node.mesh.links[2]
+    taken = sum(node.mesh.forward(2, number, bytes(1000)) for number in range(1000))
+    link.flush()
+    assert link.traffic.sent_bytes < 70_000 < 1000 * taken < link.backlog_bytes < 400_000
+
+
 # Values pass nobody (P46)
 
 
@@ -605,6 +629,10 @@ async def test_a_malformed_mark_or_piece_costs_the_connection(node: Node, peer: 
         (FORWARD, -1, b""),
         (FORWARDED, 1),
         (FORWARDED, "x", 0),
+        ((IDLE, 1, 1), ()),
+        ((IDLE, 1, 1), 7),
+        (((IDLE, 1, 1),),),
+        ((IDLE, 1, 1),) * (protocol.BUNDLE_MAX + 1),
         (99,),
         (IDLE,),
         (IDLE, 1, -1),

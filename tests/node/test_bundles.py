@@ -1,0 +1,68 @@
+"""Bundles on the client port: they are used only after both sides announced them, and every limit holds in them."""
+
+import asyncio
+
+import pytest
+
+from paxoskv import connect
+from paxoskv.net import protocol
+from paxoskv.net.frames import frame
+from paxoskv.net.stream import BUNDLED_BYTES
+from paxoskv.node.clients import ClientStream
+from tests.cluster.wire import plain_client, wire
+from tests.node.test_clients import REQUESTS_MAX, fill, port as port
+from tests.support import LOOPBACK
+
+
+def get(number, key=b"absent"):
+    return (protocol.GET, number, protocol.STALE, key)
+
+
+@pytest.fixture
+async def client(port):
+    async with wire(port.number) as connection:
+        connection.send(protocol.MAGIC, protocol.PROTOCOL, ["of a newer version", protocol.BUNDLES])
+        assert (await connection.receive())[-1] == (protocol.BUNDLES,)
+        yield connection
+
+
+async def test_a_long_answer_travels_alone_and_keeps_its_place(port, client):
+    await fill(port, 1, BUNDLED_BYTES)
+    client.send(get(1), get(2), get(3, b"k0001"), get(4))
+    (first, second), third, fourth = [await client.receive() for _ in range(3)]
+    assert [answer[:2] for answer in (first, second, third, fourth)] == [(n, protocol.OK) for n in (1, 2, 3, 4)]
+
+
+async def test_more_answers_than_a_bundle_holds_begin_another_one(client):
+    client.write(b"".join(frame(protocol.encode(*get(number))) for number in range(1, protocol.BUNDLE_MAX + 3)))
+    assert [len(await client.receive()) for _ in range(2)] == [protocol.BUNDLE_MAX, 2]
+
+
+async def test_each_request_of_a_bundle_counts_against_the_limit(client):
+    client.send(*map(get, range(1, REQUESTS_MAX + 3)))
+    statuses = [status for _, status, *_ in sorted(await client.receive())]
+    assert statuses == [protocol.OK] * REQUESTS_MAX + [protocol.OVERLOADED] * 2
+
+
+@pytest.mark.parametrize("rest", [[7], [b"\4\2"], [()], [(get(2), get(3))], [get(0)], [get(2)] * protocol.BUNDLE_MAX])
+async def test_a_malformed_bundle_closes_the_connection_and_nothing_in_it_is_done(client, rest):
+    client.send(get(1), *rest)
+    assert [said[:2] for said in await client.until_closed()] == [(0, protocol.GOODBYE)]
+
+
+async def test_a_client_that_announced_nothing_gets_no_bundle_and_may_send_none(port):
+    async with plain_client(port.number) as plain:
+        plain.write(frame(protocol.encode(*get(1))) + frame(protocol.encode(*get(2))))
+        assert [(await plain.receive())[0] for _ in range(2)] == [1, 2]
+        plain.send(get(3), get(4))
+        assert [said[:2] for said in await plain.until_closed()] == [(0, protocol.GOODBYE)]
+
+
+async def test_the_client_sends_the_calls_of_one_turn_in_one_frame(port, monkeypatch):
+    endpoint, frames, on_payload = f"{LOOPBACK}:{port.number}", [], ClientStream.on_payload
+    port.leader = (1, endpoint, [])
+    async with connect(endpoint) as kv:
+        await asyncio.gather(*(kv.put(key, key) for key in "abc"))
+        monkeypatch.setattr(ClientStream, "on_payload", lambda *given: frames.append(given) or on_payload(*given))
+        assert [found.value for found in await asyncio.gather(*map(kv.get, "abc"))] == [b"a", b"b", b"c"]
+        assert len(frames) == 1
