@@ -16,7 +16,7 @@ from paxoskv.backup import rights, schema
 from paxoskv.backup.reader import Backup, open_backup
 from paxoskv.backup.schema import APPLICATION_ID, FORMAT, NEWER_FORMAT, STATEMENTS, Facts, is_text
 from paxoskv.backup.seal import seal
-from paxoskv.kv.records import DEADLINE, header, unpack
+from paxoskv.kv.records import header, is_deadline, unpack
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.snapshot import LEASES, MEMBERS, RECORDS, RIGHTS, BadSnapshot, Reading, translated
 from paxoskv.storage.directory import FILE_MODE, sync
@@ -58,7 +58,8 @@ class Draft:
         self._row = Unframer(takes_large=True)
         self._reading = Reading()
         self._leases = 0
-        self._has_expiring = False
+        self._is_newer = False
+        self._shared: list[int] = []
         self._member_changes: list[int] = []
         self._rights = Rights()
         self._is_given_up = False
@@ -87,12 +88,14 @@ class Draft:
             for piece in self._pieces(data):
                 kind, items = self._reading.open(piece)
                 if kind == RECORDS:
-                    self._has_expiring |= any(header(packed)[4] >= DEADLINE for packed in items[1::2])
+                    self._is_newer |= any(is_deadline(header(packed)[4]) for packed in items[1::2])
                     self._add("keys", [_row(*pair) for pair in zip(items[::2], items[1::2], strict=True)])
                 elif kind == LEASES:
                     now_ms = self._reading.head["now_ms"]
                     self._leases += len(items)
-                    self._add("leases", [(lease, ttl_ms, end_ms - now_ms) for lease, ttl_ms, end_ms in items])
+                    self._shared += [lease for lease, _, _, *is_shared in items if is_shared]
+                    self._is_newer |= any(lease > self._reading.head["granted"] for lease, *_ in items)
+                    self._add("leases", [(schema.signed(one), ttl, end_ms - now_ms) for one, ttl, end_ms, *_ in items])
                 elif kind == RIGHTS:
                     self._rights.take(items)
                 elif kind == MEMBERS:
@@ -119,7 +122,7 @@ class Draft:
             if self._rights.changes:
                 self._add("facts", [(schema.RIGHTS, rights.packed(self._rights), schema.RIGHTS_MEANING)])
         with self._writing() as connection:
-            if self._has_expiring or rights.features(self._rights):
+            if self._is_newer or self._shared or rights.features(self._rights):
                 connection.execute(f"PRAGMA user_version = {NEWER_FORMAT}")
             connection.execute("COMMIT")
             self._close()
@@ -196,6 +199,7 @@ class Draft:
             log_digest=f"{head.get('beginning', head['history']):016x}",
             digest=head["digest"],
             users=len(self._rights.users),
+            shared_leases=" ".join(map(str, self._shared)),
         )
 
 
@@ -211,7 +215,7 @@ def _understood() -> Iterator[None]:
 
 def _row(key: bytes, packed: bytes) -> tuple[Any, ...]:
     value, created, modified, version, lease = unpack(packed)
-    return key, value, created, modified, version, lease, is_text(key), is_text(value)
+    return key, value, created, modified, version, schema.signed(lease), is_text(key), is_text(value)
 
 
 def _locked(draft: Path) -> int:

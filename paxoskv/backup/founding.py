@@ -18,7 +18,7 @@ from paxoskv.backup.reader import Backup
 from paxoskv.backup.rights import features
 from paxoskv.kv.founding import founding_head
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import EXPIRING
+from paxoskv.kv.operations import ETCD, EXPIRING
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.snapshot import LEASES, RIGHTS, compose
 from paxoskv.paxos.ballot import Ballot
@@ -63,7 +63,8 @@ async def _pieces(backup: Backup, limits: KvLimits, rights: Rights, cluster: str
     head: dict[str, Any] = {"cluster": cluster}
     head |= founding_head(limits, facts.slot, facts.log_time_ms, counted, *digests, rights)
     # an older version would keep for ever what expires, and lock users out
-    head["features"] = sorted(features(rights) | ({EXPIRING} if backup.has_expiring else set()))
+    used = {EXPIRING: backup.has_expiring, ETCD: backup.has_newer_leases}
+    head["features"] = sorted(features(rights).union(filter(used.get, used)))
     small = [(LEASES, backup.held_leases()), (RIGHTS, rights.held())]
     for piece in compose(head, small, backup.records()):
         yield piece

@@ -12,7 +12,7 @@ from paxoskv.backup.rights import unpacked
 from paxoskv.backup.schema import RIGHTS, STATEMENTS, Facts
 from paxoskv.backup.seal import check_seal, damaged
 from paxoskv.kv import digest
-from paxoskv.kv.records import DEADLINE, header, pack
+from paxoskv.kv.records import header, is_deadline, pack
 from paxoskv.kv.snapshot import PIECE_BYTES, PIECE_ITEMS
 
 _NUMBER_MAX = (1 << 63) - 1
@@ -39,8 +39,9 @@ class Backup:
         with self._query("SELECT name, value FROM facts") as rows:
             facts = dict(rows)
             self.facts, self.rights = Facts.of(facts), unpacked(facts.get(RIGHTS))
+            self._shared = frozenset(map(int, self.facts.shared_leases.split()))
         with self._query("SELECT lease, ttl_ms, remaining_ms FROM leases") as rows:
-            self.leases = [Lease(_number(one), _number(ttl), _number(left, -_NUMBER_MAX)) for one, ttl, left in rows]
+            self.leases = [Lease(_lease(one), _number(ttl), _number(left, -_NUMBER_MAX)) for one, ttl, left in rows]
         self.contents = keys = 0
         self.has_expiring = False
         for portion in self.records():
@@ -48,14 +49,20 @@ class Backup:
             keys += len(portion) // 2
             headers = [header(packed) for packed in portion[1::2]]
             self.contents += sum([one[0] for one in headers])
-            self.has_expiring = self.has_expiring or any(one[4] >= DEADLINE for one in headers)
+            self.has_expiring = self.has_expiring or any(is_deadline(one[4]) for one in headers)
         self.contents &= digest.MASK
         if (keys, len(self.leases)) != (self.facts.keys, self.facts.leases):
             raise damaged(path, f"it has {keys} keys and {len(self.leases)} leases, and names other numbers")
 
-    def held_leases(self) -> list[tuple[int, int, int]]:
-        """Return number, time to live and end, in the time of the log, of each lease."""
-        return [(one.lease, one.ttl_ms, self.facts.log_time_ms + one.remaining_ms) for one in self.leases]
+    def held_leases(self) -> list[tuple[int, ...]]:
+        """Return each lease as a snapshot holds it."""
+        held = [(one.lease, one.ttl_ms, self.facts.log_time_ms + one.remaining_ms) for one in self.leases]
+        return [(*one, 1) if one[0] in self._shared else one for one in held]
+
+    @property
+    def has_newer_leases(self) -> bool:
+        """Whether a lease is shared, or has a number that an older version could grant a second time."""
+        return bool(self._shared) or any(one.lease > self.facts.leases_granted for one in self.leases)
 
     @property
     def leases_digest(self) -> int:
@@ -70,10 +77,10 @@ class Backup:
         portion: list[bytes] = []
         size = 0
         with self._query("SELECT key, value, created, modified, version, lease FROM keys") as rows:
-            for key, value, *numbers in rows:
+            for key, value, *numbers, signed in rows:
                 if type(key) is not bytes or type(value) is not bytes or not key:
                     raise ValueError("a key or a value is none")
-                created, modified, version, lease = map(_number, numbers)
+                (created, modified, version), lease = map(_number, numbers), _lease(signed)
                 of_record = digest.of_record(key, value, created, modified, version, lease)
                 portion += (key, pack(of_record, created, modified, version, lease, value))
                 size += len(key) + len(value)
@@ -119,6 +126,10 @@ def _digest(backup: Backup) -> str:
     counted = (backup.leases_digest, facts.leases_granted, facts.sessions_opened, facts.log_time_ms, facts.slot)
     changes = map(int, facts.member_changes.split())
     return digest.of_state(int(facts.log_digest, 16), backup.contents, facts.revision, *counted, *changes)
+
+
+def _lease(signed: Any) -> int:
+    return _number(signed, -_NUMBER_MAX - 1) & digest.MASK
 
 
 def _number(one: Any, least: int = 0) -> int:

@@ -46,6 +46,7 @@ _MEANINGS = {
     "log_digest": "digest of all that was applied",
     "digest": "digest of the state, as `paxoskv status` shows it at that slot",
     "users": "how many there are, with their roles in the row `rights`",
+    "shared_leases": "numbers of the leases that have no owner",
 }
 
 RIGHTS = "rights"
@@ -73,6 +74,7 @@ class Facts:
     log_digest: str
     digest: str
     users: int = 0
+    shared_leases: str = ""
 
     def rows(self) -> list[tuple[str, int | str, str]]:
         """Return the rows of the table."""
@@ -90,6 +92,11 @@ class Facts:
         int(found["log_digest"], 16)
         [int(slot) for slot in found["member_changes"].split()]
         return cls(**found)
+
+
+def signed(lease: int) -> int:
+    """Return the number of a lease as a table holds it: the integers of SQLite have a sign."""
+    return lease - (lease >> 63 << 64)
 
 
 def is_text(data: bytes) -> bool:

@@ -24,7 +24,7 @@ from paxoskv.errors import (
 from paxoskv.kv import replies
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
-from paxoskv.net.checks import NUMBER_BITS, NUMBER_MAX, blob, items, number, text, words
+from paxoskv.net.checks import NUMBER_BITS, NUMBER_MAX, blob, items, lease_number, number, text, words
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.untrusted import shown
 
@@ -255,7 +255,8 @@ def record_fields(record: Any) -> tuple[Any, ...]:
     are_numbers = type(created) is type(modified) is type(version) is type(lease) is int
     if type(value) is not bytes or not are_numbers or (created | modified | version | lease) >> NUMBER_BITS:
         blob(value)
-        _numbers(fields[1:])
+        _numbers(fields[1:4])
+        lease_number(lease)
     return fields
 
 
@@ -273,8 +274,8 @@ def _entry(raw: Any) -> Entry:
 
 def _lease(raw: Any) -> LeaseInfo:
     """`[lease, ttl_ms, remaining_ms, key_count]`."""
-    lease, ttl_ms, remaining_ms, key_count = _numbers(_at_least(items(raw), 4)[:4])
-    return LeaseInfo(LeaseNumber(lease), ttl_ms / 1000, remaining_ms / 1000, key_count)
+    ttl_ms, remaining_ms, key_count = _numbers(_at_least(items(raw), 4)[1:4])
+    return LeaseInfo(LeaseNumber(lease_number(raw[0])), ttl_ms / 1000, remaining_ms / 1000, key_count)
 
 
 def _age_s(answer: tuple[Any, ...], at: int) -> float | None:
@@ -353,6 +354,9 @@ REFUSALS: dict[int, tuple[type[Refused | TooLarge], str]] = {
     ),
     replies.DENIED: (PermissionDenied, "no role of the user allows that, or nobody has logged in"),
     replies.NO_SUCH_USER: (Refused, "there is no such user, or no such role"),
+    replies.ALREADY_EXISTS: (Refused, "a user or a role of that name exists"),
+    replies.LEASE_EXISTS: (Refused, "a lease with that number exists"),
+    replies.KEY_NOT_FOUND: (Refused, "the key does not exist"),
     replies.FUTURE_REVISION: (FutureRevision, "the revision does not exist yet"),
 }
 """Reply code -> error and message."""

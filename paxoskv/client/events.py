@@ -12,7 +12,7 @@ from paxoskv.client.answers import record_fields
 from paxoskv.client.arguments import Interval
 from paxoskv.client.results import Entry
 from paxoskv.errors import PaxoskvError
-from paxoskv.kv.records import DEADLINE, HAS_EXPIRED
+from paxoskv.kv.records import has_expired
 from paxoskv.net.checks import blob, items, number
 from paxoskv.net.protocol import ProtocolError
 
@@ -52,7 +52,7 @@ class Event(NamedTuple):
     @property
     def has_expired(self) -> bool:
         """Whether the key is gone because its own time was over: see `ttl_s` of `put`."""
-        return self.entry is None and self.previous is not None and self.previous.lease >= DEADLINE | HAS_EXPIRED
+        return self.entry is None and self.previous is not None and has_expired(self.previous.lease)
 
     @property
     def is_create(self) -> bool:

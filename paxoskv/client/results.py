@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple, TypeVar, overload
 
 from paxoskv.client.steps import Operation
-from paxoskv.kv.records import DEADLINE
+from paxoskv.kv.records import is_deadline
 
 T = TypeVar("T")
 D = TypeVar("D")
@@ -40,7 +40,7 @@ class Entry(NamedTuple):
     @property
     def expires(self) -> bool:
         """Whether the key expires by itself, as it was put with `ttl_s`; `ttl` of a client tells when."""
-        return self.lease >= DEADLINE
+        return is_deadline(self.lease)
 
 
 class Entries(dict[bytes, Entry]):

@@ -20,5 +20,5 @@ the state consists of: `store` and `records` (keys and what they hold), `leases`
 cluster), `rights` (who may do what), `sessions` (who writes, expiry) and `kept_replies` (for retries), `history` (the
 last changes, for watches and the past), `digest` (how replicas compare), `snapshot` (all of it, in pieces), `founding`
 (what the log began with) and `milestones` (how it came here). Beside them: `queries` (reads of many keys), `limits`
-(the bounds of everything), `weights` (how long a command takes).
+(the bounds of everything), `weights` (how long a command takes), `access` (whether a user may run it).
 """

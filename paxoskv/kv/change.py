@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 
 from paxoskv.kv.leases import Leases
-from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
 from paxoskv.kv.operations import Operation
 from paxoskv.kv.records import VALUE, Record
 from paxoskv.kv.replies import LEASE_NOT_FOUND, REPLY_TOO_LARGE, TOO_MANY_KEYS, TOO_MANY_LEASE_KEYS, Refused
@@ -21,46 +21,44 @@ class Change:
     """Writes to the store at once, so that what follows sees it; `commit` makes it a revision, `undo` takes it back.
 
     A key may be written several times: it has one event, and its version grows by one.
-    packed: returns the record of a key as the store keeps it.
-    keys_left, bytes_left: how much more the command may look at, and return.
+    keys_left, bytes_left: how much more the command may look at, and return. bulk_left: see BULK_KEYS_MAX.
     now_ms: log time.
     index: of the operation of a transaction that runs, the nested ones counted; -1 while compares are decided.
     """
 
-    __slots__ = ("_leases", "_priors", "_store", "bytes_left", "index", "keys_left", "limits", "now_ms", "packed")
+    __slots__ = ("_leases", "_priors", "bulk_left", "bytes_left", "index", "keys_left", "limits", "now_ms", "store")
 
     def __init__(self, store: Store, leases: Leases, limits: KvLimits, now_ms: int) -> None:
-        self._store = store
+        self.store = store
         self._leases = leases
         self._priors: dict[bytes, bytes | None] = {}
         self.index = -1
         self.limits = limits
         self.now_ms = now_ms
-        self.packed = store.packed
         self.keys_left = limits.command_keys_max
+        self.bulk_left = BULK_KEYS_MAX
         self.bytes_left = limits.reply_bytes_max
 
     # Reads
 
     def get(self, key: bytes) -> Record | None:
         """Return the record of `key` as the change has left it, such that a reply may hold it."""
-        return self._store.lend(key)
+        return self.store.lend(key)
 
     def count(self, start: bytes, end: bytes) -> int:
         """Return how many keys an interval has."""
-        return self._store.count(start, end)
+        return self.store.count(start, end)
 
-    def keys(self, start: bytes, end: bytes) -> list[bytes]:
-        """Return all keys of an interval. Raises: Refused, TOO_MANY_KEYS."""
-        if self._store.count(start, end) > self.keys_left:
+    def first_keys(self, start: bytes, end: bytes, count: int) -> list[bytes]:
+        """Return the first keys of an interval."""
+        return list(islice(self.store.keys_between(start, end), count))
+
+    def spend(self, keys: int = 0, bulk: int = 0) -> None:
+        """Count keys against the limits of the command. Raises: Refused, TOO_MANY_KEYS."""
+        self.keys_left -= keys
+        self.bulk_left -= bulk
+        if self.keys_left < 0 or self.bulk_left < 0:
             raise Refused(TOO_MANY_KEYS)
-        return self.first_keys(start, end, self.keys_left, False)
-
-    def first_keys(self, start: bytes, end: bytes, limit: int, descending: bool) -> list[bytes]:
-        """Return at most `limit` keys of an interval, and no more than the command may look at."""
-        found = list(islice(self._store.keys_between(start, end, descending), min(limit, self.keys_left)))
-        self.keys_left -= len(found)
-        return found
 
     def has_room(self, key: bytes, record: Record) -> bool:
         """Whether the reply may hold this record too; if so, it is counted."""
@@ -87,20 +85,26 @@ class Change:
 
     def write(self, key: bytes, value: bytes, lease: int) -> None:
         """Set `key` to `value`. lease: that it has already, or a DEADLINE: nothing about it is to be checked."""
-        self._priors.setdefault(key, self._store.write(key, value, lease))
+        self._priors.setdefault(key, self.store.write(key, value, lease))
 
     def delete(self, key: bytes) -> bool:
         """Remove `key`; return whether it was there."""
-        prior = self._store.replace(key, None)
+        prior = self.store.replace(key, None)
         if prior is not None:
             self._priors.setdefault(key, prior)
         return prior is not None
 
+    def delete_all(self, keys: list[bytes]) -> None:
+        """Remove keys that exist."""
+        for key, prior in self.store.remove(keys).items():
+            self._priors.setdefault(key, prior)
+
     def _check_lease(self, lease: int, key: bytes) -> None:
         if lease not in self._leases:
             raise Refused(LEASE_NOT_FOUND)
-        keys = self._store.leased(lease)
-        if len(keys) >= self.limits.lease_keys_max and key not in keys:
+        keys = self.store.leased(lease)
+        keys_max = BULK_KEYS_MAX if self._leases.is_shared(lease) else self.limits.lease_keys_max
+        if len(keys) >= keys_max and key not in keys:
             raise Refused(TOO_MANY_LEASE_KEYS)
 
     # The end
@@ -108,9 +112,9 @@ class Change:
     def commit(self) -> None:
         """Make what was written one revision; if nothing was, there is none."""
         if self._priors:
-            self._store.seal(self._priors)
+            self.store.seal(self._priors)
 
     def undo(self) -> None:
         """Leave the store as it was."""
         for key, prior in self._priors.items():
-            self._store.replace(key, prior)
+            self.store.replace(key, prior)

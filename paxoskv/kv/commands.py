@@ -9,6 +9,8 @@ A command is a msgpack array; fields are only ever appended, operations and cond
     [CLOSE_SESSION, session, seq, acked]
     [op,            session, seq, acked, argument, ...]                  any other of the `operations` on keys
     [GRANT,         session, seq, acked, ttl_ms]
+    [GRANT_WITH,    session, seq, acked, ttl_ms, lease, options]         lease: its number, or 0 for the next free one
+    [FIRST_REVISION, 0, 0, 0]
     [KEEP_ALIVE,    0, 0, 0, [lease, ...]]
     [REVOKE,        session, seq, acked, lease]
     [EXTEND,        0, 0, 0]                                             a new leader's own: no client may send it
@@ -41,6 +43,8 @@ from paxoskv.kv.limits import ITEMS_MAX, KvLimits
 from paxoskv.kv.members import Member, check_members
 from paxoskv.kv.operations import (
     DELETE as DELETE,
+    ETCD,
+    LEASE_MAX,
     NUMBER_MAX as NUMBER_MAX,
     OPERATIONS,
     PUT as PUT,
@@ -53,6 +57,7 @@ from paxoskv.kv.operations import (
     check_size,
     check_transaction,
 )
+from paxoskv.kv.records import is_deadline
 from paxoskv.kv.rights import NAME_CHARS_MAX, Action, check_action, is_name
 from paxoskv.packing import pack
 from paxoskv.untrusted import shown, unpack
@@ -67,9 +72,13 @@ EXTEND: Final = 14
 COMPACT: Final = 15
 RESUME: Final = 18
 MEMBERS: Final = 19
+GRANT_WITH: Final = 21
+FIRST_REVISION: Final = 22
 GOVERN: Final = 40
 ON_BEHALF: Final = 41
 
+SHARED = 1
+"""Of GRANT_WITH: the lease has no owner, and holds up to BULK_KEYS_MAX keys."""
 
 EXPECT_VALUE = 0
 """The key exists and holds exactly the operand, bytes."""
@@ -107,6 +116,8 @@ FORMS: Final[dict[int, Form]] = {
     CLOSE_SESSION: Form("close session", 0),
     TXN: Form("transaction", 3),
     GRANT: Form("grant", 1),
+    GRANT_WITH: Form("grant with options", 3, feature=ETCD),
+    FIRST_REVISION: Form("first revision", 0, has_session=False, feature=ETCD),
     KEEP_ALIVE: Form("keep alive", 1, has_session=False),
     REVOKE: Form("revoke", 1),
     EXTEND: Form("extend all leases", 0, has_session=False),
@@ -133,7 +144,7 @@ _read_newer = Decoder(tuple[int, _Number, tuple[bytes, ...], tuple[str, ...]]).d
 _read_put = Decoder(
     tuple[int, _Positive, _Positive, _Number, Annotated[bytes, Meta(min_length=1)], bytes, _Number]
 ).decode
-_NUMBERS = {GRANT: ("time to live in ms", 1), REVOKE: ("lease", 1), COMPACT: ("revision", 0)}
+_NUMBERS = {GRANT: ("time to live in ms", 1), COMPACT: ("revision", 0)}
 
 
 Fields = tuple[Any, ...]
@@ -232,6 +243,11 @@ def revoke(session: int, seq: int, acked: int, lease: int) -> bytes:
     return pack((REVOKE, session, seq, acked, lease))
 
 
+def first_revision() -> bytes:
+    """Move a store at revision 0 to revision 1, where etcd begins."""
+    return pack((FIRST_REVISION, 0, 0, 0))
+
+
 def extend() -> bytes:
     """Let every lease live for its whole time again: a new leader's first command (P18)."""
     return pack((EXTEND, 0, 0, 0))
@@ -324,10 +340,9 @@ def _check_limits(command: bytes, fields: Fields, limits: KvLimits) -> None:
         raise BadCommand("only a new leader extends all leases: keep alive those that are yours")
     if op == MEMBERS:
         raise BadCommand("only a leader changes members: ask it to")
-    if op == GRANT and not limits.lease_ttl_ms_min <= fields[4] <= limits.lease_ttl_ms_max:
-        raise BadCommand(
-            f"a lease lives for {limits.lease_ttl_ms_min} to {limits.lease_ttl_ms_max} ms, not {fields[4]}"
-        )
+    if op in (GRANT, GRANT_WITH) and not limits.lease_ttl_ms_min <= fields[4] <= limits.lease_ttl_ms_max:
+        least, most = limits.lease_ttl_ms_min, limits.lease_ttl_ms_max
+        raise BadCommand(f"a lease lives for {least} to {most} ms, not {fields[4]}")
     if op == KEEP_ALIVE and len(fields[4]) > limits.keep_alive_leases_max:
         raise CommandTooLarge(f"{len(fields[4])} leases at once: at most {limits.keep_alive_leases_max} are allowed")
 
@@ -353,8 +368,10 @@ def decode_command(command: bytes, is_within: bool = False) -> Fields:
     op, session, seq, acked = fields[:4]
     if not (type(op) is type(session) is type(seq) is type(acked) is int):
         raise BadCommand(f"operation, session, seq and acked are numbers, not {', '.join(map(shown, fields[:4]))}")
-    if _FIELD_COUNTS.get(op) != len(fields):
-        raise _bad_operation(op, len(fields))
+    if op not in _FIELD_COUNTS:
+        raise BadCommand(f"unknown operation {op}: a newer version may know it")
+    if _FIELD_COUNTS[op] != len(fields):
+        raise BadCommand(f"operation {op} has {_FIELD_COUNTS[op]} fields, not {len(fields)}")
     if not session and op in _WITHOUT_SESSION:
         if seq or acked:
             raise BadCommand(f"seq and acked of operation {op} are 0, not {seq}, {acked}")
@@ -414,8 +431,14 @@ def _check_fields(fields: Fields) -> None:
     elif op in _NUMBERS:
         name, least = _NUMBERS[op]
         check_number(name, fields[4], least)
-    elif op == KEEP_ALIVE:
-        _check_leases(fields[4])
+    elif op in (KEEP_ALIVE, REVOKE):
+        _check_leases(fields[4] if op == KEEP_ALIVE else fields[4:])
+    elif op == GRANT_WITH:
+        check_number("time to live in ms", fields[4], 1)
+        check_number("lease", fields[5], 0, LEASE_MAX)
+        check_number("options", fields[6], 0, SHARED)
+        if is_deadline(fields[5]):
+            raise BadCommand(f"lease {fields[5]} is reserved for keys that expire by themselves: choose another number")
     elif op == GOVERN:
         check_action(fields[4])
     elif op == RESUME:
@@ -432,7 +455,7 @@ def _check_leases(leases: Any) -> None:
     if not leases:
         raise BadCommand("no lease to keep alive was named")
     for lease in leases:
-        check_number("lease", lease, 1)
+        check_number("lease", lease, 1, LEASE_MAX)
 
 
 def _check_condition(condition: Any, operand: Any) -> None:
@@ -446,17 +469,8 @@ def _check_condition(condition: Any, operand: Any) -> None:
         raise BadCommand(f"the expected revision is a number from 0 to 2**63 - 1, not {shown(operand)}")
 
 
-def _bad_operation(op: int, field_count: int) -> BadCommand:
-    if op not in _FIELD_COUNTS:
-        return BadCommand(f"unknown operation {op}: a newer version may know it")
-    return BadCommand(f"operation {op} has {_FIELD_COUNTS[op]} fields, not {field_count}")
-
-
 def _value_too_large(what: str, value: bytes, limits: KvLimits) -> CommandTooLarge:
     return CommandTooLarge(f"the {what} has {len(value)} bytes: at most {limits.value_bytes_max} are allowed")
-
-
-# Batches
 
 
 def encode_batch(elapsed_ms: int, commands: Sequence[bytes], features: Sequence[str] = ()) -> bytes:

@@ -33,9 +33,9 @@ def of_record(key: bytes, value: bytes, created: int, modified: int, version: in
     return checksum * checksum
 
 
-def of_lease(lease: int, ttl_ms: int, expires_ms: int) -> int:
+def of_lease(lease: int, ttl_ms: int, expires_ms: int, is_shared: int = 0) -> int:
     """Return the digest of one lease."""
-    return mix(mix(lease, ttl_ms), expires_ms)
+    return mix(mix(lease, ttl_ms), expires_ms) ^ is_shared
 
 
 def of_state(history: int, *numbers: int) -> str:

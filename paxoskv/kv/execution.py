@@ -8,10 +8,13 @@ from typing import Any
 
 from paxoskv.kv.change import Change, Found
 from paxoskv.kv.leases import Leases
-from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.limits import SORTED_BYTES_PER_KEY, KvLimits
 from paxoskv.kv.operations import (
     ABSENT,
     APPEND,
+    BULK,
+    BY_KEY,
+    BY_VALUE,
     COUNT_ONLY,
     DELETE,
     DELETE_RANGE,
@@ -25,21 +28,24 @@ from paxoskv.kv.operations import (
     KEEP_LEASE,
     KEEP_VALUE,
     KEYS_ONLY,
+    MUST_EXIST,
     PREVIOUS,
     PUT,
     PUT_WITH,
     RANGE,
+    RANGE_WITH,
     TXN,
     Compare,
     Operation,
 )
-from paxoskv.kv.records import DEADLINE, LEASE, VALUE, Record, header, value_head
+from paxoskv.kv.queries import Query, ordered, scan
+from paxoskv.kv.records import DEADLINE, HEADER_BYTES, LEASE, VALUE, Record, header, lend, unpack_bare, value_head
 from paxoskv.kv.replies import (
     APPLIED,
     COMPARE_FAILED,
+    KEY_NOT_FOUND,
     NOT_A_NUMBER,
     NUMBER_OVERFLOW,
-    TOO_MANY_KEYS,
     VALUE_TOO_LARGE,
     Refused,
 )
@@ -96,7 +102,9 @@ def _decide(change: Change, operation: Operation) -> Operation:
     _, compares, then, otherwise = operation
     succeeded = 1
     for compare in compares:
-        if not _holds(change, compare):
+        if compare[3] is not None and compare[0] != ABSENT:
+            change.spend(change.count(compare[2], compare[3]))
+        if not holds(change.store, compare):
             succeeded = 0
             break
     branch = then if succeeded else otherwise
@@ -116,23 +124,16 @@ def _carry_out(change: Change, decided: Operation) -> tuple[int, tuple[Any, ...]
 # Compares
 
 
-def _holds(change: Change, compare: Compare) -> bool:
-    """Whether a compare holds for the state as it is. Raises: Refused, if its interval has too many keys."""
+def holds(store: Store, compare: Compare) -> bool:
+    """Whether a compare holds now. Every key of an interval has to pass; an empty one counts as an absent key."""
     target, relation, start, end, operand = compare
     if end is None:
-        return _holds_for(change.packed(start), target, relation, operand)
-    return _holds_between(change, compare, start, end)
-
-
-def _holds_between(change: Change, compare: Compare, start: bytes, end: bytes) -> bool:
-    """Whether a compare holds for every key of an interval; one without keys counts as an absent key."""
-    target, relation, *_, operand = compare
-    if target == ABSENT:
-        return (change.count(start, end) == 0) == (relation == EQUAL)
-    keys = change.keys(start, end)
-    if not keys:
+        return _holds_for(store.packed(start), target, relation, operand)
+    if not store.count(start, end):
         return _holds_for(None, target, relation, operand)
-    return all(_holds_for(change.packed(key), target, relation, operand) for key in keys)
+    if target == ABSENT:
+        return relation != EQUAL
+    return all(_holds_for(store.packed(key), target, relation, operand) for key in store.keys_between(start, end))
 
 
 def _holds_for(packed: bytes | None, target: int, relation: int, operand: Any) -> bool:
@@ -213,6 +214,8 @@ def _append(change: Change, operation: Operation) -> int:
 def _put_with(change: Change, operation: Operation) -> tuple[int, Record | None]:
     _, key, value, lease, options = operation
     record = change.get(key)
+    if options & MUST_EXIST and record is None:
+        raise Refused(KEY_NOT_FOUND)
     unwanted = IF_ABSENT if record is not None else IF_PRESENT
     if options & unwanted:
         return 0, change.give(key, record)
@@ -230,12 +233,15 @@ def _put_with(change: Change, operation: Operation) -> tuple[int, Record | None]
 def _delete_range(change: Change, operation: Operation) -> tuple[Any, ...]:
     _, start, end, limit, options = operation
     total = change.count(start, end)
-    if not limit and total > change.keys_left:
-        raise Refused(TOO_MANY_KEYS)
-    keys = change.first_keys(start, end, limit or total, False)
+    if options & BULK:
+        count = min(total, limit or total)
+        change.spend(bulk=count)
+    else:
+        count = min(total, limit, change.keys_left) if limit else total
+        change.spend(count)
+    keys = change.first_keys(start, end, count)
     previous = tuple([(key, change.give(key, change.get(key))) for key in keys]) if options & PREVIOUS else ()
-    for key in keys:
-        change.delete(key)
+    change.delete_all(keys)
     return len(keys), int(total > len(keys)), previous
 
 
@@ -245,14 +251,42 @@ def _range(change: Change, operation: Operation) -> tuple[int, int, tuple[Found,
     if options & COUNT_ONLY:
         return total, 0, ()
     told: list[Found] = []
-    for key in change.first_keys(start, end, limit or total, bool(options & DESCENDING)):
-        record = change.get(key)
-        assert record is not None, f"{key!r} is in the order of the keys, but has no record"
-        shown = (b"", *record[1:]) if options & KEYS_ONLY else record
+    query = Query(start, end, limit, descending=bool(options & DESCENDING), scan_max=change.keys_left)
+    found, _ = scan(change.store, query)
+    change.spend(len(found))
+    for key, packed in found:
+        shown = unpack_bare(packed) if options & KEYS_ONLY else lend(packed)
         if not change.has_room(key, shown):
             break
         told.append((key, shown))
     return len(told), int(total > len(told)), tuple(told)
+
+
+def _range_with(change: Change, operation: Operation) -> tuple[Any, ...]:
+    """Unlike RANGE, it is refused if the reply cannot hold all that was asked for."""
+    start, end, limit, options, order = operation[1:6]
+    total = change.count(start, end)
+    if options & COUNT_ONLY:
+        return total, 0, ()
+    query = Query(
+        start,
+        end,
+        limit,
+        descending=bool(options & DESCENDING),
+        modified=operation[6:8],
+        created=operation[8:10],
+        scan_max=total,
+        order=order,
+    )
+    change.spend(bulk=total if order != BY_KEY or query.is_filtered else min(total, limit or total))
+    found, following = scan(change.store, query)
+    if order == BY_VALUE:
+        change.spend(bulk=sum([len(packed) - HEADER_BYTES for _, packed in found]) // SORTED_BYTES_PER_KEY)
+    chosen = ordered(found, query)
+    change.spend(len(chosen))
+    show = unpack_bare if options & KEYS_ONLY else lend
+    records = tuple([(key, change.give(key, show(packed))) for key, packed in chosen])
+    return total, int(following is not None or len(chosen) < len(found)), records
 
 
 _OPERATIONS: dict[int, Callable[[Change, Operation], Any]] = {
@@ -264,6 +298,7 @@ _OPERATIONS: dict[int, Callable[[Change, Operation], Any]] = {
     PUT_WITH: _put_with,
     GET: _get,
     RANGE: _range,
+    RANGE_WITH: _range_with,
 }
 
 _STEPS = {**_OPERATIONS, TXN: _carry_out}

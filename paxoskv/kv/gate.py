@@ -18,7 +18,10 @@ from paxoskv.kv.commands import (
     FORMS,
     GOVERN,
     GRANT,
+    GRANT_WITH,
+    KEEP_ALIVE,
     OPEN_SESSION,
+    REVOKE,
     BadCommand,
     Decoded,
     Fields,
@@ -29,7 +32,7 @@ from paxoskv.kv.commands import (
     on_behalf,
 )
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import NEWER_TARGETS, OPERATIONS, features_of
+from paxoskv.kv.operations import ETCD, NEWER_TARGETS, NUMBER_MAX, OPERATIONS, features_of
 from paxoskv.untrusted import shown
 
 FEATURES: Final = frozenset(
@@ -63,7 +66,7 @@ def admit(
     Raises: BadCommand, or CommandTooLarge for a key or a value beyond `limits` (H1, H3).
     """
     fields = check(command, limits, is_forwarded)
-    if user is not None and (has_users or fields[0] in (OPEN_SESSION, GRANT)):
+    if user is not None and (has_users or fields[0] in (OPEN_SESSION, GRANT, GRANT_WITH)):
         command, fields = on_behalf(user, command, fields)
     return Entry((command, fields))
 
@@ -80,6 +83,8 @@ def features_needed(fields: Fields) -> frozenset[str]:
         return frozenset(features_of((op, *fields[4:])))
     if op == GOVERN:
         return rights.features_of(fields[4])
+    if (op == REVOKE and fields[4] > NUMBER_MAX) or (op == KEEP_ALIVE and max(fields[4]) > NUMBER_MAX):
+        return frozenset((ETCD,))
     feature = FORMS[op].feature
     return frozenset((feature,)) if feature else frozenset()
 

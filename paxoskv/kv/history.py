@@ -10,6 +10,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
+from operator import itemgetter
 from typing import Any
 
 from sortedcontainers import SortedDict
@@ -182,6 +183,7 @@ class History:
         priors: the keys in order, each with its record before. present: returns the record of a key now.
         """
         kept: list[KeptEvent] = []
+        deleted: list[tuple[bytes, int]] = []
         size_bytes = 0
         for key, before in priors:
             packed = present(key)
@@ -189,11 +191,14 @@ class History:
                 size_bytes += len(key) + len(before)
                 kept.append((key, packed, before))
                 if packed is None:
-                    self._bury(key, revision)
+                    deleted.append((key, revision))
             elif packed is not None:
                 size_bytes += len(key)
                 kept.append((key, packed, None))
                 self._graves.pop(key, None)
+        if deleted:
+            self._graves.update(deleted)
+            self._tail.deleted += deleted
         self._fresh += kept[0] if len(kept) == 1 else (tuple(kept), None, None)
         self._tail.events += max(0, len(kept) - 1)
         self._tail.bytes += size_bytes
@@ -209,10 +214,6 @@ class History:
         self.compacted_revision = max(self.compacted_revision, revision)
         while self._older and self._older[0].last <= revision:
             self._drop_oldest()
-
-    def _bury(self, key: bytes, revision: int) -> None:
-        self._graves[key] = revision
-        self._tail.deleted.append((key, revision))
 
     def _begin_segment(self) -> None:
         """Close the newest segment, and make room for another one within the bounds.
@@ -352,7 +353,7 @@ class History:
         """
         if first <= self.compacted_revision:
             raise Compacted(first, self.compacted_revision)
-        yield from _between(self._segments_after(first - 1), first, last)
+        yield from filter(itemgetter(1), _between(self._segments_after(first - 1), first, last))
 
     def _segments_after(self, revision: int) -> Iterator[Segment]:
         """Yield those that have a later revision than this."""
@@ -360,12 +361,10 @@ class History:
 
 
 def _between(segments: Iterable[Segment], first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
-    """Yield the revisions from `first` to `last` that have events, as far as they are in these segments."""
+    """Yield the revisions from `first` to `last` with their events, as far as they are in these segments."""
     for segment in segments:
         for revision in range(max(first, segment.first), min(last, segment.last) + 1):
-            events = segment.kept(revision)
-            if events:
-                yield revision, events
+            yield revision, segment.kept(revision)
 
 
 def told(kept: KeptEvent) -> Event:

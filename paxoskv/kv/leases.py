@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from heapq import heapify, heappop, heappush, heapreplace
 from itertools import islice
 from typing import NamedTuple
@@ -11,7 +11,7 @@ from sortedcontainers import SortedDict
 
 from paxoskv.kv.digest import MASK, of_lease
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import DEADLINE
+from paxoskv.kv.records import DEADLINE, is_deadline
 from paxoskv.kv.store import Store
 
 REMAINDER_MS_MIN = 2000
@@ -32,9 +32,10 @@ class LeaseView(NamedTuple):
 class _Lease:
     """ttl_ms: how long it lives after a grant or a renewal. expires_ms: at this log time alive, but not later."""
 
-    __slots__ = ("expires_ms", "ttl_ms")
+    __slots__ = ("expires_ms", "is_shared", "ttl_ms")
 
-    def __init__(self, ttl_ms: int, expires_ms: int) -> None:
+    def __init__(self, ttl_ms: int, expires_ms: int, is_shared: int = 0) -> None:
+        self.is_shared = is_shared
         self.ttl_ms = ttl_ms
         self.expires_ms = expires_ms
 
@@ -42,7 +43,7 @@ class _Lease:
 class Leases:
     """The leases that are alive, and the end of those that are not.
 
-    granted: how many there were so far, which is the id of the newest; ids are never reused. contents: digest of all.
+    granted: the last id that was chosen here; only a client can choose an id again. contents: digest of all.
     A lease exists until `expire` or `revoke` removes it together with its keys, whatever the time (P18, P26).
     on_end: hears of every lease that ends.
     """
@@ -70,16 +71,15 @@ class Leases:
 
     # What commands do
 
-    def grant(self, ttl_ms: int, now_ms: int) -> int | None:
-        """Return the id of a new lease, None if there is no room for one."""
+    def grant(self, ttl_ms: int, now_ms: int, lease_id: int = 0, is_shared: int = 0) -> int | None:
+        """Return the id of a new lease, None if there is no room for one. lease_id: a free one, or 0 for the next."""
         if len(self._by_id) >= self._limits.leases_max:
             return None
-        self.granted += 1
-        lease = _Lease(ttl_ms, now_ms + ttl_ms)
-        self._by_id[self.granted] = lease
-        self.contents = (self.contents + _digest(self.granted, lease)) & MASK
-        heappush(self._due, (lease.expires_ms, self.granted))
-        return self.granted
+        while not lease_id or lease_id in self._by_id:
+            self.granted += 1
+            lease_id = self.granted
+        self.take([(lease_id, ttl_ms, now_ms + ttl_ms, is_shared)])
+        return lease_id
 
     def renew(self, lease_id: int, now_ms: int) -> int:
         """Let a lease live for its whole time from now on; return that time in ms, 0 if there is no such lease."""
@@ -120,7 +120,7 @@ class Leases:
             heapify(self._due)
         keys = list(self._store.leased(lease_id))
         if keys:
-            self._store.seal({key: self._store.replace(key, None) for key in keys})
+            self._store.seal(self._store.remove(keys))
         return len(keys)
 
     # What time does
@@ -165,25 +165,37 @@ class Leases:
 
     # The whole of it
 
-    def held(self) -> Iterator[tuple[int, int, int]]:
+    def held(self) -> Iterator[tuple[int, ...]]:
         """Yield id, time to live and expiry of every lease as they are now, whatever happens to them meanwhile."""
         ids = list(self._by_id)
         leases = list(map(self._by_id.get, ids))
         expiries_ms = [lease.expires_ms for lease in leases]  # all of a lease that changes
-        return ((one, lease.ttl_ms, end_ms) for one, lease, end_ms in zip(ids, leases, expiries_ms, strict=True))
+        return (
+            (one, lease.ttl_ms, end_ms, 1) if lease.is_shared else (one, lease.ttl_ms, end_ms)
+            for one, lease, end_ms in zip(ids, leases, expiries_ms, strict=True)
+        )
 
-    def take(self, held: Iterable[tuple[int, int, int]]) -> None:
-        """Begin with these leases."""
-        for lease_id, ttl_ms, expires_ms in held:
-            self._by_id[lease_id] = lease = _Lease(ttl_ms, expires_ms)
+    def take(self, held: Iterable[tuple[int, ...]]) -> None:
+        """Add leases, each as `held` yields it."""
+        for lease_id, *fields in held:
+            self._by_id[lease_id] = lease = _Lease(*fields)
             self.contents = (self.contents + _digest(lease_id, lease)) & MASK
-            heappush(self._due, (expires_ms, lease_id))
+            heappush(self._due, (lease.expires_ms, lease_id))
 
     # What readers ask
 
+    def is_shared(self, lease_id: int) -> bool:
+        """Whether a lease exists and was granted without an owner."""
+        lease = self._by_id.get(lease_id)
+        return lease is not None and bool(lease.is_shared)
+
+    def keys(self, lease_id: int) -> Collection[bytes]:
+        """Return the keys that a lease holds, in no particular order."""
+        return self._store.leased(lease_id)
+
     def view(self, lease_id: int, now_ms: int) -> LeaseView | None:
         """Return what there is to know of a lease, None if there is no such lease; a deadline is that of one key."""
-        if lease_id >= DEADLINE:
+        if is_deadline(lease_id):
             return LeaseView(lease_id, 0, max(0, lease_id - DEADLINE - now_ms), 1)
         lease = self._by_id.get(lease_id)
         if lease is None:
@@ -197,4 +209,4 @@ class Leases:
 
 
 def _digest(lease_id: int, lease: _Lease) -> int:
-    return of_lease(lease_id, lease.ttl_ms, lease.expires_ms)
+    return of_lease(lease_id, lease.ttl_ms, lease.expires_ms, lease.is_shared)

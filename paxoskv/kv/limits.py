@@ -8,6 +8,11 @@ ITEMS_MAX = 1024
 """Items of any array inside a command that a decoder accepts: more never enter any log (H3)."""
 DEPTH_MAX = 8
 """Transactions within one another that a decoder accepts."""
+BULK_KEYS_MAX = 50_000
+"""Keys that one command sorts, filters or deletes in bulk, and that a shared lease holds. It decides what commands in
+the log do, so it never changes. Deleting so many takes about 0.15 s, well below an election timeout (P42)."""
+SORTED_BYTES_PER_KEY = 512
+"""Sorting by value copies the values: so many bytes count as one more key."""
 
 _READABLE_MAX = {"txn_operations_max": ITEMS_MAX, "txn_depth_max": DEPTH_MAX, "keep_alive_leases_max": ITEMS_MAX}
 
@@ -37,7 +42,7 @@ class KvLimits:
 
     batch_commands_max, batch_bytes_max: of one slot; a single larger command still gets a slot of its own.
     command_bytes_max:        of one command.
-    txn_operations_max:       of a transaction, both branches and nested ones included; and as many compares.
+    txn_operations_max:       in the longer branch of a transaction, nested ones included; and as many compares.
     txn_depth_max:            transactions within one another; 1 allows no nested one.
     lease_ttl_ms_min, lease_ttl_ms_max: time to live that a lease may have.
     keep_alive_leases_max:    renewed by one command.
@@ -67,18 +72,18 @@ class KvLimits:
     """
 
     key_bytes_max: int = 4096
-    value_bytes_max: int = 1 << 20
+    value_bytes_max: int = 3 << 19
     batch_commands_max: int = 4096
     batch_bytes_max: int = 1 << 20
     sessions_max: int = 10_000
     session_replies_max: int = 1024
     session_reply_bytes_max: int = 16 << 20
     session_idle_ms: int = 600_000
-    command_bytes_max: int = 3 << 19
+    command_bytes_max: int = (3 << 19) + (64 << 10)
     txn_operations_max: int = 128
-    txn_depth_max: int = 4
+    txn_depth_max: int = DEPTH_MAX
     lease_ttl_ms_min: int = 500
-    lease_ttl_ms_max: int = 365 * 24 * 3_600_000
+    lease_ttl_ms_max: int = 9_000_000_000_000
     keep_alive_leases_max: int = 1024
     leases_max: int = 50_000
     lease_keys_max: int = 4096

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 from zlib import crc32
 
-from paxoskv.kv import digest, milestones, queries
+from paxoskv.kv import access, digest, milestones, queries
 from paxoskv.kv.commands import (
     ABSENT,
     CARRIED_OUT,
@@ -17,14 +17,17 @@ from paxoskv.kv.commands import (
     DELETE,
     EXPECT_VALUE,
     EXTEND,
+    FIRST_REVISION,
     GOVERN,
     GRANT,
+    GRANT_WITH,
     KEEP_ALIVE,
     MEMBERS,
     OPEN_SESSION,
     PUT,
     RESUME,
     REVOKE,
+    SHARED,
     Decoded,
     Fields,
     user_of,
@@ -42,6 +45,7 @@ from paxoskv.kv.replies import (
     COMPARE_FAILED,
     DENIED,
     FUTURE_REVISION,
+    LEASE_EXISTS,
     LEASE_NOT_FOUND,
     MEMBERS_CHANGED,
     SEQ_ACKNOWLEDGED,
@@ -51,7 +55,7 @@ from paxoskv.kv.replies import (
     TOO_MANY_SESSIONS,
     Reply,
 )
-from paxoskv.kv.rights import READ, WRITE, Rights, leases_of, needs_of
+from paxoskv.kv.rights import Rights
 from paxoskv.kv.sessions import Sessions
 from paxoskv.kv.snapshot import EVENT_BYTES_MAX, BadSnapshot, Form, Loading, Snapshot, translated
 from paxoskv.kv.store import Store
@@ -237,12 +241,6 @@ class Machine:
         """Index a piece of the history for reads at a revision; return whether one was left, see `History.prepare`."""
         return self._store.history.prepare(revision)
 
-    def range(
-        self, start: bytes, end: bytes, limit: int, keys_only: bool, bytes_max: int
-    ) -> tuple[list[tuple[bytes, Record]], bool]:
-        """Return a page of records, and whether more are left: see `Store.range`."""
-        return self._store.range(start, end, limit, keys_only, bytes_max)
-
     def query(self, query: queries.Query) -> queries.Page:
         """Return a page of records, now or at a past revision. Raises: Compacted, FutureRevision."""
         return queries.read(self._store, query)
@@ -263,6 +261,10 @@ class Machine:
     def leased(self, lease: int) -> Collection[bytes]:
         """Return the keys that a lease holds, in no particular order."""
         return self._store.leased(lease)
+
+    def may_use_lease(self, user: str | None, lease: int) -> bool:
+        """Whether a user may attach keys to a lease, renew it and revoke it."""
+        return access.may_use_lease(self.rights, self._leases, user, lease)
 
     def lease_ids(self, after: int, limit: int) -> list[int]:
         """Return at most `limit` ids of leases above `after`, ascending."""
@@ -354,29 +356,12 @@ class Machine:
             return session.reply(seq)
         if seq != session.acked + 1 and not self._sessions.has_room(session):
             return self._reply(TOO_MANY_REPLIES)
-        reply = self._reply(DENIED) if rights.is_enforced and not self._may(fields) else _WRITES[op](self, fields)
+        is_denied = rights.is_enforced and not access.may(rights, self._leases, fields)
+        reply = self._reply(DENIED) if is_denied else _WRITES[op](self, fields)
         session.keep(seq, reply)
         return reply
 
     # Who may
-
-    def _may(self, fields: Fields) -> bool:
-        """Whether the user whose command it is may do all that it does. Whoever may not change it learns nothing."""
-        op, user, rights = fields[0], user_of(fields), self.rights
-        if rights.is_admin(user):
-            return True
-        if op == GOVERN:
-            return rights.may_change(user, fields[4])
-        if user not in rights.users or op == COMPACT:
-            return False
-        if op in (CLOSE_SESSION, GRANT, REVOKE):  # the session and the lease are the user's own
-            return True
-        if op == CAS:
-            key = fields[4]
-            return all(rights.allows(user, access, key, key + b"\0") for access in (READ, WRITE))
-        operation = fields[:1] + fields[4:]
-        leases = all(rights.owns(user, LEASE, lease) for lease in leases_of(operation))
-        return leases and rights.allows_all(user, needs_of(operation))
 
     def _govern(self, fields: Fields) -> Reply:
         return self._reply(self.rights.change(user_of(fields), fields[4]))
@@ -417,6 +402,11 @@ class Machine:
         """Execute an operation or a transaction of `paxoskv.kv.operations`."""
         return self._reply(*execute(self._store, self._leases, self._limits, self.now_ms, fields[:1] + fields[4:]))
 
+    def _first_revision(self, fields: Fields) -> Reply:
+        if not self._store.revision:
+            self._store.seal({})
+        return self._reply(APPLIED)
+
     def _compact(self, fields: Fields) -> Reply:
         if fields[4] > self._store.revision:
             return self._reply(FUTURE_REVISION)
@@ -426,24 +416,22 @@ class Machine:
     # Leases
 
     def _grant(self, fields: Fields) -> Reply:
-        lease = self._leases.grant(fields[4], self.now_ms)
+        chosen, options = fields[5:] or (0, 0)
+        if chosen in self._leases:
+            return self._reply(LEASE_EXISTS)
+        lease = self._leases.grant(fields[4], self.now_ms, chosen, options & SHARED)
         if lease is None:
             return self._reply(TOO_MANY_LEASES)
-        self.rights.own(user_of(fields), LEASE, lease)
+        self.rights.own(None if options & SHARED else user_of(fields), LEASE, lease)
         return self._reply(APPLIED, lease, fields[4])
 
     def _keep_alive(self, fields: Fields) -> Reply:
-        user, rights = user_of(fields), self.rights
-        known = [rights.owns(user, LEASE, lease) or rights.is_admin(user) for lease in fields[4]]
-        renewed = [
-            self._leases.renew(lease, self.now_ms) if own else 0 for lease, own in zip(fields[4], known, strict=True)
-        ]
-        return self._reply(APPLIED, tuple(renewed))
+        allowed = [lease for lease in dict.fromkeys(fields[4]) if self.may_use_lease(user_of(fields), lease)]
+        ttls_ms = {lease: self._leases.renew(lease, self.now_ms) for lease in allowed}
+        return self._reply(APPLIED, tuple([ttls_ms.get(lease, 0) for lease in fields[4]]))
 
     def _revoke(self, fields: Fields) -> Reply:
-        user, rights = user_of(fields), self.rights
-        is_own = rights.owns(user, LEASE, fields[4]) or rights.is_admin(user)
-        deleted = self._leases.revoke(fields[4]) if is_own else None
+        deleted = self._leases.revoke(fields[4]) if self.may_use_lease(user_of(fields), fields[4]) else None
         if deleted is None:
             return self._reply(LEASE_NOT_FOUND)
         return self._reply(APPLIED, deleted)
@@ -473,6 +461,7 @@ _WRITES: dict[int, Callable[[Machine, Fields], Reply]] = {
     CLOSE_SESSION: Machine._close_session,
     **dict.fromkeys(CARRIED_OUT, Machine._operate),
     GRANT: Machine._grant,
+    GRANT_WITH: Machine._grant,
     REVOKE: Machine._revoke,
     COMPACT: Machine._compact,
     GOVERN: Machine._govern,
@@ -480,6 +469,7 @@ _WRITES: dict[int, Callable[[Machine, Fields], Reply]] = {
 _WITHOUT_SESSION: dict[int, Callable[[Machine, Fields], Reply]] = {
     OPEN_SESSION: Machine._open_session,
     KEEP_ALIVE: Machine._keep_alive,
+    FIRST_REVISION: Machine._first_revision,
     EXTEND: Machine._extend,
     RESUME: Machine._resume,
     MEMBERS: Machine._change_members,

@@ -10,6 +10,8 @@ An operation is `(op, argument, ...)`, its number and arguments those of the com
     (PUT_WITH, key, value, lease, options)          (written, record)    record: the previous one, if asked or failed
     (GET, key)                                      record or None       only in transactions
     (RANGE, start, end, limit, options)             (count, more, records)   only in transactions
+    (RANGE_WITH, start, end, limit, options, order, modified_min, modified_max, created_min, created_max)
+                                                    (total, more, records)   only in transactions
     (TXN, compares, then, otherwise)                (succeeded, results)
 
 On the right is the result that the reply of the transaction holds for it; records are `((key, record), ...)`.
@@ -51,6 +53,7 @@ APPEND: Final = 9
 PUT_WITH: Final = 10
 GET: Final = 16
 RANGE: Final = 17
+RANGE_WITH: Final = 20
 
 VALUE, VERSION, CREATED, MODIFIED, LEASE, ABSENT = range(6)
 EQUAL, NOT_EQUAL, LESS, GREATER = range(4)
@@ -65,19 +68,28 @@ IF_PRESENT = 8
 EXPIRES = 16
 """Of PUT_WITH: the key expires by itself; the field of the lease is its time to live in ms."""
 KEEP_VALUE = 32
-"""Of PUT_WITH, with IF_PRESENT: the key keeps the value it has, and the field is empty."""
+"""Of PUT_WITH, with IF_PRESENT or MUST_EXIST: the key keeps the value it has, and the field is empty."""
+MUST_EXIST = 64
+"""Of PUT_WITH: if the key is absent, the whole command is refused."""
+BULK = 2
+"""Of DELETE_RANGE: it may delete up to BULK_KEYS_MAX keys."""
 
 DESCENDING = 1
 KEYS_ONLY = 2
 COUNT_ONLY = 4
 """Of RANGE."""
+BY_KEY, BY_VERSION, BY_CREATED, BY_MODIFIED, BY_VALUE = range(5)
 
 NUMBER_MAX = (1 << 63) - 1
+LEASE_MAX = (1 << 64) - 1
+"""Leases above NUMBER_MAX need the feature ETCD, and a plain PUT cannot name them."""
 TTL_MS_MAX = 100 * 366 * 86_400_000
 """Of a key that expires by itself: a century, which leaves log time its room."""
 
 EXPIRING = "expiring keys"
 """What members have to understand for it."""
+ETCD = "the operations of etcd"
+"""The feature for sorted ranges, chosen and shared leases, and all else that the etcd API needs in the log."""
 
 NEVER = 0
 ALWAYS = -1
@@ -114,18 +126,31 @@ class Shape(NamedTuple):
 OPERATIONS: Final[dict[int, Shape]] = {
     PUT: Shape("put", ("key", "value", "lease"), tells=NEVER),
     DELETE: Shape("delete", ("key",), tells=NEVER),
-    DELETE_RANGE: Shape("delete range", ("start", "end", "limit", "options"), PREVIOUS, tells=PREVIOUS),
+    DELETE_RANGE: Shape(
+        "delete range",
+        ("start", "end", "limit", "options"),
+        PREVIOUS | BULK,
+        tells=PREVIOUS,
+        newer_options={BULK: ETCD},
+    ),
     INCR: Shape("incr", ("key", "delta"), summary="Add to a number."),
     APPEND: Shape("append", ("key", "value"), tells=NEVER, grows=True, summary="Add text to the end of a value."),
     PUT_WITH: Shape(
         "put with options",
         ("key", "value", "lease", "options"),
-        63,
+        127,
         tells=PREVIOUS | IF_ABSENT | IF_PRESENT,
-        newer_options={EXPIRES: EXPIRING, KEEP_VALUE: EXPIRING},
+        newer_options={EXPIRES: EXPIRING, KEEP_VALUE: EXPIRING, MUST_EXIST: ETCD},
     ),
     GET: Shape("get", ("key",), is_command=False),
     RANGE: Shape("range", ("start", "end", "limit", "options"), 7, is_command=False),
+    RANGE_WITH: Shape(
+        "sorted range",
+        ("start", "end", "limit", "options", "order", *["revision"] * 4),
+        7,
+        is_command=False,
+        feature=ETCD,
+    ),
 }
 """Every operation on keys, transactions aside. The first release has all that name no feature."""
 
@@ -154,10 +179,13 @@ def features_of(operation: Operation) -> Iterator[str]:
     if operation[0] == TXN:
         _, compares, then, otherwise = operation
         yield from (NEWER_TARGETS[target] for target, *_ in compares if target in NEWER_TARGETS)
+        yield from (ETCD for one in compares if one[0] == LEASE and one[4] > NUMBER_MAX)
         for one in (*then, *otherwise):
             yield from features_of(one)
         return
     shape = OPERATIONS[operation[0]]
+    if operation[0] == PUT_WITH and operation[3] > NUMBER_MAX:
+        yield ETCD
     if shape.feature:
         yield shape.feature
     yield from (feature for option, feature in shape.newer_options.items() if argument(operation, "options") & option)
@@ -259,12 +287,14 @@ def check_arguments(op: int, arguments: Sequence[Any]) -> None:
         raise BadCommand(f"unknown options {options} of operation {op}: a newer version may know them")
     if op == PUT_WITH:
         _check_put_options(*arguments[1:])
+    elif op == PUT:
+        check_number("lease", arguments[2])
 
 
-def check_number(name: str, raw: Any, least: int = 0) -> None:
-    """Let a natural number of at most 63 bits through. Raises: BadCommand."""
-    if type(raw) is not int or not least <= raw <= NUMBER_MAX:
-        raise BadCommand(f"the {name} is a number from {least} to 2**63 - 1, not {shown(raw)}")
+def check_number(name: str, raw: Any, least: int = 0, most: int = NUMBER_MAX) -> None:
+    """Check that a number lies within bounds. Raises: BadCommand."""
+    if type(raw) is not int or not least <= raw <= most:
+        raise BadCommand(f"the {name} is a number from {least} to {most}, not {shown(raw)}")
 
 
 def check_transaction(arguments: Sequence[Any], depth: int = 1) -> None:
@@ -301,7 +331,7 @@ def _check_compare(raw: Any) -> None:
         if operand is not None:
             raise BadCommand(f"the target absent has the operand nil, not {shown(operand)}")
     elif type(operand) is not int or not 0 <= operand <= NUMBER_MAX:
-        check_number("compared number", operand)
+        check_number("compared number", operand, 0, LEASE_MAX if target == LEASE else NUMBER_MAX)
 
 
 def _check_key(raw: Any) -> None:
@@ -324,11 +354,11 @@ def _check_put_options(value: bytes, lease: int, options: int) -> None:
         raise BadCommand("a key cannot keep the time or the lease that it has, and get a time to live: choose one")
     if options & KEEP_LEASE and lease:
         raise BadCommand(f"lease {lease} cannot be set and the present one kept: with KEEP_LEASE the field is 0")
-    if options & IF_ABSENT and options & IF_PRESENT:
+    if options & IF_ABSENT and options & (IF_PRESENT | MUST_EXIST):
         raise BadCommand("no key is both absent and present: choose one of the conditions")
     if options & EXPIRES and not 0 < lease <= TTL_MS_MAX:
         raise BadCommand(f"a key lives for 1 to {TTL_MS_MAX} ms, not for {lease}")
-    if options & KEEP_VALUE and (value or not options & IF_PRESENT):
+    if options & KEEP_VALUE and (value or not options & (IF_PRESENT | MUST_EXIST)):
         raise BadCommand("only a key that is present keeps its value, and then none is given")
 
 
@@ -337,7 +367,9 @@ _CHECKS: dict[str, Callable[[Any], None]] = {
     "value": lambda raw: _check_bytes("value", raw),
     "start": lambda raw: _check_bytes("start", raw),
     "end": lambda raw: _check_bytes("end", raw),
-    "lease": lambda raw: check_number("lease", raw),
+    "lease": lambda raw: check_number("lease", raw, 0, LEASE_MAX),
+    "order": lambda raw: check_number("order", raw, BY_KEY, BY_VALUE),
+    "revision": lambda raw: check_number("revision", raw),
     "limit": lambda raw: check_number("limit", raw),
     "options": lambda raw: check_number("options", raw),
     "delta": _check_delta,
@@ -355,8 +387,7 @@ def check_size(operation: Operation, limits: KvLimits, size_bytes: int) -> None:
     if size_bytes > min(limits.key_bytes_max, limits.value_bytes_max):
         _check_lengths(operation, limits)
     if operation[0] == TXN:
-        counts = [0, 0]
-        _count(operation, limits, 1, counts)
+        counts = _count(operation, limits, 1)
         for what, count in zip(("operations", "compares"), counts, strict=True):
             if count > limits.txn_operations_max:
                 raise CommandTooLarge(
@@ -364,17 +395,17 @@ def check_size(operation: Operation, limits: KvLimits, size_bytes: int) -> None:
                 )
 
 
-def _count(transaction: Operation, limits: KvLimits, depth: int, counts: list[int]) -> None:
-    """Add up in `counts` the operations and the compares of a transaction, and of those nested in it."""
+def _count(transaction: Operation, limits: KvLimits, depth: int) -> tuple[int, int]:
+    """Return how many operations and compares a transaction runs at most, with those nested in it."""
     if depth > limits.txn_depth_max:
         raise CommandTooLarge(f"{depth} transactions are nested: at most {limits.txn_depth_max} are allowed")
     _, compares, then, otherwise = transaction
-    counts[0] += len(then) + len(otherwise)
-    counts[1] += len(compares)
+    most_operations = most_compares = 0
     for branch in (then, otherwise):
-        for one in branch:
-            if one[0] == TXN:
-                _count(one, limits, depth + 1, counts)
+        nested = [_count(one, limits, depth + 1) for one in branch if one[0] == TXN]
+        most_operations = max(most_operations, len(branch) + sum([count for count, _ in nested]))
+        most_compares = max(most_compares, sum([count for _, count in nested]))
+    return most_operations, len(compares) + most_compares
 
 
 def _check_lengths(operation: Operation, limits: KvLimits) -> None:

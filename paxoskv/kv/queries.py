@@ -1,20 +1,46 @@
-"""Reads of many keys, now or at a past revision, page by page."""
+"""The range engine: finds, filters and sorts the keys of an interval, now or at a past revision.
+
+`scan` and `ordered` serve reads and transactions alike. `read` returns one page, and `select` joins all pages.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+from bisect import bisect_right
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from enum import IntEnum
-from heapq import merge
+from heapq import merge, nlargest, nsmallest
+from itertools import accumulate, islice
+from typing import Any, NamedTuple, TypeVar
 
-from paxoskv.kv.records import VALUE, Record, header, unpack, unpack_bare
+from paxoskv.kv.operations import BY_CREATED, BY_KEY, BY_MODIFIED, BY_VALUE, BY_VERSION
+from paxoskv.kv.records import (
+    CREATED,
+    HEADER_BYTES,
+    MODIFIED,
+    VALUE,
+    VERSION,
+    Record,
+    header,
+    unpack,
+    unpack_all,
+)
 from paxoskv.kv.store import Store
 
-SCAN_MAX = 10_000
+T = TypeVar("T")
+
+PAGE_KEYS_MAX = 2_000
+"""Keys that one page looks at, whether it returns them or not: about 2 ms (P42, H17)."""
+PAGE_BYTES_MAX = 1 << 20
+
+Packed = tuple[bytes, bytes]
+"""A key and its record as the store keeps it."""
+
+_SORTED_FIELD = {BY_VERSION: VERSION, BY_CREATED: CREATED, BY_MODIFIED: MODIFIED, BY_VALUE: VALUE}
 
 
 class Shape(IntEnum):
-    """What a page tells of the keys: whole records, records without values (b""), or only how many there are."""
+    """What a page returns: whole records, records without values (b""), or only a count."""
 
     RECORDS = 0
     KEYS = 1
@@ -25,37 +51,51 @@ class Shape(IntEnum):
 class Query:
     """What to read: keys of start <= key < end; end b"" is the end of all keys.
 
-    limit:     records in a page, at least 1; a COUNT has no records and looks at `scan_max` keys.
-    bytes_max: of keys and values in a page; the first record is told even if it alone exceeds them.
-    revision:  to read at, 0 for the present one. descending: the last keys first.
+    limit:     of records, 0 for none. A COUNT ignores it.
+    bytes_max: of keys and values in a page; the first record is returned even if it alone exceeds them.
+    revision:  to read at, 0 for the present one.
+    order, descending: what to sort by, and in which direction. Ties are in ascending order of their keys.
     modified, created: only records whose revision lies within these bounds, both included; an upper bound 0 is none.
     scan_max:  keys that a page looks at, so that a filter that nothing passes does not hold up the node (H17).
     """
 
     start: bytes
     end: bytes
-    limit: int
-    bytes_max: int
+    limit: int = 0
+    bytes_max: int = PAGE_BYTES_MAX
     revision: int = 0
     descending: bool = False
     shape: Shape = Shape.RECORDS
     modified: tuple[int, int] = (0, 0)
     created: tuple[int, int] = (0, 0)
-    scan_max: int = SCAN_MAX
+    scan_max: int = PAGE_KEYS_MAX
+    order: int = BY_KEY
 
     @property
     def is_filtered(self) -> bool:
         """Whether it leaves out keys of its interval."""
         return self.modified != (0, 0) or self.created != (0, 0)
 
+    @property
+    def is_backwards(self) -> bool:
+        """Whether the interval is scanned from its end."""
+        return self.descending and self.order == BY_KEY
+
+    def after(self, page: Page) -> Query:
+        """Return the query for the page that follows."""
+        assert page.resume is not None, "this was the last page"
+        start, end = (self.start, page.resume) if self.is_backwards else (page.resume, self.end)
+        return replace(self, start=start, end=end, revision=page.revision)
+
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A piece of an answer.
+    """The answer for one part of the interval. It may be empty although more follows.
 
-    revision: the one it was read at, and the next piece has to be read at. count: of the keys in this piece.
-    resume: None if this was all; else the bound to go on with, the start of an ascending query, the end of a
-    descending one. A piece may be empty although more follows.
+    revision: the one it was read at; the next page has to be read there too.
+    records: of a sorted query, the first `limit` of this part, which the reader merges with those of other pages. They
+    have their values if they are sorted by them. count: of the keys in this part that pass the filters.
+    resume: None on the last page; else the next `start`, or the next `end` if the query scans backwards.
     """
 
     revision: int
@@ -64,64 +104,116 @@ class Page:
     resume: bytes | None
 
 
+class Selection(NamedTuple):
+    """A whole answer. total: keys in the interval, whatever limit and filters say. more: the limit left records out."""
+
+    revision: int
+    total: int
+    more: bool
+    records: list[tuple[bytes, Record]]
+
+
+def select(store: Store, query: Query) -> Iterator[Selection | None]:
+    """Yield None between pages, where the store may change, and at last the whole answer.
+
+    Raises: Compacted, FutureRevision.
+    """
+    page = read(store, counting := Query(query.start, query.end, revision=query.revision, shape=Shape.COUNT))
+    total = page.count
+    while page.resume is not None:
+        yield None
+        page = read(store, counting.after(page))
+        total += page.count
+    records: list[tuple[bytes, Record]] = []
+    limit, matches = query.limit or total, 0
+    step = replace(query, revision=page.revision, limit=limit + 1)  # one more shows whether the limit cuts anything
+    while query.shape is not Shape.COUNT:
+        page = read(store, step)
+        records += page.records
+        matches += page.count
+        if page.resume is None or (query.order == BY_KEY and matches > limit):
+            break
+        if len(records) > 2 * limit:
+            records = _first(records, query, tuple)
+        step = step.after(page)
+        yield None
+    records = _first(records, query, tuple)
+    if query.order == BY_VALUE and query.shape is Shape.KEYS:
+        records = [(key, (b"", *record[1:])) for key, record in records]
+    yield Selection(page.revision, total, matches > limit, records)
+
+
 def read(store: Store, query: Query) -> Page:
     """Return the first page of what a query asks for. Raises: Compacted, FutureRevision."""
-    assert query.limit >= 1, f"a page has room for at least one record, limit is {query.limit}"
     assert query.scan_max >= 1, f"a page looks at at least one key, scan_max is {query.scan_max}"
     revision = query.revision or store.revision
     store.history.check(revision, store.revision)
     if query.shape is Shape.COUNT:
-        return _count(store, query, revision)
-    found: list[tuple[bytes, Record]] = []
-    size_bytes = looked_at = 0
-    show = unpack if query.shape is Shape.RECORDS else unpack_bare
-    for key, packed in _records(store, query, revision):
-        if looked_at == query.scan_max:
-            return Page(revision, found, len(found), _resume(key, query))
-        looked_at += 1
-        if packed is None or not _passes(packed, query):
-            continue
-        record = show(packed)
-        size_bytes += len(key) + len(record[VALUE])
-        if found and (len(found) == query.limit or size_bytes > query.bytes_max):
-            return Page(revision, found, len(found), _resume(key, query))
-        found.append((key, record))
-    return Page(revision, found, len(found), None)
+        if revision == store.revision and not query.is_filtered:
+            return Page(revision, [], store.count(query.start, query.end), None)
+        found, following = scan(store, replace(query, limit=0))
+        return Page(revision, [], len(found), _resume(following, query))
+    found, following = scan(store, query)
+    has_values = query.shape is Shape.RECORDS or query.order == BY_VALUE
+    chosen = found if query.order == BY_VALUE else ordered(found, query)  # to sort values copies all of them
+    if _fitting(chosen, has_values, query.bytes_max) < len(chosen):
+        count = _fitting(found, has_values, query.bytes_max)
+        found, following = found[:count], found[count][0]
+        chosen = ordered(found, query)
+    elif query.order == BY_VALUE:
+        chosen = ordered(found, query)
+    return Page(revision, unpack_all(chosen, has_values), len(found), _resume(following, query))
 
 
-def _count(store: Store, query: Query, revision: int) -> Page:
-    if revision == store.revision and not query.is_filtered:
-        return Page(revision, [], store.count(query.start, query.end), None)
-    count = 0
-    for looked_at, (key, packed) in enumerate(_records(store, query, revision)):
-        if looked_at == query.scan_max:
-            return Page(revision, [], count, _resume(key, query))
-        count += packed is not None and _passes(packed, query)
-    return Page(revision, [], count, None)
+def scan(store: Store, query: Query) -> tuple[list[Packed], bytes | None]:
+    """Return the records that pass the filters, in the order of their keys, and the key at which the scan stopped.
+
+    It stops after `scan_max` keys, or at the limit if nothing is to be sorted. None: it reached the end.
+    """
+    most = min(query.limit, query.scan_max) if query.limit and query.order == BY_KEY else query.scan_max
+    keys = store.keys_between(query.start, query.end, query.is_backwards)
+    is_past = query.revision not in (0, store.revision)
+    if not is_past and not query.is_filtered:
+        return store.with_records(list(islice(keys, most))), next(keys, None)
+    if is_past:
+        gone = store.history.deleted_keys(query.start, query.end, query.is_backwards)
+        keys = iter(merge(keys, gone, reverse=query.is_backwards))
+    found: list[Packed] = []
+    for key in islice(keys, query.scan_max):
+        packed = store.history.packed_at(key, store.packed(key), query.revision) if is_past else store.packed(key)
+        if packed is not None and _passes(packed, query):
+            if len(found) == most:
+                return found, key
+            found.append((key, packed))
+    return found, next(keys, None)
 
 
-def _records(store: Store, query: Query, revision: int) -> Iterator[tuple[bytes, bytes | None]]:
-    """Yield the keys of an interval that exist or did at `revision`, in order, with their packed record then."""
-    present = store.keys_between(query.start, query.end, query.descending)
-    if revision == store.revision:
-        for key in present:
-            yield key, store.packed(key)
-        return
-    gone = store.history.deleted_keys(query.start, query.end, query.descending)
-    for key in merge(present, gone, reverse=query.descending):
-        yield key, store.history.packed_at(key, store.packed(key), revision)
+def ordered(found: list[Packed], query: Query) -> list[Packed]:
+    """Return the first `limit` records of a scan in the order of the query."""
+    return _first(found, query, unpack if query.order == BY_VALUE else header)
+
+
+def _first(found: list[tuple[bytes, T]], query: Query, fields: Callable[[T], Sequence[Any]]) -> list[tuple[bytes, T]]:
+    """Sort stably and apply the limit. fields: returns those of a record, at the places that `Record` has them."""
+    limit = query.limit or len(found)
+    if query.order == BY_KEY:
+        return found[:limit]
+    place, first = _SORTED_FIELD[query.order], nlargest if query.descending else nsmallest
+    return first(limit, found, key=lambda one: fields(one[1])[place])
+
+
+def _fitting(found: list[Packed], has_values: bool, bytes_max: int) -> int:
+    """Return how many of the first records fit into a page; one always does."""
+    sizes = [len(key) + len(packed) - HEADER_BYTES if has_values else len(key) for key, packed in found]
+    return len(found) if sum(sizes) <= bytes_max else max(1, bisect_right(list(accumulate(sizes)), bytes_max))
 
 
 def _passes(packed: bytes, query: Query) -> bool:
     _, created, modified, _, _ = header(packed)
-    return _lies_within(modified, query.modified) and _lies_within(created, query.created)
+    (modified_min, modified_max), (created_min, created_max) = query.modified, query.created
+    return modified_min <= modified <= (modified_max or modified) and created_min <= created <= (created_max or created)
 
 
-def _lies_within(revision: int, bounds: tuple[int, int]) -> bool:
-    least, most = bounds
-    return least <= revision and (not most or revision <= most)
-
-
-def _resume(key: bytes, query: Query) -> bytes:
+def _resume(key: bytes | None, query: Query) -> bytes | None:
     """Return the bound of the page that begins with `key`."""
-    return key + b"\x00" if query.descending else key
+    return key + b"\x00" if key is not None and query.is_backwards else key

@@ -6,6 +6,7 @@ as much as all else about the write. One object also takes less room, and the ga
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from struct import Struct
 from typing import Final, cast
 
@@ -26,14 +27,28 @@ DEADLINE: Final = 1 << 62
 """A key that expires by itself has this in the place of its lease, plus the log time, in ms, up to which it lives."""
 HAS_EXPIRED: Final = 1 << 61
 """Added to it in the record that an expired key has left in the history, so that watches can say why it is gone."""
+_TIME_BITS = (1 << 48) - 1
+"""The part of a deadline that holds log time, 8,900 years. All other numbers are free for leases."""
 
 LENT_BYTES_MIN = 1024
 """Of smaller records a view would take as much room as a copy."""
 
 _HEADER = Struct("<5Q")
+HEADER_BYTES: Final = _HEADER.size
+_numbers = Struct("<8x4Q").unpack_from
 
 header: Final = _HEADER.unpack_from
 """Returns (digest, created, modified, version, lease) of a packed record. A write needs not read the value then."""
+
+
+def is_deadline(lease: int) -> bool:
+    """Whether the lease field of a record holds a deadline. No lease can have such a number."""
+    return lease >= DEADLINE and lease & ~(HAS_EXPIRED | _TIME_BITS) == DEADLINE
+
+
+def has_expired(lease: int) -> bool:
+    """Whether the lease field of a record in the history says that the key expired by itself."""
+    return lease & ~_TIME_BITS == DEADLINE | HAS_EXPIRED
 
 
 def pack(digest: int, created: int, modified: int, version: int, lease: int, value: bytes) -> bytes:
@@ -44,7 +59,7 @@ def pack(digest: int, created: int, modified: int, version: int, lease: int, val
 def unpack(packed: bytes) -> Record:
     """Return a packed record as a tuple."""
     _, created, modified, version, lease = _HEADER.unpack_from(packed)
-    return packed[_HEADER.size :], created, modified, version, lease
+    return packed[HEADER_BYTES:], created, modified, version, lease
 
 
 def lend(packed: bytes) -> Record:
@@ -56,7 +71,7 @@ def lend(packed: bytes) -> Record:
     if len(packed) < LENT_BYTES_MIN:
         return unpack(packed)
     _, created, modified, version, lease = _HEADER.unpack_from(packed)
-    return cast(bytes, memoryview(packed)[_HEADER.size :]), created, modified, version, lease
+    return cast(bytes, memoryview(packed)[HEADER_BYTES:]), created, modified, version, lease
 
 
 def expired(packed: bytes) -> bytes:
@@ -66,12 +81,12 @@ def expired(packed: bytes) -> bytes:
 
 def as_it_was(packed: bytes) -> bytes:
     """Return a record out of the history as it was when the key existed."""
-    return _relabelled(packed, -HAS_EXPIRED) if header(packed)[4] >= DEADLINE | HAS_EXPIRED else packed
+    return _relabelled(packed, -HAS_EXPIRED) if has_expired(header(packed)[4]) else packed
 
 
 def _relabelled(packed: bytes, more: int) -> bytes:
     digest, created, modified, version, lease = header(packed)
-    return _HEADER.pack(digest, created, modified, version, lease + more) + packed[_HEADER.size :]
+    return _HEADER.pack(digest, created, modified, version, lease + more) + packed[HEADER_BYTES:]
 
 
 def value_head(packed: bytes, size_bytes: int) -> bytes:
@@ -79,10 +94,20 @@ def value_head(packed: bytes, size_bytes: int) -> bytes:
 
     One byte more than an operand has is enough to compare them: a few bytes must not have a megabyte copied (P42).
     """
-    return packed[_HEADER.size : _HEADER.size + size_bytes]
+    return packed[HEADER_BYTES : HEADER_BYTES + size_bytes]
 
 
 def unpack_bare(packed: bytes) -> Record:
     """Return a packed record as a tuple without its value."""
     _, created, modified, version, lease = _HEADER.unpack_from(packed)
     return b"", created, modified, version, lease
+
+
+def unpack_all(found: Iterable[tuple[bytes, bytes]], has_values: bool) -> list[tuple[bytes, Record]]:
+    """Unpack the records of many keys, without a call for each."""
+    value = slice(HEADER_BYTES, None if has_values else 0)
+    return [
+        (key, (packed[value], created, modified, version, lease))
+        for key, packed in found
+        for created, modified, version, lease in [_numbers(packed)]
+    ]

@@ -76,9 +76,15 @@ FUTURE_REVISION = 14
 
 MEMBERS_CHANGED = 15
 """The members are not those any more that the change begins with, or the change before does not rule yet."""
+LEASE_EXISTS = 16
+"""A lease with the chosen number exists."""
+KEY_NOT_FOUND = 17
+"""A put with MUST_EXIST found no such key."""
 
 
 DENIED = 30
 """Whoever asks may not do that: no role of the user allows it, or nobody has logged in."""
 NO_SUCH_USER = 31
 """The user or the role to be changed does not exist."""
+ALREADY_EXISTS = 32
+"""The user or the role to be added exists."""

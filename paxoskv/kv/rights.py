@@ -14,6 +14,7 @@ A change is an action, a plain tuple that travels as it is:
     (ENFORCE, 0 or 1)
     (COPY, role, 0 or 1)                      copy the whole state, as backups do; 0: not any more
     (SET_PASSWORD, user, verifier, kept)      another password; `kept` bytes of the verifier of before count as well
+    (ADD_USER, user, verifier, secret), (ADD_ROLE, role)       refused if the name exists; the role allows nothing
 
 verifier: what a node checks a password with, never the password. secret: random bytes; those of the first user sign the
 tokens of all. A user may have two passwords for a while: their verifiers stand one behind the other, the newer one
@@ -32,12 +33,13 @@ from typing import Any, Final, NamedTuple
 from zlib import crc32
 
 from paxoskv.kv.digest import mix
-from paxoskv.kv.operations import ALWAYS, EXPIRES, OPERATIONS, TXN, BadCommand, Operation, argument
-from paxoskv.kv.replies import APPLIED, DENIED, NO_SUCH_USER
+from paxoskv.kv.operations import ETCD, BadCommand
+from paxoskv.kv.replies import ALREADY_EXISTS, APPLIED, DENIED, NO_SUCH_USER
 from paxoskv.packing import pack
 from paxoskv.untrusted import shown
 
-SET_USER, DROP_USER, GIVE, TAKE, ALLOW, DROP_ROLE, ENFORCE, COPY, SET_PASSWORD = range(1, 10)
+SET_USER, DROP_USER, GIVE, TAKE, ALLOW, DROP_ROLE, ENFORCE, COPY, SET_PASSWORD, ADD_USER, ADD_ROLE = range(1, 12)
+WITH_VERIFIER: Final = (SET_USER, ADD_USER, SET_PASSWORD)
 
 READ = 1
 WRITE = 2
@@ -60,6 +62,8 @@ _SHAPES: dict[int, tuple[type, ...]] = {
     ENFORCE: (int,),
     COPY: (str, int),
     SET_PASSWORD: (str, bytes, int),
+    ADD_USER: (str, bytes, bytes),
+    ADD_ROLE: (str,),
 }
 
 TRAIL_MAX = 1_000
@@ -76,7 +80,7 @@ HARD_PASSWORDS: Final = "hard passwords"
 
 BACKUP_ROLES: Final = "roles that back up"
 """What they have to understand before COPY may stand in the log."""
-NEWER_ACTIONS: Final = {COPY: BACKUP_ROLES, SET_PASSWORD: "passwords"}
+NEWER_ACTIONS: Final = {COPY: BACKUP_ROLES, SET_PASSWORD: "passwords", ADD_USER: ETCD, ADD_ROLE: ETCD}
 """Kinds that later versions have brought, and what every member has to understand before one is in the log (P35)."""
 
 Action = tuple[Any, ...]
@@ -107,7 +111,7 @@ def check_action(action: Any) -> None:
     for part in action[1:]:
         if type(part) is str and not is_name(part):
             raise BadCommand(f"a name of a user or a role has 1 to {NAME_CHARS_MAX} characters, not {len(part)}")
-    if kind == SET_USER and max(len(action[2]), len(action[3])) > SECRET_BYTES_MAX:
+    if kind in (SET_USER, ADD_USER) and max(len(action[2]), len(action[3])) > SECRET_BYTES_MAX:
         raise BadCommand(f"verifier and secret have at most {SECRET_BYTES_MAX} bytes")
     if kind == SET_PASSWORD and not 0 <= action[3] <= SECRET_BYTES_MAX - len(action[2]):
         raise BadCommand(f"the verifiers of a user have at most {SECRET_BYTES_MAX} bytes")
@@ -125,7 +129,7 @@ def check_action(action: Any) -> None:
 
 def features_of(action: Action) -> frozenset[str]:
     """Return what every member has to understand, or a change would end it, or lock somebody out there."""
-    is_hard = action[0] in (SET_USER, SET_PASSWORD) and action[2].startswith(HARD_VERIFIER)
+    is_hard = action[0] in WITH_VERIFIER and action[2].startswith(HARD_VERIFIER)
     needed = {HARD_PASSWORDS if is_hard else "", NEWER_ACTIONS.get(action[0], "")}
     return frozenset(needed - {""})
 
@@ -226,6 +230,10 @@ class Rights:
 
     def own(self, user: str | None, kind: int, number: int) -> None:
         """A user has begun a session or a lease."""
+        if (kind, number) in self.owners:  # the number of an ended lease is granted again
+            del self.owners[kind, number]
+            self._ended.remove((kind, number))
+            self._owned = self._owned_count = 0
         if user is None:
             return
         self.owners[kind, number] = user
@@ -278,6 +286,15 @@ class Rights:
         roles = self.users[user].roles if user in self.users else ()
         self.users[user] = User(verifier, self.changes + 1, roles)
         self.secret = self.secret or secret
+        return APPLIED
+
+    def _add_user(self, user: str, verifier: bytes, secret: bytes) -> int:
+        return ALREADY_EXISTS if user in self.users else self._set_user(user, verifier, secret)
+
+    def _add_role(self, role: str) -> int:
+        if role == ADMIN or role in self.roles:
+            return ALREADY_EXISTS
+        self.roles[role] = {}
         return APPLIED
 
     def _set_password(self, user: str, verifier: bytes, kept: int) -> int:
@@ -431,6 +448,8 @@ _ACTIONS: dict[int, Callable[..., int]] = {
     ENFORCE: Rights._enforce,
     COPY: Rights._copy,
     SET_PASSWORD: Rights._set_password,
+    ADD_USER: Rights._add_user,
+    ADD_ROLE: Rights._add_role,
 }
 
 
@@ -464,36 +483,3 @@ def _joined(intervals: list[Interval]) -> list[Interval]:
         else:
             joined.append((start, end))
     return joined
-
-
-# What commands touch
-
-
-def needs_of(operation: Operation) -> Iterator[Need]:
-    """Yield what an operation has to be allowed; of a transaction, whatever it could do in any of its branches.
-
-    A write that tells what was there is a read as well.
-    """
-    op = operation[0]
-    if op == TXN:
-        _, compares, then, otherwise = operation
-        for _, _, start, end, _ in compares:
-            yield READ, start, start + b"\0" if end is None else end
-        for one in (*then, *otherwise):
-            yield from needs_of(one)
-        return
-    shape, start = OPERATIONS[op], operation[1]
-    end = operation[2] if shape.is_on_interval else start + b"\0"
-    if shape.is_command:
-        yield WRITE, start, end
-    if shape.tells == ALWAYS or (shape.tells and argument(operation, "options") & shape.tells):
-        yield READ, start, end
-
-
-def leases_of(operation: Operation) -> Iterator[int]:
-    """Yield the leases that an operation attaches keys to."""
-    if operation[0] == TXN:
-        for one in (*operation[2], *operation[3]):
-            yield from leases_of(one)
-    elif (lease := argument(operation, "lease")) and not argument(operation, "options") & EXPIRES:
-        yield lease

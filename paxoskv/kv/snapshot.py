@@ -3,7 +3,7 @@
 Each piece is a msgpack array that begins with its kind; the first one is HEAD, the last one END:
 
     [HEAD, FORMAT, {name: number}]                           what the machine counts, and its digest
-    [LEASES, [lease, ttl_ms, expires_ms], ...]
+    [LEASES, [lease, ttl_ms, expires_ms], ...]               a shared lease has a fourth item, 1
     [SESSIONS, [session, acked, active_ms, [seq, reply], ...], ...]       the one that was idle for longest first
     [REPLIES, part or [session, seq, packed, number, ...], ...]           those with keys or records: see `sessions`
     [EVENTS, [revision, [[key, packed, before], ...]], ...]  the newest changes, for who has not heard of them yet

@@ -10,7 +10,7 @@ from sortedcontainers import SortedList
 from paxoskv.kv.digest import MASK, of_record
 from paxoskv.kv.history import History
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import DEADLINE, VALUE, Record, expired, header, lend, pack, unpack, unpack_bare
+from paxoskv.kv.records import DEADLINE, Record, expired, header, is_deadline, lend, pack, unpack
 
 EXPIRY_KEYS_MAX = 1024
 """That expire by themselves in one slot: some milliseconds of work, so that writes get between them."""
@@ -188,6 +188,26 @@ class Store:
         self._move(key, prior_lease, lease)
         return prior
 
+    def remove(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
+        """Remove keys that exist, and return their records. For many keys this is much quicker than `replace`."""
+        priors = list(map(self._packed.pop, keys))
+        self.size_bytes -= sum(map(len, keys)) + sum(map(len, priors))
+        digests = 0
+        for key, prior in zip(keys, priors, strict=True):
+            digest, _, _, _, lease = header(prior)
+            digests += digest
+            if lease:
+                self._move(key, lease, 0)
+            if self._walk is not None:
+                self._walk.keep(key, prior)
+        self.contents = (self.contents - digests) & MASK
+        if len(keys) > len(self._packed):
+            self._order = SortedList(self._packed)
+        else:
+            for key in keys:
+                self._order.remove(key)
+        return dict(zip(keys, priors, strict=True))
+
     def seal(self, priors: dict[bytes, bytes | None]) -> None:
         """Count what was written and replaced as one revision. priors: the records before, of all keys concerned."""
         self.revision += 1
@@ -197,14 +217,14 @@ class Store:
         """Keep the index of the records' lease fields: `key` goes from one lease to another, 0 is none."""
         if prior == lease:
             return
-        if prior >= DEADLINE:
+        if is_deadline(prior):
             self._deadlines.remove(_due(prior, key))
         elif prior:
             keys = self._leased[prior]
             del keys[key]
             if not keys:
                 del self._leased[prior]
-        if lease >= DEADLINE:
+        if is_deadline(lease):
             self._deadlines.add(_due(lease, key))
         elif lease:
             self._leased.setdefault(lease, {})[key] = None
@@ -279,7 +299,7 @@ class Store:
             self.size_bytes += len(key) + len(packed)
             digest, *_, lease = header(packed)
             self.contents += digest
-            if lease >= DEADLINE:
+            if is_deadline(lease):
                 self._taken.append(_due(lease, key))
             else:
                 self._move(key, 0, lease)
@@ -302,22 +322,6 @@ class Store:
         stop = self._order.bisect_left(end) if end else len(self._order)
         return max(0, int(stop - self._order.bisect_left(start)))
 
-    def range(
-        self, start: bytes, end: bytes, limit: int, keys_only: bool, bytes_max: int
-    ) -> tuple[list[tuple[bytes, Record]], bool]:
-        """Return the first records with start <= key < end in the order of the keys, and whether more are left.
-
-        end: b"" is the end of all keys. limit: of records, at least 1. keys_only: leave the values out (b"").
-        bytes_max: of keys and values together; the first record is returned even if it alone exceeds them.
-        """
-        assert limit >= 1, f"a range returns at least one record, limit is {limit}"
-        found: list[tuple[bytes, Record]] = []
-        size_bytes = 0
-        read = unpack_bare if keys_only else unpack
-        for key in self.keys_between(start, end):
-            record = read(self._packed[key])
-            size_bytes += len(key) + len(record[VALUE])
-            if found and (len(found) == limit or size_bytes > bytes_max):
-                return found, True
-            found.append((key, record))
-        return found, False
+    def with_records(self, keys: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
+        """Return keys that exist, each with its record as it is kept."""
+        return list(zip(keys, map(self._packed.__getitem__, keys), strict=True))

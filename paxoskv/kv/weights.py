@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from paxoskv.kv.commands import GOVERN, KEEP_ALIVE, REVOKE, Fields
-from paxoskv.kv.operations import GROWING, KEEP_VALUE, OPERATIONS, PUT_WITH, TXN, Operation, argument
+from paxoskv.kv.operations import GROWING, KEEP_VALUE, OPERATIONS, PUT_WITH, RANGE_WITH, TXN, Operation, argument
 from paxoskv.kv.store import Store
 
 COMPARES_PER_MS = 2_000
@@ -45,6 +45,11 @@ def _interval(store: Store, operation: Operation) -> float:
     return (min(found, limit) if limit else found) / VISITS_PER_MS
 
 
+def _range_with(store: Store, operation: Operation) -> float:
+    scanned = store.count(operation[1], operation[2]) if any(operation[5:]) else 0
+    return _interval(store, operation) + scanned / COMPARES_PER_MS
+
+
 def _revoke(store: Store, command: Operation) -> float:
     return len(store.leased(command[1])) / VISITS_PER_MS
 
@@ -76,6 +81,7 @@ _WEIGHTS: dict[int, Callable[[Store, Any], float]] = {
     **dict.fromkeys(GROWING, _growing),
     PUT_WITH: _put_with,
     **{op: _interval for op, shape in OPERATIONS.items() if shape.is_on_interval},
+    RANGE_WITH: _range_with,
     REVOKE: _revoke,
     KEEP_ALIVE: _keep_alive,
     GOVERN: lambda _, __: GOVERN_MS,

@@ -18,6 +18,13 @@ def number(raw: Any) -> int:
     return raw
 
 
+def lease_number(raw: Any) -> int:
+    """Return `raw` if it is a natural number of at most 64 bits, as those of leases are. Raises: ProtocolError."""
+    if type(raw) is not int or raw >> 64:
+        raise ProtocolError(f"expected a number from 0 to 2**64 - 1, got {shown(raw)}")
+    return raw
+
+
 def blob(raw: Any) -> bytes:
     """Return `raw` if it is bytes. Raises: ProtocolError."""
     if type(raw) is not bytes:

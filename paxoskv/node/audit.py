@@ -13,15 +13,18 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from paxoskv.kv.access import needs_of
 from paxoskv.kv.commands import (
     CARRIED_OUT,
     CAS,
     CLOSE_SESSION,
     COMPACT,
     DELETE,
+    FIRST_REVISION,
     FORMS,
     GOVERN,
     GRANT,
+    GRANT_WITH,
     KEEP_ALIVE,
     OPEN_SESSION,
     PUT,
@@ -33,6 +36,8 @@ from paxoskv.kv.commands import (
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import APPLIED, COMPARE_FAILED, DENIED, NO_SUCH_USER
 from paxoskv.kv.rights import (
+    ADD_ROLE,
+    ADD_USER,
     ALLOW,
     BOUND_BYTES_MAX,
     COPY,
@@ -43,9 +48,9 @@ from paxoskv.kv.rights import (
     SET_PASSWORD,
     SET_USER,
     TAKE,
+    WITH_VERIFIER,
     WRITE,
     Action,
-    needs_of,
 )
 from paxoskv.net import protocol
 from paxoskv.node import membership
@@ -66,6 +71,8 @@ _WORDS = {
     ENFORCE: "enforce",
     COPY: "let back up",
     SET_PASSWORD: "set password",
+    ADD_USER: "add user",
+    ADD_ROLE: "add role",
 }
 
 _WISHES = {
@@ -81,7 +88,7 @@ _CHANGE_ITEMS = 5
 _REPLIES = {APPLIED: "ok", COMPARE_FAILED: "compare_failed", DENIED: "denied", NO_SUCH_USER: "not_found"}
 """What the codes of replies are called; all others are "refused"."""
 
-_UNTOLD = (OPEN_SESSION, CLOSE_SESSION, KEEP_ALIVE, GOVERN)
+_UNTOLD = (OPEN_SESSION, CLOSE_SESSION, KEEP_ALIVE, FIRST_REVISION, GOVERN)
 """Commands that change nothing of a user's, or are told anyway."""
 
 
@@ -136,7 +143,7 @@ class Trail:
 def _harmless(action: Action) -> list[Any]:
     """Return what a change is about, without passwords."""
     kind, *arguments = action
-    return arguments[: 1 if kind in (SET_USER, SET_PASSWORD) else None]
+    return arguments[: 1 if kind in WITH_VERIFIER else None]
 
 
 def asked(waiter: Waiter, action: str, on: Iterable[Any], is_write: bool = True) -> Waiter:
@@ -188,7 +195,7 @@ def _written(fields: Fields) -> Iterator[Any]:
         for access, start, end in needs_of((op, *arguments)):
             if access == WRITE:
                 yield start if end == start + b"\0" else b"[%b, %b)" % (start, end)
-    elif op in (GRANT, REVOKE, COMPACT):
+    elif op in (GRANT, GRANT_WITH, REVOKE, COMPACT):
         yield arguments[0]
 
 

@@ -161,7 +161,7 @@ class NodeConfig:
         default=4096, metadata=_setting("key_bytes_max", int, "longest key", least=1, most=1 << 16)
     )
     value_bytes_max: int = field(
-        default=1 << 20,
+        default=3 << 19,
         metadata=_setting("value_bytes_max", int, "longest value", least=1, most=CLIENT_FRAME_BYTES_MAX),
     )
     batch_bytes_max: int = field(

@@ -9,11 +9,11 @@ from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import COUNT_ONLY, DESCENDING, KEYS_ONLY
-from paxoskv.kv.queries import Page, Query, Shape
-from paxoskv.kv.records import DEADLINE, VALUE
+from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX, Page, Query, Shape
+from paxoskv.kv.records import VALUE, is_deadline
 from paxoskv.kv.rights import READ
 from paxoskv.net import protocol
-from paxoskv.net.checks import blob, number
+from paxoskv.net.checks import blob, lease_number, number
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act
 from paxoskv.node.answers import RETRY_AFTER_MS, Waiter, denial
@@ -22,9 +22,6 @@ from paxoskv.node.freshness import Freshness
 from paxoskv.node.read_gates import ReadGate, RevisionWaits, Scan, Scans, Serve
 from paxoskv.untrusted import shown
 
-PAGE_KEYS_MAX = 2_000
-"""Keys that one answer looks at, whether it tells them or not: about 2 ms (P42, H17)."""
-PAGE_BYTES_MAX = 1 << 20
 KEY_BYTES = PAGE_BYTES_MAX // PAGE_KEYS_MAX
 """What it takes to tell so many bytes is what it takes to look at a key."""
 PAST_KEYS = 8
@@ -186,7 +183,7 @@ class Reads:
     def lease(self, request: Request, waiter: Waiter, _: object) -> Act:
         """Read a lease, and some of its keys."""
         mode, lease, after, limit, least = _fields(request, 4, 7)
-        found, bound, most = number(lease), blob(after or b""), min(number(limit), PAGE_KEYS_MAX)
+        found, bound, most = lease_number(lease), blob(after or b""), min(number(limit), PAGE_KEYS_MAX)
         return partial(
             self._scan, mode, number(least), partial(self._serve_lease, found, bound, most, mode, waiter.user), waiter
         )
@@ -194,8 +191,8 @@ class Reads:
     def _serve_lease(self, lease: int, after: bytes, limit: int, mode: int, user: str | None, waiter: Waiter) -> int:
         machine = self._engine.machine
         rights, held = machine.rights, machine.leased(lease)
-        is_own = rights.owns(user, rights.LEASE, lease) and rights.may_keep(user, held)
-        if not is_own and lease < DEADLINE and not rights.is_admin(user):
+        is_own = machine.may_use_lease(user, lease) and rights.may_keep(user, held)
+        if not is_own and not is_deadline(lease):
             waiter.fail(protocol.DENIED, denial(user), 0)
             return 0
         view = machine.lease(lease)
@@ -215,7 +212,7 @@ class Reads:
     def leases(self, request: Request, waiter: Waiter, _: object) -> Act:
         """Read a page of leases."""
         mode, after, limit, least = _fields(request, 5, 6)
-        first, most = number(after), min(number(limit) or LEASES_MAX, LEASES_MAX)
+        first, most = lease_number(after), min(number(limit) or LEASES_MAX, LEASES_MAX)
         return partial(
             self._scan, mode, number(least), partial(self._serve_leases, first, most, mode, waiter.user), waiter
         )

@@ -7,10 +7,11 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from paxoskv.kv.commands import GOVERN, KEEP_ALIVE, NUMBER_MAX, BadCommand, CommandTooLarge, keep_alive, user_of
+from paxoskv.kv.commands import GOVERN, KEEP_ALIVE, BadCommand, CommandTooLarge, keep_alive, user_of
 from paxoskv.kv.gate import Entry, admit
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.records import DEADLINE
 from paxoskv.kv.rights import HARD_PASSWORDS, READ
 from paxoskv.net import protocol
 from paxoskv.net.checks import blob, items, number
@@ -32,7 +33,7 @@ _OPTIONS = protocol.PREVIOUS | protocol.NO_PUT | protocol.NO_DELETE
 FORWARDED_MAX = 4096
 """So many numbers of forwarded writes are remembered, the latest ones. They begin at random in each process."""
 
-NO_LEASE = NUMBER_MAX
+NO_LEASE = DEADLINE
 """A number that no lease ever has."""
 
 Handler = Callable[[Request, Waiter, Subscriber], Act | None]

@@ -14,7 +14,7 @@ from typing import NamedTuple, Protocol
 
 from paxoskv.kv.history import Event, KeptEvent, told
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.records import DEADLINE, HAS_EXPIRED, LEASE
+from paxoskv.kv.records import LEASE, has_expired
 from paxoskv.net import protocol
 from paxoskv.node.answers import Sink
 from paxoskv.node.watch_index import WatchIndex
@@ -197,7 +197,7 @@ class Group:
 def _without_previous(event: Event) -> Event:
     """Return an event for watches that did not ask what was there before: they only learn whether the key expired."""
     key, record, previous = event
-    if record is None and previous is not None and previous[LEASE] >= DEADLINE | HAS_EXPIRED:
+    if record is None and previous is not None and has_expired(previous[LEASE]):
         return key, None, (b"", *previous[1:])
     return key, record, None
 

@@ -6,7 +6,7 @@ from base64 import b64decode, urlsafe_b64encode
 from binascii import Error as BadBase64
 from typing import Any
 
-from paxoskv.kv.records import CREATED, DEADLINE, LEASE, MODIFIED, VALUE, VERSION, Record
+from paxoskv.kv.records import CREATED, LEASE, MODIFIED, VALUE, VERSION, Record, is_deadline
 from paxoskv.web.reading import State
 from paxoskv.web.text import ESCAPED_BYTES_MAX, exact, name, readable
 
@@ -43,7 +43,7 @@ def entry(state: State, key: bytes, record: Record | None, value_bytes: int) -> 
         return told
     view = state.machine.lease(record[LEASE]) if record[LEASE] else None
     left_ms = None if view is None else state.left_ms(view.remaining_ms)
-    expires = record[LEASE] >= DEADLINE
+    expires = is_deadline(record[LEASE])
     return told | {
         "created_s": state.time_s(record[CREATED]),
         "expires_ms": left_ms if expires else None,

@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Any
 
 from paxoskv.kv.history import KeptEvent
-from paxoskv.kv.records import DEADLINE, HAS_EXPIRED, LEASE, VALUE, Record, lend
+from paxoskv.kv.records import LEASE, VALUE, Record, has_expired, lend
 from paxoskv.web.edits import may_change
 from paxoskv.web.entries import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
 from paxoskv.web.reading import State, Work
@@ -86,8 +86,8 @@ def recent(prefix: bytes) -> Work:
 def _change(state: State, event: KeptEvent, revision: int) -> dict[str, Any]:
     changed, packed, before = event
     told = version(state, changed, None if packed is None else lend(packed), PREVIEW_BYTES)
-    has_expired = packed is None and before is not None and lend(before)[LEASE] >= DEADLINE | HAS_EXPIRED
-    return told | {"revision": revision, "time_s": state.time_s(revision), "has_expired": has_expired}
+    is_expired = packed is None and before is not None and has_expired(lend(before)[LEASE])
+    return told | {"revision": revision, "time_s": state.time_s(revision), "has_expired": is_expired}
 
 
 def _record_at(state: State, wanted: bytes, revision: int) -> Steps[Record | None]:

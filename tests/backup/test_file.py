@@ -16,6 +16,7 @@ from paxoskv.backup.draft import Draft, StateDamaged
 from paxoskv.backup.reader import open_backup
 from paxoskv.backup.seal import SEAL_BYTES, BackupDamaged, NotABackup, seal
 from paxoskv.kv import operations, rights
+from paxoskv.kv.queries import Query
 from paxoskv.kv.records import unpack
 from paxoskv.storage import pieces
 from tests.backup.making import CLUSTER, machine_of, sent, write
@@ -36,11 +37,13 @@ def test_it_holds_what_the_state_held(tmp_path: Path, seed: int) -> None:
     write(tmp_path / "backup", sent(machine), Random(seed))
     backup = open_backup(tmp_path / "backup")
     rows = [item for portion in backup.records() for item in portion]
-    assert [(key, unpack(packed)) for key, packed in zip(rows[::2], rows[1::2], strict=True)] == machine.range(
-        b"", b"", 999, False, 1 << 20
-    )[0]
+    assert [(key, unpack(packed)) for key, packed in zip(rows[::2], rows[1::2], strict=True)] == machine.query(
+        Query(b"", b"")
+    ).records
     views = machine.list_leases(0, 99)
-    assert [(one.lease, one.ttl_ms, max(0, one.remaining_ms)) for one in backup.leases] == [view[:3] for view in views]
+    assert [(one.lease, one.ttl_ms, max(0, one.remaining_ms)) for one in sorted(backup.leases)] == [
+        view[:3] for view in views
+    ]
     facts = backup.facts
     assert (facts.revision, facts.slot, facts.digest) == (machine.revision, machine.applied_slot, machine.digest())
     assert (facts.cluster, facts.node, facts.ballot_round, facts.keys) == (CLUSTER, 2, 7, machine.keys)

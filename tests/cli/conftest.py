@@ -15,6 +15,7 @@ import pytest
 
 from paxoskv.cli.app import run
 from paxoskv.kv import commands
+from paxoskv.kv.queries import Query
 from tests.client.fake import FakeNode, fake_cluster
 
 
@@ -74,7 +75,7 @@ class Shell:
 
     def keys(self, prefix: bytes) -> list[bytes]:
         """Return the keys that the nodes hold under `prefix`."""
-        records, _ = self.nodes[0].store.machine.range(prefix, prefix + b"\xff", 1000, True, 1 << 20)
+        records = self.nodes[0].store.machine.query(Query(prefix, prefix + b"\xff")).records
         return [key for key, _ in records]
 
     def seed(self, values: dict[bytes, bytes]) -> None:

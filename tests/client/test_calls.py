@@ -174,7 +174,7 @@ async def test_wrong_arguments_of_a_range(node: FakeNode) -> None:
 async def test_value_that_no_frame_can_hold_is_too_large(node: FakeNode) -> None:
     """A frame beyond the cap would cost the connection (P32); its number must not block the session's `acked`."""
     async with client.connect(node.endpoint) as kv:
-        with pytest.raises(TooLarge, match="at most 1048576 are allowed in a value, 4096 in a key") as told:
+        with pytest.raises(TooLarge, match="at most 1572864 are allowed in a value, 4096 in a key") as told:
             await kv.put("k", bytes(2 << 20))
         assert "2097152" not in str(told.value), "a value of the size of a frame is refused, too"
         await kv.put("k", "v")

@@ -231,7 +231,7 @@ async def test_bytes_that_are_no_request_cost_the_connection(prey: Prey, raw: by
         ((W, put(b"k", seq=0)), protocol.BAD_REQUEST),
         ((W, put(b"k", seq=5, acked=5)), protocol.BAD_REQUEST),
         ((W, put(b"k" * 5_120)), protocol.TOO_LARGE),
-        ((W, put(b"k", b"v" * ((1 << 20) + 1))), protocol.TOO_LARGE),
+        ((W, put(b"k", b"v" * ((3 << 19) + 1))), protocol.TOO_LARGE),
         ((W, put(b"k", b"v" * (2 << 20))[: CLIENT_FRAME_BYTES_MAX - 100]), protocol.BAD_REQUEST),
         ((G, LIN, b""), protocol.BAD_REQUEST),
         ((G, STALE, b"k" * 5_120), protocol.TOO_LARGE),

@@ -7,6 +7,7 @@ from paxoskv.kv.history import Change
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import Operation
+from paxoskv.kv.queries import Query
 from paxoskv.kv.records import Record
 from paxoskv.kv.replies import Reply
 
@@ -77,9 +78,7 @@ class Driver:
 
     def items(self, start: bytes = b"", end: bytes = b"") -> list[tuple[bytes, Record]]:
         """Return all keys from `start` to before `end` with their records."""
-        found, more = self.machine.range(start, end, 1_000_000, False, 1 << 40)
-        assert not more
-        return found
+        return self.machine.query(Query(start, end, bytes_max=1 << 40, scan_max=1 << 40)).records
 
     def _next(self, session: int) -> tuple[int, int]:
         """Return seq and acked of the next write: all before it are acknowledged."""

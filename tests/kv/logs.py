@@ -7,6 +7,7 @@ from random import Random
 from paxoskv.kv import commands, operations as ops, rights
 from paxoskv.kv.commands import ABSENT, EXPECT_VALUE, REVISION
 from paxoskv.kv.limits import KvLimits
+from paxoskv.packing import pack
 
 LIMITS = KvLimits(
     session_idle_ms=40,
@@ -38,6 +39,11 @@ def lease(random: Random) -> int:
     return random.choice([0, random.randint(1, 12)])
 
 
+def any_lease(random: Random) -> int:
+    """Return a lease that may exist, also one with a number as etcd chooses them."""
+    return random.choice([random.randint(1, 12), random.randint(1, 6), 0x694D << 48, (1 << 64) - 1])
+
+
 def interval(random: Random) -> tuple[bytes, bytes]:
     """Return any interval, also an empty one."""
     return random.choice([b"", key(random)]), random.choice([b"", key(random), key(random) + b"\x00"])
@@ -46,19 +52,30 @@ def interval(random: Random) -> tuple[bytes, bytes]:
 def operation(random: Random, depth: int = 1) -> ops.Operation:
     """Return any operation, up to three transactions within one another."""
     name = key(random)
+    bounds = [random.choice([0, 0, 0, random.randrange(40)]) for _ in range(4)]
     choices = [
         ops.put(name, value(random), lease(random)),
         ops.delete(name),
         ops.get(name),
-        ops.incr(name, random.choice([1, -5, (1 << 63) - 20])),
+        ops.incr(name, random.choice([1, -5, (1 << 63) - 1, (1 << 63) - 1])),
         *((op, name, random.randbytes(random.randrange(9))) for op in ops.GROWING),
         ops.put_with(name, value(random), 0, random.choice([0, 1, 2, 3, 4, 5, 6, 8, 9, 11])),
         ops.put_with(name, value(random), lease(random), ops.PREVIOUS),
         ops.put_with(name, value(random), random.choice([90, 9_000]), ops.EXPIRES | random.choice([0, 1, 4, 8, 9])),
         ops.put_with(name, b"", random.choice([900, 90_000]), ops.EXPIRES | ops.KEEP_VALUE | ops.IF_PRESENT),
         ops.put_with(name, b"", 0, ops.KEEP_VALUE | ops.IF_PRESENT | random.choice([0, ops.KEEP_LEASE])),
-        ops.delete_range(*interval(random), random.choice([0, 0, 1, 5]), random.randrange(2)),
+        ops.delete_range(*interval(random), random.choice([0, 0, 1, 5]), random.randrange(4)),
         ops.read_range(*interval(random), random.choice([0, 0, 1, 5]), random.randrange(8)),
+        (
+            ops.RANGE_WITH,
+            *interval(random),
+            random.choice([0, 1, 2]),
+            random.randrange(5),
+            random.randrange(5),
+            *bounds,
+        ),
+        ops.put_with(name, b"", 0, ops.MUST_EXIST | random.choice([0, ops.KEEP_VALUE, ops.KEEP_LEASE, ops.PREVIOUS])),
+        ops.put_with(name, value(random), any_lease(random)),
     ]
     return transaction(random, depth + 1) if depth < 4 and random.random() < 0.2 else random.choice(choices)
 
@@ -95,14 +112,17 @@ def command(random: Random, header: tuple[int, int, int], slot: int) -> bytes:
         commands.delete(*header, key(random)),
         commands.cas(*header, key(random), value(random), *condition),
         commands.cas(*header, key(random), value(random), *condition),
-        commands.open_session(),
+        random.choice([commands.open_session(), commands.first_revision()]),
         commands.close_session(*header) if header[0] > 1 and random.random() < 0.1 else commands.open_session(),
         commands.write(*header, transaction(random)),
         commands.write(*header, transaction(random)),
-        commands.write(*header, single if single[0] not in (ops.GET, ops.RANGE) else transaction(random)),
+        commands.write(
+            *header, single if single[0] not in (ops.GET, ops.RANGE, ops.RANGE_WITH) else transaction(random)
+        ),
         commands.grant(*header, random.choice([5, 20, 60, 300])),
-        commands.keep_alive([random.randint(1, 12) for _ in range(random.randint(1, 3))]),
-        commands.revoke(*header, random.randint(1, 12)),
+        commands.keep_alive([any_lease(random) for _ in range(random.randint(1, 3))]),
+        commands.revoke(*header, any_lease(random)),
+        pack((commands.GRANT_WITH, *header, 60, random.choice([0, any_lease(random)]), random.randrange(2))),
         random.choice([commands.compact(*header, random.randrange(60)), commands.extend(), commands.resume(slot, 7)]),
         commands.put(*header, key(random), value(random), random.randint(1, 12)),
     ]
@@ -127,6 +147,7 @@ def action(random: Random) -> rights.Action:
             (rights.ALLOW, role.replace("admin", "team"), *bounds(random), 3),
             (rights.ALLOW, role.replace("admin", "team"), b"", b"", random.randrange(4)),
             (rights.DROP_ROLE, role),
+            random.choice([(rights.ADD_ROLE, role), (rights.ADD_USER, user, b"v", b"secret")]),
             (rights.ENFORCE, random.choice([0, 1, 1, 1])),
         ]
     )

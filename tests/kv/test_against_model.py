@@ -13,7 +13,7 @@ from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query
-from paxoskv.kv.records import DEADLINE
+from paxoskv.kv.records import DEADLINE, is_deadline
 from paxoskv.proof.simulator.model import Model
 from tests.kv.logs import LIMITS, governed_log, random_log
 
@@ -34,7 +34,7 @@ def assert_same_state(machine: Machine, model: Model) -> None:
     contents = sum(digest.of_record(key, *record) for key, record in records)
     assert machine._store.contents == contents % 2**64, "the incremental digest is the one made from nothing"
     expiries = [one.expires_ms + 1 for _, one in leases]
-    expiries += [record[4] - DEADLINE + 1 for _, record in records if record[4] >= DEADLINE]
+    expiries += [record[4] - DEADLINE + 1 for _, record in records if is_deadline(record[4])]
     expiries += [session.active_ms + LIMITS.session_idle_ms + 1 for session in model._sessions.values()]
     assert machine.next_expiry_ms == min(expiries, default=None)
 

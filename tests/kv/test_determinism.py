@@ -16,6 +16,7 @@ from paxoskv.kv.commands import EXPECT_VALUE, REVISION
 from paxoskv.kv.history import Change
 from paxoskv.kv.limits import RULES, KvLimits
 from paxoskv.kv.machine import Machine
+from paxoskv.kv.queries import Query
 from paxoskv.kv.replies import Reply
 from tests.kv.driver import Driver
 from tests.kv.logs import LIMITS, random_log
@@ -43,17 +44,17 @@ def test_two_replicas_agree_in_every_slot() -> None:
             replies = one.apply(slot, value)
             assert other.apply(slot, value) == replies
             assert one.digest() == other.digest()
-        assert one.range(b"", b"", 999, False, 1 << 20) == other.range(b"", b"", 999, False, 1 << 20)
+        assert one.query(Query(b"", b"")) == other.query(Query(b"", b""))
         assert one.next_expiry_ms == other.next_expiry_ms
         assert one.list_leases(0, 99) == other.list_leases(0, 99)
         assert history(one) == history(other)
 
 
 SCRIPT = """
-from tests.kv.test_determinism import history, random_log, replay
+from tests.kv.test_determinism import Query, history, random_log, replay
 for seed in range(5):
     machine, replies = replay(random_log(seed))
-    print(machine.digest(), machine.range(b"", b"", 999, False, 1 << 20), replies, machine.list_leases(0, 99),
+    print(machine.digest(), machine.query(Query(b"", b"")).records, replies, machine.list_leases(0, 99),
           history(machine))
 """
 

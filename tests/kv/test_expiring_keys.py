@@ -131,7 +131,7 @@ def test_a_snapshot_knows_when_keys_expire() -> None:
         ops.put_with(b"k", b"", 5, EXPIRES | KEEP_LEASE),
         ops.put_with(b"k", b"", 0, KEEP_VALUE),
         ops.put_with(b"k", b"x", 0, KEEP_VALUE | IF_PRESENT),
-        ops.put_with(b"k", b"", 0, 64),
+        ops.put_with(b"k", b"", 0, 128),
     ],
 )
 def test_what_makes_no_sense_never_enters_the_log(operation: ops.Operation) -> None:

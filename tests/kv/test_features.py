@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from paxoskv.kv import commands, gate, machine, operations as ops, rights, weights
+from paxoskv.kv import access, commands, gate, machine, operations as ops, rights, weights
 from paxoskv.kv.commands import CLOSE_SESSION, FORMS, BadCommand, Form, UnknownCommand, encode_batch
 from paxoskv.kv.gate import admit, features_needed
 from paxoskv.kv.limits import KvLimits
@@ -167,6 +167,6 @@ def test_arguments_stand_wherever_an_operation_has_them(monkeypatch: pytest.Monk
     with pytest.raises(BadCommand, match="unknown options 4"):
         ops.check_arguments(99, (b"a", b"b", 4, b"v", 7))
     assert [*features_of(fill)] == ["filling"]
-    assert [*rights.leases_of(fill)] == [7]
-    assert [*rights.needs_of(fill)] == [(rights.WRITE, b"a", b"b"), (rights.READ, b"a", b"b")]
+    assert [*access.leases_of(fill)] == [7]
+    assert [*access.needs_of(fill)] == [(rights.WRITE, b"a", b"b"), (rights.READ, b"a", b"b")]
     assert weights.weight_ms(Store(KvLimits()), (99, 1, 1, 0, *fill[1:])) == 0

@@ -41,7 +41,7 @@ NAMES = ("", "root", "ana", "\0", "é" * NAME_CHARS_MAX, "\U0001f600" * (NAME_CH
 
 def argument(random: Random, name: str) -> Any:
     """Return any argument of an operation, at its limits and beyond."""
-    if name in ("lease", "limit", "options"):
+    if name in ("lease", "limit", "options", "order", "revision"):
         return random.choice((*NUMBERS, *range(16)))
     if name == "delta":
         return random.choice((*NUMBERS, -NUMBER_MAX - 1))

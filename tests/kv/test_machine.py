@@ -9,6 +9,7 @@ from paxoskv.kv import commands
 from paxoskv.kv.commands import ABSENT, CAS, EXPECT_VALUE, PUT, REVISION, BadBatch, UnknownCommand
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
+from paxoskv.kv.queries import Query
 from paxoskv.kv.replies import APPLIED, COMPARE_FAILED, TOO_MANY_SESSIONS
 from tests.kv.driver import Driver
 
@@ -219,7 +220,7 @@ def test_a_new_machine_is_empty() -> None:
     assert (machine.applied_slot, machine.revision, machine.now_ms, machine.keys, machine.sessions) == (0,) * 5
     assert machine.next_expiry_ms is None
     assert machine.get(b"k") is None
-    assert machine.range(b"", b"", 10, False, 1000) == ([], False)
+    assert machine.query(Query(b"", b"")).records == []
 
 
 def test_a_limit_is_at_least_one() -> None:

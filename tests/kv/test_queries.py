@@ -141,11 +141,10 @@ def test_revisions_that_are_not_there(d: Driver) -> None:
         page(d, revision=9)
 
 
-@pytest.mark.parametrize(("limit", "scan_max"), [(0, 1), (1, 0)])
-def test_a_page_has_room_for_something(d: Driver, limit: int, scan_max: int) -> None:
+def test_a_page_has_room_for_something(d: Driver) -> None:
     """An invariant of the caller; it would ask for ever."""
     with pytest.raises(AssertionError, match="at least one"):
-        page(d, limit=limit, scan_max=scan_max)
+        page(d, scan_max=0)
 
 
 def read_all(d: Driver, revision: int, shape: Shape, descending: bool, random: Random) -> list[tuple[bytes, Record]]:

@@ -10,6 +10,7 @@ from paxoskv.kv import commands, snapshot
 from paxoskv.kv.history import Change
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
+from paxoskv.kv.queries import Query
 from paxoskv.kv.replies import Reply
 from paxoskv.kv.snapshot import END, HEAD, RECORDS, BadSnapshot, Proof
 from tests.kv.driver import Driver
@@ -33,7 +34,7 @@ def normal(replies: list[Reply]) -> bytes:
 
 def look(machine: Machine) -> list[object]:
     """All that readers can see."""
-    records, _ = machine.range(b"", b"", 999, False, 1 << 20)
+    records = machine.query(Query(b"", b"")).records
     return [records, machine.list_leases(0, 99), machine.next_expiry_ms, machine.sessions, machine.digest()]
 
 

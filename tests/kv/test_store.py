@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import pytest
 from hypothesis import given, settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from paxoskv.kv import digest
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.queries import Query, Shape, read as read_page
 from paxoskv.kv.records import Record
 from paxoskv.kv.store import Store
 
@@ -22,6 +22,11 @@ def filled(*keys: bytes, value_bytes: int = 10) -> Store:
     for key in keys:
         store.put(key, b"v" * value_bytes)
     return store
+
+
+def page_of(store, start, end, limit, keys_only, bytes_max):
+    page = read_page(store, Query(start, end, limit, bytes_max, shape=Shape(keys_only)))
+    return page.records, page.resume is not None
 
 
 def names(page: tuple[list[tuple[bytes, Record]], bool]) -> tuple[list[bytes], bool]:
@@ -63,12 +68,12 @@ class StoreAgainstDict(RuleBasedStateMachine):
     def range(self, start: bytes, end: bytes, limit: int) -> None:
         """Any interval, also an empty or a reversed one."""
         expected = sorted((k, r) for k, r in self.model.items() if start <= k and (not end or k < end))
-        assert self.store.range(start, end, limit, False, 1 << 20) == (expected[:limit], len(expected) > limit)
+        assert page_of(self.store, start, end, limit, False, 1 << 20) == (expected[:limit], len(expected) > limit)
 
     @invariant()
     def everything_agrees(self) -> None:
         """Contents, order, revision; and the incremental digest is the one made from nothing."""
-        assert self.store.range(b"", b"", 10_000, False, 1 << 20) == (sorted(self.model.items()), False)
+        assert page_of(self.store, b"", b"", 10_000, False, 1 << 20) == (sorted(self.model.items()), False)
         assert (self.store.revision, len(self.store)) == (self.revision, len(self.model))
         scratch = sum(digest.of_record(key, *record) for key, record in self.model.items())
         assert self.store.contents == scratch % 2**64
@@ -84,7 +89,7 @@ TestStoreAgainstDict.settings = settings(deadline=None, max_examples=60, statefu
 def test_keys_are_ordered_by_their_bytes() -> None:
     """Not by text, not by length, not by the order of writing."""
     store = filled(b"b", b"\xff", b"a\x00", b"a", b"B", b"aa", b"\x00")
-    assert names(store.range(b"", b"", 100, False, 1000)) == (
+    assert names(page_of(store, b"", b"", 100, False, 1000)) == (
         [b"\x00", b"B", b"a", b"a\x00", b"aa", b"b", b"\xff"],
         False,
     )
@@ -93,57 +98,51 @@ def test_keys_are_ordered_by_their_bytes() -> None:
 def test_the_start_belongs_to_a_range_and_the_end_does_not() -> None:
     """Bounds need not exist; a reversed range is empty."""
     store = filled(b"a", b"b", b"c", b"d")
-    assert names(store.range(b"b", b"d", 9, False, 999)) == ([b"b", b"c"], False)
-    assert names(store.range(b"aa", b"cc", 9, False, 999)) == ([b"b", b"c"], False)
-    assert names(store.range(b"c", b"", 9, False, 999)) == ([b"c", b"d"], False)
-    assert names(store.range(b"d", b"b", 9, False, 999)) == ([], False)
-    assert names(store.range(b"b", b"b", 9, False, 999)) == ([], False)
+    assert names(page_of(store, b"b", b"d", 9, False, 999)) == ([b"b", b"c"], False)
+    assert names(page_of(store, b"aa", b"cc", 9, False, 999)) == ([b"b", b"c"], False)
+    assert names(page_of(store, b"c", b"", 9, False, 999)) == ([b"c", b"d"], False)
+    assert names(page_of(store, b"d", b"b", 9, False, 999)) == ([], False)
+    assert names(page_of(store, b"b", b"b", 9, False, 999)) == ([], False)
 
 
 def test_a_page_ends_at_its_limit_and_says_whether_more_is_left() -> None:
     """Exactly the limit is not more."""
     store = filled(b"a", b"b", b"c")
-    assert names(store.range(b"", b"", 2, False, 999)) == ([b"a", b"b"], True)
-    assert names(store.range(b"", b"", 3, False, 999)) == ([b"a", b"b", b"c"], False)
-    assert names(store.range(b"", b"c", 2, False, 999)) == ([b"a", b"b"], False)
+    assert names(page_of(store, b"", b"", 2, False, 999)) == ([b"a", b"b"], True)
+    assert names(page_of(store, b"", b"", 3, False, 999)) == ([b"a", b"b", b"c"], False)
+    assert names(page_of(store, b"", b"c", 2, False, 999)) == ([b"a", b"b"], False)
 
 
 def test_a_deleted_key_is_in_no_range_until_it_is_written_again() -> None:
     """P28: and comes back once, in its place."""
     store = filled(b"a", b"b", b"c")
     store.delete(b"b")
-    assert names(store.range(b"", b"", 9, False, 999)) == ([b"a", b"c"], False)
+    assert names(page_of(store, b"", b"", 9, False, 999)) == ([b"a", b"c"], False)
     store.put(b"b", b"again")
-    assert names(store.range(b"", b"", 9, False, 999)) == ([b"a", b"b", b"c"], False)
+    assert names(page_of(store, b"", b"", 9, False, 999)) == ([b"a", b"b", b"c"], False)
 
 
 def test_a_page_ends_before_it_exceeds_its_bytes() -> None:
     """H4: of keys and values together, 11 for each record here."""
     store = filled(b"a", b"b", b"c", value_bytes=10)
-    assert names(store.range(b"", b"", 9, False, 33)) == ([b"a", b"b", b"c"], False)
-    assert names(store.range(b"", b"", 9, False, 32)) == ([b"a", b"b"], True)
-    assert names(store.range(b"", b"", 9, False, 22)) == ([b"a", b"b"], True)
+    assert names(page_of(store, b"", b"", 9, False, 33)) == ([b"a", b"b", b"c"], False)
+    assert names(page_of(store, b"", b"", 9, False, 32)) == ([b"a", b"b"], True)
+    assert names(page_of(store, b"", b"", 9, False, 22)) == ([b"a", b"b"], True)
 
 
 def test_a_page_has_a_record_however_large_it_is() -> None:
     """Otherwise a reader would ask for ever."""
     store = filled(b"a", b"b", value_bytes=1000)
-    assert names(store.range(b"", b"", 9, False, 1)) == ([b"a"], True)
-    assert names(store.range(b"b", b"", 9, False, 1)) == ([b"b"], False)
+    assert names(page_of(store, b"", b"", 9, False, 1)) == ([b"a"], True)
+    assert names(page_of(store, b"b", b"", 9, False, 1)) == ([b"b"], False)
 
 
 def test_keys_only_leaves_the_values_out_and_the_numbers_in() -> None:
     """And large values do not shorten the page."""
     store = filled(b"a", b"b", value_bytes=1000)
     store.put(b"a", b"w" * 1000)
-    assert store.range(b"", b"", 9, True, 10) == ([(b"a", (b"", 1, 3, 2, 0)), (b"b", (b"", 2, 2, 1, 0))], False)
+    assert page_of(store, b"", b"", 9, True, 10) == ([(b"a", (b"", 1, 3, 2, 0)), (b"b", (b"", 2, 2, 1, 0))], False)
     assert store.get(b"a") == (b"w" * 1000, 1, 3, 2, 0)
-
-
-def test_a_range_asks_for_at_least_one_record() -> None:
-    """An invariant of the caller."""
-    with pytest.raises(AssertionError, match="limit is 0"):
-        filled(b"a").range(b"", b"", 0, False, 999)
 
 
 @settings(deadline=None)
@@ -154,7 +153,7 @@ def test_paging_reads_every_key_once(written: list[bytes], limit: int, bytes_max
     read: list[bytes] = []
     more = bool(written)
     while more:
-        page, more = names(store.range(read[-1] + b"\x00" if read else b"", b"", limit, False, bytes_max))
+        page, more = names(page_of(store, read[-1] + b"\x00" if read else b"", b"", limit, False, bytes_max))
         read += page
     assert read == sorted(written)
 

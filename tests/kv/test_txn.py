@@ -425,12 +425,12 @@ def encoded(operation: ops.Operation) -> bytes:
 
 
 def test_a_transaction_has_at_most_so_many_operations() -> None:
-    """Those of both branches and of nested ones, itself not counted; the same for compares."""
+    """Those of the longer branch and of nested ones, itself not counted; the same for compares."""
     limits = KvLimits(txn_operations_max=5)
     two = [ops.get(b"a")] * 2
-    check(encoded(ops.txn([], two, [ops.txn([], two)])), limits)
+    check(encoded(ops.txn([], two, [*two, ops.txn([], two, two)])), limits)
     with pytest.raises(CommandTooLarge, match="6 operations: at most 5"):
-        check(encoded(ops.txn([], [*two, *two], [ops.txn([], [ops.get(b"a")])])), limits)
+        check(encoded(ops.txn([], [], [*two, *two, ops.txn([], [ops.get(b"a")])])), limits)
     three = [cmp(VERSION, EQUAL, b"a", 1)] * 3
     check(encoded(ops.txn(three, [ops.txn(three[:2], [])])), limits)
     with pytest.raises(CommandTooLarge, match="6 compares: at most 5"):
@@ -439,9 +439,9 @@ def test_a_transaction_has_at_most_so_many_operations() -> None:
 
 def test_transactions_are_nested_only_so_deep() -> None:
     """A limit at the door, and a wider one for what any version can read."""
-    check(encoded(nested(4)), KvLimits())
+    check(encoded(nested(4)), KvLimits(txn_depth_max=4))
     with pytest.raises(CommandTooLarge, match="5 transactions are nested: at most 4"):
-        check(encoded(nested(5)), KvLimits())
+        check(encoded(nested(5)), KvLimits(txn_depth_max=4))
     assert decode_command(encoded(nested(8)))
     with pytest.raises(BadCommand, match="more than 8"):
         decode_command(encoded(nested(9)))

@@ -402,7 +402,7 @@ def test_a_scan_under_a_lease_looks_at_it_after_reading_and_not_before_its_turn(
         (L, (LIN, 1, b"", -1)),
         (L, (LIN, 1, b"", 1, 0, 0)),
         (LS, (LIN, 0)),
-        (LS, (LIN, 1 << 63, 0)),
+        (LS, (LIN, -1, 0)),
         (LS, (LIN, 0, 0, 0, 0)),
     ],
     ids=str,

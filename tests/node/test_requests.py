@@ -176,7 +176,7 @@ def test_a_page_has_a_bounded_size_whatever_is_asked_for() -> None:
     ("request_fields", "status"),
     [
         ((W, commands.put(1, 1, 0, b"k" * 33, b"v")), protocol.TOO_LARGE),
-        ((W, commands.put(1, 1, 0, b"k", b"v" * ((1 << 20) + 1))), protocol.TOO_LARGE),
+        ((W, commands.put(1, 1, 0, b"k", b"v" * ((3 << 19) + 1))), protocol.TOO_LARGE),
         ((W, commands.put(1, 1, 0, b"", b"v")), protocol.BAD_REQUEST),
         ((W, b""), protocol.BAD_REQUEST),
         ((G, LIN, b""), protocol.BAD_REQUEST),

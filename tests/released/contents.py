@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Any
 
 from paxoskv.kv.machine import Machine
+from paxoskv.kv.queries import Query
 from paxoskv.net import protocol
 from tests.cluster.wire import PlainClient
 
 
 def contents(machine: Machine) -> dict[str, Any]:
     """Return the digest, and whatever else readers can see."""
-    records, is_more = machine.range(b"", b"", 10_000, False, 1 << 30)
-    assert not is_more
+    records = machine.query(Query(b"", b"", 10_000, 1 << 30, scan_max=10_000)).records
     return {
         "applied_slot": machine.applied_slot,
         "digest": machine.digest(),

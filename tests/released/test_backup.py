@@ -10,6 +10,7 @@ import pytest
 from paxoskv.backup.founding import GAP, found_node
 from paxoskv.backup.reader import open_backup
 from paxoskv.kv.machine import Machine
+from paxoskv.kv.queries import Query
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.server import recover
 from paxoskv.storage.checkpoints import Checkpoints
@@ -28,7 +29,7 @@ async def test_a_cluster_is_made_of_it(name: str, tmp_path: Path) -> None:
     journal = await Journal.open(tmp_path, config.cluster_id, 1)
     machine = await recover(config, journal, Checkpoints(Folder(tmp_path)), lambda: Machine(config.kv_limits))
     await journal.close()
-    records, _ = machine.range(b"", b"", 999, False, 1 << 20)
+    records = machine.query(Query(b"", b"")).records
     assert {key.hex(): [value.hex(), *numbers] for key, (value, *numbers) in records} == held["keys"]
     assert [[lease.lease, lease.ttl_ms] for lease in machine.list_leases(0, 99)] == held["leases"]
     assert (machine.revision, machine.applied_slot) == (held["revision"] + GAP, held["slot"])

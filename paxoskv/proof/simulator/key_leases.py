@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import count
 from typing import NamedTuple
 
 
@@ -39,10 +40,14 @@ class KeyLeases:
         self.ended: dict[int, int] = {}
         self.expiries: list[Expiry] = []
         self.granted: dict[int, int] = {}
+        self._counted = 0
+        self._lives: dict[int, list[range]] = {}
 
-    def grant(self, ttl_ms: int, now_ms: int, slot: int) -> int:
-        """Return the number of a new lease."""
-        lease = len(self.granted) + 1
+    def grant(self, ttl_ms: int, now_ms: int, slot: int, lease: int) -> int:
+        """Return the number of a new lease: the chosen one, or for 0 the next free one."""
+        if not lease:
+            lease = self._counted = next(one for one in count(self._counted + 1) if one not in self.alive)
+        self.ended.pop(lease, None)
         self.granted[lease] = slot
         self.alive[lease] = KeyLease(ttl_ms, now_ms + ttl_ms, slot, slot)
         return lease
@@ -80,8 +85,10 @@ class KeyLeases:
     def end(self, lease: int, slot: int) -> KeyLease:
         """A lease ends."""
         self.ended[lease] = slot
+        self._lives.setdefault(lease, []).append(range(self.granted[lease], slot))
         return self.alive.pop(lease)
 
     def was_alive(self, lease: int, slot: int) -> bool:
         """Whether a lease existed after a slot."""
-        return self.granted.get(lease, slot + 1) <= slot < self.ended.get(lease, slot + 1)
+        in_this_life = lease in self.alive and self.granted[lease] <= slot
+        return in_this_life or any(slot in life for life in self._lives.get(lease, ()))

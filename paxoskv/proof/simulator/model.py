@@ -15,7 +15,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.proof.simulator.electorate import Electorate
 from paxoskv.proof.simulator.key_leases import KeyLeases
 from paxoskv.proof.simulator.model_history import Past, Record
-from paxoskv.proof.simulator.model_operations import EXPIRES_BY_ITSELF, GONE_BY_ITSELF, Refusal, Trial
+from paxoskv.proof.simulator.model_operations import DEADLINES, EXPIRES_BY_ITSELF, GONE_BY_ITSELF, Refusal, Trial
 from paxoskv.proof.simulator.permissions import Permissions
 
 _EXPIRY_KEYS_MAX = 1024
@@ -72,7 +72,8 @@ class Model:
         self.limits = limits
         self._opened = 0
         self._sessions: dict[int, _Session] = {}
-        self.permissions = Permissions()
+        self.permissions = Permissions(self._keys_of_shared)
+        self._shared: dict[int, bool] = {}
         self._keys: dict[bytes, Record] = {}
 
     @property
@@ -146,7 +147,7 @@ class Model:
 
     def _end_keys(self) -> None:
         """Keys whose own time is over go, the earliest first: so many, and so much, a slot."""
-        over = sorted((one[4], key) for key, one in self._keys.items() if one[4] >= EXPIRES_BY_ITSELF)
+        over = sorted((one[4], key) for key, one in self._keys.items() if one[4] in DEADLINES)
         gone: set[bytes] = set()
         size = 0
         for deadline, key in over[: min(self.limits.expiry_keys_max, _EXPIRY_KEYS_MAX)]:
@@ -189,6 +190,10 @@ class Model:
     def _without_session(self, fields: Deed) -> Reply:
         if fields[0] == commands.OPEN_SESSION:
             return self._open(commands.user_of(fields))
+        if fields[0] == commands.FIRST_REVISION:
+            if not self.revision:
+                self._keep({})
+            return self._reply(replies.APPLIED)
         if fields[0] == commands.EXTEND:
             self.extended += len(self.leases.alive)
             return self._reply(replies.APPLIED, len(self._renew(self.leases.alive)))
@@ -237,15 +242,16 @@ class Model:
         if deed[0] == commands.CLOSE_SESSION:
             del self._sessions[number]
             return self._reply(replies.APPLIED)
-        reply = self._reply(*(special(self, deed[1]) if special is not None else self._try(deed)))
-        if deed[0] == commands.GRANT and reply[0] == replies.APPLIED:
-            self.permissions.owners["lease", reply[3]] = user
+        reply = self._reply(*(special(self, *deed[1:]) if special is not None else self._try(deed)))
+        if deed[0] in (commands.GRANT, commands.GRANT_WITH) and reply[0] == replies.APPLIED:
+            self.permissions.owners["lease", reply[3]] = None if self._shared[reply[3]] else user
         self.done.setdefault(deed, []).append(Done(deed, self.applied_slot, reply))
         return reply
 
     def _try(self, deed: Deed) -> tuple[Any, ...]:
         """Carry out an operation or a transaction, or nothing of it; return code and rest of the reply."""
-        trial = Trial(self._keys, self.revision, self.leases.alive, self.limits, self.now_ms)
+        room = {one: 50_000 if self._shared[one] else self.limits.lease_keys_max for one in self.leases.alive}
+        trial = Trial(self._keys, self.revision, room, self.limits, self.now_ms)
         try:
             outcome = trial.run(deed)
         except Refusal as refusal:
@@ -259,10 +265,19 @@ class Model:
             self.written[value] = (self.applied_slot, self.revision)
         return outcome
 
-    def _grant(self, ttl_ms: int) -> tuple[Any, ...]:
+    def _grant(self, ttl_ms: int, chosen: int = 0, options: int = 0) -> tuple[Any, ...]:
+        if chosen in self.leases.alive:
+            return (replies.LEASE_EXISTS,)
         if len(self.leases.alive) >= self.limits.leases_max:
             return (replies.TOO_MANY_LEASES,)
-        return (replies.APPLIED, self.leases.grant(ttl_ms, self.now_ms, self.applied_slot), ttl_ms)
+        lease = self.leases.grant(ttl_ms, self.now_ms, self.applied_slot, chosen)
+        self._shared[lease] = options == commands.SHARED
+        return (replies.APPLIED, lease, ttl_ms)
+
+    def _keys_of_shared(self, lease: int) -> list[bytes] | None:
+        if lease in self.leases.alive and self._shared[lease]:
+            return [key for key, record in self._keys.items() if record[4] == lease]
+        return None
 
     def _revoke(self, lease: int) -> tuple[Any, ...]:
         if lease not in self.leases.alive:
@@ -298,8 +313,9 @@ class Model:
         return (code, self.revision, self.applied_slot, *extra)
 
 
-_SPECIAL: dict[int, Callable[[Model, int], tuple[Any, ...]]] = {
+_SPECIAL: dict[int, Callable[..., tuple[Any, ...]]] = {
     commands.GRANT: Model._grant,
+    commands.GRANT_WITH: Model._grant,
     commands.REVOKE: Model._revoke,
     commands.COMPACT: Model._compact,
 }

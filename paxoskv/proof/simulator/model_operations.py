@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from paxoskv.kv import commands, operations as ops, replies
@@ -12,6 +12,7 @@ from paxoskv.proof.simulator.model_history import Interval, Record
 
 EXPIRES_BY_ITSELF = 1 << 62
 """In the place of a lease, with the log time up to which the key lives."""
+DEADLINES = range(EXPIRES_BY_ITSELF, EXPIRES_BY_ITSELF + 2**48)
 GONE_BY_ITSELF = 1 << 61
 """Added to that in the event of its end."""
 
@@ -33,10 +34,11 @@ class Trial:
 
     wrote: whether a key was written or removed, so that there is a revision. values: that were written, in order;
     an appended text counts as one. index: of the operation under way, counted in the order of execution.
+    leases: how many keys each one may hold.
     """
 
     def __init__(
-        self, keys: Mapping[bytes, Record], revision: int, leases: Collection[int], limits: KvLimits, now_ms: int
+        self, keys: Mapping[bytes, Record], revision: int, leases: Mapping[int, int], limits: KvLimits, now_ms: int
     ) -> None:
         self.keys = dict(keys)
         self.wrote = False
@@ -155,6 +157,8 @@ class Trial:
 
     def _put_with(self, key: bytes, value: bytes, lease: int, options: int) -> tuple[int, Record | None]:
         record = self.keys.get(key)
+        if options & ops.MUST_EXIST and not record:
+            raise Refusal(replies.KEY_NOT_FOUND)
         if (options & ops.IF_ABSENT and record) or (options & ops.IF_PRESENT and not record):
             return 0, self._tell(key, record)
         if options & ops.KEEP_LEASE:
@@ -169,9 +173,9 @@ class Trial:
 
     def _delete_range(self, start: bytes, end: bytes, limit: int, options: int) -> tuple[Any, ...]:
         found = self._found(start, end)
-        if not limit and len(found) > self._keys_left:
+        if not limit and len(found) > self._keys_left and not options & ops.BULK:
             raise Refusal(replies.TOO_MANY_KEYS)
-        chosen = self._look_at(found, limit)
+        chosen = found[: limit or None] if options & ops.BULK else self._look_at(found, limit)
         told = [(key, self._tell(key, self.keys[key])) for key in chosen] if options & ops.PREVIOUS else []
         for key in chosen:
             self._delete(key)
@@ -190,6 +194,24 @@ class Trial:
             told.append((key, self._tell(key, shown)))
         return len(told), int(len(told) < len(found)), tuple(told)
 
+    def _range_with(self, start: bytes, end: bytes, limit: int, options: int, order: int, *bounds: int) -> Any:
+        """No simulation has enough keys to reach BULK_KEYS_MAX."""
+        found = [(key, self.keys[key]) for key in self._found(start, end)]
+        if options & ops.COUNT_ONLY:
+            return len(found), 0, ()
+        passed = [one for one in found if bounds[0] <= one[1][2] <= (bounds[1] or 2**63)]
+        passed = [one for one in passed if bounds[2] <= one[1][1] <= (bounds[3] or 2**63)]
+        passed.sort(
+            key=lambda one: (one[0], one[1][3], one[1][1], one[1][2], one[1][0])[order],
+            reverse=bool(options & ops.DESCENDING),
+        )
+        chosen = passed[: limit or None]
+        self._keys_left -= len(chosen)
+        if self._keys_left < 0:
+            raise Refusal(replies.TOO_MANY_KEYS)
+        told = [(key, self._tell(key, (b"", *one[1:]) if options & ops.KEYS_ONLY else one)) for key, one in chosen]
+        return len(found), int(len(chosen) < len(passed)), tuple(told)
+
     # Parts of them
 
     def _held(self, key: bytes, absent: bytes) -> tuple[bytes, int]:
@@ -199,10 +221,10 @@ class Trial:
 
     def _write(self, key: bytes, value: bytes, lease: int) -> None:
         before = self.keys.get(key)
-        if 0 < lease < EXPIRES_BY_ITSELF and (before is None or before[4] != lease):
+        if lease and lease not in DEADLINES and (before is None or before[4] != lease):
             if lease not in self._leases:
                 raise Refusal(replies.LEASE_NOT_FOUND)
-            if sum(record[4] == lease for record in self.keys.values()) >= self._limits.lease_keys_max:
+            if sum(record[4] == lease for record in self.keys.values()) >= self._leases[lease]:
                 raise Refusal(replies.TOO_MANY_LEASE_KEYS)
         created, version = (self._revision, 1) if before is None else (before[1], before[3])
         if before is not None and before[2] != self._revision:
@@ -238,6 +260,7 @@ _OPERATIONS: dict[int, Callable[..., Any]] = {
     ops.PUT_WITH: Trial._put_with,
     ops.DELETE_RANGE: Trial._delete_range,
     ops.RANGE: Trial._range,
+    ops.RANGE_WITH: Trial._range_with,
 }
 
 SILENT = (ops.PUT, ops.DELETE, ops.APPEND)

@@ -6,6 +6,7 @@ parts is, where the parts end at whatever bound any role names.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from copy import deepcopy
 from typing import Any
 
@@ -18,13 +19,15 @@ Touch = tuple[int, bytes, bytes | None]
 """READ or WRITE, and what: an interval, or with None a key."""
 
 _SECRETIVE = ops.PREVIOUS | ops.IF_ABSENT | ops.IF_PRESENT
-_OWN = (commands.CLOSE_SESSION, commands.GRANT, commands.REVOKE)
+_OWN = (commands.CLOSE_SESSION, commands.GRANT, commands.GRANT_WITH, commands.REVOKE)
 
 
 class Permissions:
     """users: name -> (has a password, roles). roles: name -> {(start, end): access}. owners: of sessions and leases."""
 
-    def __init__(self) -> None:
+    def __init__(self, keys_of_shared: Callable[[int], list[bytes] | None]) -> None:
+        """keys_of_shared: returns the keys of a shared lease, None for any other."""
+        self._keys_of_shared = keys_of_shared
         self.counts = False
         self.users: dict[str, tuple[bool, frozenset[str]]] = {}
         self.roles: dict[str, dict[tuple[bytes, bytes], int]] = {}
@@ -44,7 +47,10 @@ class Permissions:
 
     def may_end(self, user: str | None, lease: int) -> bool:
         """Whether a user may end or renew a lease."""
-        return self.is_admin(user) or self.has(user, "lease", lease)
+        if self.is_admin(user) or self.has(user, "lease", lease):
+            return True
+        keys = self._keys_of_shared(lease)
+        return keys is not None and user in self.users and all(self._allows(user, (WRITE, key, None)) for key in keys)
 
     def may(self, user: str | None, deed: Deed) -> bool:
         """Whether a user may do a deed."""
@@ -52,10 +58,12 @@ class Permissions:
             return True
         if user not in self.users or deed[0] in (commands.COMPACT, commands.GOVERN):
             return False
+        if deed[0] == commands.REVOKE and self._keys_of_shared(deed[1]) is not None:
+            return self.may_end(user, deed[1])
         if deed[0] in _OWN:
             return True
         return all(self._allows(user, touch) for touch in _touched(deed)) and all(
-            self.has(user, "lease", lease) for lease in _attached(deed)
+            self.may_end(user, lease) for lease in _attached(deed)
         )
 
     def _allows(self, user: str | None, touch: Touch) -> bool:
@@ -78,12 +86,19 @@ class Permissions:
         if self.counts and not self.is_admin(user):
             return replies.DENIED
         before = self.counts, deepcopy(self.users), deepcopy(self.roles)
-        code = self._change(*action)
+        code = self._add(*action) if action[0] in (rights.ADD_USER, rights.ADD_ROLE) else self._change(*action)
         had_password = user in before[1] and before[1][user][0]
         is_out = self.counts and not (self.is_admin(user) and (self.users[str(user)][0] or not had_password))
         if code or is_out:
             self.counts, self.users, self.roles = before
         return code or (replies.DENIED if is_out else replies.APPLIED)
+
+    def _add(self, kind: int, name: str, *more: Any) -> int:
+        if name in (self.users if kind == rights.ADD_USER else {rights.ADMIN, *self.roles}):
+            return replies.ALREADY_EXISTS
+        if kind == rights.ADD_USER:
+            return self._change(rights.SET_USER, name, *more)
+        return self._change(rights.ALLOW, name, b"", b"", 0)
 
     def _change(self, kind: int, name: Any, *more: Any) -> int:
         if kind == rights.ENFORCE:
@@ -115,14 +130,14 @@ def _touched(deed: Deed) -> list[Touch]:
         return [(READ, one[2], one[3]) for one in compares] + [
             touch for branch in (then, otherwise) for one in branch for touch in _touched(one)
         ]
-    interval = tuple(arguments[:2]) if op in (ops.RANGE, ops.DELETE_RANGE) else (arguments[0], None)
+    interval = tuple(arguments[:2]) if op in (ops.RANGE, ops.RANGE_WITH, ops.DELETE_RANGE) else (arguments[0], None)
     tells: dict[int, bool] = {
         **dict.fromkeys(SILENT, False),
         ops.PUT_WITH: bool(arguments[3] & _SECRETIVE) if op == ops.PUT_WITH else False,
         ops.DELETE_RANGE: bool(arguments[3] & ops.PREVIOUS) if op == ops.DELETE_RANGE else False,
     }
     does = [READ] if tells.get(op, True) else []
-    if op not in (ops.GET, ops.RANGE):
+    if op not in (ops.GET, ops.RANGE, ops.RANGE_WITH):
         does.append(WRITE)
     return [(access, *interval) for access in does]
 
