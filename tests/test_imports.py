@@ -39,9 +39,11 @@ EVERYTHING_BELOW_CLI = {
     "kv",
     "paxos",
 }
+JUDGING = {"checker", "report"}
 MAY_IMPORT = {
     "textfiles": set(),
-    "checker": {"textfiles"},  # nothing else: a judge that shares code with the accused is none
+    "report": set(),
+    "checker": {"report", "textfiles"},  # nothing else: a judge that shares code with the accused is none
     "untrusted": set(),  # how to read what others send: as pure as the core, and below everybody who does
     "packing": set(),  # how everything is encoded, by all of them alike
     "garbage": set(),
@@ -60,9 +62,9 @@ MAY_IMPORT = {
     "sync": {"client", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"},
     "web": {"etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "storage", "untrusted"},
-    "simulator": {"garbage", "interpreter", "checker", "client", "errors", "node", "net", "storage", "kv", "paxos"},
+    "simulator": JUDGING | {"garbage", "interpreter", "client", "errors", "node", "net", "storage", "kv", "paxos"},
     "testbed": {"client", "errors", "interpreter", "node", "net", "storage", "kv"},  # of which it makes a newer version
-    "verifier": {"", "checker", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "testbed"},
+    "verifier": JUDGING | {"", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "testbed"},
     "proof": set(),
     "testing": {"", "client", "errors", "node", "sync", "testbed"},
     "pytest_plugin": {"", "testing"},

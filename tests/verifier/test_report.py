@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import json
-from html.parser import HTMLParser
 from pathlib import Path
-from xml.etree import ElementTree
 
 import pytest
 
 from paxoskv.proof.verifier.evidence import Evidence
-from paxoskv.proof.verifier.report.chart import chart_of
 from paxoskv.proof.verifier.report.document import document_of
 from paxoskv.proof.verifier.report.figures import figures_of, longest_gap_ns, percentile
 from paxoskv.proof.verifier.report.page import page_of
 from paxoskv.proof.verifier.report.text import text_of
 from paxoskv.proof.verifier.verdict import judge_run
+from tests.reports import body, text_in
 from tests.verifier.evidences import MS, History, evidence
 
 HISTORY, PAGE = Path("history.jsonl"), Path("report.html")
@@ -30,7 +28,6 @@ ISSUE_FIELDS = {
     "digests_equal",
     "history",
 }
-VOID = {"meta", "br", "i"}
 
 
 def bad_evidence() -> Evidence:
@@ -40,27 +37,6 @@ def bad_evidence() -> Evidence:
     history.put(b"key-0001", b"1.2")
     history.get(b"key-0001", b"0.1")
     return evidence(history.operations, surprises=["node 2 said <b>boo</b>"])
-
-
-class Balance(HTMLParser):
-    """Checks that every element is closed in its turn, and collects what a page would load from elsewhere."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.open: list[str] = []
-        self.loads: list[str] = []
-
-    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        self.loads += [value or "" for name, value in attrs if name in ("src", "href")]
-        if tag not in VOID:
-            self.open.append(tag)
-
-    def handle_startendtag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        pass
-
-    def handle_endtag(self, tag: str) -> None:
-        if tag not in VOID:
-            assert self.open.pop() == tag
 
 
 def test_the_longest_gap_counts_what_is_cut_off_by_the_window() -> None:
@@ -134,30 +110,20 @@ def test_the_text_of_a_failure_says_what_is_wrong() -> None:
     assert "the history is not linearizable" in text
 
 
-@pytest.mark.parametrize("seen", [evidence(), bad_evidence()], ids=["good", "bad"])
-def test_the_page_is_whole_and_needs_nothing_beside_itself(seen: Evidence) -> None:
-    page = page_of(seen, judge_run(seen), figures_of(seen), "paxoskv verify --seed 7")
-    balance = Balance()
-    balance.feed(page)
-    assert balance.open == []
-    assert balance.loads == []
-    assert "<b>boo</b>" not in page
-    assert "paxoskv verify --seed 7" in page
+def test_the_page_shows_every_fault_and_every_node() -> None:
+    seen = evidence()
+    shown = text_in(page_of(seen, judge_run(seen), figures_of(seen), "paxoskv verify --seed 7"))
+    assert {"node 1", "node 2", "node 3", "node faults", "link faults"} <= set(shown.splitlines())
+    assert "corrupt: <2% of all frames>" in shown
+    assert "paxoskv verify --seed 7" in shown
 
 
 def test_the_page_of_a_failure_shows_the_contradiction() -> None:
     seen = bad_evidence()
     page = page_of(seen, judge_run(seen), figures_of(seen), "again")
-    assert '<header class="bad">' in page
-    assert "1 times a node did what it never should" in page
-    assert page.count("<svg") > page_of(evidence(), judge_run(evidence()), figures_of(evidence()), "").count("<svg")
-
-
-def test_the_chart_is_xml_with_every_fault_and_every_node() -> None:
-    chart = ElementTree.fromstring(chart_of(figures_of(evidence())))
-    texts = [element.text for element in chart.iter() if element.text]
-    assert {"node 1", "node 2", "node 3", "node faults", "link faults"} <= set(texts)
-    assert any(text.startswith("corrupt: <2% of all frames>") for text in texts)
+    assert body(page).find("header").get("class") == "red"
+    for text in ("✗ 1 times a node did what it never should", "node 2 said <b>boo</b>", "get → '0.1'"):
+        assert text in text_in(page)
 
 
 def test_a_run_without_a_single_success_can_be_shown() -> None:

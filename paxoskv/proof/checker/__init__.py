@@ -25,7 +25,7 @@ imports nothing of it: a judge that shares code with the accused is none.
 Where to start reading: `events`, `txns`, `operations` and `history` (what is recorded), `model`, `models`, `groups` and
 `pieces` (what keys do), `wgl` and `configurations` with its `frontier` (the two searches), `witness` (the proof of an
 order), `unknowns` (what makes unknown outcomes cheap), `revisions` and `replay` (the claimed order), `shrink`,
-`counterexample` and `causes` (what is wrong, in few operations and in `words`), `page`, `style`, `timeline` and
+`counterexample` and `causes` (what is wrong, in few operations and in `words`), `page`, `timeline` and
 `document` (how it is shown), `judge` (all of it together).
 """
 
@@ -39,7 +39,6 @@ from paxoskv.proof.checker.judge import BUDGET_STEPS, KeyVerdict, Verdict, judge
 from paxoskv.proof.checker.operations import Operation
 from paxoskv.proof.checker.page import verdict_page
 from paxoskv.proof.checker.revisions import RevisionReport
-from paxoskv.proof.checker.timeline import timeline_svg
 from paxoskv.proof.checker.txns import Step, Txn, TxnOutcome
 
 __all__ = [
@@ -59,7 +58,6 @@ __all__ = [
     "judge",
     "parse_history",
     "read_history",
-    "timeline_svg",
     "verdict_document",
     "verdict_page",
 ]

@@ -1,25 +1,23 @@
-"""Draws operations as bars from invocation to completion, one row a process, as one SVG picture.
+"""Lays out operations as bars from invocation to completion, with one row for each process.
 
-From left to right stands the order of the events, not their distance: milliseconds and seconds would not fit into
-one picture, and only the order decides. The times stand below, for the operations that matter.
+The picture shows the order of events and is not to scale: milliseconds and seconds would not fit into one picture, and
+only the order matters. The times of the important operations are written below it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from enum import Enum
-from html import escape
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from paxoskv.proof.checker.events import CAS, FAIL, GET, INFO, OK
 from paxoskv.proof.checker.operations import Operation
 from paxoskv.proof.checker.words import elapsed_text, operation_text, value_text
+from paxoskv.proof.report.document import Picture
+from paxoskv.proof.report.markup import CHARACTER_PX, Element, fitted, group, label, line, rect
 
 ROW_PX = 34
 BAR_PX = 22
 STEP_PX = 16
-CHARACTER_PX = 6.7
-"""Width of a character of the bars' monospace font, rounded up."""
 PADDING_PX = 7
 LEFT_PX = 96
 RIGHT_PX = 34
@@ -31,44 +29,44 @@ AXIS_PX = AXIS_ROW_PX * AXIS_ROWS + 12
 CONTEXT_LABEL_MAX = 12
 VALUE_LABEL_MAX = 18
 
-
-class Role(Enum):
-    """What an operation is to the picture; the value is its CSS class."""
-
-    ACCUSED = "accused"
-    CORE = "core"
-    CONTEXT = "context"
+LEGEND = {
+    "red strong": "revealed the contradiction",
+    "blue": "part of it: may change the key",
+    "teal": "part of it: only reads the key",
+    "blue pale": "concurrent with one of these",
+    "blue dashed": "outcome unknown: may happen at any later time, or never",
+}
 
 
 class Bar(NamedTuple):
     """An operation in the picture. first, last: its columns; last is None if it may still happen."""
 
     operation: Operation
-    role: Role
+    is_context: bool
     label: str
     first: int
     last: int | None
 
 
-def timeline_svg(
-    operations: Sequence[Operation], context: Iterable[Operation] = (), accused: Operation | None = None
-) -> str:
-    """Return the picture of `operations`, with those of `context` pale beside them.
+def timeline(
+    operations: Sequence[Operation], context: Sequence[Operation] = (), accused: Operation | None = None
+) -> Picture:
+    """Return the picture of `operations`. Those of `context` are drawn pale.
 
-    accused: one of `operations`, marked; without one the picture has no times.
+    accused: the operation to highlight. Without one, the picture has no times.
     """
-    bars = _bars(operations, context, accused)
+    bars = _bars(operations, context)
     columns = _columns(bars)
-    rows = {process: row for row, process in enumerate(dict.fromkeys(bar.operation.process for bar in bars))}
-    bottom = TOP_PX + ROW_PX * len(rows)
-    axis = _axis(bars, columns, bottom) if accused is not None else []
-    width, height = columns[-1] + RIGHT_PX, bottom + (AXIS_PX if axis else 0)
-    head = (
-        '<svg class="timeline" xmlns="http://www.w3.org/2000/svg" role="img" aria-label="timeline of operations" '
-        f'width="{width:.0f}" height="{height}" viewBox="0 0 {width:.0f} {height}">'
-    )
-    drawn = [_bar(bar, rows[bar.operation.process], columns) for bar in sorted(bars, key=_on_top)]
-    return "\n".join([head, *_rows(rows, width), *axis, *drawn, "</svg>"])
+    processes = dict.fromkeys(bar.operation.process for bar in bars)
+    rows = {process: TOP_PX + ROW_PX * (row + 0.5) for row, process in enumerate(processes)}
+    width, height = columns[-1] + RIGHT_PX, TOP_PX + ROW_PX * len(rows)
+    shapes = [line(LEFT_PX - 8, y, width, y, "grid") for y in rows.values()]
+    shapes += [label(f"process {process}", LEFT_PX - 16, y, "grey end") for process, y in rows.items()]
+    if accused is not None:
+        shapes += _axis(bars, columns, height)
+        height += AXIS_PX
+    shapes += [_bar(bar, rows[bar.operation.process], columns, bar.operation is accused) for bar in bars]
+    return Picture("timeline of operations", width, height, shapes)
 
 
 def label_text(operation: Operation, with_key: bool = False) -> str:
@@ -92,23 +90,21 @@ def _short(value: bytes | None) -> str:
     return text if len(text) <= VALUE_LABEL_MAX else f"{text[: VALUE_LABEL_MAX - 2]}…'"
 
 
-def _bars(operations: Sequence[Operation], context: Iterable[Operation], accused: Operation | None) -> list[Bar]:
-    """Return the bars by invocation, their ends numbered in the order of all events that are shown."""
-    roles = [(op, Role.ACCUSED if op is accused else Role.CORE) for op in operations]
-    roles += [(op, Role.CONTEXT) for op in context]
-    roles.sort(key=lambda pair: pair[0].began)
-    places = {place for op, _ in roles for place in (op.began, op.ended) if place is not None}
+def _bars(operations: Sequence[Operation], context: Sequence[Operation]) -> list[Bar]:
+    """Return the bars in the order of invocation. Each event that is shown has a column."""
+    shown = sorted([*operations, *context], key=lambda op: op.began)
+    places = {place for op in shown for place in (op.began, op.ended) if place is not None}
     column = {place: number for number, place in enumerate(sorted(places))}
-    with_key = len({op.key for op, _ in roles}) > 1
+    with_key = len({op.key for op in shown}) > 1
     return [
         Bar(
-            operation=op,
-            role=role,
-            label=label_text(op, with_key),
-            first=column[op.began],
-            last=None if op.ended is None else column[op.ended],
+            op,
+            op in context,
+            label_text(op, with_key),
+            column[op.began],
+            None if op.ended is None else column[op.ended],
         )
-        for op, role in roles
+        for op in shown
     ]
 
 
@@ -118,7 +114,7 @@ def _columns(bars: Sequence[Bar]) -> list[float]:
     spread = [LEFT_PX + float(STEP_PX) * number for number in range(count + 1)]
     for bar in sorted(bars, key=lambda bar: count if bar.last is None else bar.last):
         last = count if bar.last is None else bar.last
-        characters = len(bar.label) if bar.role is not Role.CONTEXT else min(len(bar.label), CONTEXT_LABEL_MAX)
+        characters = min(len(bar.label), CONTEXT_LABEL_MAX) if bar.is_context else len(bar.label)
         missing = characters * CHARACTER_PX + 2 * PADDING_PX - (spread[last] - spread[bar.first])
         if missing > 0:
             spread[last:] = [place + missing for place in spread[last:]]
@@ -126,48 +122,33 @@ def _columns(bars: Sequence[Bar]) -> list[float]:
     return [LEFT_PX + (place - LEFT_PX) * stretch for place in spread]
 
 
-def _rows(rows: Mapping[int, int], width: float) -> list[str]:
-    parts = []
-    for process, row in rows.items():
-        middle = TOP_PX + ROW_PX * row + ROW_PX / 2
-        parts.append(f'<line class="row" x1="{LEFT_PX - 8}" x2="{width:.0f}" y1="{middle}" y2="{middle}"/>')
-        parts.append(f'<text class="process" x="{LEFT_PX - 16}" y="{middle + 4}">process {process}</text>')
-    return parts
-
-
-def _axis(bars: Sequence[Bar], columns: Sequence[float], bottom: float) -> list[str]:
-    """Return guides and times at the events of the operations that matter; times that would overlap change rows."""
-    shown = [bar for bar in bars if bar.role is not Role.CONTEXT]
+def _axis(bars: Sequence[Bar], columns: Sequence[float], bottom: float) -> Iterator[Element]:
+    """Yield guides and times at the events of the operations that matter; times that would overlap change rows."""
+    shown = [bar for bar in bars if not bar.is_context]
     since_ns = min(bar.operation.invoked_ns for bar in shown)
     marks = {columns[bar.first]: bar.operation.invoked_ns for bar in shown}
     for bar in shown:
         if bar.last is not None and bar.operation.completed_ns is not None:
             marks[columns[bar.last]] = bar.operation.completed_ns
     free_from = [0.0] * AXIS_ROWS
-    parts = []
     for x, time_ns in sorted(marks.items()):
         text = elapsed_text(time_ns, since_ns)
         row = next((row for row in range(AXIS_ROWS) if free_from[row] <= x), None)
-        parts.append(f'<line class="guide" x1="{x:.1f}" x2="{x:.1f}" y1="{TOP_PX}" y2="{bottom + 4}"/>')
+        yield line(x, TOP_PX, x, bottom + 4, "grid dashed")
         if row is not None:
             free_from[row] = x + (len(text) + 1) * CHARACTER_PX
-            y = bottom + 4 + AXIS_ROW_PX * (row + 0.8)
-            parts.append(f'<text class="time" x="{x:.1f}" y="{y:.1f}">{text}</text>')
-    return parts
+            yield label(text, x, bottom + AXIS_ROW_PX * (row + 0.8), "grey")
 
 
-def _bar(bar: Bar, row: int, columns: Sequence[float]) -> str:
-    op = bar.operation
-    x, end = columns[bar.first], columns[-1] if bar.last is None else columns[bar.last]
-    y = TOP_PX + ROW_PX * row + (ROW_PX - BAR_PX) / 2
-    fitting = int((end - x - 2 * PADDING_PX) / CHARACTER_PX + 0.01)
-    label = bar.label if len(bar.label) <= fitting else f"{bar.label[: max(0, fitting - 1)]}…"
-    classes = f"bar {bar.role.value} {'sight' if op.is_observer else 'write'}{' open' if bar.last is None else ''}"
-    return (
-        f'<g class="{classes}"><title>{escape(_tooltip(op))}</title>'
-        f'<rect x="{x:.1f}" y="{y:.1f}" width="{end - x:.1f}" height="{BAR_PX}" rx="4"/>'
-        f'<text x="{x + PADDING_PX:.1f}" y="{y + BAR_PX / 2 + 4:.1f}">{escape(label)}</text></g>'
-    )
+def _bar(bar: Bar, y: float, columns: Sequence[float], is_accused: bool) -> Element:
+    x, end = columns[bar.first], columns[-1 if bar.last is None else bar.last]
+    style = "red strong" if is_accused else "teal" if bar.operation.is_observer else "blue"
+    if bar.is_context:
+        style += " pale"
+    if bar.last is None:
+        style += " dashed"
+    text = label(fitted(bar.label, end - x - 2 * PADDING_PX), x + PADDING_PX, y)
+    return group(style, _tooltip(bar.operation), rect(x, y - BAR_PX / 2, end - x, BAR_PX), text)
 
 
 def _tooltip(operation: Operation) -> str:
@@ -178,8 +159,3 @@ def _tooltip(operation: Operation) -> str:
         if number is not None:
             lines.append(f"{name} {number}")
     return "\n".join([*lines, *([operation.error] if operation.error else [])])
-
-
-def _on_top(bar: Bar) -> int:
-    """Order of drawing: what matters most comes last."""
-    return list(Role)[::-1].index(bar.role)

@@ -26,14 +26,15 @@ from paxoskv.paxos.settings import Role
 from paxoskv.proof.simulator.chronicle import Trouble, Turn
 from paxoskv.proof.simulator.story import in_words, value_in_words
 
+PHASE_1, PHASE_2, TROUBLE, OTHER = "amber", "blue", "red", "grey pale"
 _SESSION = re.compile(r" \(\d+/\d+\)")
 
 
 class Lesson(NamedTuple):
-    """label: a word or two beside the arrow. kind: its CSS class. rules: codes, the most important one first."""
+    """label: a word or two beside the arrow. style: how it is drawn. rules: codes, the most important one first."""
 
     label: str
-    kind: str
+    style: str
     text: str
     rules: tuple[str, ...] = ()
 
@@ -48,66 +49,66 @@ def explain(message: Message) -> Lesson:
     match message:
         case Prepare(ballot, from_slot):
             text = f"Phase 1a. Will you promise ballot {ballot}? One question covers every slot from {from_slot} on."
-            return Lesson(f"prepare {ballot}", "phase1", text, ("P12", "P2"))
+            return Lesson(f"prepare {ballot}", PHASE_1, text, ("P12", "P2"))
         case Promise(ballot=ballot, votes=votes):
             found = f"It reports {len(votes)} earlier votes, which the new leader has to respect." if votes else ""
             text = (
                 f"Phase 1b. Promised: no vote in any ballot below {ballot}. The promise is on the disk already. {found}"
             )
-            return Lesson(f"promise {ballot}", "phase1", text.strip(), ("P1a", "P1", "P2c"))
+            return Lesson(f"promise {ballot}", PHASE_1, text.strip(), ("P1a", "P1", "P2c"))
         case Accept(ballot, slot, value):
             text = f"Phase 2a. The leader of ballot {ballot} asks for votes in slot {slot}, for: {short_value(value)}."
-            return Lesson(f"accept {slot}", "phase2", text, ("P2c",))
+            return Lesson(f"accept {slot}", PHASE_2, text, ("P2c",))
         case AcceptAgain(ballot, slot, of):
             text = (
                 f"Phase 2a. Votes for slot {slot} in ballot {ballot}; the value is that of ballot {of}, known already."
             )
-            return Lesson(f"accept {slot}", "phase2", text, ("P46",))
+            return Lesson(f"accept {slot}", PHASE_2, text, ("P46",))
         case Accepted(ballot, slot):
             text = (
                 f"Phase 2b. A vote in slot {slot}, ballot {ballot}, on the disk before it is told. "
                 "With the votes of a quorum the value is chosen."
             )
-            return Lesson(f"accepted {slot}", "phase2", text, ("P1", "P11"))
+            return Lesson(f"accepted {slot}", PHASE_2, text, ("P1", "P11"))
         case Rejected(ballot, promised):
             text = f"Refused: ballot {ballot} is too low, since {promised} is promised already."
-            return Lesson("rejected", "refusal", text, ("P1a", "P19"))
+            return Lesson("rejected", TROUBLE, text, ("P1a", "P19"))
         case Ask() | Grant():
             asks = isinstance(message, Ask)
             text = "May I stand for leader?" if asks else "Yes: I hear no leader either."
             text += " Consent comes before a new ballot, so that rivals do not outbid one another; it binds nobody."
-            return Lesson("may I?" if asks else "yes", "beside", text, ("P19", "P20"))
+            return Lesson("may I?" if asks else "yes", OTHER, text, ("P19", "P20"))
         case Heartbeat(commit_slot=commit_slot):
             text = f"A heartbeat of the leader. It brings news: every slot up to {commit_slot} is chosen."
-            return Lesson("heartbeat", "beside", text, ("P14",))
+            return Lesson("heartbeat", OTHER, text, ("P14",))
         case CatchUp() | Learn():
             text = "A node that was away learns what was chosen meanwhile. No vote is needed for it: " + in_words(
                 message
             )
-            return Lesson("catch up" if isinstance(message, CatchUp) else "learn", "beside", text, ("P15", "P22"))
+            return Lesson("catch up" if isinstance(message, CatchUp) else "learn", OTHER, text, ("P15", "P22"))
         case TakeOver(successor=successor):
-            return Lesson("take over", "beside", f"The leader wants node {successor} to lead, and asks it to stand.")
+            return Lesson("take over", OTHER, f"The leader wants node {successor} to lead, and asks it to stand.")
         case Full():
             text = "My disk is full: I keep my promises, and vote for nothing new."
-            return Lesson("disk full", "refusal", text, ("P9",))
-    return Lesson(type(message).__name__.lower(), "beside", in_words(message))
+            return Lesson("disk full", TROUBLE, text, ("P9",))
+    return Lesson(type(message).__name__.lower(), OTHER, in_words(message))
 
 
 def explain_sign(sign: Turn | Trouble) -> Lesson:
     """Return what it means that a node changes, or that something is done to the cluster."""
     if isinstance(sign, Trouble):
-        return Lesson(sign.text, "trouble", f"{sign.text}. {sign.why}", sign.codes)
+        return Lesson(sign.text, TROUBLE, f"{sign.text}. {sign.why}", sign.codes)
     who = f"Node {sign.node}"
     match sign.role:
         case Role.LEADER:
             text = f"{who} has the promises of a quorum: it leads with ballot {sign.ballot}, in all later slots."
-            return Lesson(f"leads {sign.ballot}", "turn leads", text, ("P11", "P12"))
+            return Lesson(f"leads {sign.ballot}", PHASE_2, text, ("P11", "P12"))
         case Role.CANDIDATE:
             text = f"{who} hears no leader, has the consent of a quorum, and stands: it asks for promises."
-            return Lesson("stands", "turn", text, ("P19", "P20"))
+            return Lesson("stands", "", text, ("P19", "P20"))
         case Role.FOLLOWER:
-            return Lesson("follows", "turn", f"{who} gives way: it goes on as acceptor and learner.", ("P19",))
+            return Lesson("follows", "", f"{who} gives way: it goes on as acceptor and learner.", ("P19",))
     if sign.is_up:
         text = f"{sign.text}. It reads its promises and votes from its disk, and stays bound by them."
-        return Lesson("starts", "turn", text, ("P1", "I2"))
-    return Lesson("down", "turn down", f"{sign.text}. What is on its disk stays.", ("P1",))
+        return Lesson("starts", "", text, ("P1", "I2"))
+    return Lesson("down", TROUBLE, f"{sign.text}. What is on its disk stays.", ("P1",))

@@ -1,4 +1,4 @@
 """The report of a run: figures made from the evidence, text for a terminal, one page of HTML, one JSON document.
 
-Where to start reading: `figures`, then the forms: `text`, `document`, `page` with `chart` and `style`.
+Where to start reading: `figures`, then the forms: `text`, `document`, `page`.
 """

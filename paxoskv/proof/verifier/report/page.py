@@ -1,171 +1,118 @@
-"""The report of a run as one HTML page that needs nothing beside itself."""
+"""The report of a run as a page."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from html import escape
 
-from paxoskv.proof.checker.counterexample import Counterexample
-from paxoskv.proof.checker.style import STYLE as CHECKER_STYLE
-from paxoskv.proof.checker.timeline import timeline_svg
+from paxoskv.proof.checker.page import counterexample_section
+from paxoskv.proof.report.document import Chart, Legend, Plot, Point, Report, Section, Span, Table, Text
+from paxoskv.proof.report.viewer import render
 from paxoskv.proof.verifier.evidence import Evidence
-from paxoskv.proof.verifier.report.chart import chart_of
 from paxoskv.proof.verifier.report.figures import Figures
-from paxoskv.proof.verifier.report.style import STYLE
-from paxoskv.proof.verifier.report.text import by_reason, settings_text, verdict_lines
+from paxoskv.proof.verifier.report.text import by_reason, faults_text, settings_text, verdict_lines
 from paxoskv.proof.verifier.verdict import Verdict
 
-_LEGEND = (
-    ("nodes", "fault of a node"),
-    ("links", "fault of links (pale: injecting, healing)"),
-    ("leader", "leader"),
-    ("follower", "follower"),
-    ("candidate", "candidate"),
-    ("sick", "says it is not healthy"),
-    ("silent", "does not answer"),
-    ("rate", "succeeded"),
-    ("errors", "failed or unknown"),
-    ("p50", "median"),
-    ("p99", "99th percentile"),
-)
+_LANES = {"nodes": ("node faults", "amber"), "links": ("link faults", "violet")}
+_STATES = {
+    "leader": "blue solid",
+    "follower": "blue wash",
+    "candidate": "amber solid",
+    "sick": "red solid pale",
+    "silent": "grey dashed pale",
+}
+_LEGEND = {
+    "amber": "fault of a node",
+    "violet": "fault of links",
+    "violet wash": "injecting or healing",
+    **{style: state for state, style in _STATES.items()},
+    _STATES["sick"]: "reports that it is unhealthy",
+    _STATES["silent"]: "does not answer",
+    "teal": "succeeded",
+    "red": "failed or unknown",
+    "blue": "median",
+    "grey": "99th percentile",
+}
 
 
 def page_of(evidence: Evidence, verdict: Verdict, figures: Figures, repeat: str) -> str:
-    """Return the page. repeat: the command line that does the same again."""
-    headline = "Passed" if verdict.passed else "Failed"
-    kinds = len({injection.fault for injection in evidence.injections})
-    subtitle = (
-        f"{evidence.nodes} real nodes, {evidence.clients} clients, {len(evidence.injections)} faults of {kinds} kinds "
-        f"in {(evidence.ended_ns - evidence.began_ns) / 1e9:.0f} s, seed {evidence.seed}"
-    )
-    return "\n".join(
-        [
-            "<!doctype html>",
-            '<html lang="en"><head><meta charset="utf-8">',
-            '<meta name="viewport" content="width=device-width, initial-scale=1">',
-            f"<title>paxoskv verify: {headline.lower()}, seed {evidence.seed}</title>",
-            f"<style>{CHECKER_STYLE}{STYLE}</style></head><body><main>",
-            f'<header class="{"good" if verdict.passed else "bad"}"><h1>paxoskv verify: {headline.lower()}</h1>'
-            f"<p>{escape(subtitle)}</p></header>",
-            _facts(evidence, figures),
-            _verdicts(evidence, verdict),
-            _contradiction(verdict.history.counterexample),
-            _timeline(figures),
-            _faults(figures),
-            _injections(figures),
-            _not_run(evidence),
-            _links(evidence),
-            f"<section><h2>Again</h2><p><code>{escape(repeat)}</code></p><p>The seed also chooses the nodes' settings: "
-            f"{escape(settings_text(evidence))}.</p></section>",
-            "</main></body></html>",
-            "",
-        ]
-    )
+    """Return the page. repeat: the command line that repeats the run."""
+    title = f"paxoskv verify: {'passed' if verdict.passed else 'failed'}"
+    subtitle = f"{evidence.nodes} real nodes, {evidence.clients} clients, {faults_text(evidence)}, seed {evidence.seed}"
+    facts = {
+        "operations": f"{len(evidence.operations):,}",
+        "succeeded": f"{figures.ok / figures.seconds:,.0f}/s",
+        "failed": f"{figures.failed:,}",
+        "of unknown outcome": f"{figures.unknown:,}",
+        "median latency": f"{figures.p50_ms:.1f} ms",
+        "99th percentile": f"{figures.p99_ms:.0f} ms",
+        "longest gap": f"{figures.gap_s_max:.1f} s",
+        "leaderships": str(figures.leaderships),
+    }
+    return render(Report(title, subtitle, verdict.passed, facts, list(_sections(evidence, verdict, figures, repeat))))
 
 
-def _facts(evidence: Evidence, figures: Figures) -> str:
-    facts = [
-        (f"{len(evidence.operations):,}", "operations"),
-        (f"{figures.ok / figures.seconds:,.0f}/s", "succeeded"),
-        (f"{figures.failed:,}", "failed"),
-        (f"{figures.unknown:,}", "of unknown outcome"),
-        (f"{figures.p50_ms:.1f} ms", "median latency"),
-        (f"{figures.p99_ms:.0f} ms", "99th percentile"),
-        (f"{figures.gap_s_max:.1f} s", "longest gap"),
-        (f"{figures.leaderships}", "leaderships"),
-    ]
-    cells = "".join(f"<div><b>{value}</b><span>{what}</span></div>" for value, what in facts)
-    return f'<section class="facts">{cells}</section>'
-
-
-def _verdicts(evidence: Evidence, verdict: Verdict) -> str:
-    items = "".join(
-        f'<li class="{"good" if passed else "bad"}">{escape(text)}</li>'
+def _sections(evidence: Evidence, verdict: Verdict, figures: Figures, repeat: str) -> Iterator[Section]:
+    checks = [
+        Text(f"✓ {text}") if passed else Text(f"✗ {text}", "red strong")
         for passed, text in verdict_lines(evidence, verdict)
-    )
-    complaints = "".join(f"<li>{escape(line)}</li>" for line in verdict.complaints())
-    wrong = f'<ol class="complaints">{complaints}</ol>' if complaints else ""
-    return f'<section><h2>Verdicts</h2><ul class="verdicts">{items}</ul>{wrong}</section>'
+    ]
+    yield Section("Verdicts", checks + [Text(line, "red") for line in verdict.complaints()])
+    if verdict.history.counterexample is not None:
+        yield counterexample_section(verdict.history.counterexample)
+    yield Section("What happened", [Legend(_LEGEND), _chart(figures)], f"figures per {figures.bucket_s:.2g} s")
+    yield Section("Faults", [_costs(figures)], "a gap is a time in which no operation succeeded")
+    yield Section(f"All {len(figures.bands)} faults, one by one", [_injections(figures)], is_folded=True)
+    if evidence.not_run:
+        rows = [(reason, ", ".join(names)) for reason, names in by_reason(evidence.not_run).items()]
+        yield Section("Not run", [Table(("Reason", "Faults"), rows)])
+    yield Section("What the links did", [_links(evidence)])
+    settings = Text(f"The seed also chooses the nodes' settings: {settings_text(evidence)}.")
+    yield Section("Repeat this run", [Text(repeat, "code"), settings])
 
 
-def _contradiction(found: Counterexample | None) -> str:
-    if found is None:
-        return ""
-    picture = timeline_svg(found.operations, (), found.accused)
-    return (
-        f"<section><h2>{escape(found.kind.capitalize())}</h2><p>{escape(found.why)}</p>"
-        f'<div class="scroll">{picture}</div></section>'
-    )
+def _chart(figures: Figures) -> Chart:
+    lanes: dict[str, list[Span]] = {name: [] for name, _ in _LANES.values()}
+    for band in figures.bands:
+        name, colour = _LANES[band.lane]
+        tooltip = f"{band.fault}: {band.hit}, {band.from_s:.1f} s"
+        lanes[name].append(Span(band.stood_s, band.healing_s, colour, tooltip))
+        lanes[name].append(Span(band.from_s, band.to_s, f"{colour} wash", tooltip, band.fault))
+    for node, state, from_s, to_s in figures.phases:
+        span = Span(from_s, to_s, _STATES[state], f"node {node}: {state}, {from_s:.1f} s")
+        lanes.setdefault(f"node {node}", []).append(span)
+
+    def points(field: str) -> list[Point]:
+        return [(bucket.at_s, getattr(bucket, field)) for bucket in figures.buckets]
+
+    rates = Plot("Operations per second", {"red": points("errors_per_s"), "teal": points("ok_per_s")})
+    latencies = Plot("Latency, ms", {"grey": points("p99_ms"), "blue": points("p50_ms")}, is_logarithmic=True)
+    return Chart(figures.seconds, lanes, [rates, latencies])
 
 
-def _timeline(figures: Figures) -> str:
-    legend = "".join(f'<span><i class="{kind}"></i>{escape(text)}</span>' for kind, text in _LEGEND)
-    return (
-        f'<section><h2>What happened <small>figures per {figures.bucket_s:.2g} s</small></h2><p class="legend">{legend}'
-        f'</p><div class="scroll">{chart_of(figures)}</div></section>'
-    )
+def _costs(figures: Figures) -> Table:
+    rows = [
+        (one.fault, str(one.times), f"{one.gap_s_max:.2f} s", one.description, one.pitfall) for one in figures.costs
+    ]
+    return Table(("Fault", "Times", "Longest gap", "Description", "Rules"), rows, ("Times", "Longest gap"))
 
 
-def _faults(figures: Figures) -> str:
-    rows = "".join(
-        f'<tr><td class="name">{escape(cost.fault)}</td><td class="number">{cost.times}</td>'
-        f'<td class="number">{cost.gap_s_max:.2f} s</td><td>{escape(cost.description)}</td>'
-        f'<td class="faint">{escape(cost.pitfall)}</td></tr>'
-        for cost in figures.costs
-    )
-    heads = (
-        '<tr><th>Fault</th><th class="number">Times</th><th class="number">Longest gap</th><th>What it is</th>'
-        "<th>Catalogue</th></tr>"
-    )
-    return (
-        "<section><h2>Faults <small>the gap is the longest time without any success meanwhile</small></h2>"
-        f'<div class="scroll"><table>{heads}{rows}</table></div></section>'
-    )
-
-
-def _injections(figures: Figures) -> str:
-    """Every single fault in the order of time, for who wants to know what was hit."""
-    rows = "".join(
-        f'<tr><td class="number">{band.from_s:.1f} s</td><td class="name">{escape(band.fault)}</td>'
-        f'<td>{escape(band.hit)}</td><td class="number">{band.healing_s - band.stood_s:.1f} s</td>'
-        f'<td class="number">{band.gap_s:.2f} s</td></tr>'
+def _injections(figures: Figures) -> Table:
+    rows = [
+        (f"{band.from_s:.1f} s", band.fault, band.hit, f"{band.healing_s - band.stood_s:.1f} s", f"{band.gap_s:.2f} s")
         for band in sorted(figures.bands, key=lambda band: band.from_s)
-    )
-    heads = (
-        '<tr><th class="number">At</th><th>Fault</th><th>What it hit</th><th class="number">Stood for</th>'
-        '<th class="number">Longest gap</th></tr>'
-    )
-    return (
-        f"<section><details><summary>All {len(figures.bands)} faults, one by one</summary>"
-        f'<div class="scroll"><table>{heads}{rows}</table></div></details></section>'
-    )
+    ]
+    return Table(("At", "Fault", "Target", "Duration", "Longest gap"), rows, ("At", "Duration", "Longest gap"))
 
 
-def _not_run(evidence: Evidence) -> str:
-    if not evidence.not_run:
-        return ""
-    rows = "".join(
-        f"<tr><td>{escape(reason)}</td><td>{escape(', '.join(names))}</td></tr>"
-        for reason, names in by_reason(evidence.not_run).items()
-    )
-    return f"<section><h2>Not run</h2><table><tr><th>Why not</th><th>Faults</th></tr>{rows}</table></section>"
-
-
-def _links(evidence: Evidence) -> str:
-    rows = "".join(
-        f'<tr><td class="name">{what}</td><td class="number">{between:,}</td><td class="number">{clients:,}</td></tr>'
-        for what, between, clients in _link_sums(evidence)
-    )
-    heads = '<tr><th>Frames</th><th class="number">between nodes</th><th class="number">with clients</th></tr>'
-    return f"<section><h2>What the links did</h2><table>{heads}{rows}</table></section>"
-
-
-def _link_sums(evidence: Evidence) -> Iterator[tuple[str, int, int]]:
-    """Yield (what was done, how often between nodes, how often between nodes and clients)."""
+def _links(evidence: Evidence) -> Table:
     between: Counter[str] = Counter()
     clients: Counter[str] = Counter()
     for direction, counts in evidence.links.items():
         (clients if "c" in direction else between).update(counts)
-    for what in ("frames", "dropped", "delayed", "duplicated", "reordered", "corrupted", "resets"):
-        yield ("all" if what == "frames" else what), between[what], clients[what]
+    rows = [
+        ("all" if what == "frames" else what, f"{between[what]:,}", f"{clients[what]:,}")
+        for what in ("frames", "dropped", "delayed", "duplicated", "reordered", "corrupted", "resets")
+    ]
+    heads = ("Frames", "between nodes", "with clients")
+    return Table(heads, rows, heads[1:])

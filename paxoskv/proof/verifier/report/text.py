@@ -29,10 +29,15 @@ def headline(evidence: Evidence, verdict: Verdict) -> str:
     return f"verify: {outcome}, {evidence.nodes} nodes, {evidence.clients} clients, seed {evidence.seed}"
 
 
-def _what_was_done(evidence: Evidence, figures: Figures) -> Iterator[str]:
+def faults_text(evidence: Evidence) -> str:
+    """Return how many faults were injected, and in what time."""
     kinds = len({injection.fault for injection in evidence.injections})
     seconds = (evidence.ended_ns - evidence.began_ns) / 1e9
-    yield f"{len(evidence.injections)} faults of {kinds} kinds in {seconds:.0f} s, {figures.leaderships} leaderships"
+    return f"{len(evidence.injections)} faults of {kinds} kinds in {seconds:.0f} s"
+
+
+def _what_was_done(evidence: Evidence, figures: Figures) -> Iterator[str]:
+    yield f"{faults_text(evidence)}, {figures.leaderships} leaderships"
     yield f"nodes run with {settings_text(evidence)}"
     yield (
         f"{len(evidence.operations):,} operations, {figures.ok / figures.seconds:,.0f}/s succeeded: "
