@@ -73,6 +73,8 @@ class Acceptor:
             return False
         if msg.ballot > self.promised:
             self.keep_promise(msg.ballot, out)
+        elif sender != self._node:
+            out.note("Prepare repeated", f"node {sender} stands under {msg.ballot}")
         self._answer += 1
         votes = self._log.open_votes(msg.from_slot)
         if msg.held and sender != self._node:
@@ -140,6 +142,7 @@ class Acceptor:
         choice. So the sender and its quorum have another log than we do. Who is right nobody here can tell, and nothing
         of ours may count among them.
         """
+        out.note("Accept of a chosen slot", f"node {sender} proposes slot {msg.slot} under {msg.ballot}")
         if prior is None and self._is_unread(msg.slot):
             self._read_back(sender, msg, out)
             return True
@@ -175,6 +178,7 @@ class Acceptor:
             is_needed = vote is not None if is_chosen else self._log.has_room(msg.slot)
             if is_needed and not has_value:
                 out.send_now.append(Envelope(sender, Lacks(msg.ballot, msg.slot)))
+                out.note("named value is lacking", f"slot {msg.slot}")
                 return True
             if not is_chosen and not has_value:
                 if msg.ballot > self.promised:
@@ -238,6 +242,11 @@ class Acceptor:
         if prior is None or prior.ballot < vote.ballot:
             self._log.record(slot, vote)
             out.persist.append(SaveVote(slot, vote, self._log.commit_slot))
+            if prior is not None:
+                how = "a higher ballot" if prior.value == vote.value else "another value"
+                out.note(f"vote replaced by {how}", f"slot {slot}: {vote.ballot} replaces {prior.ballot}")
+        else:
+            out.note("Accept repeated", f"slot {slot}")
 
     def _promise(self, ballot: Ballot, part: int, parts: int, votes: tuple[tuple[Slot, Vote], ...]) -> Promise:
         log = self._log

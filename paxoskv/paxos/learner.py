@@ -48,6 +48,9 @@ class Learner:
         self._follow(out)
         if self._log.commit_slot < max(commit_slot, self._log.known_slot):
             self.ask(sender, now, out)
+            slot = self._log.commit_slot + 1
+            reason = "P14: commit told, vote of another ballot" if slot in self._log.votes else "commit told, no vote"
+            out.note(reason, f"slot {slot} has to be fetched")
 
     def note(self, sender: NodeId, commit_slot: Slot) -> None:
         """`sender`, whoever leads, can tell us the slots up to `commit_slot`: its last word counts, not its best.
@@ -123,6 +126,8 @@ class Learner:
         if log.commit_slot == before:
             if not msg.votes and msg.compacted_slot > before:
                 out.behind = sender
+            elif msg.votes and msg.votes[-1][0] <= before:
+                out.note("late lesson", f"from node {sender}")
             return
         self._follow(out)
         self._asked_s = float("-inf")
@@ -157,6 +162,9 @@ class Learner:
                 f"slot {slot}: voted for another value in ballot {prior.ballot}, chosen by {vote.ballot}"
             )
         self.choose_next(out)
+        if prior is not None and prior.ballot != vote.ballot:
+            reason = "learned over an own vote" if prior.value == vote.value else "P14: and of another value"
+            out.note(reason, f"slot {slot}: voted in {prior.ballot}, chosen in {vote.ballot}")
 
     def _follow(self, out: Effects) -> None:
         """Mark the next slots as chosen, as far as we can tell that our votes there are for the chosen values.

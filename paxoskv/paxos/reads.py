@@ -121,11 +121,13 @@ class FollowerReads:
         self._asked, self._waiting = self._waiting, []
         out.send_now.append(Envelope(leader, ReadAsk(self._ask)))
 
-    def on_answer(self, msg: ReadAnswer) -> None:
-        """Take the slot for the current ask; an answer to another one is late and means nothing (P31)."""
+    def on_answer(self, msg: ReadAnswer) -> bool:
+        """Take the slot for the current ask. Return False for a late answer to an earlier one (P31)."""
         if msg.ask == self._ask:
             self._ready += [(msg.read_slot, token, self._asked_s) for token in self._asked]
             self._asked = []
+            return True
+        return False
 
     def release(self, commit_slot: Slot, out: Effects) -> None:
         """Hand out the reads whose slot has been reached."""

@@ -308,6 +308,8 @@ class Replica(Roles):
         self._plausibility.check_owner(sender, msg.ballot)
         if msg.ballot < self.promised or not self._hold.on_given_up(msg.ballot, msg.round):
             return
+        if self.grants_leases:
+            out.note("transfer ends a hold", f"node {sender} has given up its lease")
         self._on_commit(sender, msg, now, out)
         is_ours = self._leads_us(msg.ballot, msg.commit_slot) and self._election.leader in (None, sender)
         if msg.successor != self.node or not is_ours or self.role is not Role.FOLLOWER:
@@ -350,10 +352,15 @@ class Replica(Roles):
         self._plausibility.check_promise(sender, msg)
         candidate = self._candidate or self._next_term
         if candidate is None:
+            out.note("promise after the election", f"node {sender} promises {msg.ballot}")
             return
         self._learner.note(sender, msg.commit_slot)
         if candidate.on_promise(sender, msg):
             self._candidate_s = now
+        elif msg.ballot != candidate.ballot:
+            out.note("stale promise", f"node {sender} promises {msg.ballot}, not {candidate.ballot}")
+        elif sender in candidate.promised_by():
+            out.note("promise repeated", f"by node {sender}")
         if self._candidate:
             self._try_to_lead(self._candidate, now, out)
 
@@ -432,6 +439,8 @@ class Replica(Roles):
             self._acceptor.on_read_back(msg.votes, out)
             if self.estranged:
                 self._stand_apart(now, out)
+        if self._leader:
+            out.note("leader ignores a lesson", f"from node {sender}")
         if self._leader or self.estranged:
             return
         before = self.log.commit_slot
@@ -458,7 +467,8 @@ class Replica(Roles):
     def _on_read_answer(self, sender: NodeId, msg: ReadAnswer, now: float, out: Effects) -> None:
         if self._leader:
             return
-        self._follower_reads.on_answer(msg)
+        if not self._follower_reads.on_answer(msg):
+            out.note("late read answer", f"from node {sender}")
         self._on_commit(sender, msg, now, out)
         if self._election.leader is not None:
             self._follower_reads.ask(self._election.leader, now, out)

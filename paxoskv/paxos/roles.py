@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from random import Random
 
 from paxoskv.paxos.acceptor import Acceptor
-from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot, Vote
+from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, NodeId, Slot, Vote
 from paxoskv.paxos.candidate import Candidate
 from paxoskv.paxos.configurations import Configuration, Configurations
 from paxoskv.paxos.connectivity import Connectivity
@@ -74,6 +74,11 @@ class Roles:
     def quorums(self) -> Quorums:
         """How many of them it takes."""
         return self._quorums
+
+    @property
+    def first_slot(self) -> Slot:
+        """The first slot that the current members decide."""
+        return self._ruling.first_slot
 
     def behind(self, peer: NodeId) -> int | None:
         """How many slots a peer lacks that are chosen, as it says; None if it was never heard."""
@@ -258,6 +263,7 @@ class Roles:
             if not candidate.has_quorum():
                 self._ask_for_promises(candidate, ruling.first_slot, self._peers, out)
             self._try_to_lead(candidate, now, out)
+            out.note("leads on among others" if self._leader else "promises of other members awaited")
         else:
             out.reads_failed += reads.tokens
 
@@ -331,6 +337,8 @@ class Roles:
             self._transfer = None
             self._begin_round(now, out)
         elif transfer.is_time_to_tell(leader.is_idle(), now):
+            if not leader.is_idle():
+                out.note("transfer with open slots", f"node {transfer.successor} has to finish them")
             transfer.on_told(now)
             number = self._connectivity.round
             if self._lease:
@@ -374,6 +382,8 @@ class Roles:
 
     def _hear_leader(self, leader: NodeId, ballot: Ballot, now: float, out: Effects) -> None:
         """Follow the leader of a ballot; whatever we were, we are its follower now."""
+        if self._leader:
+            out.note("deposed leader hears its successor", f"node {leader} leads under {ballot}")
         if self.role is not Role.FOLLOWER:
             self._become_follower(now, out)
         if self._election.hear_leader(leader, ballot, now):
@@ -402,12 +412,17 @@ class Roles:
             return
         commit_slot, peer = candidate.best_informed()
         if self.log.commit_slot < commit_slot:
+            out.note("candidate has to learn first", f"node {peer} knows up to slot {commit_slot}")
             self._learner.ask(peer, now, out)
             return
         recovered = candidate.recovered(self.log.commit_slot)
         if recovered is None:
             out.note("phase 1 waits for a faulty slot", f"promises came from nodes {candidate.promised_by()} alone")
             return
+        if values := sum(vote.value != NOOP for vote in recovered):
+            out.note("value of an earlier ballot proposed again", f"in {values} of {len(recovered)} open slots")
+        if gaps := sum(vote.ballot == NO_BALLOT for vote in recovered):
+            out.note("gap filled with no-op", f"in {gaps} of {len(recovered)} open slots")
         self._become_leader(candidate.ballot, recovered, now, out)
 
     # All of them

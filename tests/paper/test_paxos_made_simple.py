@@ -283,7 +283,7 @@ def first_vote(c: Cluster, node: NodeId, value: bytes, voter: NodeId) -> None:
     """Have `voter` alone vote for `value` in slot 1 under a new ballot of `node`."""
     ballot = Ballot(max(c.replica(one).promised.round for one in c.nodes) + 1, node)
     message = Accept(ballot, 1, value, 0)
-    c.oracle.on_sent(node, 0, message, c.nodes[node].journal)
+    c.oracle.on_sent(c.nodes[node], message)
     c.carry_out(c.nodes[voter], c.replica(voter).on_message(node, message, c.now))
     c.wire.clear()
     for one in c.nodes:

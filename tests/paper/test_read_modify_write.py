@@ -142,7 +142,7 @@ def test_the_read_modify_write_race_is_detected_at_write_time() -> None:
     assert [packet.message for packet in c.on_wire(Rejected, to=1)] == [Rejected(lost, won)]
     c.settle()
     assert c.chosen == {1: NOOP}
-    assert c.oracle.first_ballot[1] == won
+    assert c.oracle.chosen_in[1] == won
 
 
 def test_the_write_before_the_other_read_is_found_by_it() -> None:
@@ -178,7 +178,7 @@ def test_a_term_may_have_no_value() -> None:
         c.drop(Prepare)
     c.tick_until("a later term has one", leader_in=[1, 2, 3])
     assert c.chosen == {1: NOOP}
-    assert c.oracle.first_ballot[1].round > 1
+    assert c.oracle.chosen_in[1].round > 1
 
 
 def test_flexible_paxos_only_phase_1_and_phase_2_have_to_intersect() -> None:

@@ -13,15 +13,16 @@ from random import Random
 
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot, Value, Vote
 from paxoskv.paxos.configurations import Configuration, Configurations
-from paxoskv.paxos.effects import Effects, Load, Write
+from paxoskv.paxos.effects import Effects, Load, SaveVote, Write
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from paxoskv.paxos.log import Log
-from paxoskv.paxos.messages import Ask, Envelope, Grant, Heartbeat, HeartbeatAck, Learn, Message
+from paxoskv.paxos.messages import Accept, Ask, Envelope, Grant, Heartbeat, HeartbeatAck, Learn, Message
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Replica, Role, Settings
 from paxoskv.paxos.timing import Timing
+from paxoskv.proof.simulator.agreement import Agreement
+from tests.paxos.journal import FakeJournal
 from tests.paxos.members import after
-from tests.paxos.oracle import FakeJournal, Oracle
 
 TICK_S = 0.01
 TIMEOUT_S = Timing().election_timeout_s
@@ -52,10 +53,37 @@ class Node:
         self.disk_held = False
         self.up = True
         self.paused = False
-        self.life = 0
         self.read_floors: dict[int, Slot] = {}
         self.configurations: Configurations
         self.replica: Replica
+
+
+def fail(rule: str, message: str) -> None:
+    raise AssertionError(f"{rule}: {message}")
+
+
+class Oracle(Agreement):
+    """The simulator's rules, with the members of `tests.paxos.members`. prefix_slot: all slots up to it are chosen."""
+
+    def __init__(self, founding: Configurations) -> None:
+        super().__init__(lambda slot: self.configurations.ruling(slot).quorums, fail)
+        self.configurations = founding
+        self.prefix_slot = self.acknowledged_slot = 0
+
+    @property
+    def known_to(self) -> Slot:
+        return self.prefix_slot + self.configurations.alpha
+
+    def on_sent(self, node: Node, message: Message) -> None:
+        """A message counts as soon as it is on the wire, even if the test drops it."""
+        node.journal.check_durable(message, self.chosen)
+        if isinstance(message, Accept):
+            self.on_proposal(message.ballot, message.slot, message.value, self.known_to)
+        self.on_said(node.id, message)
+        self.on_heard(node.id, message)
+        while self.prefix_slot + 1 in self.chosen:
+            self.prefix_slot += 1
+            self.configurations = after(self.configurations, self.prefix_slot, self.chosen[self.prefix_slot])
 
 
 class Cluster:
@@ -91,7 +119,6 @@ class Cluster:
         self.nodes = {node: Node(node) for node in everybody}
         self.reads_done: dict[int, str] = {}
         self.behind: dict[NodeId, NodeId] = {}
-        self.states_taken = 0
         self._cut: set[tuple[NodeId, NodeId]] = set()
         self._window = window
         self._lease = lease
@@ -329,10 +356,10 @@ class Cluster:
         one = self.nodes[node]
         assert not one.up, f"node {node} is already up"
         one.up, one.disk_held, one.paused = True, False, False
-        one.life += 1
+        self.oracle.lives[node] += 1
         if self._forgetful:
             one.journal, one.state = FakeJournal(), (0, NO_BALLOT)
-            self.oracle.forget(node)
+            self.oracle.promised.pop(node, None)  # so that the consequences of its lies become visible
         self._boot(one)
 
     def restart(self, node: NodeId) -> None:
@@ -357,7 +384,6 @@ class Cluster:
         one, log = self.nodes[node], self.replica(peer).log
         assert self.behind.pop(node) == peer, f"node {node} does not need the state of node {peer}"
         slot, promised = slot or log.commit_slot, max(self.replica(peer).promised, log.chosen_ballot)
-        self.states_taken += 1
         one.state = slot, promised  # durable before the core hears of it
         self.carry_out(one, one.replica.on_state(slot, promised, self.local_s(node)))
         self._tell_members(one)
@@ -366,7 +392,9 @@ class Cluster:
     def _boot(self, node: Node) -> None:
         journal = node.journal
         journal.continue_from(*node.state)
-        self.oracle.on_recovered(node.id, journal)
+        for slot in range(journal.compacted_slot + 1, journal.commit_slot + 1):
+            if slot not in journal.damaged:
+                self.oracle.check_chosen(slot, journal.votes[slot].value, f"node {node.id} recovered")
         readable_slot, known_slot = min(journal.readable_slot, journal.commit_slot), journal.commit_slot
         log = Log(readable_slot, journal.open_votes(), journal.damaged, journal.compacted_slot, known_slot)
         settings = Settings(node.id, self.quorums, Timing(), self._window, self._lease, self._founding.alpha)
@@ -396,7 +424,8 @@ class Cluster:
             assert out.ticket, f"node {node.id}: records without a ticket: {out.persist}"
             node.cache.append((out.ticket, out.persist))
             for record in out.persist:
-                self.oracle.on_record(record)
+                if isinstance(record, SaveVote):
+                    self.oracle.on_proposal(record.vote.ballot, record.slot, record.vote.value, self.oracle.known_to)
         if out.send_synced and node.cache:
             node.waiting.append((node.cache[-1][0], out.send_synced))
         else:
@@ -407,11 +436,12 @@ class Cluster:
             self.behind[node.id] = out.behind
         for offset, (slot, value) in enumerate(out.chosen, 1):
             assert slot == before + offset, f"node {node.id}: slot {slot} handed out after {before + offset - 1}"
-            self.oracle.on_chosen(node.id, slot, value)
+            self.oracle.check_chosen(slot, value, f"node {node.id} applied")
+            self.oracle.acknowledged_slot = max(self.oracle.acknowledged_slot, slot)
         self._finish_reads(node, out)
         self._apply(node, out)
         if node.replica.role is Role.LEADER:
-            self.oracle.on_leader(node.id, node.life, node.replica.ballot)
+            self.oracle.on_leader(node.id, node.replica.ballot)
             self._check_leases(node)
         for message in own:
             self.carry_out(node, node.replica.on_message(node.id, message, self.local_s(node.id)))
@@ -436,7 +466,7 @@ class Cluster:
                 continue
             one, slot = self.replica(other), self.oracle.acknowledged_slot
             assert one.log.commit_slot >= slot, f"node {other} has a lease and does not know slot {slot}"
-            is_former = leader.replica._ruling.first_slot < one._ruling.first_slot
+            is_former = leader.replica.first_slot < one.first_slot
             if one.ballot < leader.replica.ballot and not is_former:
                 raise AssertionError(f"node {leader.id} leads while node {other} has a lease")
 
@@ -444,7 +474,7 @@ class Cluster:
         """Lay messages on the wire; return those to the node itself."""
         own: list[Message] = []
         for envelope in envelopes:
-            self.oracle.on_sent(node.id, node.life, envelope.message, node.journal)
+            self.oracle.on_sent(node, envelope.message)
             if envelope.to == node.id:
                 own.append(envelope.message)
             elif (node.id, envelope.to) not in self._cut:

@@ -8,7 +8,7 @@ links, handshake and client port, and the client with its retries. It runs on an
 (`loop`), on TCP-like connections (`network`) and on SQLite in memory behind a device that fails (`disk`). One seed
 decides everything, so a failure is repeated by its seed, told message by message, and shrunk to a few faults.
 
-What judges: `oracle` (the cores, from the votes that were heard and from what is on the disks), `model` (a second state
+What judges: `agreement` (the safety rules of Paxos), `oracle` (disks and state machines), `model` (a second state
 machine), `judge` (what clients were told, online and with `paxoskv.proof.checker`), `ending` (progress once a quorum is
 healed). What breaks things: `faults`, one declaration per kind, and `knobs`, constants made tiny. `marks` says which
 rare events were never seen.

@@ -1,8 +1,8 @@
 """Rare events by name, so that a long run can say which of them it has never seen.
 
 A run of thousands of seeds that never met a faulty slot in phase 1 proves nothing about faulty slots. `MARKS` names
-what has to happen sooner or later; `sightings` finds most of it in what cores hear and do, the rest is marked where it
-is done.
+what has to happen sooner or later. Every note of the core is a mark. `sightings` finds others in the messages,
+`logbook` in the log, and faults mark their own.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ MARKS: dict[str, str] = {
     "promise repeated": "a Promise that was counted already",
     "promise in several parts": "more votes than one message holds (P12)",
     "parts of two answers": "a part of another answer than the one begun with (P12)",
-    "promise after the election": "a Promise of its own ballot reaches a leader",
+    "promise after the election": "a Promise reaches a node that is no longer a candidate",
     "candidate has to learn first": "an acceptor knows chosen slots that the candidate does not",
     "phase 1 meets a faulty slot": "an acceptor says that a record is damaged (P5)",
     "phase 1 waits for a faulty slot": "a quorum promised, and too few of it can be trusted for a slot (P13)",

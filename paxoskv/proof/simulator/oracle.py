@@ -1,8 +1,4 @@
-"""What must hold among the cores, judged from outside: from what enters and leaves them and what is on their disks.
-
-The truth about what was chosen comes from votes alone: a value is chosen once a phase-2 quorum of distinct nodes has
-said `Accepted` for one ballot and somebody has heard it. The names of the rules are those of docs/rules.md.
-"""
+"""Extends the rules of `agreement` with those about disks, state machines and leases (docs/rules.md)."""
 
 from __future__ import annotations
 
@@ -16,16 +12,16 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot, Value, Vote
 from paxoskv.paxos.effects import Effects, SaveVote
-from paxoskv.paxos.messages import Accept, Accepted, Learn, Message, Prepare, Promise
+from paxoskv.paxos.messages import Accept, Accepted, Message, Promise
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Replica, Role
+from paxoskv.proof.simulator.agreement import Agreement
 from paxoskv.proof.simulator.disk import Disk
 from paxoskv.proof.simulator.model import Model
 from paxoskv.proof.simulator.model_history import EVERYTHING
 from paxoskv.proof.simulator.world import World
 from paxoskv.storage.scan import Recovered
 
-_HIGHEST = Ballot(1 << 62, 0)
 _TICK_S = 0.001
 """What log time is counted in."""
 
@@ -37,39 +33,24 @@ class _Origin(NamedTuple):
     time: float
 
 
-class Oracle:
+class Oracle(Agreement):
     """Sees every message that a core hears, every step it makes, every slot a machine applies.
 
-    chosen: the truth so far. messages: how many were heard. elections: ballots prepared so far.
-    lives, applied: of each node, the present process and the slot that its machine has reached.
+    messages: how many were heard. applied: the slot that each node's machine has reached.
     """
 
     def __init__(self, world: World, quorums: Quorums, model: Model) -> None:
-        self.chosen: dict[Slot, Value] = {}
+        super().__init__(lambda slot: model.electorate.of(slot, quorums), world.fail)
         self.messages = 0
         self.model = model
         self.disks: Mapping[NodeId, Disk] = {}
-        self.lives: dict[NodeId, int] = {}
         self.applied: dict[NodeId, Slot] = {}
         self._world = world
-        self._quorums = quorums
-        self._proposed: dict[Slot, dict[Ballot, Value]] = defaultdict(dict)
-        self._voters: dict[tuple[Ballot, Slot], set[NodeId]] = defaultdict(set)
-        self._first_ballot: dict[Slot, Ballot] = {}
-        self._leaders: dict[Ballot, tuple[NodeId, int]] = {}
-        self._candidates: dict[Ballot, tuple[NodeId, int]] = {}
-        self._prepares_heard: set[Ballot] = set()
-        self._promise_said: dict[NodeId, Ballot] = defaultdict(lambda: NO_BALLOT)
         self._promise_heard: dict[NodeId, Ballot] = defaultdict(lambda: NO_BALLOT)
         self._votes_heard: dict[NodeId, dict[Slot, Ballot]] = defaultdict(dict)
         self._replies: dict[Slot, tuple[list[Reply], str]] = {0: ([], Machine(model.limits).digest())}
         self._origins: dict[Slot, dict[Value, _Origin]] = defaultdict(dict)
         self._expiries_seen = 0
-
-    @property
-    def elections(self) -> int:
-        """How many ballots were prepared."""
-        return len(self._candidates)
 
     # A life begins
 
@@ -79,7 +60,7 @@ class Oracle:
         Nor may a vote pass there for chosen that was not: whoever lacks the slot would be told of it (I3, P14).
         """
         self.lives[node] = life
-        promised = self._promise_said[node] = self._promise_heard[node]
+        promised = self.promised[node] = self._promise_heard[node]
         if self.disks[node].ruined:
             return
         if recovered.promised < promised:
@@ -90,7 +71,7 @@ class Oracle:
                 self._fail("I2", f"node {node} restarts with {vote!r:.100} in slot {slot}, it has voted in {ballot}")
 
         for slot, value in self.disks[node].voted(recovered.compacted_slot + 1, recovered.known_slot):
-            self._check_chosen(slot, value, f"node {node} restarts, and takes for chosen")
+            self.check_chosen(slot, value, f"node {node} restarts, and takes for chosen")
 
     def _counts_for(self, slot: Slot, ballot: Ballot, vote: Vote | None) -> bool:
         """Whether a vote on a disk is as good as one of `ballot`: not below it, or for what was chosen before."""
@@ -102,17 +83,11 @@ class Oracle:
         """A core hears a message."""
         self.messages += 1
         match message:
-            case Accepted(ballot, slot):
+            case Accepted(ballot, slot) if sender not in self.voters[ballot, slot]:
                 self._hear_vote(sender, ballot, slot)
             case Promise(ballot=ballot):
                 self._hear_promise(sender, ballot)
-            case Prepare(ballot, _):
-                self._prepares_heard.add(ballot)
-            case Learn(votes=votes):
-                for slot, vote in votes:
-                    self._check_chosen(slot, vote.value, f"node {sender} taught")
-            case _:
-                pass
+        self.on_heard(sender, message)
 
     def on_step(self, replica: Replica, out: Effects) -> None:
         """A core has made a step."""
@@ -125,16 +100,16 @@ class Oracle:
             if type(write) is SaveVote:
                 self._on_proposal(write.vote.ballot, write.slot, write.vote.value)
         for envelope in out.send_synced:
-            self._on_said(node, envelope.message)
+            self.on_said(node, envelope.message)
         for slot, value in out.chosen:
-            self._check_chosen(slot, value, f"node {node} takes for chosen")
+            self.check_chosen(slot, value, f"node {node} takes for chosen")
         if out.role_changed and replica.role is Role.LEADER:
-            self._on_leader(node, replica.ballot)
+            self.on_leader(node, replica.ballot)
 
     def on_applied(self, node: NodeId, slot: Slot, value: Value, replies: list[Reply], machine: Machine) -> None:
         """A machine has applied a slot (I3, I5, I6)."""
         self.applied[node] = slot
-        self._check_chosen(slot, value, f"node {node} applied")
+        self.check_chosen(slot, value, f"node {node} applied")
         digest = machine.digest()
         if slot > self.model.applied_slot:
             expected = self.model.apply(slot, value)
@@ -216,43 +191,11 @@ class Oracle:
 
         Two leaders may have made the same one, where a client repeats its write at the second.
         """
-        return {ballot for ballot, proposed in self._proposed[slot].items() if proposed == self.chosen[slot]}
-
-    def _on_said(self, node: NodeId, message: Message) -> None:
-        """A core speaks of durable things, once they are."""
-        match message:
-            case Prepare(ballot, _):
-                user = (node, self.lives.get(node, 0))
-                first = self._candidates.get(ballot, user)
-                if first != user and ballot in self._prepares_heard:
-                    self._fail("P2", f"ballot {ballot} of node and life {first} is used again by {user}")
-                self._candidates[ballot] = user
-            case Promise(ballot=ballot):
-                self._promise_said[node] = max(self._promise_said[node], ballot)
-            case Accepted(ballot, slot):
-                promised = self._promise_said[node]
-                if ballot < promised:
-                    self._fail("P1a", f"node {node} votes in {ballot}, slot {slot}, after it promised {promised}")
-            case _:
-                pass
+        return {ballot for ballot, proposed in self.proposed[slot].items() if proposed == self.chosen[slot]}
 
     def _on_proposal(self, ballot: Ballot, slot: Slot, value: Value) -> None:
-        if slot > self.model.applied_slot + members.ALPHA:
-            self._fail("P17", f"{ballot} proposes in slot {slot}, and slot {self.model.applied_slot} is applied")
-        proposed = self._proposed[slot]
         self._origins[slot].setdefault(value, _Origin(ballot, self._world.now))
-        first = proposed.setdefault(ballot, value)
-        if first != value:
-            self._fail("one value per ballot", f"{ballot}, slot {slot}: {first!r:.80}, then {value!r:.80}")
-        if slot in self._first_ballot:
-            self._check_p2b(slot, ballot)
-
-    def _check_p2b(self, slot: Slot, ballot: Ballot) -> None:
-        """Every proposal not below the ballot of the choice has the chosen value."""
-        value, chosen_in = self._proposed[slot][ballot], self._first_ballot[slot]
-        if ballot >= chosen_in and value != self.chosen[slot]:
-            chosen = f"slot {slot} is chosen in {chosen_in} as {self.chosen[slot]!r:.80}"
-            self._fail("P2b", f"{chosen}, {ballot} proposes {value!r:.80}")
+        self.on_proposal(ballot, slot, value, self.model.applied_slot + members.ALPHA)
 
     def _hear_promise(self, sender: NodeId, ballot: Ballot) -> None:
         disk = self.disks[sender]
@@ -261,51 +204,11 @@ class Oracle:
         self._promise_heard[sender] = max(self._promise_heard[sender], ballot)
 
     def _hear_vote(self, voter: NodeId, ballot: Ballot, slot: Slot) -> None:
-        voters = self._voters[ballot, slot]
-        if voter in voters:
-            return
-        self._check_durable(voter, ballot, slot)
         heard = self._votes_heard[voter]
         heard[slot] = max(heard.get(slot, NO_BALLOT), ballot)
-        voters.add(voter)
-        quorums = self.model.electorate.of(slot, self._quorums)
-        if quorums.is_phase2(voters.intersection(quorums.members)):
-            self._on_quorum(ballot, slot)
-
-    def _check_durable(self, voter: NodeId, ballot: Ballot, slot: Slot) -> None:
         disk = self.disks[voter]
         if disk.ruined or disk.foreign:
             return
         vote = disk.vote(slot)
         if slot > disk.compacted_slot() and not self._counts_for(slot, ballot, vote):
             self._fail("I2", f"node {voter} speaks of a vote of {ballot} in slot {slot}, on its disk is {vote!r:.100}")
-
-    def _on_quorum(self, ballot: Ballot, slot: Slot) -> None:
-        proposed = self._proposed[slot]
-        if ballot not in proposed:
-            self._fail("I1", f"slot {slot} has votes in {ballot}, which proposed nothing there")
-            return
-        value = proposed[ballot]
-        first = self.chosen.setdefault(slot, value)
-        if first != value:
-            self._fail("I1", f"slot {slot} is chosen twice: {first!r:.80}, then {value!r:.80} in {ballot}")
-        if ballot < self._first_ballot.get(slot, _HIGHEST):
-            self._first_ballot[slot] = ballot
-            for proposed_in in proposed:
-                self._check_p2b(slot, proposed_in)
-
-    def _check_chosen(self, slot: Slot, value: Value, who: str) -> None:
-        chosen = self.chosen.get(slot)
-        if chosen is None:
-            self._fail("I3", f"{who} {value!r:.80} in slot {slot}, which no quorum has voted for")
-        elif chosen != value:
-            self._fail("I3", f"{who} {value!r:.80} in slot {slot}, chosen is {chosen!r:.80}")
-
-    def _on_leader(self, node: NodeId, ballot: Ballot) -> None:
-        leader = (node, self.lives.get(node, 0))
-        first = self._leaders.setdefault(ballot, leader)
-        if first != leader:
-            self._fail("I12", f"ballot {ballot} is led by node and life {first} and {leader}")
-
-    def _fail(self, rule: str, message: str) -> None:
-        self._world.fail(rule, message)

@@ -81,7 +81,7 @@ class LeaseWatch:
 
     def _look_at_rival(self, replica: Replica, other: Replica) -> None:
         """A node leads under a higher ballot than another one that has a lease."""
-        if replica._ruling.first_slot < other._ruling.first_slot:
+        if replica.first_slot < other.first_slot:
             self._marks.hit("leader of former members beside a lease")
         else:
             self._world.fail("P24", f"node {replica.node} leads, and node {other.node} still has a lease")

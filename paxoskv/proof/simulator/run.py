@@ -15,7 +15,7 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
 from paxoskv.node.config import NodeConfig
 from paxoskv.paxos.ballot import NO_BALLOT, NodeId, Slot, Value
-from paxoskv.paxos.effects import Effects
+from paxoskv.paxos.effects import Effects, Note
 from paxoskv.paxos.messages import Heartbeat, HeartbeatAck, Message
 from paxoskv.paxos.replica import Replica
 from paxoskv.proof.simulator import knobs, logbook
@@ -135,6 +135,7 @@ class _Watcher:
         self.on_state = oracle.on_state
         self._oracle = oracle
         self._sightings = sightings
+        self._notes: dict[NodeId, Note] = {}
 
     def on_message(self, replica: Replica, sender: NodeId, message: Message) -> None:
         if self._world.telling and sender != replica.node and _is_news(replica, message):
@@ -145,6 +146,10 @@ class _Watcher:
         self._oracle.on_message(replica, sender, message)
 
     def on_step(self, replica: Replica, out: Effects, now: float) -> None:
+        for note in out.notes:
+            if self._world.telling and note != self._notes.get(replica.node):  # some are repeated at every tick
+                self._notes[replica.node] = note
+                self._world.tell(f"  node {replica.node}: {'; '.join(filter(None, note))}")
         if self._chronicle is not None:
             self._chronicle.on_step(replica, out)
         self._oracle.on_step(replica, out)
@@ -154,7 +159,7 @@ class _Watcher:
 
     def on_applied(self, node: NodeId, slot: Slot, value: Value, replies: list[Reply], machine: Machine) -> None:
         self._oracle.on_applied(node, slot, value, replies, machine)
-        self._sightings.on_applied(value, replies)
+        self._sightings.on_applied(replies)
 
 
 def _is_news(replica: Replica, message: Message) -> bool:
@@ -177,7 +182,7 @@ class Run:
         self._network = network = Network(world, Mood(**plan.mood), plan.kernel_bytes, self.marks)
         self._model = Model(configs[0].kv_limits)
         self._oracle = Oracle(world, configs[0].quorums, self._model)
-        self._sightings = Sightings(self.marks)
+        self._sightings = Sightings(self.marks, configs[0], self._oracle)
         leases = LeaseWatch(world, self.marks)
         watcher = _Watcher(world, self._oracle, self._sightings, leases, Reign(world, plan), chronicle)
         self._cluster = cluster = Cluster(world, network, configs, watcher, self.marks, plan.turn_s)

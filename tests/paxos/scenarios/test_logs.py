@@ -11,7 +11,7 @@ from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Vote
 from paxoskv.paxos.messages import Accept, Accepted, CatchUp, Heartbeat, Learn, Prepare, Promise
 from paxoskv.paxos.plausibility import Implausible
 from paxoskv.paxos.replica import Role
-from tests.paxos.oracle import FakeJournal
+from tests.paxos.journal import FakeJournal
 from tests.paxos.world import TIMEOUT_S, Cluster, Packet
 
 
@@ -25,7 +25,7 @@ def odd_one_out() -> Cluster:
         c.nodes[node].journal = FakeJournal(promised=c.replica(3).promised)
     c.isolate(3)
     c.oracle.chosen.clear()  # of the two that decide now nobody knows it
-    c.oracle.first_ballot.clear()
+    c.oracle.chosen_in.clear()
     c.oracle.prefix_slot = 0
     c.start(1)
     c.start(2)
