@@ -103,7 +103,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         self._allowance, self._allowance_s = float(OVERHEAD_BURST), self.loop.time()
         self._output: list[bytes] = []
         self._output_bytes = 0
-        self._is_paused = False
+        self._is_paused = self._has_sent_goaway = False
         self._blocked: dict[S, deque[memoryview | Callable[[], None]]] = {}
         self._blocked_bytes = 0
         self._held: dict[S, list[Callable[[], object]]] = {}
@@ -131,13 +131,19 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         """End the connection and all its streams."""
         if self.closed_because is not None:
             return
-        self.write(frame(GOAWAY, 0, 0, self.last_accepted.to_bytes(4) + code.to_bytes(4) + reason.encode()))
+        self.send_goaway(reason, code)
         self._end(reason)
         self._flush()
         if self._is_paused:
             self.transport.abort()
         else:
             self.transport.close()
+
+    def send_goaway(self, reason: str, code: int = NO_ERROR) -> None:
+        """Tell the peer to open no more streams."""
+        if not self._has_sent_goaway:
+            self._has_sent_goaway = True
+            self.write(frame(GOAWAY, 0, 0, self.last_accepted.to_bytes(4) + code.to_bytes(4) + reason.encode()))
 
     @property
     def last_accepted(self) -> int:

@@ -9,7 +9,7 @@ may be one that the enum does not name.
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import cache
 from typing import Annotated, Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
 
@@ -179,6 +179,16 @@ def _merge(message: Message, data: bytes, budget: int, depth: int) -> int:
     if at > end:
         raise BadMessage("the message is cut off")
     return budget
+
+
+def spans(data: bytes) -> Iterator[tuple[int, int, int]]:
+    """Yield the number of each field of a message that we encoded, and where its value begins and ends."""
+    at = 0
+    while at < len(data):
+        tag, at = _read_varint(data, at)
+        value, start = _read_varint(data, at)
+        at = start + (value if tag & 7 == _DELIMITED else 0)
+        yield tag >> 3, start, at
 
 
 def _fixed_bytes(tag: int) -> int:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode, b64encode
+from collections.abc import Iterator
 from enum import EnumType
 from functools import cache
 from typing import Any
 
-from paxoskv.grpc.protobuf import DEPTH_MAX, BadMessage, Field, M, Message, UInt32, UInt64, fields_of
+from paxoskv.grpc.protobuf import DEPTH_MAX, BadMessage, Field, M, Message, UInt32, UInt64, decode, fields_of, spans
 from paxoskv.untrusted import shown
 
+_SLICE_BYTES = 16 << 10
 _RANGES = {int: range(-(1 << 63), 1 << 63), UInt64: range(1 << 64), UInt32: range(1 << 32)}
 _ENUM_RANGE = range(-(1 << 31), 1 << 31)
 _DIGITS = re.compile(r"-?[0-9]{1,20}")
@@ -24,6 +26,34 @@ def to_json(message: Message) -> dict[str, Any]:
         for field in fields_of(type(message))
         if (value := getattr(message, field.name))
     }
+
+
+def transcode(cls: Any, data: bytes, document: dict[str, Any]) -> Iterator[None]:
+    """Fill `document` from an encoded message. Yields between slices, so that a large one need not block the loop."""
+    done = previous = 0
+    if len(data) > _SLICE_BYTES:
+        nested = {field.number: field for field in fields_of(cls) if field.is_message}
+        for number, start, end in spans(data):
+            if end - start > _SLICE_BYTES and (field := nested.get(number)):
+                inner: dict[str, Any] = {}
+                yield from transcode(field.type, data[start:end], inner)
+                _extend(document, to_json(decode(cls, data[done:previous])))
+                _extend(document, {field.name: [inner] if field.is_repeated else inner})
+                done = end
+            elif end - done > _SLICE_BYTES:
+                _extend(document, to_json(decode(cls, data[done:end])))
+                done = end
+                yield
+            previous = end
+    _extend(document, to_json(decode(cls, data[done:])))
+
+
+def _extend(document: dict[str, Any], more: dict[str, Any]) -> None:
+    for name, value in more.items():
+        if type(value) is list:
+            document.setdefault(name, []).extend(value)
+        else:
+            document[name] = value
 
 
 def _written(field: Field, value: Any) -> Any:

@@ -53,6 +53,13 @@ class Server:
         self.streaming = streaming
         self.connections: dict[ServerConnection, None] = {}
         self.request_bytes = 0
+        self.is_leaving = False
+
+    def go_away(self, reason: str) -> None:
+        """Accept no more calls. Clients make them elsewhere, and open calls go on."""
+        self.is_leaving = True
+        for connection in self.connections:
+            connection.send_goaway(reason)
 
     def close(self, reason: str) -> None:
         """End all connections."""
@@ -116,7 +123,7 @@ class ServerConnection(http2.Connection["ServerCall"]):
             raise Violation(http2.PROTOCOL_ERROR, f"stream {stream} was opened before")
         self.last_stream = stream
         call = self.streams[stream] = ServerCall(self, stream, headers)
-        if len(self.streams) > STREAMS_MAX:
+        if len(self.streams) > STREAMS_MAX or self.server.is_leaving:
             self.count_overhead()
             self.reset(call, http2.REFUSED_STREAM, "too many streams")
         elif headers.get(b":method") != b"POST" or headers.get(b"content-type", b"")[:16] != b"application/grpc":
@@ -169,6 +176,10 @@ class ServerCall(http2.Stream):
     async def receive(self) -> bytes | None:
         """Wait for the next request. Return None after the last one. Raises: RpcError."""
         return None if self._inbox is None else await self._inbox.receive()
+
+    def take(self) -> bytes | None:
+        """Return the next request if it is there already. Raises: RpcError."""
+        return None if self._inbox is None else self._inbox.take()
 
     def on_data(self, data: bytes, is_last: int) -> None:
         peer, server, size = self.peer, self.peer.server, len(data)
