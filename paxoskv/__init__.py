@@ -15,7 +15,7 @@ The product, from the core outwards: `paxos` (the algorithm) and `kv` (the state
 `node` (the server), `backup`, `web`; `client`, `sync`, `cli`; and for tests of programs that use it `testing` and
 `pytest_plugin`. The `proof` stands behind the commands `simulate`, `check` and `verify`.
 What several share: `errors`, `packing`, `untrusted`, `textfiles`, `histogram`,
-`garbage`, `version`, `interpreter`.
+`garbage`, `version`, `interpreter`, `launcher`.
 
 A part is imported when it is first used: a node needs no client, and pytest loads our plugin, and with it this page, in
 every run of every project in whose environment paxoskv is installed.

@@ -6,13 +6,14 @@ import asyncio
 import fcntl
 import os
 import random
-import socket
 import tempfile
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TypeVar, overload
+
+from paxoskv.launcher.ports import why_taken
 
 T = TypeVar("T")
 
@@ -102,13 +103,7 @@ class PortLease:
 
 def can_bind(port: int) -> bool:
     """Say whether a server could listen on `port` of the loopback interface now."""
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((LOOPBACK, port))
-        except OSError:
-            return False
-    return True
+    return why_taken(port) is None
 
 
 def ephemeral_port_min() -> int:

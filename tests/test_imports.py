@@ -23,6 +23,7 @@ EVERYTHING_BELOW_CLI = {
     "checker",
     "simulator",
     "verifier",
+    "launcher",
     "testbed",
     "testing",
     "errors",
@@ -63,10 +64,11 @@ MAY_IMPORT = {
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"},
     "web": {"etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "storage", "untrusted"},
     "simulator": JUDGING | {"garbage", "interpreter", "client", "errors", "node", "net", "storage", "kv", "paxos"},
-    "testbed": {"client", "errors", "interpreter", "node", "net", "storage", "kv"},  # of which it makes a newer version
+    "launcher": {"client", "errors", "interpreter", "node", "storage"},
+    "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "storage", "kv"},
     "verifier": JUDGING | {"", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "testbed"},
     "proof": set(),
-    "testing": {"", "client", "errors", "node", "sync", "testbed"},
+    "testing": {"", "client", "errors", "node", "sync", "launcher", "testbed"},
     "pytest_plugin": {"", "testing"},
     "": {"client", "errors", "sync", "testing", "version"},  # paxoskv/__init__.py itself
     "cli": EVERYTHING_BELOW_CLI,

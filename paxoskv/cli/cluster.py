@@ -25,6 +25,7 @@ from paxoskv.cli.options import as_user, output_option
 from paxoskv.cli.output import OutputLost, print_document
 from paxoskv.client import survey
 from paxoskv.client.survey import Survey
+from paxoskv.launcher import detached
 from paxoskv.node.config import ConfigError
 
 _directory_option = click.option(
@@ -264,7 +265,7 @@ def _tell_ignored(layout: Layout) -> None:
 
 def _send(layout: Layout, node: int, signal_number: int) -> int:
     """Signal a node and return its pid. Raises: Failure if it does not run."""
-    pid = processes.send(layout, node, signal_number)
+    pid = detached.send(layout.data(node), signal_number)
     if pid is None:
         raise Failure(NOT_MET, "not_running", f"node {node} does not run: `paxoskv cluster start {node}` starts it")
     return pid
@@ -309,7 +310,7 @@ def _already(layout: Layout, runs: dict[int, int]) -> str:
 def _end_of_detached(layout: Layout, started: list[Started], picture: Survey, as_json: bool) -> int:
     """Show the state of the cluster that was started. Raises: Failure for a node that did not stay."""
     for item in started:
-        if item.process.poll() is not None:
+        if not item.process.runs:
             raise waiting.ended(item)
     pages = [row["http"] for row in picture.rows if row.get("http")]
     if pages and not as_json:

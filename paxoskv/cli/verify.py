@@ -19,7 +19,8 @@ from paxoskv.cli.drafts import FileName
 from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure
 from paxoskv.cli.options import Seconds, output_option
 from paxoskv.cli.output import print_document, table
-from paxoskv.proof.testbed.builds import THIS, installed_for
+from paxoskv.launcher.process import THIS
+from paxoskv.proof.testbed.builds import installed_for
 from paxoskv.proof.verifier.evidence import Evidence
 from paxoskv.proof.verifier.faults import FAULTS, Fault
 from paxoskv.proof.verifier.report.document import document_of

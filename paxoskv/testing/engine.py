@@ -24,8 +24,6 @@ PATIENCE_S = 60.0
 SETTINGS = {"ballast_bytes": 0}
 """Of every node unless a test says otherwise: a cluster that lives for a test needs no reserve for a full disk."""
 
-_LOG_TAIL_BYTES = 4096
-
 
 class CannotSlowDisk(unittest.SkipTest):
     """The library that slows disks down does not work on this machine; the message says why.
@@ -192,8 +190,7 @@ class ClusterEngine:
 
     def log(self, node: int) -> str:
         """Return the end of what a node has logged, over all its lives."""
-        file = self._cluster.member(self._known(node)).log
-        return file.read_bytes()[-_LOG_TAIL_BYTES:].decode(errors="replace") if file.exists() else ""
+        return self._cluster.member(self._known(node)).log_tail()
 
     def logs(self) -> str:
         """Return the ends of all logs."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import shutil
 import tempfile
 from collections.abc import Mapping
@@ -11,10 +10,11 @@ from pathlib import Path
 from typing import Any
 
 from paxoskv.client import node_status
-from paxoskv.errors import PaxoskvError
+from paxoskv.launcher.nodes import try_status
+from paxoskv.launcher.ports import LOOPBACK, Ports
+from paxoskv.launcher.process import config_text
 from paxoskv.node.config import NodeConfig, load
 from paxoskv.node.server import serve
-from paxoskv.proof.testbed.ports import LOOPBACK, Ports
 
 PATIENCE_S = 60.0
 STATUS_TIMEOUT_S = 1.0
@@ -72,7 +72,7 @@ class NodeEngine:
         client, peer = (f"{LOOPBACK}:{self._ports.take()}" for _ in range(2))
         values = {**SETTINGS, **self._settings, "cluster": f"1={peer}", "listen_client": client}
         file = self._directory / "node1.toml"
-        file.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in values.items()))
+        file.write_text(config_text(values))
         return load({"node": "1", "dir": str(self._directory / "node1"), "bootstrap": True}, {}, file)
 
     async def _wait_until_it_leads(self) -> None:
@@ -83,10 +83,8 @@ class NodeEngine:
     async def _leads(self) -> bool:
         if self._serving.done():
             self._serving.result()
-        try:
-            return bool((await self.status())["role"] == "leader")
-        except PaxoskvError:
-            return False
+        status = await try_status(self.endpoint, STATUS_TIMEOUT_S)
+        return status is not None and status["role"] == "leader"
 
     async def _end(self) -> None:
         self._stop.set()

@@ -5,17 +5,18 @@ from __future__ import annotations
 import json
 import random
 import shlex
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import click
+
+from paxoskv.launcher.ports import PEER_PORT_OFFSET, why_taken
 
 ports = range(10_000, 30_000)
 """Where clusters listen. The kernel hands out higher ports to outgoing connections."""
@@ -84,13 +85,8 @@ def free_base(nodes: int) -> int:
     """Return a base port whose nodes' ports were free a moment ago."""
     for _ in range(100):
         base = random.choice(ports[:-PORTS_PER_CLUSTER])
-        try:
-            with ExitStack() as stack:
-                for offset in (*range(1, nodes + 1), *range(101, nodes + 101), *range(201, nodes + 201)):
-                    stack.enter_context(socket.create_server(("127.0.0.1", base + offset)))
-        except OSError:
-            continue
-        return base
+        if not any(why_taken(base + offset + node) for offset in (0, PEER_PORT_OFFSET) for node in range(1, nodes + 1)):
+            return base
     raise click.ClickException("no free block of ports was found")
 
 

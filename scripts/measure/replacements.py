@@ -7,8 +7,7 @@ processors from the others while it starts.
 from __future__ import annotations
 
 import asyncio
-import subprocess
-import sys
+import signal
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,10 +17,9 @@ from typing import Any
 from paxoskv.cli import newcomers
 from paxoskv.cli.local import layout as files
 from paxoskv.client import Client, connect, members
+from paxoskv.launcher.process import NodeProcess
 from scripts.measure.clusters import Cluster, free_base
 from scripts.measure.half_load import half_load, quantile_ms
-
-END_S = 10.0
 
 
 async def run(made: Cluster, keys: int, value_bytes: int, rest_s: float) -> dict[str, Any]:
@@ -53,13 +51,12 @@ def _newcomer(made: Cluster, base_port: int) -> Iterator[None]:
     clients, peers = f"127.0.0.1:{base_port + 1}", f"127.0.0.1:{base_port + 101}"
     where = ["--listen-client", clients, "--listen-peer", peers, "--listen-http", "none"]
     directory = Path(made.directory) / "newcomer"
-    command = [sys.executable, "-m", "paxoskv", "node", "--join", peer, *where, "--dir", str(directory)]
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    process = NodeProcess(["--join", peer, *where, "--dir", str(directory)], directory.with_suffix(".log"))
     try:
         yield
     finally:
-        process.terminate()
-        process.wait(END_S)
+        process.send(signal.SIGTERM)
+        process.join()
 
 
 async def _replace(kv: Client, node: int, address: str, rest_s: float) -> tuple[float, float]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
 import time
 from pathlib import Path
 
@@ -11,8 +10,8 @@ import click
 
 from paxoskv.cli.local import layout as files, processes
 from paxoskv.cli.local.startup import http_address
-from paxoskv.client import node_status
-from paxoskv.errors import PaxoskvError
+from paxoskv.launcher.nodes import try_status
+from paxoskv.launcher.process import NodeProcess
 from scripts.measure.clusters import Cluster, resident_mb
 
 SERVING_TIMEOUT_S = 300.0
@@ -28,13 +27,12 @@ class Nodes:
         self.layout = files.read(made.directory)
         self.numbers = tuple(self.layout.nodes)
         self._made = made
-        self._started: list[subprocess.Popen[bytes]] = []
+        self._started: list[NodeProcess] = []
 
     def kill(self, node: int) -> None:
         """End a node as a crash would."""
         self._made.verb("kill", str(node))
-        for process in self._started:
-            process.poll()
+        self._started = [process for process in self._started if process.runs]  # reaps the killed one
 
     def start(self, node: int) -> float:
         """Start a node; return after how many seconds it serves.
@@ -47,8 +45,8 @@ class Nodes:
         started = processes.start(self.layout, node, http_address(self.layout, node))
         self._started.append(started.process)
         while not self._serves(node, target):
-            if started.process.poll() is not None or time.monotonic() - began_s > SERVING_TIMEOUT_S:
-                last = " / ".join(started.tail())
+            if not started.process.runs or time.monotonic() - began_s > SERVING_TIMEOUT_S:
+                last = started.process.last_words()
                 raise click.ClickException(f"node {node} does not serve after {SERVING_TIMEOUT_S:g} s or ended: {last}")
             time.sleep(_POLL_S)
         return time.monotonic() - began_s
@@ -79,11 +77,8 @@ class Nodes:
 
     def _status(self, node: int) -> tuple[int, int, int]:
         """Return leader, applied slot and revision as a node tells them; all 0 if it does not answer."""
-        try:
-            told = asyncio.run(node_status(self.layout.endpoints[node - 1]))
-        except PaxoskvError:
-            return 0, 0, 0
-        return told["leader"], told["applied_slot"], told["revision"]
+        told = asyncio.run(try_status(self.layout.endpoints[node - 1]))
+        return (0, 0, 0) if told is None else (told["leader"], told["applied_slot"], told["revision"])
 
 
 def _allocated(path: Path) -> int:

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from paxoskv.proof.testbed.ports import LOOPBACK
+from paxoskv.launcher.ports import LOOPBACK
 
 DOMAIN = ".soak.test"
 ORDERS = "PAXOSKV_SOAK_NAMES"

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import signal
 import sys
-import time
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from paxoskv import PaxoskvError, node_status, tls_context
+from paxoskv import tls_context
 from paxoskv.cli.authority import Authority
-from paxoskv.proof.testbed.ports import LOOPBACK, Ports
-from paxoskv.proof.testbed.process import NodeProcess
+from paxoskv.launcher.nodes import deadline, poll, try_status
+from paxoskv.launcher.ports import LOOPBACK, Ports
+from paxoskv.launcher.process import NodeProcess
 from scripts.soak.names import DOMAIN
 from scripts.soak.niceness import keep_niceness
 
@@ -60,8 +60,6 @@ class Town:
 
     async def start(self, node: int) -> None:
         """Start a node that does not run; return at once."""
-        if node in self._processes:
-            self._processes[node].dispose()
         directory, certs = self._root / f"node{node}", self.certs
         arguments = {
             "node": node,
@@ -81,7 +79,7 @@ class Town:
         command = [f"--{name}={value}" for name, value in arguments.items()]
         if not directory.exists():
             command.append("--bootstrap")
-        self._processes[node] = process = await NodeProcess.start(command, {}, self._root / f"node{node}.log", BUILD)
+        self._processes[node] = process = NodeProcess(command, self._root / f"node{node}.log", BUILD)
         keep_niceness(process.pid)
 
     async def end(self, node: int, number: signal.Signals) -> int:
@@ -102,31 +100,24 @@ class Town:
         """Kill what runs; the files stay."""
         for process in self._processes.values():
             await process.kill()
-            process.dispose()
         self._ports.release()
 
     async def statuses(self) -> list[dict[str, Any]]:
         """Return what those say that answer."""
-        answers = await asyncio.gather(*map(self._status, self.nodes))
+        endpoints = [f"{LOOPBACK}:{port}" for port in self._clients.values()]
+        answers = await asyncio.gather(*(try_status(endpoint, ssl=self.tls) for endpoint in endpoints))
         return [answer for answer in answers if answer is not None]
 
     async def settled(self, within_s: float) -> Leadership | None:
         """Wait until all nodes are well, level, and follow one leader; None, if that takes too long."""
-        deadline_s = time.monotonic() + within_s
-        while time.monotonic() < deadline_s:
+
+        async def look() -> Leadership | None:
             told = await self.statuses()
             found = {Leadership(status["leader"], tuple(status["ballot"])) for status in told}
             is_well = len(told) == len(self.nodes) and all(status["healthy"] for status in told)
-            if is_well and len(found) == 1 and next(iter(found)).leader:
-                return found.pop()
-            await asyncio.sleep(_POLL_S)
-        return None
+            return found.pop() if is_well and len(found) == 1 and next(iter(found)).leader else None
 
-    async def _status(self, node: int) -> dict[str, Any] | None:
-        try:
-            return await node_status(f"{LOOPBACK}:{self._clients[node]}", timeout_s=2.0, ssl=self.tls)
-        except PaxoskvError:
-            return None
+        return await poll(look, deadline(within_s), _POLL_S)
 
 
 def name_of(node: int) -> str:

@@ -7,7 +7,7 @@ import socket
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
@@ -19,6 +19,7 @@ from paxoskv.cli.local.processes import Started
 from paxoskv.cli.local.startup import give_birth, http_address, prepare
 from paxoskv.client import survey
 from paxoskv.client.survey import Survey
+from paxoskv.launcher.process import NodeProcess
 from paxoskv.node import ports
 from paxoskv.node.config import NO_HTTP
 from paxoskv.node.logs import render_text
@@ -108,6 +109,11 @@ def test_settings_that_come_too_late_are_named(tmp_path: Path) -> None:
     assert "PAXOSKV_DIR is ignored: `paxoskv cluster` decides dir" in other
 
 
+class NeverEnding(NodeProcess):
+    def _spawn(self, command, environment, output):
+        return SimpleNamespace(pid=0, poll=lambda: None)
+
+
 class Nodes:
     """A node that loads for so many looks, and then leads. lines: what it logs, one each time it is looked at."""
 
@@ -115,8 +121,7 @@ class Nodes:
         self._log = log
         self._lines = list(lines)
         log.write_text("an earlier life\n")
-        process = SimpleNamespace(poll=lambda: None)
-        self.started = Started(1, cast(Any, process), log, log.stat().st_size)
+        self.started = Started(1, NeverEnding([], log))
 
     async def ask(self, endpoints: Sequence[str], timeout_s: float, ssl: object = None) -> Survey:
         """Stands in for asking real nodes; a look takes longer than half of the patience."""

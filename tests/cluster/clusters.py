@@ -10,33 +10,31 @@ import shutil
 import signal
 import sqlite3
 import subprocess
-import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from functools import cache
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
 import paxoskv
-from paxoskv.errors import PaxoskvError
+from paxoskv.launcher.nodes import LocalNode, Status, leader_of, statuses_of
+from paxoskv.launcher.ports import PEER_PORT_OFFSET
+from paxoskv.launcher.process import THIS, NodeProcess
 from paxoskv.node.config import NO_HTTP, settings
-from tests.cluster.nursery import Child
+from tests.cluster.nursery import ForkedProcess
 from tests.support import LOOPBACK, PortLease, eventually
 
 START_TIMEOUT_S = 60.0
 """For starting and for electing: a loaded machine is slow, a broken cluster never gets there."""
 END_TIMEOUT_S = 60.0
-STATUS_TIMEOUT_S = 2.0
-LOG_TAIL_CHARS = 3_000
-PEER_PORT_OFFSET = 100
 PATIENCE = ("--election-timeout-s", "1.5", "--election-jitter-s", "0.5")
 """A machine busy with other tests lets a node stand still for longer than the default timeout now and then."""
 
-Status = dict[str, Any]
+WITHOUT_HTTP = {settings()["listen_http"].variable: NO_HTTP}
 
 
-class NodeProcess:
+class Node(LocalNode):
     """One node, running or not.
 
     members: the founders, "" for a node that joins later. flags: given at every start, after those that make it this
@@ -44,35 +42,17 @@ class NodeProcess:
     """
 
     def __init__(self, number: int, directory: Path, base_port: int, members: str, flags: Sequence[str] = ()) -> None:
-        self.number = number
-        self.directory = directory
-        self.log = directory.parent / f"{directory.name}.log"
-        self.client_port = base_port + number
-        self.peer_port = base_port + PEER_PORT_OFFSET + number
+        super().__init__(number, directory, base_port + number, base_port + PEER_PORT_OFFSET + number)
         self.members = members
         self.flags = list(flags)
         self.through: list[str] = []
-        self.process: subprocess.Popen[bytes] | Child | None = None
         self._is_doomed = False
-        self._log_offset = 0
 
     @property
-    def endpoint(self) -> str:
-        """Where clients connect."""
-        return f"{LOOPBACK}:{self.client_port}"
-
-    @property
-    def is_running(self) -> bool:
-        """Whether the process lives, paused or not."""
-        return self.process is not None and self.process.poll() is None
-
-    @property
-    def running(self) -> subprocess.Popen[bytes] | Child:
-        """The living process."""
-        process = self.process
-        assert process is not None, f"node {self.number} was never started"
-        assert process.poll() is None, f"node {self.number} ended with {process.returncode}: {self.tail()}"
-        return process
+    def running(self) -> NodeProcess:
+        """The process, which must be running."""
+        assert self.runs, f"node {self.number} does not run: {self.tail()}"
+        return self.process
 
     @property
     def rss_bytes(self) -> int:
@@ -82,38 +62,27 @@ class NodeProcess:
 
     def start(self, *flags: str) -> None:
         """Start the process; it does not serve yet. The one before must not have ended of its own accord."""
-        assert not self.is_running, f"node {self.number} runs already"
+        assert not self.runs, f"node {self.number} runs already"
         complaint = self.clean_up()
         assert complaint is None, f"{complaint}: {self.tail()}"
         self._is_doomed = False
-        arguments = ["node", "--dir", str(self.directory), "--listen-client", self.endpoint, *self.flags, *flags]
+        arguments = ["--dir", str(self.directory), "--listen-client", self.endpoint, *self.flags, *flags]
         if self.members:
             arguments += ["--node", str(self.number), "--cluster", self.members]
-        with self.log.open("ab") as output:
-            self._log_offset = output.tell()
-            if not self.through:
-                self.process = Child(arguments, environment(), self.log)
-                return
-            command = [*mortal(), *self.through, sys.executable, "-m", "paxoskv", *arguments]
-            self.process = subprocess.Popen(
-                command,
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                env=environment(),
-                start_new_session=True,
-            )
+        if self.through:
+            self.process = NodeProcess(arguments, self.log, (*mortal(), *self.through, *THIS), WITHOUT_HTTP)
+        else:
+            self.process = ForkedProcess(arguments, self.log, environment=WITHOUT_HTTP)
 
     def send(self, number: int) -> None:
-        """Signal the process."""
-        self.running.send_signal(number)
+        """Signal the process, which must be running."""
+        self.running.send(number)
 
     def kill(self) -> None:
         """End the process as a crash would, and wait until it is gone."""
-        process = self.running
+        self.send(signal.SIGKILL)
         self._is_doomed = True
-        process.kill()
-        process.wait(END_TIMEOUT_S)
+        self.process.join()
 
     def pause(self) -> None:
         """Stop its clock; its connections stay open and silent."""
@@ -131,15 +100,11 @@ class NodeProcess:
     async def ended(self) -> int:
         """Wait for the end of the process, whatever brings it about, and return its exit code."""
         self._is_doomed = True
-        process = self.process
-        assert process is not None, f"node {self.number} was never started"
-        await eventually(lambda: process.poll() is not None, END_TIMEOUT_S, f"end of node {self.number}")
-        code: int = process.returncode
-        return code
+        return await self.process.wait(END_TIMEOUT_S)
 
     def said(self) -> str:
         """Return what it has logged since its last start."""
-        return self.log.read_bytes()[self._log_offset :].decode(errors="replace")
+        return self.process.output()
 
     async def speaks(self, text: str) -> None:
         """Wait until it has logged `text` since its last start."""
@@ -147,39 +112,24 @@ class NodeProcess:
 
     def tail(self) -> str:
         """Return the end of its log, earlier lives included."""
-        text = self.log.read_text(errors="replace") if self.log.exists() else ""
-        return f"--- node {self.number}: ...{text[-LOG_TAIL_CHARS:]}"
-
-    async def try_status(self) -> Status | None:
-        """Return what it says about itself, None while it does not answer."""
-        try:
-            return await paxoskv.node_status(self.endpoint, timeout_s=STATUS_TIMEOUT_S)
-        except PaxoskvError:
-            return None
+        return f"--- node {self.number}: ...{self.log_tail()}"
 
     async def status(self) -> Status:
         """Wait until it answers clients; return what it says about itself."""
-        return await eventually(self._answer, START_TIMEOUT_S, f"answer of node {self.number}")
+        status = await self.wait_for(START_TIMEOUT_S)
+        assert status is not None, f"node {self.number} has ended or does not answer: {self.tail()}"
+        return status
 
     async def serves(self) -> None:
         """Wait until it answers clients."""
         await self.status()
 
-    async def _answer(self) -> Status | None:
-        assert self.is_running, f"node {self.number} ended: {self.tail()}"
-        return await self.try_status()
-
     def clean_up(self) -> str | None:
         """End the process, paused or not; return what was wrong with an end that nobody had asked for."""
-        process = self.process
-        if process is None:
-            return None
-        code = process.poll()
-        if code is None:
-            process.kill()
-            process.wait(END_TIMEOUT_S)
-        elif not self._is_doomed:
-            return f"node {self.number} ended by itself with exit code {code}"
+        if self.runs:
+            self.kill()
+        elif self.process is not None and not self._is_doomed:
+            return f"node {self.number} ended by itself with exit code {self.process.exit_code}"
         return None
 
 
@@ -205,7 +155,7 @@ class Cluster:
             f"{number}={LOOPBACK}:{base_port + PEER_PORT_OFFSET + number}" for number in range(1, count + 1)
         )
         self.nodes = {
-            number: NodeProcess(number, directory / f"node{number}", base_port, self.members, [*patience, *flags])
+            number: Node(number, directory / f"node{number}", base_port, self.members, [*patience, *flags])
             for number in range(1, count + 1)
         }
 
@@ -231,10 +181,10 @@ class Cluster:
         elif complaints:
             raise AssertionError(story)
 
-    def __getitem__(self, number: int) -> NodeProcess:
+    def __getitem__(self, number: int) -> Node:
         return self.nodes[number]
 
-    def __iter__(self) -> Iterator[NodeProcess]:
+    def __iter__(self) -> Iterator[Node]:
         return iter(self.nodes.values())
 
     @property
@@ -254,12 +204,12 @@ class Cluster:
     def start(self, *numbers: int, bootstrap: bool = False) -> None:
         """Start the nodes named, all that do not run if none is."""
         for node in self._named(numbers):
-            if not node.is_running:
+            if not node.runs:
                 node.start(*(["--bootstrap"] if bootstrap else []))
 
     def kill(self, *numbers: int) -> None:
         """Kill the nodes named, all that run if none is: all get the signal before any is waited for."""
-        doomed = [node for node in self._named(numbers) if node.is_running]
+        doomed = [node for node in self._named(numbers) if node.runs]
         for node in doomed:
             node.send(signal.SIGSTOP)
         for node in doomed:
@@ -270,12 +220,12 @@ class Cluster:
         for node in self:
             await node.serves()
 
-    async def leader(self, among: Iterable[int] | None = None) -> NodeProcess:
+    async def leader(self, among: Iterable[int] | None = None) -> Node:
         """Wait until one node leads and a majority follows it; return it. among: nodes to ask, all if None."""
         asked = [self[number] for number in among] if among is not None else list(self)
         return await eventually(lambda: self._elected(asked), START_TIMEOUT_S, "a leader")
 
-    async def followers(self) -> list[NodeProcess]:
+    async def followers(self) -> list[Node]:
         """Wait for a leader that every node which answers follows; return the other nodes.
 
         A node that has not heard of a leader yet turns a write down, and a client without retries hears it.
@@ -283,16 +233,13 @@ class Cluster:
         leader = await eventually(lambda: self._elected(list(self), by_all=True), START_TIMEOUT_S, "followers")
         return [node for node in self if node is not leader]
 
-    async def _elected(self, asked: Sequence[NodeProcess], *, by_all: bool = False) -> NodeProcess | None:
+    async def _elected(self, asked: Sequence[Node], *, by_all: bool = False) -> Node | None:
         """Return who leads, followed by a majority; by_all: and by every node that answers. None if nobody is."""
-        told = [status for node in asked if (status := await node.try_status())]
-        leading = [status for status in told if status["role"] == "leader"]
-        if not leading:
+        told = await statuses_of(asked)
+        leader = leader_of(told, len(self.nodes))
+        if leader is None or (by_all and any(status["leader"] != leader for status in told)):
             return None
-        best = max(leading, key=lambda status: tuple(status["ballot"]))
-        follow = sum(status["leader"] == best["node"] for status in told)
-        enough = follow >= self.majority and (not by_all or follow == len(told))
-        return self[best["node"]] if enough else None
+        return self[leader]
 
     async def agreement(self, within_s: float = 60.0) -> tuple[int, str]:
         """Wait until all nodes answer and have applied the same log; return (applied_slot, digest).
@@ -302,7 +249,7 @@ class Cluster:
         digests: dict[int, str] = {}
 
         async def agree() -> tuple[int, str] | None:
-            told = [status for node in self if (status := await node.try_status())]
+            told = await statuses_of(self)
             for status in told:
                 known = digests.setdefault(status["applied_slot"], status["digest"])
                 assert known == status["digest"], f"replicas differ at slot {status['applied_slot']}: {told}"
@@ -316,7 +263,7 @@ class Cluster:
         """End every process; return what was wrong with those that had ended by themselves."""
         return [complaint for node in self if (complaint := node.clean_up())]
 
-    def _named(self, numbers: Sequence[int]) -> list[NodeProcess]:
+    def _named(self, numbers: Sequence[int]) -> list[Node]:
         return [self[number] for number in numbers] if numbers else list(self)
 
 
@@ -333,7 +280,7 @@ def mortal() -> tuple[str, ...]:
 def environment() -> dict[str, str]:
     """Return our environment without what would configure a node or a client; nodes open no port for HTTP."""
     ours = {name: value for name, value in os.environ.items() if not name.startswith("PAXOSKV_")}
-    return {**ours, settings()["listen_http"].variable: NO_HTTP}
+    return {**ours, **WITHOUT_HTTP}
 
 
 def votes_in(directory: Path) -> int:

@@ -14,54 +14,40 @@ from collections.abc import Mapping, Sequence
 from multiprocessing import active_children, forkserver, get_context, resource_tracker
 from pathlib import Path
 
+from paxoskv.launcher.process import NodeProcess
+
 _PR_SET_PDEATHSIG = 1
 _FORKS = get_context("forkserver")
 _FORKS.set_forkserver_preload(["paxoskv.cli.node", "paxoskv.node.process", "aiosqlite", "uvloop"])
 
 
-class Child:
-    """A process that runs `paxoskv` with `arguments`; what tests use of a `subprocess.Popen`."""
+class ForkedProcess(NodeProcess):
+    """A node that is forked instead of executed."""
 
+    def _spawn(self, command: Sequence[str], environment: Mapping[str, str], output: int) -> _Child:
+        return _Child(command[command.index("node") :], environment, self.log)
+
+
+class _Child:
     def __init__(self, arguments: Sequence[str], environment: Mapping[str, str], log: Path) -> None:
         self._process = _FORKS.Process(target=_live, args=(list(arguments), dict(environment), log), daemon=True)
         self._process.start()
-
-    @property
-    def pid(self) -> int:
-        """The number of the process."""
-        pid = self._process.pid
-        assert pid is not None, "it was started"
-        return pid
-
-    @property
-    def returncode(self) -> int | None:
-        """How it has ended, None if it has not; negative for a signal."""
-        return self._process.exitcode
+        self.pid = self._process.pid
 
     def poll(self) -> int | None:
-        """As `returncode`."""
-        return self.returncode
+        return self._process.exitcode
 
-    def wait(self, timeout_s: float) -> int:
-        """Wait for its end, and return how it came. Raises: TimeoutError."""
-        self._process.join(timeout_s)
-        code = self.returncode
-        if code is None:
-            raise TimeoutError(f"process {self.pid} has not ended within {timeout_s} s")
-        return code
+    def wait(self) -> int:
+        self._process.join()
+        return self._process.exitcode
 
     def send_signal(self, number: int) -> None:
-        """Signal it, if it has not ended."""
         if self.poll() is None:
             os.kill(self.pid, number)
 
-    def kill(self) -> None:
-        """Kill it."""
-        self.send_signal(signal.SIGKILL)
-
 
 def close() -> None:
-    """End the process that makes them, and the one that it brings along; the next `Child` starts them again."""
+    """End the process that makes them, and the one that it brings along; the next node starts them again."""
     assert not (left := active_children()), f"tests left nodes behind: {left}"
     forkserver._forkserver._stop()
     resource_tracker._resource_tracker._stop()

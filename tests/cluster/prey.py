@@ -9,7 +9,7 @@ from pathlib import Path
 import paxoskv
 from paxoskv.net.frames import frame
 from paxoskv.net.peering import PEER_MAGIC, Hello, Life
-from tests.cluster.clusters import Cluster, NodeProcess
+from tests.cluster.clusters import Cluster, Node
 from tests.cluster.wire import Wire, wire
 from tests.support import PortLease, eventually
 
@@ -32,7 +32,7 @@ class Prey:
         self.attacks = 0
 
     @property
-    def real(self) -> list[NodeProcess]:
+    def real(self) -> list[Node]:
         """The members that are real."""
         return [node for node in self.cluster if node.number != MEMBER]
 

@@ -13,7 +13,7 @@ from paxoskv.node.exits import JOURNAL_FAILED
 from paxoskv.proof.testbed.shim import compiled
 from paxoskv.proof.testbed.shim.compiled import Shim
 from paxoskv.proof.testbed.shim.page import Page
-from tests.cluster.clusters import Cluster, NodeProcess
+from tests.cluster.clusters import Cluster, Node
 from tests.cluster.workload import Workload, check
 from tests.support import PortLease
 
@@ -36,7 +36,7 @@ class Lab:
     cluster: Cluster
     pages: dict[int, Page]
 
-    async def choose(self, role: str) -> NodeProcess:
+    async def choose(self, role: str) -> Node:
         """Return the node whose disk goes bad."""
         return await self.cluster.leader() if role == "leader" else (await self.cluster.followers())[0]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.clusters import Cluster, NodeProcess, Status
+from tests.cluster.clusters import Cluster, Node, Status
 from tests.cluster.workload import Workload, check
 from tests.support import PortLease, eventually
 
@@ -122,7 +122,7 @@ def change(file: Path, at: int, data: bytes) -> None:
         stream.write(data)
 
 
-async def repaired_rows(node: NodeProcess, least: int) -> bool:
+async def repaired_rows(node: Node, least: int) -> bool:
     """Whether a node has written so many damaged rows anew."""
     return bool((await node.status())["repaired_rows"] >= least)
 
@@ -140,7 +140,7 @@ def last_slot(directory: Path) -> int:
     return int(slot)
 
 
-async def repaired(node: NodeProcess) -> Status | None:
+async def repaired(node: Node) -> Status | None:
     """Return the status of a node that says that nothing is damaged any more, None as long as it does not."""
     status = await node.try_status()
     return status if status and status["healthy"] and not status["faulty_slots"] else None

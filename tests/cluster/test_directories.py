@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.clusters import Cluster, NodeProcess, votes_in, wipe
+from tests.cluster.clusters import Cluster, Node, votes_in, wipe
 from tests.support import LOOPBACK, PortLease
 
 NOT_YET = 75
@@ -18,7 +18,7 @@ QUARANTINED = 5
 
 
 @pytest.fixture
-def node(tmp_path: Path, ports: PortLease) -> Iterator[NodeProcess]:
+def node(tmp_path: Path, ports: PortLease) -> Iterator[Node]:
     """The node of a cluster of one."""
     node = Cluster(tmp_path, ports, count=1)[1]
     yield node
@@ -38,7 +38,7 @@ async def test_the_second_process_on_a_directory_is_refused(tmp_path: Path, port
 
 
 @pytest.mark.parametrize("whose", ["clients", "peers"])
-async def test_a_port_in_use_is_named(node: NodeProcess, whose: str) -> None:
+async def test_a_port_in_use_is_named(node: Node, whose: str) -> None:
     port = node.client_port if whose == "clients" else node.peer_port
     with socket.create_server((LOOPBACK, port)):
         node.start("--bootstrap")
@@ -93,7 +93,7 @@ async def test_a_node_that_was_emptied_and_bootstrapped_again_is_known_by_its_in
         assert "replace the node" in victim.said()
         assert votes_in(victim.directory) == 0, "it has learnt or voted"
         await kv.put("k", "w")
-        assert all(node.is_running for node in cluster if node is not victim)
+        assert all(node.runs for node in cluster if node is not victim)
 
 
 async def test_a_whole_cluster_remembers_incarnations_across_its_restart(tmp_path: Path, ports: PortLease) -> None:
@@ -122,7 +122,7 @@ async def test_directories_of_two_nodes_that_were_swapped_are_refused(tmp_path: 
         await cluster.agreement()
 
 
-async def test_the_directory_of_another_cluster_is_refused(node: NodeProcess) -> None:
+async def test_the_directory_of_another_cluster_is_refused(node: Node) -> None:
     node.start("--bootstrap")
     await node.serves()
     assert await node.stop() == 0
@@ -148,7 +148,7 @@ async def test_a_node_of_another_cluster_finds_no_friends(tmp_path: Path, ports:
 
 
 @pytest.mark.parametrize("born", [False, True], ids=["new", "born"])
-async def test_a_read_only_directory_is_refused(node: NodeProcess, born: bool) -> None:
+async def test_a_read_only_directory_is_refused(node: Node, born: bool) -> None:
     """Nothing is lost by it, and it may become right by itself: where a disk is to be mounted nobody may write yet."""
     through = _without_privileges()
     if born:
@@ -176,11 +176,11 @@ def _without_privileges() -> list[str]:
     return ["setpriv", "--bounding-set", "-all", "--inh-caps", "-all"]
 
 
-def _twin(node: NodeProcess, ports: PortLease) -> NodeProcess:
+def _twin(node: Node, ports: PortLease) -> Node:
     """The same node on the same directory, with ports of its own and another log."""
     base_port = ports.base(node.number)
     members = f"{node.number}={LOOPBACK}:{base_port + 100 + node.number}"
-    twin = NodeProcess(node.number, node.directory, base_port, members, node.flags)
+    twin = Node(node.number, node.directory, base_port, members, node.flags)
     twin.log = node.log.with_suffix(".twin.log")
     return twin
 

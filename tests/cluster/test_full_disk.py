@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from paxoskv import Client, DiskFull, OutcomeUnknown, Unavailable
-from tests.cluster.clusters import Cluster, NodeProcess
+from tests.cluster.clusters import Cluster, Node
 from tests.cluster.workload import Workload, check
 from tests.support import PortLease, eventually
 
@@ -121,18 +121,18 @@ async def is_refused(kv: Client) -> bool:
     raise AssertionError("a write was acknowledged on a full disk")
 
 
-async def says_full(node: NodeProcess) -> bool:
+async def says_full(node: Node) -> bool:
     """Whether the node is unhealthy, and tells why and what to do."""
     status = await node.status()
     return not status["healthy"] and "disk full, free space in" in status["error"]
 
 
-async def is_healthy(node: NodeProcess) -> bool:
+async def is_healthy(node: Node) -> bool:
     """Whether the node says that all is well."""
     return bool((await node.status())["healthy"])
 
 
-def fill(node: NodeProcess) -> None:
+def fill(node: Node) -> None:
     """Leave no free byte on the disk of a node."""
     with ballast(node).open("wb", buffering=0) as file:
         for size in (1 << 16, 1 << 12, 1):
@@ -151,11 +151,11 @@ def _write(file: FileIO, data: bytes) -> bool:
     return True
 
 
-def empty(node: NodeProcess) -> None:
+def empty(node: Node) -> None:
     """Make room again."""
     ballast(node).unlink()
 
 
-def ballast(node: NodeProcess) -> Path:
+def ballast(node: Node) -> Path:
     """The file that fills the disk of a node."""
     return node.directory / "ballast"

@@ -89,7 +89,7 @@ async def test_a_node_that_was_away_for_thousands_of_slots_catches_up_and_counts
             await load.progress(WARM)
         await cluster.agreement()
         (await cluster.leader()).kill()
-        await cluster.leader(node.number for node in cluster if node.is_running)
+        await cluster.leader(node.number for node in cluster if node.runs)
         cluster.start()
         await cluster.all_serve()
         await check(cluster, load.account)
@@ -106,7 +106,7 @@ async def test_a_storm_of_kills(tmp_path: Path, ports: PortLease, seed: int) -> 
             for _ in range(KILLS):
                 victims = rng.sample(list(cluster.nodes), k=rng.choice([1, 1, 1, 2, 3]))
                 cluster.kill(*victims)
-                if sum(node.is_running for node in cluster) >= cluster.majority:
+                if sum(node.runs for node in cluster) >= cluster.majority:
                     await load.progress(STEP)
                 cluster.start(*victims)
                 if rng.random() < 0.6:

@@ -9,7 +9,7 @@ import pytest
 from paxoskv.errors import BadRequest
 from paxoskv.net import protocol
 from paxoskv.node.exits import QUARANTINED
-from tests.cluster.clusters import Cluster, NodeProcess
+from tests.cluster.clusters import Cluster, Node
 from tests.cluster.wire import plain_client
 from tests.support import PortLease
 
@@ -60,7 +60,7 @@ async def test_where_no_leases_are_granted_the_client_is_told_what_it_takes(tmp_
 async def test_leases_are_agreed_on_once(tmp_path: Path, ports: PortLease) -> None:
     """A node that starts with other ones has perhaps granted more than it would wait for: it does not start."""
     async with Cluster(tmp_path, ports, count=1, flags=LEASES) as cluster:
-        node: NodeProcess = cluster[1]
+        node: Node = cluster[1]
         assert await node.stop() == 0
         node.start("--lease-s", "0.5")
         assert await node.ended() == QUARANTINED

@@ -7,13 +7,13 @@ from pathlib import Path
 from paxoskv.client import members
 from paxoskv.client.members import ADD, PROMOTE, REMOVE
 from paxoskv.errors import Unavailable
-from tests.cluster.clusters import PATIENCE, Cluster, NodeProcess
+from tests.cluster.clusters import PATIENCE, Cluster, Node
 from tests.support import LOOPBACK, PortLease, eventually
 
 
-def newcomer(cluster: Cluster, number: int, base_port: int, directory: Path) -> NodeProcess:
+def newcomer(cluster: Cluster, number: int, base_port: int, directory: Path) -> Node:
     """Return a node that knows nothing but one member and its own address."""
-    node = NodeProcess(number, directory / f"node{number}", base_port, "", PATIENCE)
+    node = Node(number, directory / f"node{number}", base_port, "", PATIENCE)
     node.flags += ["--join", f"{LOOPBACK}:{cluster[1].peer_port}", "--listen-peer", f"{LOOPBACK}:{node.peer_port}"]
     cluster.nodes[number] = node
     return node

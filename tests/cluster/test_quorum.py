@@ -12,7 +12,7 @@ import pytest
 from paxoskv.errors import Unavailable
 from paxoskv.kv import commands
 from paxoskv.net import protocol
-from tests.cluster.clusters import Cluster, NodeProcess
+from tests.cluster.clusters import Cluster, Node
 from tests.cluster.wire import plain_client
 from tests.cluster.workload import Workload, check
 from tests.support import PortLease, eventually
@@ -143,10 +143,10 @@ async def _retry(client_port: int, command: bytes) -> tuple[int, ...]:
             await asyncio.sleep(rest[1] / 1000)
 
 
-async def _knows_no_leader(*nodes: NodeProcess) -> None:
+async def _knows_no_leader(*nodes: Node) -> None:
     for node in nodes:
 
-        async def lost(node: NodeProcess = node) -> bool:
+        async def lost(node: Node = node) -> bool:
             return bool((await node.status())["leader"] == 0)
 
         await eventually(lost, 60, f"node {node.number} without a leader")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.clusters import Cluster, NodeProcess
+from tests.cluster.clusters import Cluster, Node
 from tests.cluster.workload import Workload, check
 from tests.support import PortLease, eventually
 
@@ -78,7 +78,7 @@ async def test_the_original_directory_is_taken_back(tmp_path: Path, ports: PortL
         await check(cluster, load.account)
 
 
-async def takes_part(node: NodeProcess) -> None:
+async def takes_part(node: Node) -> None:
     """Wait until a node has written more than the copy holds, and for long enough that its peers have heard of it."""
     await node.serves()
     before = int((await node.status())["applied_slot"])
@@ -89,7 +89,7 @@ async def takes_part(node: NodeProcess) -> None:
     await eventually(has_written, within_s=60.0, what=f"node {node.number} takes part")
 
 
-def restore(node: NodeProcess, copy: Path) -> None:
+def restore(node: Node, copy: Path) -> None:
     """Put a copy in the place of a node's directory."""
     shutil.rmtree(node.directory)
     shutil.copytree(copy, node.directory)

@@ -8,10 +8,10 @@ from random import Random
 
 import pytest
 
+from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.net.frames import FrameError, FrameReader, frame
 from paxoskv.proof.testbed.links.disturbance import HEALTHY, Direction, Disturbance
 from paxoskv.proof.testbed.links.link import Link
-from paxoskv.proof.testbed.ports import LOOPBACK, Ports
 from tests.support import eventually
 
 FRAME_BYTES_MAX = 1 << 22

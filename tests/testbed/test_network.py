@@ -9,10 +9,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.net.frames import frame
 from paxoskv.proof.testbed.links.disturbance import CLIENTS, Disturbance
 from paxoskv.proof.testbed.links.network import Addresses, Network
-from paxoskv.proof.testbed.ports import LOOPBACK, Ports
 from tests.support import can_bind, eventually
 
 

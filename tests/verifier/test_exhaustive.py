@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from paxoskv.cli.app import run as run_command
-from paxoskv.proof.testbed.process import NodeProcess
+from paxoskv.proof.testbed.process import PipedProcess
 from paxoskv.proof.testbed.shim.compiled import prepare
 from paxoskv.proof.verifier.exhaustive import flips, syncs
 from paxoskv.proof.verifier.exhaustive.crash import Loss
@@ -70,8 +70,8 @@ async def test_a_journal_that_does_not_sync_its_commits_is_found_out(
 async def test_a_script_that_cannot_be_followed_is_no_proof(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Where nothing was tried, nothing has passed."""
     monkeypatch.setattr(syncs, "WRITE_TIMEOUT_S", 0.05)
-    start, build = NodeProcess.start, (str(shutil.which("false")),)
-    monkeypatch.setattr(NodeProcess, "start", lambda *arguments: start(*arguments[:3], build))
+    build = (str(shutil.which("false")),)
+    monkeypatch.setattr("paxoskv.proof.testbed.cluster.PipedProcess", lambda *given: PipedProcess(*given[:2], build))
     with pytest.raises(CannotRun, match="came to no end"):
         await run_at(tmp_path, lambda count: [1])
 

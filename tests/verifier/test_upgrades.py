@@ -7,7 +7,8 @@ from random import Random
 import pytest
 
 from paxoskv import connect
-from paxoskv.proof.testbed.builds import NEXT, THIS, tally
+from paxoskv.launcher.process import THIS
+from paxoskv.proof.testbed.builds import NEXT, tally
 from paxoskv.proof.verifier.faults import FAULTS
 from paxoskv.proof.verifier.faults.upgrades import KEY
 from tests.support import eventually

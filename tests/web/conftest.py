@@ -14,12 +14,12 @@ import pytest_asyncio
 import paxoskv
 from paxoskv.client import users
 from paxoskv.kv import rights
+from paxoskv.launcher.ports import HTTP_PORT_OFFSET
 from paxoskv.net import passwords
 from tests.cluster.clusters import Cluster
 from tests.support import LOOPBACK, PortLease
 from tests.web.browser import WIDE, Browser, Tab, browser
 
-HTTP_PORT_OFFSET = 200
 PASSWORD = "correct-horse"
 
 

@@ -16,6 +16,7 @@ from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, explain_exit
 from paxoskv.client import survey
 from paxoskv.client.survey import Survey
+from paxoskv.launcher import detached
 
 LOOK_INTERVAL_S = 0.5
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -89,15 +90,15 @@ class Watcher:
     def _tell_ends(self) -> None:
         """Reap our children that have ended."""
         for node, child in list(self._children.items()):
-            code = child.process.poll()
+            code = child.process.exit_code
             if code is None:
                 continue
             del self._children[node]
             code = child.code_after(code)
             self.exit_codes[node] = code
-            last = child.tail()[-1:] if code > 0 else []
+            last = child.process.tail()[-1:] if code > 0 else []
             text = f"node {node} ended: {explain_exit(code)}" + "".join(f": {line}" for line in last)
-            self._narrator.tell(text, "ended", node=node, exit_code=code, log=str(child.log))
+            self._narrator.tell(text, "ended", node=node, exit_code=code, log=str(child.process.log))
 
 
 async def follow(layout: Layout, started: Collection[Started], narrator: Narrator) -> int:
@@ -122,14 +123,14 @@ async def follow(layout: Layout, started: Collection[Started], narrator: Narrato
     for node, how in ends.items():
         narrator.tell(f"node {node} {how}", "ended", node=node, how=how)
     for item in started:
-        item.process.poll()
+        _ = item.process.exit_code  # reaps the child
     return DONE
 
 
 def _kill_all(layout: Layout) -> None:
     layout = files.current(layout)
     for node in layout.nodes:
-        processes.send(layout, node, signal.SIGKILL)
+        detached.send(layout.data(node), signal.SIGKILL)
 
 
 def _worst(exit_codes: dict[int, int]) -> int:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import fcntl
-import json
 import os
 import secrets
 import shutil
@@ -19,13 +18,13 @@ from paxoskv.cli.failures import USAGE, Failure
 from paxoskv.cli.local import choices
 from paxoskv.cli.local.certificates import certify
 from paxoskv.cli.local.choices import CERTIFICATES, FILE_NAME, HOST, Choices
+from paxoskv.launcher.ports import HTTP_PORT_OFFSET, PEER_PORT_OFFSET
+from paxoskv.launcher.process import config_text
 from paxoskv.node.config import NodeConfig, given, made, settings
 from paxoskv.node.joining import completed
 from paxoskv.storage.directory import UNFINISHED_NAME
 from paxoskv.storage.lockfile import holder
 
-PEER_PORT_OFFSET = 100
-HTTP_PORT_OFFSET = 200
 LOCK_PATIENCE_S = 30.0
 _LOCK_RETRY_S = 0.05
 
@@ -148,39 +147,30 @@ def write_configs(layout: Layout) -> None:
         certify(layout.directory / CERTIFICATES, layout.nodes)
     for node in layout.nodes:
         if not layout.config_file(node).exists():
-            lines = _of_founder(layout) if node <= layout.choices.nodes else _of_later(layout, node)
-            lines = [
-                f"# Node {node} of a local cluster. By hand: paxoskv node --config node{node}.toml --dir node{node}",
-                f"node = {node}",
-                f'listen_client = "{HOST}:{layout.client_port(node)}"',
-                *lines,
-            ]
-            choices.write_whole(layout.config_file(node), "\n".join(lines) + "\n")
+            own = {"node": node, "listen_client": f"{HOST}:{layout.client_port(node)}"}
+            membership = _of_founder(layout) if node <= layout.choices.nodes else _of_later(layout, node)
+            head = f"# Node {node} of a local cluster. By hand: paxoskv node --config node{node}.toml --dir node{node}"
+            text = config_text({**own, **membership, **layout.choices.settings})
+            choices.write_whole(layout.config_file(node), f"{head}\n{text}")
 
 
-def _of_founder(layout: Layout) -> list[str]:
-    """Return the settings that all founders have."""
+def _of_founder(layout: Layout) -> dict[str, object]:
+    """Return the settings that all founders share."""
     founders = range(1, layout.choices.nodes + 1)
-    members = ",".join(f"{node}={HOST}:{layout.peer_port(node)}" for node in founders)
     quorum = layout.choices.phase2_quorum
-    return [
-        f'cluster = "{members}"',
-        f'cluster_token = "{layout.choices.token}"',
-        *([] if quorum is None else [f"phase2_quorum = {quorum}"]),
-        *(["lease_reads = true"] if layout.choices.lease_reads else []),
-        *(f"{key} = {json.dumps(value)}" for key, value in layout.choices.settings.items()),
-    ]
+    return {
+        "cluster": ",".join(f"{node}={HOST}:{layout.peer_port(node)}" for node in founders),
+        "cluster_token": layout.choices.token,
+        **({} if quorum is None else {"phase2_quorum": quorum}),
+        **({"lease_reads": True} if layout.choices.lease_reads else {}),
+    }
 
 
-def _of_later(layout: Layout, node: int) -> list[str]:
-    """Return the settings of a node that joins: on which ones all have to agree it is told."""
+def _of_later(layout: Layout, node: int) -> dict[str, object]:
+    """Return the settings of a node that joins. It learns the shared settings from the cluster."""
     runs = [other for other in layout.nodes if other != node and holder(layout.data(other)) is not None]
     member = next(iter(runs or layout.nodes))
-    return [
-        f'join = "{HOST}:{layout.peer_port(member)}"',
-        f'listen_peer = "{HOST}:{layout.peer_port(node)}"',
-        *(f"{key} = {json.dumps(value)}" for key, value in layout.choices.settings.items()),
-    ]
+    return {"join": f"{HOST}:{layout.peer_port(member)}", "listen_peer": f"{HOST}:{layout.peer_port(node)}"}
 
 
 def encrypt(layout: Layout) -> Layout:

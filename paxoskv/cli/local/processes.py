@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import signal
-import subprocess
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass
-from pathlib import Path
 
 from paxoskv.cli.local.layout import Layout
-from paxoskv.interpreter import module_command
+from paxoskv.launcher.detached import send
+from paxoskv.launcher.process import NodeProcess
 from paxoskv.node import exits
 from paxoskv.node.config import settings
 from paxoskv.storage.lockfile import holder
@@ -25,67 +23,39 @@ FOUND_TIMEOUT_S = 5.0
 KILL_TIMEOUT_S = 5.0
 STOP_TIMEOUT_S = 10.0
 _POLL_S = 0.02
-_TAIL_BYTES = 4096
-_TAIL_LINES = 5
 
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """A node that this command has started.
-
-    log_offset: where its output begins in the log. is_wiped: its directory has lost the journal.
-    """
+    """A node that this command has started. is_wiped: its directory has lost the journal."""
 
     node: int
-    process: subprocess.Popen[bytes]
-    log: Path
-    log_offset: int
+    process: NodeProcess
     is_wiped: bool = False
 
     def code_after(self, code: int) -> int:
         """Return an exit code as it is meant here: on one machine, no disk with a journal is yet to come."""
         return exits.QUARANTINED if self.is_wiped and code == exits.NOT_YET else code
 
-    def tail(self) -> list[str]:
-        """Return the last lines of what this process has said."""
-        with self.log.open("rb") as stream:
-            end = stream.seek(0, os.SEEK_END)
-            stream.seek(max(self.log_offset, end - _TAIL_BYTES))
-            lines = stream.read(_TAIL_BYTES).decode(errors="replace").splitlines()
-        return lines[-_TAIL_LINES:]
-
     def progress(self) -> str | None:
         """Return what the node says of loading its journal, if that is the last that it has said."""
-        last = "".join(self.tail()[-1:])
+        last = "".join(self.process.tail()[-1:])
         return last[last.index(LOADING) :] if LOADING in last else None
 
 
 def start(layout: Layout, node: int, http_address: str | None) -> Started:
-    """Start a node in a session of its own, so that neither Ctrl-C nor the end of our terminal reaches it.
-
-    http_address: where it serves HTTP, None if its file says it.
-    """
+    """Start a node. http_address: where it serves HTTP, or None to use its configuration file."""
     log = layout.log_file(node)
     if log.exists() and log.stat().st_size > LOG_BYTES_MAX:
         log.replace(log.with_suffix(".log.1"))
-    command = [*module_command("paxoskv"), "node", "--config", str(layout.config_file(node))]
+    arguments = ["--config", str(layout.config_file(node))]
     flags = {setting.key: setting.flag for setting in settings().values()}
     for key, value in layout.flags(node).items():
-        command += [flags[key], value]
+        arguments += [flags[key], value]
     if http_address is not None:
-        command += ["--listen-http", http_address]
+        arguments += ["--listen-http", http_address]
     is_wiped = node <= layout.choices.nodes and not (layout.data(node) / JOURNAL_NAME).exists()
-    with log.open("ab") as output:
-        offset = output.tell()
-        process = subprocess.Popen(
-            command,
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            env=_environment(),
-            start_new_session=True,
-        )
-    return Started(node, process, log, offset, is_wiped)
+    return Started(node, NodeProcess(arguments, log), is_wiped)
 
 
 def pid_of(layout: Layout, node: int) -> int | None:
@@ -99,46 +69,11 @@ def running(layout: Layout) -> dict[int, int]:
     return {node: pid for node, pid in pids.items() if pid is not None}
 
 
-def send(layout: Layout, node: int, signal_number: int) -> int | None:
-    """Signal the process of a node and return its pid; None if it does not run.
-
-    The handle is taken before the lock is looked at again, so the signal cannot reach a successor of the pid.
-    """
-    pid = pid_of(layout, node)
-    if pid is None:
-        return None
-    if not hasattr(os, "pidfd_open"):  # elsewhere than on Linux the look at the lock has to do
-        os.kill(pid, signal_number)
-        return pid
-    try:
-        handle = os.pidfd_open(pid)
-        try:
-            if pid_of(layout, node) != pid:
-                return None
-            signal.pidfd_send_signal(handle, signal_number)
-        finally:
-            os.close(handle)
-    except ProcessLookupError:
-        return None
-    return pid
-
-
-def state_of(pid: int | None) -> str:
-    """Return `down`, `running`, or `paused` where the system tells (Linux)."""
-    if pid is None:
-        return "down"
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text()
-    except OSError:
-        return "running"
-    return "paused" if stat.rpartition(")")[2].split()[0] == "T" else "running"
-
-
 def wait_found(layout: Layout, started: Iterable[Started]) -> None:
     """Wait until every node just started has ended, or holds the lock by which all commands find it."""
     deadline_s = time.monotonic() + FOUND_TIMEOUT_S
     for item in started:
-        while item.process.poll() is None and pid_of(layout, item.node) is None and time.monotonic() < deadline_s:
+        while item.process.runs and pid_of(layout, item.node) is None and time.monotonic() < deadline_s:
             time.sleep(_POLL_S)
 
 
@@ -156,7 +91,7 @@ def wait_gone(layout: Layout, nodes: Iterable[int], timeout_s: float) -> list[in
 def end(layout: Layout, node: int) -> None:
     """Wait until a node has ended that is about to; one that does not is killed."""
     if wait_gone(layout, [node], STOP_TIMEOUT_S):
-        send(layout, node, signal.SIGKILL)
+        send(layout.data(node), signal.SIGKILL)
         wait_gone(layout, [node], KILL_TIMEOUT_S)
 
 
@@ -167,11 +102,11 @@ def stop_all(layout: Layout) -> dict[int, str]:
     """
     nodes = sorted(running(layout))
     for node in nodes:
-        send(layout, node, signal.SIGTERM)
-        send(layout, node, signal.SIGCONT)
+        send(layout.data(node), signal.SIGTERM)
+        send(layout.data(node), signal.SIGCONT)
     stubborn = wait_gone(layout, nodes, STOP_TIMEOUT_S)
     for node in stubborn:
-        send(layout, node, signal.SIGKILL)
+        send(layout.data(node), signal.SIGKILL)
     wait_gone(layout, stubborn, KILL_TIMEOUT_S)
     return {node: "killed" if node in stubborn else "stopped" for node in nodes}
 
@@ -188,9 +123,3 @@ def explain_exit(code: int) -> str:
         exits.NOT_YET: "something it needs is in use or not there yet",
     }.get(code)
     return f"exit code {code}" + (f" ({meaning})" if meaning else "")
-
-
-def _environment() -> dict[str, str]:
-    """Return our environment without settings of nodes: they would override what the cluster was born with."""
-    ours = {setting.variable for setting in settings().values()}
-    return {name: value for name, value in os.environ.items() if name not in ours}

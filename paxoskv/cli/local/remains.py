@@ -7,6 +7,7 @@ from typing import Any
 from paxoskv.cli.local import processes
 from paxoskv.cli.local.layout import Layout
 from paxoskv.client.survey import Survey
+from paxoskv.launcher import detached
 from paxoskv.storage.directory import reason_of_quarantine
 
 
@@ -15,7 +16,7 @@ def with_processes(layout: Layout, picture: Survey) -> Survey:
     rows = []
     for node, row in zip(layout.nodes, picture.rows, strict=False):  # members elsewhere come behind those
         pid = processes.pid_of(layout, node)
-        known = {"node": node, "pid": pid, "process": processes.state_of(pid), "log": str(layout.log_file(node))}
+        known = {"node": node, "pid": pid, "process": detached.state_of(pid), "log": str(layout.log_file(node))}
         rows.append({**row, **known, **_quarantine(layout, node)})
     elsewhere = [row for row in picture.rows[len(rows) :] if row["node"] not in layout.nodes]
     return Survey((*rows, *elsewhere))

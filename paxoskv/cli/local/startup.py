@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Callable, Collection, Coroutine, Mapping
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +15,7 @@ from paxoskv.cli.local import layout as files
 from paxoskv.cli.local.choices import HOST
 from paxoskv.cli.local.environment import wanted_at_birth
 from paxoskv.cli.local.layout import Layout
+from paxoskv.launcher.ports import why_taken
 from paxoskv.node.config import NO_HTTP, ConfigError, NodeConfig
 from paxoskv.node.exits import as_failure
 from paxoskv.node.ports import warning_of
@@ -148,7 +148,7 @@ def check_ports(layout: Layout, nodes: Collection[int]) -> None:
     """Raises: Failure if a port of one of the nodes, none of which runs, is in use."""
     for node in nodes:
         for port, purpose in ((layout.client_port(node), "clients"), (layout.peer_port(node), "peers")):
-            if (reason := _why_taken(port)) is not None:
+            if (reason := why_taken(port)) is not None:
                 raise Failure(
                     USAGE,
                     "usage",
@@ -164,7 +164,7 @@ def http_address(layout: Layout, node: int) -> str | None:
         if layout.config(node).listen_http:
             return None
     port = layout.http_port(node)
-    if (reason := _why_taken(port)) is None:
+    if (reason := why_taken(port)) is None:
         return f"{HOST}:{port}"
     click.echo(
         f"paxoskv: warning: node {node} serves no HTTP: {HOST}:{port}: {reason}. Name another port as listen_http in "
@@ -172,14 +172,3 @@ def http_address(layout: Layout, node: int) -> str | None:
         err=True,
     )
     return NO_HTTP
-
-
-def _why_taken(port: int) -> str | None:
-    """Return why nobody can listen on a port, None if it is free."""
-    with closing(socket.socket()) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((HOST, port))
-        except OSError as error:
-            return error.strerror or str(error)
-    return None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Collection
 
@@ -15,6 +14,7 @@ from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started
 from paxoskv.client import survey
 from paxoskv.client.survey import Survey
+from paxoskv.launcher.nodes import poll
 
 READY_TIMEOUT_S = 30.0
 """For what takes a moment; the time in which nodes load their journals comes on top, however long it is."""
@@ -50,24 +50,30 @@ async def wait_for_leader(layout: Layout, started: Collection[Started], timeout_
     Raises: Failure if no started node is left, or none has made any progress for `timeout_s`.
     """
     patience, told_s = _Patience(started, timeout_s), 0.0
-    while True:
+
+    def alive() -> set[int]:
+        return {item.node for item in started if item.process.runs}
+
+    async def look() -> Survey | None:
+        nonlocal told_s
         picture = await survey.ask(layout.endpoints, _ASK_TIMEOUT_S, **layout.access.tls())
-        alive = {item.node for item in started if item.process.poll() is None}
         following = {row["node"] for row in picture.rows if row.get("leader") == picture.leader}
-        if picture.leader is not None and alive <= following:
+        if picture.leader is not None and alive() <= following:
             told_s = told_s or time.monotonic()
             if picture.failure_tolerance == picture.failure_tolerance_max or time.monotonic() - told_s > _TELL_S:
                 return picture
-        if started and not alive and not processes.running(layout):
+        if started and not alive() and not processes.running(layout):
             raise ended(next(iter(started)))
-        if patience.is_over():
-            raise Failure(
-                UNAVAILABLE,
-                "unavailable",
-                f"no leader within {timeout_s:g} s; nodes {sorted(alive) or 'none'} run. Look at the logs in "
-                f"{layout.directory}, and at `paxoskv cluster status`",
-            )
-        await asyncio.sleep(_POLL_S)
+        return None
+
+    if picture := await poll(look, patience.is_over, _POLL_S):
+        return picture
+    raise Failure(
+        UNAVAILABLE,
+        "unavailable",
+        f"no leader within {timeout_s:g} s; nodes {sorted(alive()) or 'none'} run. Look at the logs in "
+        f"{layout.directory}, and at `paxoskv cluster status`",
+    )
 
 
 async def wait_for_answer(layout: Layout, started: Started, timeout_s: float = READY_TIMEOUT_S) -> None:
@@ -76,28 +82,25 @@ async def wait_for_answer(layout: Layout, started: Started, timeout_s: float = R
     Raises: Failure if it ends, or has made no progress for `timeout_s`.
     """
     endpoint = f"{HOST}:{layout.client_port(started.node)}"
-    patience = _Patience([started], timeout_s)
-    while started.process.poll() is None:
+
+    async def answers() -> bool:
+        if not started.process.runs:
+            raise ended(started)
         picture = await survey.ask([endpoint], _ASK_TIMEOUT_S, **layout.access.tls())
-        if picture.rows[0]["node"] == started.node:
-            return
-        if patience.is_over():
-            raise Failure(
-                UNAVAILABLE,
-                "unavailable",
-                f"node {started.node} runs but does not answer on {endpoint}: see {started.log}",
-            )
-        await asyncio.sleep(_POLL_S)
-    raise ended(started)
+        return bool(picture.rows[0]["node"] == started.node)
+
+    if not await poll(answers, _Patience([started], timeout_s).is_over, _POLL_S):
+        problem = f"node {started.node} runs but does not answer on {endpoint}: see {started.process.log}"
+        raise Failure(UNAVAILABLE, "unavailable", problem)
 
 
 def ended(started: Started) -> Failure:
     """Show the last words of a node that ended, and return the failure with its exit code."""
-    code = started.code_after(started.process.wait())
-    for line in started.tail():
+    code = started.code_after(started.process.join())
+    for line in started.process.tail():
         click.echo(f"node {started.node}: {line}", err=True)
     return Failure(
         code if code > 0 else UNAVAILABLE,
         "corrupt" if code == CORRUPT else "node_ended",
-        f"node {started.node} ended at once: {processes.explain_exit(code)}. Its log is {started.log}",
+        f"node {started.node} ended at once: {processes.explain_exit(code)}. Its log is {started.process.log}",
     )

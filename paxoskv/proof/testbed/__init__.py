@@ -2,10 +2,10 @@
 
 Nodes are killed and paused by signals, links go through a proxy each, disks and clocks through a small library under
 the process. `paxoskv.proof.verifier` torments such clusters to judge the store, and `paxoskv.testing` hands them to
-users' tests. `paxoskv cluster` is for clusters that are to stay, and has a layout of its own.
+users' tests. `paxoskv.launcher` starts, signals and awaits the processes.
 
 What it never does: decide what to break, judge, or leave a process behind, also when its own process is killed (Linux).
 
-Where to start reading: `cluster` (the nodes), `changes` (of its members), `process` (one of them), `links` (a network
-of proxies), `shim` (a disk and clocks that obey), `builds` (other versions, and `newer`, the next one), `ports`.
+Where to start reading: `cluster` (the nodes), `changes` (of its members), `links` (a network of proxies), `shim` (disk
+and clock faults), `process` (blocked output), `builds` (other versions, and `newer`, the next one).
 """

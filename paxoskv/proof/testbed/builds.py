@@ -1,16 +1,13 @@
-"""Versions that nodes run: this one, the next one, and any other that is installed somewhere."""
+"""Other versions that nodes can run: the next one, and any that is installed."""
 
 from __future__ import annotations
 
 from paxoskv.client import Client
 from paxoskv.client.answers import signed_answer
 from paxoskv.interpreter import module_command
+from paxoskv.launcher.process import Build
 from paxoskv.proof.testbed.newer import TALLY
 
-Build = tuple[str, ...]
-"""What begins the command line of a node."""
-
-THIS: Build = module_command("paxoskv")
 NEXT: Build = module_command("paxoskv.proof.testbed.newer")
 
 

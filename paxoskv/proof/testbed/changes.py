@@ -5,8 +5,8 @@ from __future__ import annotations
 from paxoskv.client import Client, connect, members
 from paxoskv.client.members import ADD, PROMOTE, REMOVE
 from paxoskv.errors import Unavailable
+from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.proof.testbed.cluster import LATER_MAX, Cluster
-from paxoskv.proof.testbed.ports import LOOPBACK
 
 
 async def add(cluster: Cluster, within_s: float, old: int = 0) -> int:
@@ -25,8 +25,7 @@ async def add(cluster: Cluster, within_s: float, old: int = 0) -> int:
         await cluster.start(node)
         for wait in (cluster.wait_until_it_answers, cluster.wait_until_caught_up):
             if not await wait(node, within_s):
-                process = cluster.member(node).process
-                words = process.last_words() if process else ""
+                words = cluster.member(node).last_words()
                 raise Unavailable(f"node {node} has not caught up within {within_s:g} s: {words}")
         await _change(cluster, kv, within_s, PROMOTE, node, old)
     return node

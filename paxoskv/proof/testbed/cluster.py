@@ -3,60 +3,50 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import signal
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
 
-from paxoskv.client import node_status
-from paxoskv.errors import PaxoskvError
+from paxoskv.launcher.nodes import LocalNode, Status, deadline, leader_of, poll, statuses_of
+from paxoskv.launcher.ports import LOOPBACK, Ports
+from paxoskv.launcher.process import THIS, Build, NodeProcess, config_text
 from paxoskv.node.config import NO_HTTP, NodeConfig, load
-from paxoskv.proof.testbed.builds import THIS, Build
 from paxoskv.proof.testbed.links.disturbance import CLIENTS
 from paxoskv.proof.testbed.links.network import Addresses, Network
-from paxoskv.proof.testbed.ports import LOOPBACK, Ports
-from paxoskv.proof.testbed.process import NodeProcess
+from paxoskv.proof.testbed.process import PipedProcess
 from paxoskv.proof.testbed.shim.compiled import Shim
 from paxoskv.proof.testbed.shim.page import Page
 from paxoskv.storage.journal import Journal
 
-STATUS_TIMEOUT_S = 0.5
 STOP_TIMEOUT_S = 60.0
 LATER_MAX = 16
 """Nodes that may come after the founders: where to dial them is in the founders' files from the start."""
 
-_POLL_S = 0.02
 
 OnEnd = Callable[[int, int, str], None]
 """Called with (node, exit code, last words) when a node ends that nobody meant to end."""
 
 
-class Member:
+class Member(LocalNode):
     """The files and addresses of one node.
 
     page: of its disk and clocks, None without the shim. durable: where the shim keeps what a power failure would leave.
     build: the version that it runs from its next start on. founds: whether its first start has to make its journal.
     """
 
+    process: PipedProcess | None
+    status_timeout_s = 0.5  # paused nodes are asked too
+
     def __init__(self, root: Path, number: int, addresses: Addresses, page: Page | None, build: Build = THIS) -> None:
-        self.number = number
+        super().__init__(number, root / f"node{number}", addresses.client, addresses.peer)
         self.build = build
         self.founds = False
         self.durable: Path | None = None
-        self.directory = root / f"node{number}"
         self.config_file = root / f"node{number}.toml"
-        self.log = root / f"node{number}.log"
         self.addresses = addresses
         self.page = page
-        self.process: NodeProcess | None = None
         self.is_paused = False
         self.was_removed = False
-
-    @property
-    def runs(self) -> bool:
-        """Whether it has a process, be it paused."""
-        return self.process is not None and self.process.runs
 
 
 class Cluster:
@@ -179,7 +169,7 @@ class Cluster:
         if member.page is not None:
             environment = self._shim.environment(member.page.path, member.directory, member.durable)
         command = ["--config", str(member.config_file), "--dir", str(member.directory), *arguments]
-        member.process = process = await NodeProcess.start(command, environment, member.log, member.build)
+        member.process = process = PipedProcess(command, member.log, member.build, environment)
         member.is_paused = False
         if may_end:
             self._meant.add(process)
@@ -220,15 +210,13 @@ class Cluster:
     def pause(self, node: int) -> None:
         """Stop the process of a node, if it runs, in mid-step."""
         member = self._members[node]
-        if member.process is not None:
-            member.process.send(signal.SIGSTOP)
-            member.is_paused = member.runs
+        member.send(signal.SIGSTOP)
+        member.is_paused = member.runs
 
     def resume(self, node: int) -> None:
         """Let a paused process go on."""
         member = self._members[node]
-        if member.process is not None:
-            member.process.send(signal.SIGCONT)
+        member.send(signal.SIGCONT)
         member.is_paused = False
 
     async def heal(self) -> None:
@@ -255,15 +243,11 @@ class Cluster:
 
     # What nodes say of themselves
 
-    async def status(self, node: int) -> dict[str, Any] | None:
+    async def status(self, node: int) -> Status | None:
         """Return what a node says about itself; None if it does not answer. No proxy is involved."""
-        endpoint = f"{LOOPBACK}:{self._members[node].addresses.client}"
-        try:
-            return await node_status(endpoint, timeout_s=STATUS_TIMEOUT_S)
-        except PaxoskvError:
-            return None
+        return await self._members[node].try_status()
 
-    async def statuses(self) -> dict[int, dict[str, Any] | None]:
+    async def statuses(self) -> dict[int, Status | None]:
         """Return what every node says."""
         nodes = self.nodes
         answers = await asyncio.gather(*(self.status(node) for node in nodes))
@@ -271,36 +255,21 @@ class Cluster:
 
     async def wait_until_it_answers(self, node: int, within_s: float) -> bool:
         """Return whether a node answered within the time; False at once when its process ends."""
-        deadline_s = asyncio.get_running_loop().time() + within_s
-        while await self.status(node) is None:
-            if not self._members[node].runs or asyncio.get_running_loop().time() > deadline_s:
-                return False
-            await asyncio.sleep(_POLL_S)
-        return True
+        return await self._members[node].wait_for(within_s) is not None
 
     async def wait_until_caught_up(self, node: int, within_s: float) -> bool:
         """Return whether a node has applied, within the time, all that others have applied now."""
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + within_s
-        told = await self.statuses()
-        goal = max((answer["applied_slot"] for answer in told.values() if answer is not None), default=0)
-        while True:
-            answer = await self.status(node)
-            if answer is not None and answer["healthy"] and answer["applied_slot"] >= goal:
-                return True
-            if not self._members[node].runs or loop.time() > deadline_s:
-                return False
-            await asyncio.sleep(_POLL_S)
+        goal = max((status["applied_slot"] for status in await statuses_of(map(self.member, self.nodes))), default=0)
+        found = await self._members[node].wait_for(within_s, lambda now: now["healthy"] and now["applied_slot"] >= goal)
+        return found is not None
 
     async def wait_for_leader(self, within_s: float) -> int | None:
         """Return the node that leads and that a majority follows; None if there is none within the time."""
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + within_s
-        while True:
-            leader = _leader(await self.statuses())
-            if leader is not None or loop.time() > deadline_s:
-                return leader
-            await asyncio.sleep(_POLL_S)
+
+        async def leader() -> int | None:
+            return leader_of(await statuses_of(map(self.member, self.nodes)), len(self.nodes))
+
+        return await poll(leader, deadline(within_s))
 
     # Inside
 
@@ -321,13 +290,13 @@ class Cluster:
         others = [node for node in range(1, self._number_max + 1) if node != number]
         values = {
             **values,
-            "listen_client": f"{LOOPBACK}:{member.addresses.client}",
+            "listen_client": member.endpoint,
             "advertise_client": f"{LOOPBACK}:{self.network.port(CLIENTS, number)}",
             "routes": ",".join(f"{node}=localhost:{self.network.port(number, node)}" for node in others),
             "listen_http": NO_HTTP,
             **self._settings,
         }
-        return "".join(f"{key} = {json.dumps(value)}\n" for key, value in values.items())
+        return config_text(values)
 
     async def _watch(self, member: Member, process: NodeProcess) -> None:
         code = await process.wait()
@@ -339,13 +308,3 @@ class Cluster:
 
 def _page(root: Path, node: int, shim: Shim) -> Page | None:
     return Page(root / f"node{node}.page") if shim.trouble is None else None
-
-
-def _leader(told: Mapping[int, dict[str, Any] | None]) -> int | None:
-    """Return who leads a majority, as far as the nodes say; the old one may not know yet that it does no more."""
-    answers = [answer for answer in told.values() if answer is not None]
-    leading = {answer["node"] for answer in answers if answer["role"] == "leader"}
-    for node in leading:
-        if 2 * sum(answer["leader"] == node for answer in answers) > len(told):
-            return int(node)
-    return None

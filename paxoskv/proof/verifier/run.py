@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import TextIO
 
 from paxoskv import Client, PaxoskvError, connect
+from paxoskv.launcher.process import THIS, Build
 from paxoskv.proof.checker import HistoryWriter
-from paxoskv.proof.testbed.builds import THIS, Build
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.shim.compiled import prepare
 from paxoskv.proof.verifier.evidence import Counter, Evidence, Final

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from random import Random
 
+from paxoskv.launcher.process import NodeProcess
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.links.disturbance import CLIENTS
 from paxoskv.proof.testbed.links.network import Direction
-from paxoskv.proof.testbed.process import NodeProcess
 from paxoskv.proof.verifier.observer import Observer
 
 ANSWER_TIMEOUT_S = 120.0

@@ -22,7 +22,7 @@ import aiohttp
 import click
 
 import paxoskv
-from paxoskv.proof.testbed.ports import LOOPBACK, Ports
+from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.testing import cluster
 from paxoskv.testing.faces import AsyncCluster
 from scripts.soak.app import journal, service, verdict

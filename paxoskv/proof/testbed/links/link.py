@@ -8,9 +8,9 @@ import struct
 from collections.abc import Coroutine
 from typing import Any, cast
 
+from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.proof.testbed.links.disturbance import Direction
 from paxoskv.proof.testbed.links.wire import Wire
-from paxoskv.proof.testbed.ports import LOOPBACK
 
 LOOK_INTERVAL_S = 0.02
 """How often a link whose target listens no more looks whether it does again."""

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 from paxoskv.interpreter import module_command
+from paxoskv.launcher.ports import Ports
 from paxoskv.proof.testbed.links.disturbance import CLIENTS, Disturbance
 from paxoskv.proof.testbed.links.process import LINE_BYTES_MAX
-from paxoskv.proof.testbed.ports import Ports
 
 _ANSWER_TIMEOUT_S = 120.0
 """Of a stuck process; on a machine that is much too busy a healthy one takes some seconds."""

@@ -14,9 +14,9 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from random import Random
 
+from paxoskv.launcher.ports import LOOPBACK, Ports
+from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.exits import NOT_YET, QUARANTINED
-from paxoskv.proof.testbed.ports import LOOPBACK, Ports
-from paxoskv.proof.testbed.process import NodeProcess
 from paxoskv.proof.verifier.faults.base import Lane, fault
 from paxoskv.proof.verifier.stage import ANSWER_TIMEOUT_S, CATCH_UP_TIMEOUT_S, Stage
 from paxoskv.storage.files import BALLAST_NAME
@@ -171,14 +171,13 @@ async def _copied_member(stage: Stage, random: Random) -> AsyncIterator[str]:
         await stage.bring_back(member.number)
         command = [f"--config={member.config_file}", f"--dir={copied}"]
         command += [f"--listen-{whom}={LOOPBACK}:{ports.take()}" for whom in ("client", "peer")]
-        copy = await NodeProcess.start(command, {}, Path(root, "log"))
+        copy = NodeProcess(command, Path(root, "log"))
         try:
             yield f"node {member.number}"
             if copy.exit_code not in (None, QUARANTINED):
                 stage.surprise(f"a copy of node {member.number} ended with {copy.exit_code}: {copy.last_words()}")
         finally:
             await copy.kill()
-            copy.dispose()
             ports.release()
     await stage.bring_up_to_date(member.number)
 

@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from random import Random
 
+from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.net import protocol
 from paxoskv.net.frames import HEADER, frame
 from paxoskv.net.peering import PEER_MAGIC, PEER_PROTOCOL
-from paxoskv.proof.testbed.ports import LOOPBACK
 from paxoskv.proof.verifier.faults.base import Lane, fault
 from paxoskv.proof.verifier.stage import Stage
 

@@ -10,8 +10,8 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from random import Random
 
+from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.exits import NOT_YET, OK
-from paxoskv.proof.testbed.process import NodeProcess
 from paxoskv.proof.verifier.faults.base import Lane, fault
 from paxoskv.proof.verifier.faults.hostile import throw_garbage
 from paxoskv.proof.verifier.stage import ANSWER_TIMEOUT_S, Stage
@@ -126,7 +126,7 @@ async def _second_process(stage: Stage, random: Random) -> AsyncIterator[str]:
     member = stage.cluster.member(stage.victim(random))
     with tempfile.TemporaryDirectory() as directory:
         arguments = ["--config", str(member.config_file), "--dir", str(member.directory)]
-        second = await NodeProcess.start(arguments, {}, Path(directory) / "log")
+        second = NodeProcess(arguments, Path(directory) / "log")
         try:
             if await second.wait(SECOND_PROCESS_TIMEOUT_S) != NOT_YET or "in use by process" not in second.last_words():
                 stage.surprise(f"a second process on node {member.number}'s directory says: {second.last_words()}")
@@ -134,7 +134,6 @@ async def _second_process(stage: Stage, random: Random) -> AsyncIterator[str]:
             stage.surprise(f"a second process on node {member.number}'s directory does not end")
         finally:
             await second.kill()
-            second.dispose()
     yield f"node {member.number}"
 
 

@@ -7,7 +7,8 @@ from collections.abc import AsyncIterator
 from random import Random
 
 from paxoskv import PaxoskvError, connect
-from paxoskv.proof.testbed.builds import NEXT, Build, tally
+from paxoskv.launcher.process import Build
+from paxoskv.proof.testbed.builds import NEXT, tally
 from paxoskv.proof.verifier.faults.base import Lane, fault
 from paxoskv.proof.verifier.faults.processes import stop_in_order
 from paxoskv.proof.verifier.stage import ANSWER_TIMEOUT_S, Stage

@@ -1,10 +1,24 @@
-"""Loopback ports that nobody else can get while the cluster's processes come and go."""
+"""Loopback ports: checking and reserving them."""
 
 from __future__ import annotations
 
 import socket
 
 LOOPBACK = "127.0.0.1"
+PEER_PORT_OFFSET = 100
+HTTP_PORT_OFFSET = 200
+"""In a cluster with a base port, node N serves clients on base + N. Its other ports are higher by these offsets."""
+
+
+def why_taken(port: int) -> str | None:
+    """Return why a server cannot listen on a port, or None if the port is free."""
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((LOOPBACK, port))
+        except OSError as error:
+            return error.strerror or str(error)
+    return None
 
 
 class Ports:
