@@ -5,8 +5,8 @@ that was queued during a commit into the next transaction. It decides nothing ab
 
 Where to start reading: `server` (what begins and ends in which order), `engine` (how the core's effects are carried
 out) and `service` (what serves clients, and who of it hears what). Then the way of a request: `clients`, `requests`,
-and for a write `proposals` and `log_time` or `forwards`, for a read `reads` and `read_gates`; `answers` knows who
-waits, `logins` who that is, and `audit` tells who did what. The HTTP port asks through a `local_connection`.
+and for a write `proposals`, `commit_delay` and `log_time` or `forwards`, for a read `reads` and `read_gates`; `answers`
+knows who waits, `logins` who that is, and `audit` tells who did what. The HTTP port asks through a `local_connection`.
 
 A watch: `watches` (who is told when), `watch_groups` (what, and from where in the history) and `watch_index` (who
 watches a key). Other nodes: `mesh`, `inbound` and `redial` (connections), `peer_events` (who hears what they bring),
@@ -16,7 +16,7 @@ watches a key). Other nodes: `mesh`, `inbound` and `redial` (connections), `peer
 slots). The state: `checkpointer` (to our disk), `state_transfer` (from a peer, when we are far behind), `backups` (to
 clients), `digests` and `divergence` (is it that of the others?), `disk_room` (does the next checkpoint fit?). The
 process: `config` and `settings`, `process`, `supervisor` and `exits` (how it ends), `service_manager` (what systemd
-hears), `host`, `logs`, `turns` and `watchdog` (the event loop), `scrubber` (damage that nobody reads), `status`,
+hears), `host`, `logs`, `turns`, `ticker` and `watchdog` (the event loop), `scrubber` (unread damage), `status`,
 `freshness`, `reasons`, `recent` and `footprint` (what it tells of itself). Without a process: `offline` (what a start
 would find) and `rescue` (the best state of what is left). What it opens and what it has seen: `ports` and `counts`.
 """

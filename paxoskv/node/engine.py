@@ -22,13 +22,14 @@ from paxoskv.node.membership import configurations
 from paxoskv.node.reasons import Reasons
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot, Value
 from paxoskv.paxos.effects import Effects, Load, Write
-from paxoskv.paxos.messages import Accept, AcceptAgain, Envelope, Learn, Message
+from paxoskv.paxos.messages import Accept, AcceptAgain, Envelope, Heartbeat, HeartbeatAck, Learn, Message
 from paxoskv.paxos.replica import Replica, Role
 
 BACKLOG_BYTES_MAX = 64 << 20
 """While more waits for the disk, what brings values counts as lost (P33): it is repeated, or asked for again."""
 
 _BRINGING_VALUES = (Accept, AcceptAgain, Learn)
+_ROUTINE = (Heartbeat, HeartbeatAck)
 
 _NOTHING = None, None
 
@@ -67,6 +68,7 @@ class Engine:
     times: in which slots were applied. reasons: why the core did not do what somebody may have expected.
     distrusted: why nobody may be told anything of the state here, None if all is well (P49).
     on_members: called when the members have changed, before the core hears of it and speaks to new ones (P17).
+    on_busy: called at the first step after `idle_s` that is more than an exchange of heartbeats.
     """
 
     _journal: Journal
@@ -99,6 +101,8 @@ class Engine:
         self._stepping = False
         self._members: tuple[Change, ...] = ()
         self.on_members: Callable[[tuple[Change, ...]], None] = lambda changes: None
+        self.on_busy: Callable[[], None] = lambda: None
+        self._is_busy = False
 
     def connect(self, journal: Journal, events: EngineEvents, on_behind: Callable[[NodeId], None]) -> None:
         """Name those who work for the engine.
@@ -143,13 +147,21 @@ class Engine:
         """Whether this node leads, and has heard a quorum within the last election timeout."""
         return self.replica.is_in_touch(self.clock())
 
+    def idle_s(self) -> float:
+        """Return how long `on_timer` can wait, unless `on_busy` is called. After recent work, more is expected."""
+        was_busy, self._is_busy = self._is_busy, False
+        if was_busy:
+            return 0.0
+        now = self.clock()
+        return self.replica.idle_until_s(now) - now
+
     # Steps
 
     def on_message(self, sender: NodeId, message: Message) -> None:
         """A peer spoke. Raises: Implausible, if no correct peer would."""
         if self._journal.backlog_bytes > BACKLOG_BYTES_MAX and type(message) in _BRINGING_VALUES:
             return
-        self._carry_out(self.replica.on_message(sender, message, self.clock()))
+        self._carry_out(self.replica.on_message(sender, message, self.clock()), type(message) in _ROUTINE)
 
     def on_arriving(self) -> None:
         """A piece of something large has come from a peer."""
@@ -157,7 +169,7 @@ class Engine:
 
     def on_timer(self) -> None:
         """A few milliseconds have passed."""
-        self._carry_out(self.replica.on_timer(self.clock()))
+        self._carry_out(self.replica.on_timer(self.clock()), is_routine=True)
 
     def on_disk_full(self, reason: str | None) -> None:
         """The disk is full, or with None has space again."""
@@ -255,7 +267,10 @@ class Engine:
 
     # Effects
 
-    def _carry_out(self, out: Effects) -> None:
+    def _carry_out(self, out: Effects, is_routine: bool = False) -> None:
+        if not self._is_busy and (not is_routine or out.role_changed or out.chosen):
+            self._is_busy = True
+            self.on_busy()
         if out.send_now:
             self._dispatch(out.send_now)
         if out.persist:

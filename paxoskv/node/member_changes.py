@@ -8,7 +8,6 @@ proposes batches with nothing in them: what was chosen becomes durable with the 
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Collection
 from functools import partial
@@ -103,13 +102,11 @@ class MemberChanges:
 
     # How far a change is
 
-    async def run(self) -> None:
-        """Look now and then, until cancelled."""
-        while True:
-            await asyncio.sleep(LOOK_S)
-            if changes := self._engine.machine.members:
-                self._look(changes[-1])
-            self.views.tell()
+    def look(self) -> None:
+        """Advance the latest change, and tell the peers whom this node sees. To be called every LOOK_S."""
+        if changes := self._engine.machine.members:
+            self._look(changes[-1])
+        self.views.tell()
 
     def _look(self, last: Change) -> None:
         if not self._has_settled(last):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable, Iterable
 
@@ -14,9 +15,10 @@ from paxoskv.kv.replies import Reply
 from paxoskv.kv.weights import WEIGHTY
 from paxoskv.net import protocol
 from paxoskv.node.answers import Sink, Waiter
+from paxoskv.node.commit_delay import CommitDelay
 from paxoskv.node.engine import Engine
 from paxoskv.node.log_time import ELAPSED_MS_MAX, TELL_S, LogTime
-from paxoskv.node.turns import CallLater, CallSoon, Timer
+from paxoskv.node.turns import CallLater, CallSoon
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot
 
 Submitted = tuple[bytes, Fields, Waiter, float]
@@ -52,12 +54,6 @@ TIMED_COMMANDS = 4
 
 BATCH_WEIGHT_MS_MAX = 50.0
 """A batch takes one command whatever it is, and more until it would take that long to apply."""
-
-COMMANDS_MIN = 16
-"""With fewer commands about, nobody waits for anybody."""
-
-WAIT_S = 0.006
-SLOTS_SKIPPED_MAX = 64
 
 
 class Proposals:
@@ -108,7 +104,7 @@ class Proposals:
         self._commit_delay = CommitDelay(call_later, self._flush)
         self._ballot: Ballot | None = None
         self._opening: Slot | None = None
-        self._batch_s = 0.0
+        self._batch_s = self._counted_s = 0.0
         self._is_heavy = False
         self._may_be_heavy = False
         self._flush_is_due = False
@@ -189,15 +185,24 @@ class Proposals:
         self._turn_away()
         if self._queue or self._large:  # the core takes proposals again after a transfer that came to nothing
             self._flush_soon()
+        elapsed_ms = self._elapsed_ms()  # at every tick, so that no time without a quorum goes unnoticed
         machine = self._engine.machine
         expiry_ms = machine.next_expiry_ms
         if expiry_ms is None or not self.is_idle or not self._engine.replica.can_propose():
             return
-        if self._ballot is None or machine.now_ms + self._elapsed_ms() >= expiry_ms:
+        if self._ballot is None or machine.now_ms + elapsed_ms >= expiry_ms:
             self._propose([])
         elif machine.has_time_limits and self._clock() >= self._tell_s:
             self._tell_s = self._clock() + TELL_S
-            self._log_time.say(machine.batch_slot, self._elapsed_ms())
+            self._log_time.say(machine.batch_slot, elapsed_ms)
+
+    def idle_s(self) -> float:
+        """Return how long `on_timer` can wait: until the next expiry, if no write is open."""
+        if not self.is_idle:
+            return 0.0
+        machine = self._engine.machine
+        expiry_ms = machine.next_expiry_ms if self._engine.leads else None
+        return math.inf if expiry_ms is None else (expiry_ms - machine.now_ms - self._elapsed_ms()) / 1000
 
     def _look_at_disks(self) -> None:
         """While full disks leave no quorum that could vote, say so to all who wait, and let no log time pass (P9, P18).
@@ -423,11 +428,15 @@ class Proposals:
     def _elapsed_ms(self) -> int:
         """Whole milliseconds since the last batch of this leadership; nothing before its first.
 
-        Nothing either while a quorum is silent: who could not write, or stood still, lets nothing expire (P18).
+        Time without a quorum is left out, because nobody could renew a lease then (P18). The time before it still
+        counts: otherwise nothing would ever expire under a leader that stalls often (P57).
         """
         now = self._clock()
-        if self._ballot is None or not self._engine.is_in_touch():
+        if self._ballot is None:
             self._batch_s = now
+        elif not self._engine.is_in_touch():
+            self._batch_s += now - max(self._counted_s, self._batch_s)
+        self._counted_s = now
         return min(int((now - self._batch_s) * 1000), ELAPSED_MS_MAX)
 
     def _advance_ms(self) -> int:
@@ -443,54 +452,3 @@ def _features_of(batch: Iterable[Fields]) -> tuple[str, ...]:
     """Return what every member has to understand for a batch."""
     needed = [features_needed(fields) for fields in batch if fields[0] > CLOSE_SESSION]
     return tuple(sorted(frozenset().union(*needed)))
-
-
-class CommitDelay:
-    """Holds a batch back until about as many commands are there as took part a moment ago, for WAIT_S at most.
-
-    A slot costs all nodes together as much as some dozens of commands in it, and most clients ask again as soon as
-    they are answered. Without a wait they fall into two crowds, one of which is in flight while the other one queues:
-    twice the slots for the same commands. PostgreSQL's commit_delay and commit_siblings rest on the same thought.
-
-    Clients that do not ask again at once make the wait vain, so it is left out after the next 1, 2, 4 ... slots each
-    time that happens, up to SLOTS_SKIPPED_MAX; the first wait that pays ends this.
-    on_late: called when a wait was vain.
-    """
-
-    def __init__(self, call_later: CallLater, on_late: Callable[[], None]) -> None:
-        self._call_later = call_later
-        self._on_late = on_late
-        self._wanted = 0
-        self._timer: Timer | None = None
-        self._skip = 0
-        self._skipped_next = 1
-
-    def begin(self, commands: int) -> None:
-        """A slot was chosen: so many commands stood in it, or queue already."""
-        self.end()
-        if self._skip:
-            self._skip -= 1
-        elif commands >= COMMANDS_MIN:
-            self._wanted = commands - commands // 8
-            self._timer = self._call_later(WAIT_S, self._give_up)
-
-    def wants_more(self, queued: int) -> bool:
-        """Whether to hold back the `queued` commands."""
-        if self._wanted > queued:
-            return True
-        if self._wanted:
-            self._skipped_next = 1
-        return False
-
-    def end(self) -> None:
-        """Wait no more, whatever is there."""
-        self._wanted = 0
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-
-    def _give_up(self) -> None:
-        self.end()
-        self._skip = self._skipped_next
-        self._skipped_next = min(2 * self._skipped_next, SLOTS_SKIPPED_MAX)
-        self._on_late()

@@ -6,7 +6,6 @@ swallow what it has acknowledged. TCP notices none of that. What does is the cor
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Collection
 from typing import Protocol
 
@@ -46,14 +45,8 @@ class Redial:
         self._silence_s = SILENCE_S + 2 * heartbeat_s
         self._fine_s: dict[int, float] = {}
 
-    async def run(self) -> None:
-        """Look now and then, until cancelled."""
-        while True:
-            await asyncio.sleep(LOOK_S)
-            self.look()
-
     def look(self) -> None:
-        """Reset what has been up and silent for too long."""
+        """Reset what has been up and silent for too long. To be called every LOOK_S."""
         now, connected = self._clock(), self._links.connected
         self._fine_s = {peer: self._fine_s.get(peer, now) for peer in self._links.peers}
         for peer, fine_s in self._fine_s.items():

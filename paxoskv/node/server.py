@@ -23,6 +23,7 @@ from paxoskv.net.handshakes import TlsServer
 from paxoskv.net.peering import Roll, encode_refusal
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import BadCertificates
+from paxoskv.node import member_changes, redial
 from paxoskv.node.backups import Backups
 from paxoskv.node.catch_up import CatchUp
 from paxoskv.node.checkpointer import Checkpointer, load
@@ -44,7 +45,6 @@ from paxoskv.node.membership import Known
 from paxoskv.node.mesh import Mesh
 from paxoskv.node.ports import bind, cannot_listen
 from paxoskv.node.recent import Recent, Times
-from paxoskv.node.redial import Redial
 from paxoskv.node.roster import Roster
 from paxoskv.node.scrubber import Scrubber
 from paxoskv.node.service import Bounds, Service
@@ -52,6 +52,7 @@ from paxoskv.node.settings import parse_address
 from paxoskv.node.state_transfer import StateTransfer
 from paxoskv.node.status import SLOTS_SHOWN, Health, Status
 from paxoskv.node.supervisor import Supervisor
+from paxoskv.node.ticker import Ticker
 from paxoskv.node.watchdog import Watchdog
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.log import Log
@@ -167,7 +168,6 @@ class Node:
     """
 
     _credentials: Credentials | None = None
-    _next_tick: asyncio.TimerHandle | None = None
 
     def __init__(
         self,
@@ -200,7 +200,7 @@ class Node:
         self._scrubber = Scrubber(journal, engine.on_damaged, config.scrub_s, clock)
         divergence, checkpointer = self._divergence, self._checkpointer
         self._health = Health(replica, self._writer, self._scrubber, lambda: divergence.error() or checkpointer.problem)
-        self.watchdog = Watchdog()
+        self.watchdog = Watchdog(clock=clock)
         self.status = self._status(journal)
         self.service = service = Service(
             engine,
@@ -220,7 +220,7 @@ class Node:
         if config.audit_writes:
             service.requests.audit_writes()
         self._changes = self._member_changes(journal)
-        self._redial = Redial(mesh, replica.hears, core_clock, self._config.heartbeat_s)
+        self._ticker = self._make_ticker()
         self._clients = self._serve_clients(journal)
         times = Times(service.proposals.times, service.gate.times, self._writer.times)
         self.recent = Recent(config.directory, lambda: (engine.machine.revision, self._clients.reads), times, clock)
@@ -339,10 +339,8 @@ class Node:
         await self._listen(lambda: Inbound(self._mesh), peer_socket, self._config.listen_peer, "peers")
         await self._listen(lambda: ClientStream(self._clients), client_socket, self._config.listen_client, "clients")
         self._mesh.start(self._peers, self._config.peer_queue_bytes_max)
-        self._tick()
+        self._ticker.start()
         self._supervisor.spawn(self._clients.reassure(), "signs of life")
-        self._supervisor.spawn(self._redial.run(), "redial")
-        self._supervisor.spawn(self._changes.run(), "changes of members")
         self._supervisor.spawn(self._memory.run(), "memory of peers")
         self._supervisor.inform(self._health.watch, "health")
         self._supervisor.spawn(self._checkpointer.run(), "checkpoints")
@@ -393,19 +391,20 @@ class Node:
         self._stop_listening()
         await self._clients.logins.close()
         await self._writer.close()
-        if self._next_tick is not None:
-            self._next_tick.cancel()
+        self._ticker.stop()
         await self._supervisor.cancel()
 
     def _stop_listening(self) -> None:
         for server in self._servers:
             server.close()
 
-    def _tick(self) -> None:
-        """Let time pass in the core. An error ends the node, and no other tick follows."""
-        self._engine.on_timer()
-        self.service.on_timer()
-        self._next_tick = asyncio.get_running_loop().call_later(TICK_S, self._tick)
+    def _make_ticker(self) -> Ticker:
+        engine = self._engine
+        links = redial.Redial(self._mesh, engine.replica.hears, engine.clock, self._config.heartbeat_s)
+        ticker = Ticker(engine, self.service, self.watchdog, asyncio.get_running_loop().call_later, TICK_S)
+        ticker.every(redial.LOOK_S, links.look)
+        ticker.every(member_changes.LOOK_S, self._changes.look)
+        return ticker
 
     def _on_taken(self) -> None:
         """This node has taken over the state of a peer: its watches could not be told what lies between."""

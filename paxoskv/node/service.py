@@ -149,6 +149,10 @@ class Service:
         self.waits.on_timer()
         self.watches.on_timer()
 
+    def idle_s(self) -> float:
+        """Return how long `on_timer` can wait. Only writes and expiry need it within milliseconds."""
+        return self.proposals.idle_s()
+
     # What peers say
 
     def peer_events(

@@ -20,6 +20,9 @@ FEATURE: Final = "views"
 Sight = Mapping[NodeId, Set[NodeId]]
 """For each member, those that it could form a quorum with; itself need not be among them."""
 
+REPEAT_EVERY = 10
+"""An unchanged view is sent at every tenth occasion, because a message can get lost."""
+
 _NOBODY: Set[NodeId] = frozenset()
 
 
@@ -74,6 +77,8 @@ class Views:
         self._is_well = is_well
         self._links = links
         self._told: dict[NodeId, Set[NodeId]] = {}
+        self._sent: Set[NodeId] | None = None
+        self._occasions = 0
 
     @property
     def own(self) -> Set[NodeId]:
@@ -83,8 +88,12 @@ class Views:
         return frozenset(node for node in self._quorums().members if node != self._node and self._is_able(node))
 
     def tell(self) -> None:
-        """Let the others know."""
-        self._links.tell_view(self.own)
+        """Send the view to the peers if it has changed, and now and then if it has not."""
+        own = self.own
+        self._occasions += 1
+        if own != self._sent or self._occasions % REPEAT_EVERY == 0:
+            self._sent = own
+            self._links.tell_view(own)
 
     def hear(self, peer: NodeId, seen: Collection[NodeId]) -> None:
         """A peer says with whom it could form a quorum."""

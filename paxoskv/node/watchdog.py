@@ -1,7 +1,7 @@
 """A watch over the event loop: how late it runs what is due (P42).
 
-A loop that stands still sends no heartbeats and answers nobody, so others elect a leader. The watchdog ticks on the
-loop and counts the ticks that came late; a thread beside it logs where the loop stands while a long stall lasts.
+A loop that stands still sends no heartbeats and answers nobody, so others elect a leader. The watchdog counts the
+ticks of the node's timer that came late; a thread beside it logs where the loop stands while a long stall lasts.
 It only tells; what a leader must confirm after a stall is the business of its leases and read rounds.
 """
 
@@ -19,7 +19,6 @@ log = logging.getLogger(__name__)
 
 BUDGET_S = 0.1
 """Lateness that counts as a stall: two heartbeats, a quarter of the shortest election timeout."""
-TICK_S = 0.05
 STACK_AFTER_S = 1.0
 """Length of a stall from which on its stack is logged, once."""
 LOOK_S = 0.25
@@ -51,24 +50,20 @@ class Watchdog:
         self._told_of: float | None = None  # the value of `_due` whose stall had its stack logged
 
     async def run(self) -> None:
-        """Watch until cancelled."""
+        """Run the thread until cancelled."""
         stopping = threading.Event()
         arguments = (stopping, threading.get_ident())
         thread = threading.Thread(target=self._watch, args=arguments, name="loop-watchdog", daemon=True)
-        self.expect()
         thread.start()
         try:
-            while True:
-                await asyncio.sleep(TICK_S)
-                self.measure()
-                self.expect()
+            await asyncio.Event().wait()
         finally:
             stopping.set()
             thread.join()
 
-    def expect(self) -> None:
+    def expect(self, delay_s: float) -> None:
         """Note when the next tick is due."""
-        self._due = self._clock() + TICK_S
+        self._due = self._clock() + delay_s
 
     def measure(self) -> None:
         """Run by the loop at a tick: count and log it if it is late."""

@@ -11,7 +11,7 @@ and votes), `candidate` (phase 1), `leader` (phase 2), `learner` (what was chose
 `election` and `connectivity` (who may try), `reads` (linearizable reads without writing), `lease` (reads without
 asking), `transfer` (letting another node lead). What they share: `ballot` (ballots and votes), `log` (the slots of a
 node), `quorum` and `configurations` (who decides, and in which slots), `disk` (whether ours makes progress),
-`plausibility` (what no correct peer says), `settings` and `timing`.
+`stalls` (when this node did not run), `plausibility` (what no correct peer says), `settings` and `timing`.
 
 The invariants, by the names used in the code and the tests (docs/rules.md has every code that a comment cites):
 

@@ -32,6 +32,10 @@ class Connectivity:
         self._regular_round = first_round
         self._quickest: list[NodeId] = []
         """The members that have answered the latest regular round, in this order."""
+        self._regular_s = float("-inf")
+        self._told_slot: Slot = 0
+        self._is_steady = False
+        """Whether every peer that we hear answered the previous regular round before the latest one began."""
 
     def on_members(self, peers: Sequence[NodeId], members: Collection[NodeId]) -> None:
         """From now on these are our peers; a quorum consists of `members` alone."""
@@ -45,6 +49,13 @@ class Connectivity:
     def hurry(self) -> None:
         """Let the next heartbeat leave at the next occasion."""
         self._next_s = 0.0
+        self._is_steady = False
+
+    def idle_until_s(self, commit_slot: Slot, interval_s: float) -> float:
+        """Return when an idle node sends its next heartbeat: after `interval_s`, unless there is news or doubt."""
+        if self._is_steady and commit_slot == self._told_slot:
+            return self._regular_s + interval_s
+        return self._next_s
 
     def begin_round(
         self, ballot: Ballot, commit_slot: Slot, quorum_peers: int, now: float, out: Effects, *, for_reads: bool = False
@@ -65,6 +76,9 @@ class Connectivity:
             peers = self._quickest[:quorum_peers]
         else:
             self._next_s = now + self._timing.heartbeat_s
+            since_s = now - self._timing.election_timeout_s
+            self._is_steady = not any(since_s <= heard_s < self._regular_s for heard_s in self._heard_s.values())
+            self._regular_s, self._told_slot = now, commit_slot
             self._regular_round, self._quickest = self.round, []
         beat = Heartbeat(ballot, commit_slot, self.round, self.reaches(quorum_peers, now))
         out.send_now += [Envelope(peer, beat) for peer in peers]

@@ -23,6 +23,11 @@ class DiskProgress:
         self.is_full = False
         self.turned_s = 0.0
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether the disk has room, and no record waits for it."""
+        return not self.is_full and not self._pending
+
     def on_full(self, is_full: bool, now: float) -> bool:
         """The disk is full, or has room again; return whether that is news."""
         if is_full == self.is_full:
@@ -48,8 +53,8 @@ class DiskProgress:
             told_slot = max(told_slot, self._pending.popleft()[2])
         return told_slot
 
-    def is_stalled(self, now: float) -> bool:
-        """Whether the disk is full, or records wait and nothing has become durable for the timeout."""
+    def is_stalled(self, now: float, allowance_s: float = 0.0) -> bool:
+        """Whether the disk is full, or records wait and nothing has become durable for the timeout and allowance."""
         if self.is_full or not self._pending:
             return self.is_full
-        return now - max(self._pending[0][1], self._progress_s) > self._timeout_s
+        return now - max(self._pending[0][1], self._progress_s) > self._timeout_s + allowance_s

@@ -73,9 +73,14 @@ class Election:
         """Whether a quorum-connected leader spoke within the election timeout: then nobody is granted anything."""
         return now - self._heard_s <= self._timing.election_timeout_s
 
-    def lost_leader(self, now: float) -> bool:
-        """Whether the known leader has been silent for longer than our patience; it is then forgotten."""
-        if self.leader is None or now - self._heard_s <= self._patience_s:
+    @property
+    def leader_due_s(self) -> float:
+        """The earliest time at which the leader may count as lost."""
+        return self._heard_s + self._timing.election_timeout_s
+
+    def lost_leader(self, now: float, allowance_s: float = 0.0) -> bool:
+        """Whether the known leader has been silent for longer than our patience and allowance; it is then forgotten."""
+        if self.leader is None or now - self._heard_s <= self._patience_s + allowance_s:
             return False
         self.leader, self._outdated = None, NO_BALLOT
         return True

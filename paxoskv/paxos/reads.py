@@ -55,6 +55,11 @@ class LeaderReads:
         self._waiting.tokens += reads.tokens
         self._waiting.asks += reads.asks
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether no read waits for a confirmation."""
+        return self._confirming is None and not self._waiting
+
     def wants_round(self) -> bool:
         """Whether reads wait and no round is under way for earlier ones."""
         return self._confirming is None and bool(self._waiting)
@@ -111,6 +116,11 @@ class FollowerReads:
     def add(self, token: int) -> None:
         """A read arrived here."""
         self._waiting.append(token)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no read is open."""
+        return not (self._waiting or self._asked or self._ready)
 
     def ask(self, leader: NodeId, now: float, out: Effects) -> None:
         """Ask the leader on behalf of what waits, unless an ask is under way."""

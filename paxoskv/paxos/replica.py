@@ -94,10 +94,11 @@ class Replica(Roles):
         return self._finish(now, out)
 
     def on_timer(self, now: float) -> Effects:
-        """To be called every few milliseconds; late calls are harmless."""
+        """To be called every few milliseconds, or at `idle_until_s`; late calls are harmless."""
         out = Effects()
         if self.estranged:
             return out
+        self._stalls.expire(now)
         if self._leader:
             self._lead(self._leader, now, out)
         else:
@@ -108,6 +109,10 @@ class Replica(Roles):
         if self._connectivity.is_due(now):
             self._begin_round(now, out)
         return self._finish(now, out)
+
+    def on_stall(self, stall_s: float, now: float) -> None:
+        """This node has not run for `stall_s`. To be called before the `on_timer` that came late (P57)."""
+        self._stalls.add(stall_s, now)
 
     def on_arriving(self, now: float) -> None:
         """A part of something large has arrived: who waits for it in phase 1 goes on waiting (P46)."""

@@ -23,6 +23,7 @@ from paxoskv.paxos.plausibility import Plausibility
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import FollowerReads, Group, LeaderReads
 from paxoskv.paxos.settings import Role, Settings
+from paxoskv.paxos.stalls import Stalls
 from paxoskv.paxos.transfer import Transfer
 
 
@@ -49,6 +50,7 @@ class Roles:
         self._connectivity = Connectivity(self._peers, settings.timing, rng.getrandbits(62))
         self._election = Election(settings.node, settings.quorums, settings.timing, rng, now)
         self._disk = DiskProgress(settings.timing.election_timeout_s)
+        self._stalls = Stalls(settings.timing.election_timeout_s)
         self._hold = Hold(settings.lease, now)
         self._candidate: Candidate | None = None
         self._candidate_s = now
@@ -186,6 +188,25 @@ class Roles:
             return "its disk takes no votes"
         return None if self._reaches_quorums(now) else "it does not reach a quorum"
 
+    def idle_until_s(self, now: float) -> float:
+        """Return when `on_timer` is needed next, provided that only heartbeats arrive until then (P58)."""
+        if not self._disk.is_idle or self._mender.wanted:
+            return now
+        timing, slot = self._timing, self.log.commit_slot
+        if self._leader and self._has_nothing_to_lead(self._leader, now):
+            interval_s = timing.heartbeat_s if self._lease else timing.idle_leader_s  # a lease must not run out
+            return self._connectivity.idle_until_s(slot, interval_s)
+        if self.role is Role.FOLLOWER and self._follower_reads.is_idle:
+            return min(self._connectivity.idle_until_s(slot, timing.idle_follower_s), self._election.leader_due_s)
+        return now
+
+    def _has_nothing_to_lead(self, leader: Leader, now: float) -> bool:
+        """Whether no write, read, transfer or change of members is under way, and a quorum is well."""
+        assert self._leader_reads is not None, "a leader serves reads"
+        if self._transfer or leader.starved_by or self._configurations.end(self._ruling.first_slot) is not None:
+            return False
+        return leader.is_idle() and self._leader_reads.is_idle and self.is_in_touch(now)
+
     def _reaches_quorums(self, now: float) -> bool:
         """Whether round trips prove that this node could win an election, and choose values."""
         return self._connectivity.reaches(max(self._quorums.phase1, self._quorums.phase2) - 1, now)
@@ -275,7 +296,7 @@ class Roles:
         if self._disk.is_full:
             leader.on_full(self.node, now)
         leader.look_at_disks((self.node, *reachable), now - self._timing.election_timeout_s)
-        is_in_touch = self.is_in_touch(now)
+        is_in_touch = self.is_in_touch(now - self._stalls.allowance_s)
         if not is_in_touch or self._is_held_up(leader, now):
             out.note("leader stepped down for its disk" if is_in_touch else "leader without a quorum steps down")
             self._become_follower(now, out)
@@ -291,7 +312,7 @@ class Roles:
         """
         if self._disk.is_full:
             return not leader.starved_by and now - self._disk.turned_s > self._timing.repeat_s
-        return self._disk.is_stalled(now)
+        return self._disk.is_stalled(now, self._stalls.allowance_s)
 
     def _finish_round(self, reads: LeaderReads, out: Effects) -> None:
         """Release the reads that a quorum has confirmed, if that quorum also decides the slot that they wait for.
@@ -355,7 +376,7 @@ class Roles:
         if self._candidate and now - self._candidate_s > self._timing.election_timeout_s:
             out.note("candidate gave up", f"promises came from nodes {self._candidate.promised_by()} alone")
             self._become_follower(now, out)
-        if self._election.lost_leader(now):
+        if self._election.lost_leader(now, self._stalls.allowance_s):
             self._forget_leader(out)
         if self._candidate or self._hold.is_on(now) or not self._election.may_ask(now):
             return

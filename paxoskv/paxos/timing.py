@@ -21,3 +21,13 @@ class Timing:
     def repeat_s(self) -> float:
         """After this long without an answer a message is sent again."""
         return self.election_timeout_s / 2
+
+    @property
+    def idle_leader_s(self) -> float:
+        """The interval between the heartbeats of an idle leader. Four of them still fit into the timeout (P58)."""
+        return min(2 * self.heartbeat_s, self.election_timeout_s / 4)
+
+    @property
+    def idle_follower_s(self) -> float:
+        """The same for an idle follower. No peer waits for its heartbeats: they only test its links."""
+        return 2 * self.idle_leader_s

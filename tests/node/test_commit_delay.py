@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from paxoskv.node.proposals import COMMANDS_MIN, SLOTS_SKIPPED_MAX, WAIT_S, CommitDelay
+from paxoskv.node.commit_delay import COMMANDS_MIN, SLOTS_SKIPPED_MAX, WAIT_S, CommitDelay
 from tests.node.lab import Lab
 
 

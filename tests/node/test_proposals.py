@@ -14,15 +14,14 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
 from paxoskv.node import proposals
+from paxoskv.node.commit_delay import COMMANDS_MIN, WAIT_S
 from paxoskv.node.log_time import ELAPSED_MS_MAX, FEATURE, LogTime
 from paxoskv.node.proposals import (
-    COMMANDS_MIN,
     LARGE_AGE_S,
     LARGE_BACKLOG_BYTES,
     LARGE_BYTES,
     LARGE_SHARE,
     PIPELINED_COMMANDS,
-    WAIT_S,
     WAIT_S_MAX,
     Proposals,
 )
@@ -755,6 +754,28 @@ def test_time_in_which_all_stood_still_ends_no_lease(suspended_s: float) -> None
     desk.submit(commands.put(session, 2, 1, b"k", b"the first thing that the leader hears"))
     desk.settle()
     assert desk.lab.engine.machine.lease(lease) is not None
+
+
+def test_a_lease_counts_the_time_between_stalls_and_not_the_stalls() -> None:
+    """P57: the leader stays, so no failover gives the holder time to renew."""
+    desk = Desk(nodes=3)
+    lease = lease_of(desk, desk.session(), 1_000)
+    for _ in range(3):
+        desk.pass_time(0.3)
+        desk.lab.now_s += 1
+        for seat in desk.lab.seats.values():
+            seat.engine.replica.on_stall(1, desk.lab.now_s)
+    desk.pass_time(0.05)
+    assert desk.lab.engine.machine.lease(lease) is not None
+    desk.pass_time(0.15)
+    assert desk.lab.engine.machine.lease(lease) is None
+
+
+def test_an_idle_leader_sleeps_until_the_next_expiry() -> None:
+    desk = Desk()
+    lease_of(desk, desk.session(), 1_000)
+    desk.pass_time(0.95)
+    assert desk.proposals.idle_s() == pytest.approx(0.05, abs=0.003)
 
 
 # What not every version knows

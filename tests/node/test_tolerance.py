@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from itertools import combinations
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.node.tolerance import Sight, Views, failure_tolerance, gaps
+from paxoskv.node.tolerance import REPEAT_EVERY, Sight, Views, failure_tolerance, gaps
 from paxoskv.paxos.quorum import Quorums
 
 
@@ -111,6 +112,17 @@ def test_a_link_between_two_others_is_missing() -> None:
     for view in cluster.views.values():
         view.tell()
     assert cluster.status(1) == {"failure_tolerance": 0, "failure_tolerance_max": 1, "gaps": [(2, 3)]}
+
+
+def test_a_view_is_sent_when_it_changes_and_repeated_seldom() -> None:
+    sent, able = [], {2, 3}
+    links = SimpleNamespace(tell_view=sent.append)
+    view = Views(1, lambda: Quorums.of([1, 2, 3]), able.__contains__, lambda: True, links)
+    for _ in range(REPEAT_EVERY):
+        view.tell()
+    able.remove(3)
+    view.tell()
+    assert sent == [{2, 3}, {2, 3}, {2}]
 
 
 def test_a_node_whose_disk_is_full_counts_for_nothing() -> None:
