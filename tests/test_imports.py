@@ -66,7 +66,8 @@ MAY_IMPORT = {
     "simulator": JUDGING | {"garbage", "interpreter", "client", "errors", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
     "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "storage", "kv"},
-    "verifier": JUDGING | {"", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "testbed"},
+    "verifier": JUDGING
+    | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "testbed"},
     "proof": set(),
     "testing": {"", "client", "errors", "node", "sync", "launcher", "testbed"},
     "pytest_plugin": {"", "testing"},
