@@ -31,15 +31,8 @@ from paxoskv.untrusted import shown
 WriteAnswer = tuple[Ballot, replies.Reply]
 """The reply is (code, revision, slot, ...) as the state machine made it, the first three checked."""
 
-
-class GetAnswer(NamedTuple):
-    """fields: of the entry without its key; None if the key does not exist."""
-
-    ballot: Ballot
-    revision: int
-    slot: int
-    fields: tuple[Any, ...] | None
-    age_s: float | None
+GetAnswer = tuple[Any, ...]
+"""(ballot, revision, slot, record), and age_s if the node told it. The record is None if the key does not exist."""
 
 
 class RangeAnswer(NamedTuple):
@@ -155,8 +148,8 @@ def get_answer(answer: tuple[Any, ...]) -> GetAnswer:
     _at_least(answer, 6)
     record = answer[5]
     fields = None if record is None else record_fields(record)
-    age_s = _age_s(answer, 6) if len(answer) > 6 else None
-    return GetAnswer(_ballot(answer[2]), number(answer[3]), number(answer[4]), fields, age_s)
+    checked = (_ballot(answer[2]), number(answer[3]), number(answer[4]), fields)
+    return (*checked, _age_s(answer, 6)) if len(answer) > 6 else checked
 
 
 def range_answer(answer: tuple[Any, ...]) -> RangeAnswer:

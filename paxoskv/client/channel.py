@@ -20,6 +20,7 @@ from paxoskv.errors import PaxoskvError, TooLarge, Unavailable
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
+from paxoskv.net.shapes import Messages
 from paxoskv.packing import pack
 
 _REFUSALS_BEFORE_LEAVING = 3
@@ -86,12 +87,16 @@ class Channel:
         Raises: TooLarge if no frame can hold it.
         """
         self._number = number = self._number + 1
-        payload = _checked(pack((kind, number, *fields)))
+        payload = pack((kind, number) + fields)  # noqa: RUF005 - unpacking builds a list first
+        if len(payload) > CLIENT_FRAME_BYTES_MAX:
+            raise TooLarge(f"the request has {len(payload)} bytes: {_ALLOWED}")
         return Request(number, payload, parse, deadline_s, is_write, self._loop.create_future())
 
     def reword(self, request: Request, kind: int, *fields: Any) -> None:
-        """Replace the payload of a request that is not open, for its next attempts. Raises: TooLarge."""
-        request.payload = _checked(pack((kind, request.number, *fields)))
+        """Replace the payload of a request that is not open, unless the new one would not fit into a frame."""
+        payload = pack((kind, request.number, *fields))
+        if len(payload) <= CLIENT_FRAME_BYTES_MAX:
+            request.payload = payload
 
     def perform(self, request: Request) -> asyncio.Future[Any]:
         """Send a request, and return the future of its result. The caller awaits it at once.
@@ -171,6 +176,23 @@ class Channel:
             self._on_refusal(request, answers.refusal(answer))
         self._go_on()
 
+    def on_checked(self, connection: Connection, parse: Parse, checked: Messages) -> None:
+        """Take answers that need no `parse` any more, if that is the one of their request."""
+        if connection is not self.connection:
+            return
+        for answer in checked:
+            number = answer[0]
+            request = self._open.get(number)
+            if request is None or request.parse is not parse or not request.in_flight or request.outcome.done():
+                self.on_answer(connection, number, protocol.OK, answer)
+                continue
+            connection.proven = True
+            self._in_flight -= 1
+            request.in_flight = False
+            del self._open[number]
+            request.outcome.set_result(answer[2:])
+        self._go_on()
+
     def on_news(self, connection: Connection) -> None:
         """Perhaps another node leads now."""
         if connection is self.connection:
@@ -219,7 +241,8 @@ class Channel:
 
     def _has_room(self, connection: Connection) -> bool:
         """Whether another request may be sent: watches that are asked for are under way as well."""
-        return self._in_flight + len(self.streams.unanswered) < self._in_flight_max and connection.can_send
+        in_flight = self._in_flight + len(self.streams.unanswered)
+        return in_flight < self._in_flight_max and connection.is_writable and connection.closed_because is None
 
     def _is_owed(self, connection: Connection) -> bool:
         """Whether the node has to say something: time limits may be shorter than the longest silence."""
@@ -340,9 +363,3 @@ class Channel:
     def _why_overdue(self) -> str:
         connection = self.connection
         return self.trouble if connection is None else f"{connection.endpoint} did not answer in time"
-
-
-def _checked(payload: bytes) -> bytes:
-    if len(payload) > CLIENT_FRAME_BYTES_MAX:
-        raise TooLarge(f"the request has {len(payload)} bytes: {_ALLOWED}")
-    return payload

@@ -9,11 +9,13 @@ import asyncio
 import ssl
 from typing import Any, Protocol
 
+from paxoskv.client import answers
 from paxoskv.client.arguments import Endpoint, parse_endpoint
 from paxoskv.client.login import PLAIN, Entrance, Login
+from paxoskv.client.request import Parse
 from paxoskv.client.tls import to_tls_error
 from paxoskv.errors import BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
-from paxoskv.net import protocol
+from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX, items, number, text, words
 from paxoskv.net.dialling import ANSWER_S_MAX, Dialler
 from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, CLIENT_FRAME_BYTES_MAX
@@ -39,6 +41,9 @@ class Listener(Protocol):
     def on_answer(self, connection: Connection, request: int, status: int, answer: tuple[Any, ...]) -> None:
         """An answer arrived. Raises: ProtocolError, which closes the connection."""
 
+    def on_checked(self, connection: Connection, parse: Parse, checked: shapes.Messages) -> None:
+        """OK answers arrived, of which `parse` would return the fields after the status. Raises: ProtocolError."""
+
     def on_news(self, connection: Connection) -> None:
         """`leader` and `leader_endpoint` were told anew."""
 
@@ -63,6 +68,7 @@ class Connection(FrameStream):
     of the last byte received, kept by `data_received`; the owner moves it on when it begins to wait. proven: whether it
     has done any work yet, kept by the owner. owing_s: when the owner last gave up waiting for an answer: until the node
     says anything after that, its silence goes on. greeting_s: how long it took to connect and to be welcomed.
+    is_writable: whether the transport has room for more requests.
     """
 
     hello_s = ANSWER_S_MAX
@@ -81,17 +87,12 @@ class Connection(FrameStream):
         self.greeting_s = 0.0
         self._look = (0.0, 0)
         self._listener = listener
-        self._writable = True
+        self.is_writable = True
         self._mismatch: ProtocolMismatch | None = None
         self._decided = self._loop.create_future()
         self._gone = self._loop.create_future()
         self._welcomed = False
         self._said: asyncio.Future[tuple[Any, ...] | None] | None = None
-
-    @property
-    def can_send(self) -> bool:
-        """Whether a request may be sent now."""
-        return self._writable and self.closed_because is None
 
     async def welcome(self) -> None:
         """Wait until the node took us. Raises: Unavailable if it refused or closed, ProtocolMismatch."""
@@ -137,11 +138,17 @@ class Connection(FrameStream):
     # FrameStream
 
     def on_payload(self, payload: bytes) -> None:
-        fields = protocol.decode(payload)
         if not self._welcomed:
-            self._on_welcome(fields)
-            return
-        for message in fields if type(fields[0]) is tuple and self._bundled_bytes else (fields,):
+            self._on_welcome(protocol.decode(payload))
+        elif checked := shapes.GET_ANSWERS.read(payload):
+            self._listener.on_checked(self, answers.get_answer, checked)
+        elif checked := shapes.PUT_ANSWERS.read(payload):
+            self._listener.on_checked(self, answers.write_answer, checked)
+        else:
+            self._on_messages(protocol.decode(payload))
+
+    def _on_messages(self, fields: tuple[Any, ...]) -> None:
+        for message in fields if type(fields[0]) is tuple else (fields,):
             if self.closed_because is not None:
                 return
             if type(message) is not tuple or len(message) < 2 or not type(message[0]) is type(message[1]) is int:
@@ -201,10 +208,10 @@ class Connection(FrameStream):
         super().data_received(data)
 
     def pause_writing(self) -> None:
-        self._writable = False
+        self.is_writable = False
 
     def resume_writing(self) -> None:
-        self._writable = True
+        self.is_writable = True
         self._listener.on_writable(self)
 
     def _on_welcome(self, fields: tuple[Any, ...]) -> None:

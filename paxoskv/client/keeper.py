@@ -19,11 +19,8 @@ from paxoskv.kv import commands
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
-
-def boot_s() -> float:
-    """Return seconds that no clock jump moves (P30), and that pass while the machine is suspended, too (P24)."""
-    return time.clock_gettime(_CLOCK)
-
+boot_s: Callable[[], float] = partial(time.clock_gettime, _CLOCK)
+"""Return seconds that no clock jump moves (P30), and that pass while the machine is suspended, too (P24)."""
 
 RENEWALS_PER_TTL = 3
 """A lease is renewed when a third of its time is gone, and then again and again until it works or has run out."""

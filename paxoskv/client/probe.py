@@ -17,6 +17,7 @@ from paxoskv.client.tls import to_context
 from paxoskv.errors import BadRequest, DiskFull, Overloaded, PaxoskvError, PermissionDenied, Unavailable
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
+from paxoskv.net.shapes import Messages
 
 _ERRORS: dict[int, Callable[[str], PaxoskvError]] = {
     protocol.BAD_REQUEST: BadRequest,
@@ -62,6 +63,11 @@ class Probe:
         """Take the answer to the last question; a late one means nothing. Raises: ProtocolError."""
         if request == self._number:
             self._settle(self._parse(answer) if status == protocol.OK else _error(connection, answer))
+
+    def on_checked(self, connection: Connection, parse: Parse, checked: Messages) -> None:
+        """Take answers like any others."""
+        for answer in checked:
+            self.on_answer(connection, answer[0], protocol.OK, answer)
 
     def on_news(self, connection: Connection) -> None:
         """Who leads is no matter here."""

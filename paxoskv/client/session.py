@@ -13,7 +13,7 @@ from paxoskv.client.answers import CROWDED, REFUSALS, Refusal, WriteAnswer, refu
 from paxoskv.client.channel import Channel
 from paxoskv.client.places import Places
 from paxoskv.client.request import Parse, Request, backoff_s
-from paxoskv.errors import InternalError, PaxoskvError, SessionExpired, TooLarge, Unavailable
+from paxoskv.errors import InternalError, PaxoskvError, SessionExpired, Unavailable
 from paxoskv.kv import commands, replies
 from paxoskv.net import protocol
 
@@ -46,7 +46,7 @@ class Session:
 
     def command(self, seq: int, encode: Callable[..., bytes], args: tuple[object, ...]) -> bytes:
         """Return the write `seq`, encoded with what is acknowledged by now."""
-        return encode(self.id, seq, self.acked, *args)
+        return encode(*(self.id, seq, self.acked) + args)  # noqa: RUF005 - unpacking builds a list first
 
     def finish(self, seq: int) -> None:
         """The write `seq`, begun here, will never be sent again. Once for each."""
@@ -184,8 +184,7 @@ class Writer:
             request.turn_down(Refusal(protocol.OVERLOADED, CROWDED[reply[0]], 0.0))
             left_s = request.deadline_s - self._loop.time()
             await asyncio.sleep(min(backoff_s(request.retries, self._random), max(left_s, 0.0)))
-            with contextlib.suppress(TooLarge):  # by a few bytes of a larger number: the old words do as well
-                self._channel.reword(request, protocol.WRITE, encode())
+            self._channel.reword(request, protocol.WRITE, encode())
             ballot, reply = await self._channel.repeat(request)
             if reply[0] not in CROWDED:
                 return ballot, reply

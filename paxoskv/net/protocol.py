@@ -230,7 +230,7 @@ REQUEST_ITEMS_MAX = 16
 """Items of any array in what a client sends: a request has at most 13, what is longer inside it is opaque bytes."""
 BUNDLE_MAX = REQUEST_ITEMS_MAX
 """Messages in one bundle. A longer one would save little more, and would need a looser limit on arrays."""
-_BUNDLE_HEADS = {count: pack((0,) * count)[:-count] for count in range(1, BUNDLE_MAX + 1)}
+BUNDLE_HEADS = {count: pack((0,) * count)[:-count] for count in range(1, BUNDLE_MAX + 1)}
 
 
 class ProtocolError(ValueError):
@@ -255,7 +255,7 @@ def complete(first: int, part: bytes, items_in_part: int, *more: Any) -> bytes:
 
 def bundle(messages: list[bytes]) -> bytes:
     """Return one payload for 1 to BUNDLE_MAX encoded messages."""
-    return messages[0] if len(messages) == 1 else _BUNDLE_HEADS[len(messages)] + b"".join(messages)
+    return messages[0] if len(messages) == 1 else BUNDLE_HEADS[len(messages)] + b"".join(messages)
 
 
 def prefix_end(prefix: bytes) -> bytes:

@@ -9,12 +9,13 @@ from functools import partial
 from typing import Any
 
 from paxoskv.kv.rights import Rights, is_name
-from paxoskv.net import protocol
+from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX
-from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
+from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, frame
 from paxoskv.net.node_names import client_name
 from paxoskv.net.peering import PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.shapes import Messages
 from paxoskv.net.stream import Act, FrameStream, Traffic, act_on_all
 from paxoskv.node.answers import Waiter
 from paxoskv.node.logins import Logins
@@ -59,12 +60,14 @@ class ClientStream(FrameStream):
         self.epoch = 0
 
     def on_payload(self, payload: bytes) -> Act | None:
+        if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
+            return self._on_alike(gets, self._clients.requests.understand_gets)
         fields = protocol.decode(payload, protocol.REQUEST_ITEMS_MAX)
         if not self._welcomed:
             self._on_hello(fields)
             return None
         if type(fields[0]) is tuple and self._bundled_bytes:
-            return partial(act_on_all, [self._on_request(request) for request in fields])
+            return self._on_each(fields)
         return self._on_request(fields)
 
     @property
@@ -82,6 +85,18 @@ class ClientStream(FrameStream):
         self._in_flight -= 1
         self._has_answered = True
         self.send(pack(answer))
+
+    def answer_all(self, kind: int, answers: list[tuple[Any, ...]]) -> None:
+        """Send up to BUNDLE_MAX short answers, all of them OK, to requests of one kind."""
+        self._clients.served[kind] += len(answers)
+        self._in_flight -= len(answers)
+        self._has_answered = True
+        self.send_frame(frame(pack(answers)))
+
+    def waiter(self, kind: int, number: int) -> Waiter:
+        """Return the waiter for a request of a bundle that is answered by itself after all."""
+        self._kinds[number] = kind
+        return Waiter(self, number)
 
     def push(self, payload: bytes) -> None:
         """Send a payload that answers no request."""
@@ -160,6 +175,19 @@ class ClientStream(FrameStream):
             self.start_bundling()
         else:
             self.send(self._clients.welcome())
+
+    def _on_alike(self, requests: Messages, understand: Callable[[Messages, ClientStream], Act | None]) -> Act | None:
+        """Return what to do about requests of one shape."""
+        if len(requests) == 1:
+            return self._on_request(requests[0])
+        in_flight = self._in_flight + len(requests)
+        if in_flight <= self._clients.requests_max and (act := understand(requests, self)):
+            self._in_flight = in_flight
+            return act
+        return self._on_each(requests)
+
+    def _on_each(self, requests: Messages) -> Act:
+        return partial(act_on_all, [self._on_request(request) for request in requests])
 
     def _on_request(self, fields: Any) -> Act | None:
         if (

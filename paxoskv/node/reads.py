@@ -97,7 +97,7 @@ class Reads:
         if number(revision):
             serve = partial(self._serve_past, key, revision, mode, waiter.user)
             return partial(self._scan, mode, number(least), serve, waiter, revision)
-        return partial(self.read, mode, number(least), partial(self._serve_get, key, mode, waiter.user), waiter)
+        return partial(self.read, mode, number(least), partial(self.serve_get, key, mode, waiter.user), waiter)
 
     def may_all(self, waiter: Waiter) -> bool:
         """Whether whoever waits may see and do everything, by the rights as they are now; if not, say so."""
@@ -122,7 +122,8 @@ class Reads:
         waiter.fail(protocol.DENIED, denial(user), 0)
         return False
 
-    def _serve_get(self, key: bytes, mode: int, user: str | None, waiter: Waiter) -> None:
+    def serve_get(self, key: bytes, mode: int, user: str | None, waiter: Waiter) -> None:
+        """Answer a get from the state as it is now."""
         machine = self._engine.machine
         if machine.rights.is_enforced and not self._may_read(user, key, key + b"\0", waiter):
             return

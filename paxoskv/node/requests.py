@@ -17,9 +17,11 @@ from paxoskv.net import protocol
 from paxoskv.net.checks import blob, items, number
 from paxoskv.net.passwords import VERIFIER_BYTES
 from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.shapes import Messages
 from paxoskv.net.stream import Act
 from paxoskv.node import audit
 from paxoskv.node.answers import Waiter
+from paxoskv.node.bundles import BundleSink, Gets
 from paxoskv.node.engine import Engine
 from paxoskv.node.forwards import Forwards
 from paxoskv.node.proposals import Proposals
@@ -107,6 +109,15 @@ class Requests:
             waiter.fail(protocol.BAD_REQUEST, f"unknown request kind {shown(kind)}: is the client newer?", 0)
             return None
         return handler(request, waiter, connection)
+
+    def understand_gets(self, gets: Messages, connection: BundleSink) -> Act | None:
+        """Return how to serve plain gets together, or None if each of them has to be understood by itself."""
+        _, numbers, modes, keys = zip(*gets, strict=True)
+        if modes.count(protocol.LINEARIZABLE) < len(gets):
+            return None
+        if not all(keys) or max(map(len, keys)) > self._limits.key_bytes_max:
+            return None
+        return Gets(self._reads, self._engine.machine, connection, connection.user, numbers, keys).submit
 
     def _understand_few(
         self, may: Callable[[Waiter], bool], handler: Handler, request: Request, waiter: Waiter, connection: Subscriber

@@ -14,8 +14,18 @@ from tests.node.test_clients import REQUESTS_MAX, fill, port as port
 from tests.support import LOOPBACK
 
 
-def get(number, key=b"absent"):
-    return (protocol.GET, number, protocol.STALE, key)
+def get(number, key=b"absent", mode=protocol.LINEARIZABLE):
+    return (protocol.GET, number, mode, key)
+
+
+async def answers_to(client, *requests):
+    """Send a bundle; return its answers in the order of their numbers, however they are framed."""
+    client.send(*requests)
+    answers = []
+    while len(answers) < len(requests):
+        said = await client.receive()
+        answers += said if type(said[0]) is tuple else [said]
+    return sorted(answers)
 
 
 @pytest.fixture
@@ -27,20 +37,24 @@ async def client(port):
 
 
 async def test_a_long_answer_travels_alone_and_keeps_its_place(port, client):
-    await fill(port, 1, BUNDLED_BYTES)
+    await fill(port, 1, 4 * BUNDLED_BYTES)
     client.send(get(1), get(2), get(3, b"k0001"), get(4))
     (first, second), third, fourth = [await client.receive() for _ in range(3)]
     assert [answer[:2] for answer in (first, second, third, fourth)] == [(n, protocol.OK) for n in (1, 2, 3, 4)]
 
 
 async def test_more_answers_than_a_bundle_holds_begin_another_one(client):
-    client.write(b"".join(frame(protocol.encode(*get(number))) for number in range(1, protocol.BUNDLE_MAX + 3)))
+    client.write(
+        b"".join(
+            frame(protocol.encode(*get(number, mode=protocol.STALE))) for number in range(1, protocol.BUNDLE_MAX + 3)
+        )
+    )
     assert [len(await client.receive()) for _ in range(2)] == [protocol.BUNDLE_MAX, 2]
 
 
 async def test_each_request_of_a_bundle_counts_against_the_limit(client):
-    client.send(*map(get, range(1, REQUESTS_MAX + 3)))
-    statuses = [status for _, status, *_ in sorted(await client.receive())]
+    await answers_to(client, get(1), get(2))
+    statuses = [status for _, status, *_ in await answers_to(client, *map(get, range(1, REQUESTS_MAX + 3)))]
     assert statuses == [protocol.OK] * REQUESTS_MAX + [protocol.OVERLOADED] * 2
 
 
@@ -66,3 +80,20 @@ async def test_the_client_sends_the_calls_of_one_turn_in_one_frame(port, monkeyp
         monkeypatch.setattr(ClientStream, "on_payload", lambda *given: frames.append(given) or on_payload(*given))
         assert [found.value for found in await asyncio.gather(*map(kv.get, "abc"))] == [b"a", b"b", b"c"]
         assert len(frames) == 1
+
+
+@pytest.mark.parametrize("trouble", [None, "rights", "distrust", "no leader"])
+@pytest.mark.parametrize("last", [get(3, b"k0002"), get(3, b""), get(3, bytes(65)), get(3, mode=9)], ids=range(4))
+async def test_gets_are_answered_and_counted_together_as_they_are_one_by_one(port, client, last, trouble):
+    await fill(port, 2, 10)
+    port.lab.engine.machine.rights.is_enforced = trouble == "rights"
+    if trouble == "distrust":
+        port.lab.engine.distrusted = "the state is wrong"
+    if trouble == "no leader":
+        port.lab.engine.read = lambda token: port.service.gate.on_reads([], [token])
+    gets, before = [get(1, b"k0001"), get(2), last], port.clients.answered
+    alone = [(await answers_to(client, one))[0] for one in gets]
+    assert (alone[0][1] == protocol.OK) == (trouble is None)
+    between = port.clients.answered
+    assert await answers_to(client, *gets) == alone
+    assert port.clients.answered - between == between - before

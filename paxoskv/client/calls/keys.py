@@ -33,6 +33,9 @@ from paxoskv.untrusted import shown
 _LARGE_BYTES = 64 << 10
 """An expected value of less is not what makes a request too large."""
 
+_new = tuple.__new__
+"""Makes a named tuple from all its fields, in half the time that its constructor takes."""
+
 Items = Mapping[str, Text] | Mapping[bytes, Text] | Iterable[tuple[Text, Text]]
 """Keys and their values."""
 
@@ -63,8 +66,11 @@ class KeyCalls(Calls):
         name, content = self._prefix + to_key(key), to_bytes("value", value)
         attached, expiry = attachment(lease, ttl_s)
         if not (expiry or keep_lease or if_absent or if_present or previous or self._guards):
-            ballot, reply = await self._write(answers.write_answer, commands.put, name, content, attached)
-            return PutResult(reply[1], reply[2], ballot)
+            deadline_s, writer = self._wire.now_s() + self._timeout_s, self._wire.writer
+            ballot, reply = await writer.write(
+                deadline_s, answers.write_answer, commands.put, (name, content, attached)
+            )
+            return _new(PutResult, (reply[1], reply[2], ballot, True, None))
         options = expiry | put_options(keep_lease, if_absent, if_present, previous)
         return await self._put_with(name, content, attached, options)
 
@@ -215,14 +221,26 @@ class KeyCalls(Calls):
         Raises: Compacted, FutureRevision.
         """
         name = to_key(key)
+        if consistency == "linearizable" and revision is None and min_revision is None:
+            deadline_s, channel = self._wire.now_s() + self._timeout_s, self._wire.channel
+            whole = self._prefix + name
+            request = channel.request(answers.get_answer, deadline_s, False, protocol.GET, protocol.LINEARIZABLE, whole)
+            answer = await channel.perform(request)
+        else:
+            answer = await self._get_with(self._prefix + name, consistency, revision, min_revision)
+        entry = answer[3] and _new(Entry, (name,) + answer[3])
+        return _new(GetResult, (entry, answer[1], answer[2], answer[0], answer[4] if len(answer) > 4 else None))
+
+    async def _get_with(
+        self, name: bytes, consistency: str, revision: int | None, min_revision: int | None
+    ) -> GetAnswer:
         mode, least = read_mode(consistency, min_revision)
         more = () if revision is None is min_revision else (to_revision("revision", revision or 0), least)
         try:
-            answer: GetAnswer = await self._read(answers.get_answer, protocol.GET, mode, self._prefix + name, *more)
+            answer: GetAnswer = await self._read(answers.get_answer, protocol.GET, mode, name, *more)
         except Unavailable as error:
             raise explained(error, least) from None
-        ballot, now, slot, fields, age_s = answer
-        return GetResult(None if fields is None else Entry(name, *fields), now, slot, ballot, age_s)
+        return answer
 
     async def get_many(self, keys: Iterable[Text], *, consistency: Consistency = "linearizable") -> GetManyResult:
         """Return what several keys hold, all at one revision. Raises: Compacted in a store that changes very fast."""
@@ -231,7 +249,7 @@ class KeyCalls(Calls):
         now: answers.SyncAnswer = await self._read(answers.sync_answer, protocol.SYNC, mode)
         reads = [self._read_at(name, now.revision) for name in names]
         found = zip(names, await asyncio.gather(*reads), strict=True)
-        entries = [entry for name, answer in found if (entry := self._entry(name, answer.fields)) is not None]
+        entries = [entry for name, answer in found if (entry := self._entry(name, answer[3])) is not None]
         return GetManyResult(Entries((entry.key, entry) for entry in entries), now.revision, now.slot, now.ballot)
 
     async def _number(self, operation: ops.Operation[int]) -> tuple[int, int, int, Ballot]:
@@ -255,7 +273,7 @@ class KeyCalls(Calls):
     async def _read_at(self, name: bytes, revision: int) -> GetAnswer:
         """Read a key at a revision that some node has applied."""
         if not revision:
-            return GetAnswer((0, 0), 0, 0, None, None)
+            return (0, 0), 0, 0, None
         fields = (protocol.GET, protocol.AT_LEAST, name, revision, revision)
         answer: GetAnswer = await self._read(answers.get_answer, *fields)
         return answer

@@ -1,0 +1,53 @@
+"""Decoding and checking the commonest messages of the client protocol in one call.
+
+Under load, most frames hold only plain gets, or only writes, or only their answers. Any other payload has none of these
+shapes. It goes through `protocol.decode` and the checks of its kind, which also say what is wrong with it.
+"""
+
+from __future__ import annotations
+
+from types import GenericAlias
+from typing import Annotated, Any
+
+from msgspec import Meta
+from msgspec.msgpack import Decoder
+
+from paxoskv.net import protocol
+from paxoskv.net.checks import NUMBER_MAX
+from paxoskv.packing import pack
+
+Messages = tuple[tuple[Any, ...], ...]
+
+_Number = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
+_Request = Annotated[int, Meta(ge=1, lt=NUMBER_MAX)]
+"""The number of a request. 0 marks news, and clients keep the highest number for their login."""
+_Zero = Annotated[int, Meta(ge=0, le=0)]
+"""The status OK, and the reply code APPLIED."""
+_Ballot = tuple[_Number, _Number]
+_Record = tuple[bytes, _Number, _Number, _Number, _Number]
+
+
+class Shape:
+    """The types of all fields of a message."""
+
+    def __init__(self, *fields: Any) -> None:
+        message = GenericAlias(tuple, fields)
+        self._read_one = Decoder(message).decode
+        self._read_bundle = Decoder(GenericAlias(tuple, (message, ...))).decode
+        self._head = pack([0] * len(fields))[0]
+        self._bundle_heads = {head + bytes([self._head]) for head in protocol.BUNDLE_HEADS.values()}
+
+    def read(self, payload: bytes) -> Messages:
+        """Return the one message or the bundle in `payload` if all have this shape, and otherwise none."""
+        try:
+            if payload[:2] in self._bundle_heads or payload[:4] in self._bundle_heads:
+                messages: Messages = self._read_bundle(payload)
+                return messages
+            return (self._read_one(payload),) if payload[0] == self._head else ()
+        except ValueError:
+            return ()
+
+
+GETS = Shape(Annotated[int, Meta(ge=protocol.GET, le=protocol.GET)], _Request, _Number, bytes)
+GET_ANSWERS = Shape(_Request, _Zero, _Ballot, _Number, _Number, _Record | None)
+PUT_ANSWERS = Shape(_Request, _Zero, _Ballot, tuple[_Zero, _Number, _Number])

@@ -1,0 +1,82 @@
+"""Serving the requests of a bundle together, when they are all of one common kind.
+
+The client gets the answers that it would get one by one. Whatever is unusual is left to the code for single requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Protocol
+
+from msgspec import Struct
+
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.records import unpack
+from paxoskv.net import protocol
+from paxoskv.net.stream import BUNDLED_BYTES
+from paxoskv.node.answers import Sink, Waiter
+from paxoskv.node.reads import Reads
+
+
+class BundleSink(Sink, Protocol):
+    """A client connection that takes bundles."""
+
+    user: str | None
+
+    def answer_all(self, kind: int, answers: list[tuple[Any, ...]]) -> None:
+        """Send up to BUNDLE_MAX short answers, all of them OK, to requests of one kind."""
+
+    def waiter(self, kind: int, number: int) -> Waiter:
+        """Return the waiter for a request of a bundle that is answered by itself after all."""
+
+
+class Gets(Struct):
+    """Linearizable gets that wait for their confirmation as one read. It is the sink of that read."""
+
+    reads: Reads
+    machine: Machine
+    connection: BundleSink
+    user: str | None
+    numbers: Sequence[int]
+    keys: Sequence[bytes]
+
+    def submit(self) -> None:
+        """Answer the gets as soon as the state is known to be fresh."""
+        self.reads.read(protocol.LINEARIZABLE, 0, self._serve, Waiter(self, 0))
+
+    def _serve(self, _: Waiter) -> None:
+        found = list(map(self.machine.store.packed, self.keys))
+        if self.machine.rights.is_enforced or sum(map(len, filter(None, found))) > BUNDLED_BYTES * len(found):
+            self._serve_each()
+            return
+        ok, ballot, revision, slot = self.reads.header()
+        ballot = tuple(ballot)  # encoded sooner than a named tuple
+        answers = [
+            (number, ok, ballot, revision, slot, packed and unpack(packed))
+            for number, packed in zip(self.numbers, found, strict=True)
+        ]
+        self.connection.answer_all(protocol.GET, answers)
+
+    def _serve_each(self) -> None:
+        """Check the rights for each key, and make each answer only when the client has room for it (H5)."""
+        for number, key in zip(self.numbers, self.keys, strict=True):
+            serve = partial(self.reads.serve_get, key, protocol.LINEARIZABLE, self.user)
+            self.connection.waiter(protocol.GET, number).serve(serve)
+
+    # Sink
+
+    @property
+    def is_writable(self) -> bool:
+        return self.connection.is_writable
+
+    def hold(self, work: Callable[[], object]) -> None:
+        self.connection.hold(work)
+
+    def answer(self, number: int, *fields: Any) -> None:
+        """The read has failed, and so has every get."""
+        for each in self.numbers:
+            self.connection.waiter(protocol.GET, each).fail(*fields)
+
+    def flush(self) -> None:
+        self.connection.flush()

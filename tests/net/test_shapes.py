@@ -1,0 +1,29 @@
+"""A shape accepts nothing that the general decoder and its checks would refuse, or would read differently."""
+
+import pytest
+
+from paxoskv.client import answers
+from paxoskv.net import protocol, shapes
+from paxoskv.net.checks import blob, number
+
+CASES = [
+    (shapes.GETS, (protocol.GET, 300, 0, b"key"), lambda request: (number(request[2]), blob(request[3]))),
+    (shapes.GET_ANSWERS, (300, 0, (1, 2), 2**62, 4, (b"v", 5, 6, 7, 0)), answers.get_answer),
+    (shapes.PUT_ANSWERS, (300, 0, (1, 2), (0, 2**62, 4)), answers.write_answer),
+]
+
+
+@pytest.mark.parametrize(("shape", "message", "check"), CASES)
+def test_a_shape_reads_single_messages_and_bundles_up_to_their_limit(shape, message, check):
+    for count in range(1, protocol.BUNDLE_MAX + 1):
+        assert shape.read(protocol.bundle([protocol.encode(*message)] * count)) == (message,) * count
+    assert shape.read(protocol.encode(*[message] * (protocol.BUNDLE_MAX + 1))) == ()
+
+
+@pytest.mark.parametrize(("shape", "message", "check"), CASES)
+def test_a_payload_with_any_byte_changed_is_read_as_the_general_decoder_reads_it_or_not_at_all(shape, message, check):
+    sound = protocol.encode(message, message)
+    for payload in (sound[:at] + bytes([byte]) + sound[at + 1 :] for at in range(len(sound)) for byte in range(256)):
+        if read := shape.read(payload):
+            assert repr(read) == repr(protocol.decode(payload, protocol.REQUEST_ITEMS_MAX))
+            assert [check(one) for one in read] == [one[2:] for one in read]
