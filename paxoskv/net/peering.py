@@ -2,7 +2,7 @@
 
     hello    dialler -> listener    a hello: [PEER_MAGIC, PEER_PROTOCOL, cluster, node, incarnation, client_endpoint,
                                              to_node, known, seq, features, roll,
-                                             founding]
+                                             founding {, etcd_url}]
     welcome  listener -> dialler    the listener's hello
     refusal  listener -> dialler    [PEER_MAGIC, 0, reason, forgotten]
 
@@ -21,6 +21,8 @@ change that was chosen in `slot`, so that nodes find each other which have seen 
 
 founding: [slot, digest, is_first], the state that the speaker's log continues, see `paxoskv.kv.founding`; nil from
 one that has just joined and has no state yet. Members that began with different states share no log (P50).
+
+etcd_url: where the speaker serves etcd's API; left out if it does not.
 
 A node without a number begins otherwise, and has its answer, or a refusal, before the connection closes:
 
@@ -117,6 +119,7 @@ class Hello:
     features: frozenset[str] = frozenset()
     roll: Roll | None = None
     founding: Began | None = None
+    etcd_url: str = ""
 
     @property
     def life(self) -> Life:
@@ -143,6 +146,7 @@ class Hello:
             sorted(self.features),
             roll,
             None if self.founding is None else (*self.founding[:2], int(self.founding.is_first)),
+            *([self.etcd_url] if self.etcd_url else []),
         )
 
 
@@ -180,6 +184,7 @@ def decode_hello(payload: bytes) -> Hello:
         frozenset(map(_name, items(features))),
         decode_roll(fields[10]) if len(fields) > 10 and fields[10] is not None else None,
         _founding(fields[11]) if len(fields) > 11 and fields[11] is not None else None,
+        _name(fields[12], ENDPOINT_CHARS_MAX) if len(fields) > 12 else "",
     )
 
 

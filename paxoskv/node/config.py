@@ -25,6 +25,7 @@ __all__ = ["ConfigError", "NodeConfig", "load", "settings"]
 CLIENT_PORT_BASE = 7300
 HTTP_PORT_BASE = 7500
 NO_HTTP = "none"
+_ANY_HOST = ("0.0.0.0", "::")
 _MISSPELT_CUTOFF = 0.9
 """A letter or two: other programs have variables of this prefix too, such as those of a service in Kubernetes."""
 ENVELOPE_BYTES_MAX = 1 << 16
@@ -98,6 +99,19 @@ class NodeConfig:
             "listen_http",
             str,
             "address for the page and metrics over HTTP, or none; if empty, 127.0.0.1:7500+NODE, if that is free",
+        ),
+    )
+    advertise_http: str = field(
+        default="",
+        metadata=_setting("advertise_http", str, "address told to etcd's clients; if empty, derived from listen_http"),
+    )
+    etcd_api: str = field(
+        default="auto",
+        metadata=_setting(
+            "etcd_api",
+            str,
+            "serve etcd's API on the HTTP port; auto: unless that is beyond loopback and listen_client is not",
+            choices=("auto", "on", "off"),
         ),
     )
     http_hosts: str = field(
@@ -293,6 +307,22 @@ class NodeConfig:
         return self.listen_http or f"127.0.0.1:{HTTP_PORT_BASE + self.node}"
 
     @property
+    def etcd_url(self) -> str:
+        """Where etcd's clients reach this node, "" if their API is not served."""
+        address = self.http_address
+        if address is None or self.etcd_api == "off":
+            return ""
+        host, port = parse_address(address)
+        if not is_loopback(host):
+            # A port that was opened for metrics alone must not begin to accept writes with an upgrade.
+            if self.etcd_api == "auto" and is_loopback(parse_address(self.listen_client)[0]):
+                return ""
+            named = (self.advertise_client, address, self.cluster.get(self.node, self.listen_peer))
+            public = (one for one in named if not is_loopback(its := parse_address(one)[0]) and its not in _ANY_HOST)
+            address = f"{next(public, self.advertise_client).rpartition(':')[0]}:{port}"
+        return f"{'http' if self.tls is None else 'https'}://{self.advertise_http or address}"
+
+    @property
     def kv_limits(self) -> KvLimits:
         """The limits of the state machine."""
         return KvLimits(
@@ -392,10 +422,9 @@ class NodeConfig:
                     f"{name} {address} is reachable from other machines, and tls_client_auth optional lets "
                     "everybody in: make it required, listen on 127.0.0.1, or accept that with insecure (--insecure)"
                 )
-        if parse_address(self.advertise_client)[0] in ("0.0.0.0", "::"):
-            raise ConfigError(
-                f"advertise_client {self.advertise_client} means every address and so none: name one that clients reach"
-            )
+        for name, address in (("advertise_client", self.advertise_client), ("advertise_http", self.advertise_http)):
+            if address and parse_address(address)[0] in _ANY_HOST:
+                raise ConfigError(f"{name} {address} means every address: name one that clients can reach")
 
     def _check_timing(self) -> None:
         if self.election_timeout_s < 4 * self.heartbeat_s:

@@ -221,6 +221,8 @@ def _load(terms: Terms) -> _Loaded:
         open_second_door(for_clients, MEMBERS_HOST, for_peers, partial(names_a_node, cluster=cluster))
     _check_host(terms, server_side(terms.files, ssl.CERT_NONE))
     for_probes = server_side(terms.clients_ca, ssl.CERT_OPTIONAL)
+    # gRPC clients offer only h2. Browsers and curl offer both, and get the first.
+    for_probes.set_alpn_protocols(["http/1.1", "h2"])
     authorities = authorities_in(for_peers) | authorities_in(for_clients)
     return _Loaded(for_peers, for_clients, for_probes, dialling, cluster, _end_of(certificate), authorities, believed)
 

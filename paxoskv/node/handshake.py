@@ -85,6 +85,7 @@ class Handshake:
         self.memory = memory
         self.seq = seq
         self.client_endpoints: dict[int, str] = {identity.node: client_endpoint}
+        self.etcd_urls: dict[int, str] = {identity.node: ""}
         self._vouchers: set[tuple[int, str | None]] = set()  # lives of others that have found nothing missing here
         self._refused_by: set[int] = set()
         self._features: dict[int, frozenset[str]] = {identity.node: frozenset(features)}
@@ -107,6 +108,7 @@ class Handshake:
             self._features[me.node],
             self.roster.latest,
             None if founding is None else Began(*founding),
+            self.etcd_urls[me.node],
         )
 
     def all_understand(self, feature: str) -> bool:
@@ -165,6 +167,7 @@ class Handshake:
         self._check(hello, expected)
         self._learn(hello, expected)
         self.client_endpoints[hello.node] = hello.client_endpoint
+        self.etcd_urls[hello.node] = hello.etcd_url
         self._features[hello.node] = hello.features
 
     async def _remember(self, node: int, incarnation: str) -> None:

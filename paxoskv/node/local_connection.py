@@ -49,9 +49,10 @@ class LocalConnection:
         """Return what follows OK in the answer. Raises: Failed."""
         return await self._ask(lambda request: self._service.requests.understand(request, self), kind, *fields)
 
-    async def log_in(self, logins: Logins, user: str, password: str) -> None:
-        """Become a user whose password this is. Raises: Failed."""
-        await self._ask(lambda request: logins.understand(request, self), protocol.LOGIN, user, password)
+    async def log_in(self, logins: Logins, user: str, password: str) -> str:
+        """Become a user whose password this is. Return a token for that user. Raises: Failed."""
+        answer = await self._ask(lambda request: logins.understand(request, self), protocol.LOGIN, user, password)
+        return str(answer[0])
 
     async def _ask(
         self, understand: Callable[[tuple[Any, ...]], Act | None], kind: int, *fields: Any

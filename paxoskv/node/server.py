@@ -7,7 +7,7 @@ import logging
 import random
 import socket
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import replace
 from functools import partial
@@ -165,6 +165,7 @@ class Node:
     with; where leases are granted it counts the time in which the machine is suspended, the time of the log does not.
     told: who the members are, as a node has heard that joined later. watchdog, recent: measure the loop, and all that
     is done, once somebody runs them. service: what serves the clients. status: what the node tells.
+    on_state_replaced, before_retiring: for other ports, whose clients have to reconnect then.
     """
 
     _credentials: Credentials | None = None
@@ -183,6 +184,8 @@ class Node:
     ) -> None:
         self._config = config
         self._supervisor = supervisor
+        self.on_state_replaced: list[Callable[[], None]] = []
+        self.before_retiring: list[Callable[[], Awaitable[None]]] = []
         self._servers: list[asyncio.AbstractServer | TlsServer] = []
         self._memory = PeerMemory(journal.peers, journal.save_peers)
         self._roster = roster = Roster(config.cluster, told)
@@ -293,7 +296,7 @@ class Node:
             self._checkpointer,
             mesh,
             self._transfer.on_behind,
-            self._on_wrong,
+            self._dismiss,
             clock,
             mesh.handshake.founders,
         )
@@ -367,6 +370,8 @@ class Node:
         """Finish or fail what is in flight, and hand leadership over without a silence."""
         log.info("shutting down")
         self._stop_listening()
+        for drain in self.before_retiring:
+            await drain()
         try:
             async with asyncio.timeout(HAND_OVER_TIMEOUT_S):
                 await self.service.transfers.give_away()
@@ -408,12 +413,14 @@ class Node:
 
     def _on_taken(self) -> None:
         """This node has taken over the state of a peer: its watches could not be told what lies between."""
-        self._clients.close("this node was far behind, and is level again")
+        self._dismiss("this node was far behind, and is level again")
         self.service.watches.end_denied()  # those of the page stay, and users may have changed
 
-    def _on_wrong(self, reason: str) -> None:
-        """The state here is wrong: whoever was told of it, or waits to be, asks another node."""
+    def _dismiss(self, reason: str) -> None:
+        """The state here is wrong or was replaced: clients have to connect again."""
         self._clients.close(reason)
+        for tell in self.on_state_replaced:
+            tell()
 
     def _leader(self) -> tuple[int, str, list[str]]:
         """The known leader, 0 if there is none, and where its clients connect; and those of all members (P17)."""

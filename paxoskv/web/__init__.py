@@ -1,6 +1,6 @@
 """The node is seen: an HTTP port for probes, for monitoring, and for people.
 
-It only reads, until somebody logs in on the page. It asks the node as any client does, so that what it tells is what
+The page only reads, until somebody logs in. It asks the node as any client does, so that what it tells is what
 clients meet, rights included, and it costs the node no more than they do. Whatever goes wrong here ends a request,
 never the node.
 
@@ -10,6 +10,8 @@ others). For programs: `health` (probes) and `metrics`. For people: `page`, whic
 in `files`. It is told the cluster in words by `overview`. `questions` are about keys (`folders`, and the `past` of one)
 and who holds them (`holders`); `reading` answers them, in `slices`, and `entries` is how a key is told, as `text`
 whatever bytes it has, and with `times`. Who has logged in (`logins`, `who`) may change keys (`edits`).
+
+The port also serves `paxoskv.etcd`: `switch` finds the gRPC connections, and `gateway` translates JSON.
 """
 
 from __future__ import annotations

@@ -7,29 +7,34 @@ import logging
 import socket
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
-from typing import Protocol, cast
+from functools import partial
+from typing import Protocol
 
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
+from paxoskv.etcd.api import Api
+from paxoskv.grpc.server import ServerConnection
 from paxoskv.net.handshakes import TlsServer
 from paxoskv.node.config import NodeConfig, is_loopback
 from paxoskv.node.credentials import Credentials
 from paxoskv.node.exits import USAGE, NodeFailure
 from paxoskv.node.host import has_files_left
 from paxoskv.node.ports import bind, cannot_listen
-from paxoskv.node.server import Node
+from paxoskv.node.server import BACKLOG, Node
 from paxoskv.node.settings import parse_address
 from paxoskv.web.allowed_hosts import AllowedHosts
+from paxoskv.web.gateway import Gateway
 from paxoskv.web.page import BODY_BYTES_MAX
 from paxoskv.web.seen import Seen
 from paxoskv.web.site import Site
+from paxoskv.web.switch import Switch
 
 log = logging.getLogger(__name__)
 
-BACKLOG = 128
-CONNECTIONS_MAX = 256
-IDLE_S = 15.0
+CONNECTIONS_MAX = 4096
+"""With HTTP/1. Those with gRPC are bounded by the setting connections_max."""
+IDLE_S = 75.0
 """A connection that has asked for nothing for so long is closed, also one that never finishes its question."""
 END_S = 0.2
 """For so long answers may go on when the node has ended; a watch would for ever."""
@@ -42,8 +47,10 @@ this port speaks TLS: write https:// in front of its address
 """
 """The last words to somebody who speaks plain text to a port with TLS."""
 
-OPEN = ("/livez", "/readyz", "/metrics")
+OPEN = ("/livez", "/readyz", "/health", "/metrics")
 """What anybody may know who reaches the port: those who probe a node have no certificate."""
+
+ETCD_IS_OFF = "paxoskv: etcd's API is switched off on this node: set etcd_api to on (--etcd-api on)"
 
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -71,14 +78,33 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
 
     url = f"{'http' if credentials is None else 'https'}://{address}/"
 
+    api: Api | None = None
+
     def open_site(node: Node) -> None:
+        nonlocal api
+        api = Api(node, "" if config.etcd_url else ETCD_IS_OFF)
+        node.parts.mesh.handshake.etcd_urls[config.node] = config.etcd_url
+        site.gateway = Gateway(api)
         node.status.gauges["http"] = lambda: url
         site.seen = Seen(node, config, None if credentials is None else credentials.asking)
 
     wants_certificate = credentials is not None and config.tls_client_auth == "required"
-    async with serving(site, sock, guard(_allowed_hosts(config, address), wants_certificate), credentials):
+
+    def accept_grpc(transport: asyncio.Transport) -> asyncio.Protocol | None:
+        if wants_certificate and not transport.get_extra_info("peercert"):
+            log.warning("connection refused", extra={"port": "for gRPC", "reason": "the client has no certificate"})
+            return None
+        if api is None or api.grpc.is_leaving or len(api.grpc.connections) >= config.connections_max:
+            return None
+        return ServerConnection(api.grpc)
+
+    async with serving(site, sock, guard(_allowed_hosts(config, address), wants_certificate), credentials, accept_grpc):
         log.info("serving HTTP", extra={"address": address})
-        yield open_site
+        try:
+            yield open_site
+        finally:
+            if api is not None:
+                await api.close()
 
 
 async def _listen(address: str, config: NodeConfig) -> socket.socket | None:
@@ -103,7 +129,9 @@ async def _listen(address: str, config: NodeConfig) -> socket.socket | None:
 def _allowed_hosts(config: NodeConfig, address: str) -> AllowedHosts:
     """Return how this node may be called: as its operator calls it, and no other way."""
     own = config.cluster.get(config.node, config.listen_peer)
-    known = [parse_address(text)[0] for text in (address, config.advertise_client, own)]
+    known = [
+        parse_address(text)[0] for text in (address, config.advertise_client, config.advertise_http or address, own)
+    ]
     return AllowedHosts([*known, *config.http_hosts.split(",")], is_local=is_loopback(parse_address(address)[0]))
 
 
@@ -125,7 +153,11 @@ class Serves(Protocol):
 
 @asynccontextmanager
 async def serving(
-    site: Answers, sock: socket.socket, guard: Middleware, credentials: Serves | None
+    site: Answers,
+    sock: socket.socket,
+    guard: Middleware,
+    credentials: Serves | None,
+    accept_grpc: Callable[[asyncio.Transport], asyncio.Protocol | None] = lambda transport: None,
 ) -> AsyncIterator[None]:
     """Answer on a socket until the block ends."""
     app = web.Application(middlewares=[guard], client_max_size=BODY_BYTES_MAX)
@@ -138,27 +170,27 @@ async def serving(
     handler = runner.server
     assert handler is not None, "it was set up"
 
-    def accept() -> asyncio.Protocol:
-        return handler() if len(handler.connections) < CONNECTIONS_MAX and has_files_left() else _Full()
+    undecided: set[Switch] = set()
+    accept = partial(
+        Switch,
+        lambda transport, is_grpc: accept_grpc(transport) if is_grpc else handler(),
+        undecided,
+        lambda: len(undecided) + len(handler.connections) < CONNECTIONS_MAX and has_files_left(),
+    )
 
     server: asyncio.AbstractServer | TlsServer
     if credentials is None:
-        server = await asyncio.get_running_loop().create_server(accept, sock=sock)
+        server = await asyncio.get_running_loop().create_server(accept, sock=sock, backlog=BACKLOG)
     else:
         server = credentials.serve("probes", WANTS_TLS, sock, accept, BACKLOG)
     try:
         yield
     finally:
         server.close()
+        for connection in list(undecided):
+            connection.transport.abort()
         await site.close()
         await runner.cleanup()
-
-
-class _Full(asyncio.Protocol):
-    """A connection too many (H7)."""
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        cast(asyncio.Transport, transport).abort()
 
 
 def guard(hosts: AllowedHosts, wants_certificate: bool) -> Middleware:

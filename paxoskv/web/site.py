@@ -7,8 +7,11 @@ from collections.abc import Iterable
 
 from aiohttp import web
 
+from paxoskv.etcd import errors
+from paxoskv.etcd.maintenance import CLUSTER_VERSION, VERSION
 from paxoskv.node.footprint import footprint
 from paxoskv.web import health, metrics
+from paxoskv.web.gateway import Gateway, failure, json_response
 from paxoskv.web.page import Page
 from paxoskv.web.seen import Seen
 
@@ -18,6 +21,7 @@ class Site:
 
     def __init__(self) -> None:
         self.seen: Seen | None = None
+        self.gateway: Gateway | None = None
 
     async def close(self) -> None:
         """Look at the node no more."""
@@ -31,6 +35,9 @@ class Site:
             web.get("/readyz", self._readyz),
             web.get("/metrics", self._metrics),
             web.get("/status", self._status),
+            web.get("/health", self._health),
+            web.get("/version", self._version),
+            web.post("/{version:v3|v3beta}/{method:.*}", self._etcd),
             *Page(self._look).routes(),
         ]
 
@@ -46,6 +53,19 @@ class Site:
     async def _readyz(self, request: web.Request) -> web.Response:
         checks = await health.readiness(None if self.seen is None else self.seen.node)
         return _probed("readyz", checks, request)
+
+    async def _health(self, request: web.Request) -> web.Response:
+        """Answer the same question as /readyz in etcd's format. With ?serializable=true no quorum is needed."""
+        is_local = self.seen is not None and request.query.get("serializable") == "true"
+        checks = [] if is_local else await health.readiness(None if self.seen is None else self.seen.node)
+        reason = next((f"{check.name}: {check.detail}" for check in checks if not check.is_ok), "")
+        return json_response({"health": "false" if reason else "true", "reason": reason}, 503 if reason else 200)
+
+    async def _version(self, request: web.Request) -> web.Response:
+        return json_response({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION})
+
+    async def _etcd(self, request: web.Request) -> web.StreamResponse:
+        return failure(errors.stopped()) if self.gateway is None else await self.gateway.answer(request)
 
     async def _metrics(self, request: web.Request) -> web.Response:
         seen = self._look()

@@ -16,7 +16,7 @@ from paxoskv import tls_context
 from paxoskv.client.survey import ask
 from paxoskv.node.exits import NodeFailure
 from paxoskv.node.server import serve
-from paxoskv.web import http_port, server
+from paxoskv.web import http_port, server, switch
 from tests.certificates import Certificates
 from tests.support import PortLease, eventually
 from tests.web.nodes import Visitor, config_in, on_its_default_port, running
@@ -150,14 +150,17 @@ async def test_a_connection_too_many_is_closed(
             writer.close()
 
 
+@pytest.mark.parametrize("sent", [b"", b"GET / HT"])
 async def test_whoever_connects_and_says_nothing_is_sent_away(
-    tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
+    sent: bytes, tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """aiohttp before 3.14.4 waits for ever: then as many as may connect keep everybody else out."""
     monkeypatch.setattr(server, "IDLE_S", 0.05)
+    monkeypatch.setattr(switch, "SILENT_S", 0.5)
     config = config_in(tmp_path, ports)
     async with running(config):
         silent, writer = await asyncio.open_connection(*config.http_address.split(":"))
+        writer.write(sent)
         async with asyncio.timeout(20):
             assert await silent.read() == b""
         writer.close()

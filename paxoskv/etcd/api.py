@@ -1,0 +1,236 @@
+"""The way of a call to its handler: which method it is, who makes it, and whether the cluster is ready for it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, NamedTuple
+
+from paxoskv.etcd import auth, errors, keys, leases, locks, maintenance, methods, ranges, txn, watch
+from paxoskv.etcd.context import FIELDS_MAX, Backend, Call, Context
+from paxoskv.etcd.messages import Response
+from paxoskv.etcd.methods import Method
+from paxoskv.grpc.protobuf import Message, decode, encode
+from paxoskv.grpc.server import Server
+from paxoskv.grpc.status import Code, RpcError
+from paxoskv.kv.commands import FIRST_REVISION
+from paxoskv.kv.operations import ETCD
+from paxoskv.node.server import Node
+
+REQUEST_BYTES_MAX = 3 << 19
+LEADERLESS_S = 3.0
+"""A stream that requires a leader ends after this long without one."""
+DRAIN_S = 1.0
+_LOOK_S = 0.5
+
+Handler = Callable[[Context, Any], Awaitable[Response | bytes | None] | None]
+"""Answers the call by itself and returns None, or is a coroutine function.
+
+That returns the encoded response, or a message that still lacks its header, or None if it has answered by itself.
+"""
+
+
+class Route(NamedTuple):
+    """needs_login: while permissions are enforced. needs_store: the response has a revision, which must not be 0."""
+
+    method: Method[Any, Any]
+    handler: Handler
+    needs_login: bool = True
+    needs_store: bool = True
+
+
+def _refuse(command: str, *_: object) -> None:
+    raise errors.own(Code.UNIMPLEMENTED, f"this method of etcd is not offered: use `{command}`")
+
+
+ROUTES = {
+    route.method.path.encode(): route
+    for route in (
+        Route(methods.RANGE, ranges.read),
+        Route(methods.PUT, keys.put),
+        Route(methods.DELETE_RANGE, keys.delete_range),
+        Route(methods.TXN, txn.transact),
+        Route(methods.COMPACT, keys.compact),
+        Route(methods.WATCH, watch.watch, needs_login=False),  # each watch of the stream is refused by itself
+        Route(methods.GRANT, leases.grant),
+        Route(methods.REVOKE, leases.revoke),
+        Route(methods.KEEP_ALIVE, leases.keep_alive),
+        Route(methods.TIME_TO_LIVE, leases.time_to_live),
+        Route(methods.LEASES, leases.list_leases),
+        Route(methods.MEMBER_LIST, maintenance.list_members, needs_login=False, needs_store=False),
+        Route(methods.STATUS, maintenance.status, needs_login=False),
+        Route(methods.ALARM, maintenance.alarm, needs_login=False),
+        Route(methods.DEFRAGMENT, maintenance.defragment),
+        Route(methods.HASH, maintenance.hash_state),
+        Route(methods.HASH_KV, maintenance.hash_keys),
+        Route(methods.MOVE_LEADER, maintenance.move_leader),
+        Route(methods.HEALTH_CHECK, maintenance.check_health, needs_login=False, needs_store=False),
+        Route(methods.HEALTH_WATCH, maintenance.watch_health, needs_login=False, needs_store=False),
+        Route(methods.AUTH_ENABLE, auth.enable),
+        Route(methods.AUTH_DISABLE, auth.disable),
+        Route(methods.AUTH_STATUS, auth.status, needs_login=False),
+        Route(methods.AUTHENTICATE, auth.authenticate, needs_login=False),
+        Route(methods.USER_ADD, auth.add_user),
+        Route(methods.USER_GET, auth.get_user),
+        Route(methods.USER_LIST, auth.list_users),
+        Route(methods.USER_DELETE, auth.delete_user),
+        Route(methods.USER_PASSWORD, auth.change_password),
+        Route(methods.USER_GRANT, auth.grant_role),
+        Route(methods.USER_REVOKE, auth.revoke_role),
+        Route(methods.ROLE_ADD, auth.add_role),
+        Route(methods.ROLE_GET, auth.get_role),
+        Route(methods.ROLE_LIST, auth.list_roles),
+        Route(methods.ROLE_DELETE, auth.delete_role),
+        Route(methods.ROLE_GRANT, auth.grant_permission),
+        Route(methods.ROLE_REVOKE, auth.revoke_permission),
+        Route(methods.LOCK, locks.lock),
+        Route(methods.UNLOCK, locks.unlock),
+        Route(methods.CAMPAIGN, locks.campaign),
+        Route(methods.PROCLAIM, locks.proclaim),
+        Route(methods.LEADER, locks.leader),
+        Route(methods.OBSERVE, locks.observe),
+        Route(methods.RESIGN, locks.resign),
+        *(Route(method, partial(_refuse, command), False, False) for method, command in methods.NOT_OFFERED.items()),
+    )
+}
+
+
+class Api:
+    """etcd's API on one node. grpc: its gRPC connections. refusal: why every call is refused, "" if it is served."""
+
+    def __init__(self, node: Node, refusal: str = "") -> None:
+        self.grpc = Server(self.dispatch, {path for path, route in ROUTES.items() if route.method.has_requests})
+        self._backend = Backend(node)
+        self._refusal = refusal
+        self._is_ready = False
+        self._tasks: dict[asyncio.Task[None], Context] = {}
+        self._leader_timer: asyncio.TimerHandle | None = None
+        node.on_state_replaced.append(self._interrupt)
+        node.before_retiring.append(self._drain)
+
+    def dispatch(self, call: Call, path: bytes, payload: bytes) -> None:
+        """Begin to answer a call."""
+        context = Context(self._backend, call)
+        try:
+            route = ROUTES.get(path)
+            if route is None or self._refusal:
+                raise RpcError(Code.UNIMPLEMENTED, self._refusal or f"unknown method {path.decode(errors='replace')}")
+            if len(payload) > REQUEST_BYTES_MAX:
+                raise errors.too_large()
+            request = decode(route.method.request, payload, FIELDS_MAX)
+            if b"hasleader" in call.metadata:
+                self._require_leader(call)
+            is_known = context.identify()
+            work = (
+                route.handler(context, request) if is_known and self._is_ready else self._admit(context, route, request)
+            )
+        except Exception as error:  # noqa: BLE001 - `fail` logs what is unexpected
+            context.fail(error)
+            return
+        if work is not None:
+            self._tasks[asyncio.create_task(self._answer(context, work), name="etcd call")] = context
+
+    async def _answer(self, context: Context, work: Awaitable[Response | bytes | None]) -> None:
+        call, task = context.call, asyncio.current_task()
+        assert task is not None, "this runs in a task"
+        call.on_cancel = task.cancel
+        if not call.is_open:
+            task.cancel()
+        try:
+            response = await work
+            if isinstance(response, Response):
+                given, response.header = response.header, None
+                response = self._backend.header((given or context.machine).revision) + encode(response)
+            if response is not None:
+                call.finish(response)
+        except Exception as error:  # noqa: BLE001 - `fail` logs what is unexpected
+            context.fail(error)
+        finally:
+            del self._tasks[task]
+
+    async def _admit(self, context: Context, route: Route, request: Message) -> Response | bytes | None:
+        """Take the slow way to a handler, for the first calls of a process and for those without a valid login."""
+        if not context.identify() and (route.needs_login or route.method is methods.WATCH):
+            await context.fresh()  # this node may not have heard of the user yet
+            if not context.identify() and route.needs_login:
+                raise context.denial()
+        if route.needs_store and not self._is_ready:
+            await self._prepare_store(context)
+        work = route.handler(context, request)
+        return None if work is None else await work
+
+    async def _prepare_store(self, context: Context) -> None:
+        """Move an empty store to revision 1, where etcd begins.
+
+        The command also records in the log that all members understand what this API writes. From then on, no write
+        has to wait for the word of a member that is down (P35).
+        """
+        machine = context.machine
+        if not machine.revision or ETCD not in machine.features:
+            try:
+                await context.write((FIRST_REVISION,), has_session=False)
+            except RpcError:
+                lacking = self._backend.service.proposals.who_lacks(ETCD)
+                if lacking is None or self._backend.engine.replica.leader is None:
+                    raise
+                remedy = "upgrade" if lacking[1] else "start or remove"
+                text = f"the first use of etcd's API needs the consent of every member: {remedy} node {lacking[0]}"
+                raise errors.own(Code.FAILED_PRECONDITION, text) from None
+            await context.fresh()
+        self._is_ready = True
+
+    # Calls that require a leader
+
+    def _require_leader(self, call: Call) -> None:
+        if _requires_leader(call) and self._backend.engine.replica.leader is None:
+            raise errors.no_leader()
+        if self._leader_timer is None:
+            self._leader_timer = asyncio.get_running_loop().call_later(_LOOK_S, self._look_for_leader, 0.0)
+
+    def _look_for_leader(self, leaderless_s: float) -> None:
+        leaderless_s = leaderless_s + _LOOK_S if self._backend.engine.replica.leader is None else 0.0
+        if leaderless_s >= LEADERLESS_S:
+            for context in list(self._tasks.values()):
+                route = ROUTES[context.call.metadata[b":path"]]
+                if route.method.has_responses and _requires_leader(context.call):
+                    _abort(context, errors.no_leader())
+        loop = asyncio.get_running_loop()
+        self._leader_timer = loop.call_later(_LOOK_S, self._look_for_leader, leaderless_s) if self._tasks else None
+
+    # The end
+
+    def _interrupt(self) -> None:
+        """End all calls that wait or stream. Their clients resume them, here or on another node."""
+        for context in list(self._tasks.values()):
+            _abort(context, errors.stopped())
+
+    async def _drain(self) -> None:
+        """Send clients to other nodes, and let their open writes finish: they would not repeat them."""
+        self.grpc.go_away("this node is shutting down")
+        loop = asyncio.get_running_loop()
+        until_s = loop.time() + DRAIN_S
+        while (self.grpc.connections or not self._backend.writes.is_idle) and loop.time() < until_s:
+            await asyncio.sleep(0.02)
+            if self._backend.writes.is_idle:
+                return
+
+    async def close(self) -> None:
+        """End all calls and connections."""
+        self._interrupt()
+        self.grpc.close("this node is shutting down")
+        if self._leader_timer is not None:
+            self._leader_timer.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        self._backend.close()
+
+
+def _requires_leader(call: Call) -> bool:
+    return call.metadata.get(b"hasleader") == b"true"
+
+
+def _abort(context: Context, error: RpcError) -> None:
+    cancel = context.call.on_cancel
+    context.fail(error)
+    if cancel is not None:
+        cancel()

@@ -1,0 +1,256 @@
+"""The Auth service, on the users and roles of the store."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable
+
+from paxoskv.etcd import errors, messages as m
+from paxoskv.etcd.context import Context
+from paxoskv.etcd.ranges import interval
+from paxoskv.grpc.status import Code, RpcError
+from paxoskv.kv import rights
+from paxoskv.kv.commands import GOVERN
+from paxoskv.kv.replies import ALREADY_EXISTS, APPLIED, DENIED, NO_SUCH_USER
+from paxoskv.kv.rights import ADMIN, READ, WRITE, Rights, User
+from paxoskv.net import protocol
+from paxoskv.net.passwords import make_verifier
+from paxoskv.node.local_connection import Failed
+from paxoskv.node.logins import SECRET_CHARS_MAX, TOKEN_PREFIX
+
+ROOT = "root"
+_ACCESS = (READ, WRITE, READ | WRITE)
+"""By `PermissionType`."""
+_SECRET_BYTES = 32
+
+
+def swapped(role: str) -> str:
+    """Return the name of a role on the other side.
+
+    The role that may do everything is `root` in etcd and `admin` in the store. The names are swapped, so that a role
+    that a client of etcd calls `admin` stays an ordinary one.
+    """
+    return {ROOT: ADMIN, ADMIN: ROOT}.get(role, role)
+
+
+async def _administer(context: Context) -> Rights:
+    """Return the current users and roles to an administrator. Raises: RpcError."""
+    await context.fresh()
+    context.check_admin()
+    return context.machine.rights
+
+
+async def _change(context: Context, *action: object, conflict: Callable[[], RpcError] = errors.user_not_found) -> bytes:
+    """Apply an action, also on this node. conflict: the error if a name is missing or taken. Raises: RpcError."""
+    code = (await context.attempt((GOVERN, action)))[0]
+    await context.fresh(is_serializable=True)
+    if code in (NO_SUCH_USER, ALREADY_EXISTS):
+        raise conflict()
+    if code == DENIED:
+        context.check_admin()
+        raise errors.invalid_management()
+    if code != APPLIED:
+        raise errors.of_reply(code)
+    return context.header()
+
+
+def _user(known: Rights, name: str) -> User:
+    if name not in known.users:
+        raise errors.user_not_found()
+    return known.users[name]
+
+
+def _role(known: Rights, name: str) -> dict[tuple[bytes, bytes], int]:
+    if name == ROOT:
+        return {(b"", b""): READ | WRITE}
+    if swapped(name) not in known.roles:
+        raise errors.role_not_found()
+    return known.roles[swapped(name)]
+
+
+# Switching it on, and logging in
+
+
+async def enable(context: Context, _: object) -> bytes:
+    """Answer AuthEnable."""
+    known = await _administer(context)
+    if known.is_enforced:
+        return context.header()
+    if ROOT not in known.users:
+        raise errors.no_root_user()
+    if not known.is_admin(ROOT):
+        raise errors.no_root_role()
+    # Only an administrator can enforce permissions, but etcd's clients cannot log in before. This grants nothing new:
+    # until now anybody could set the password of root.
+    context.user = ROOT
+    return await _change(context, rights.ENFORCE, 1)
+
+
+async def disable(context: Context, _: object) -> bytes:
+    """Answer AuthDisable."""
+    return await _change(context, rights.ENFORCE, 0) if (await _administer(context)).is_enforced else context.header()
+
+
+async def status(context: Context, _: object) -> m.AuthStatusResponse:
+    """Answer AuthStatus."""
+    await context.fresh()
+    return m.AuthStatusResponse(None, context.machine.rights.is_enforced, context.machine.rights.changes + 1)
+
+
+async def authenticate(context: Context, request: m.AuthenticateRequest) -> m.AuthenticateResponse:
+    """Answer Authenticate with a token that every node accepts."""
+    await context.fresh()
+    if not context.machine.rights.is_enforced:
+        raise errors.auth_not_enabled()
+    try:
+        token = await context.connect().log_in(context.backend.clients.logins, request.name, request.password)
+    except Failed as failure:
+        if failure.status == protocol.DENIED:
+            raise errors.login_failed() from None
+        raise errors.of_status(failure.status, str(failure)) from None
+    return m.AuthenticateResponse(token=token)
+
+
+# Users
+
+
+async def _verifier(context: Context, request: m.AuthUserAddRequest | m.AuthUserChangePasswordRequest) -> bytes:
+    if request.hashedPassword:
+        raise errors.own(Code.UNIMPLEMENTED, "bcrypt hashes are not supported: send the password")
+    if len(request.password) > SECRET_CHARS_MAX or request.password.startswith(TOKEN_PREFIX):
+        text = f"a password has at most {SECRET_CHARS_MAX} characters, and does not begin with {TOKEN_PREFIX}"
+        raise errors.own(Code.INVALID_ARGUMENT, text)
+    if not request.password:
+        return b""
+    return await asyncio.get_running_loop().run_in_executor(context.backend.hashing, make_verifier, request.password)
+
+
+async def add_user(context: Context, request: m.AuthUserAddRequest) -> bytes:
+    """Answer UserAdd."""
+    await _administer(context)
+    if not request.name:
+        raise errors.empty_user()
+    verifier = b"" if request.options and request.options.no_password else await _verifier(context, request)
+    secret = os.urandom(_SECRET_BYTES)
+    return await _change(context, rights.ADD_USER, request.name, verifier, secret, conflict=errors.user_exists)
+
+
+async def get_user(context: Context, request: m.NameRequest) -> m.RolesResponse:
+    """Answer UserGet. Users may look at themselves."""
+    await context.fresh()
+    if request.name != context.user:
+        context.check_admin()
+    return m.RolesResponse(roles=sorted(map(swapped, _user(context.machine.rights, request.name).roles)))
+
+
+async def list_users(context: Context, _: object) -> m.AuthUserListResponse:
+    """Answer UserList."""
+    return m.AuthUserListResponse(users=sorted((await _administer(context)).users))
+
+
+async def delete_user(context: Context, request: m.NameRequest) -> bytes:
+    """Answer UserDelete."""
+    known = await _administer(context)
+    _user(known, request.name)
+    if known.is_enforced and request.name == ROOT:
+        raise errors.invalid_management()
+    return await _change(context, rights.DROP_USER, request.name)
+
+
+async def change_password(context: Context, request: m.AuthUserChangePasswordRequest) -> bytes:
+    """Answer UserChangePassword."""
+    _user(await _administer(context), request.name)
+    return await _change(context, rights.SET_PASSWORD, request.name, await _verifier(context, request), 0)
+
+
+async def grant_role(context: Context, request: m.AuthUserGrantRoleRequest) -> bytes:
+    """Answer UserGrantRole."""
+    known = await _administer(context)
+    _user(known, request.user)
+    _role(known, request.role)
+    return await _change(context, rights.GIVE, request.user, swapped(request.role))
+
+
+async def revoke_role(context: Context, request: m.AuthUserRevokeRoleRequest) -> bytes:
+    """Answer UserRevokeRole."""
+    known = await _administer(context)
+    _user(known, request.name)
+    if known.is_enforced and request.name == request.role == ROOT:
+        raise errors.invalid_management()
+    return await _change(context, rights.TAKE, request.name, swapped(request.role), conflict=errors.role_not_granted)
+
+
+# Roles. The role root always exists, and its permissions are fixed.
+
+
+async def add_role(context: Context, request: m.NameRequest) -> bytes:
+    """Answer RoleAdd."""
+    await _administer(context)
+    if not request.name:
+        raise errors.empty_role()
+    if request.name == ROOT:
+        return context.header()
+    return await _change(context, rights.ADD_ROLE, swapped(request.name), conflict=errors.role_exists)
+
+
+async def get_role(context: Context, request: m.RoleRequest) -> m.AuthRoleGetResponse:
+    """Answer RoleGet. Users may look at their own roles."""
+    await context.fresh()
+    known = context.machine.rights
+    if context.user not in known.users or swapped(request.role) not in known.users[context.user].roles:
+        context.check_admin()
+    permissions = [
+        m.Permission(m.PermissionType(_ACCESS.index(access)), start, b"" if end == start + b"\0" else end or b"\0")
+        for (start, end), access in sorted(_role(known, request.role).items())
+    ]
+    return m.AuthRoleGetResponse(perm=permissions)
+
+
+async def list_roles(context: Context, _: object) -> m.RolesResponse:
+    """Answer RoleList. The role root is listed while somebody has it."""
+    known = await _administer(context)
+    root = [ROOT] if any(map(known.is_admin, known.users)) else []
+    return m.RolesResponse(roles=sorted([*map(swapped, known.roles), *root]))
+
+
+async def delete_role(context: Context, request: m.RoleRequest) -> bytes:
+    """Answer RoleDelete."""
+    known = await _administer(context)
+    _role(known, request.role)
+    if request.role != ROOT:
+        return await _change(context, rights.DROP_ROLE, swapped(request.role), conflict=errors.role_not_found)
+    if known.is_enforced:
+        raise errors.invalid_management()
+    for user in list(filter(known.is_admin, known.users)):
+        await _change(context, rights.TAKE, user, ADMIN)
+    return context.header()
+
+
+def _bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
+    """Return the interval of a permission. One from the first key on also covers the prefix "" of our clients."""
+    start, end = interval(key or b"\0", range_end)
+    return b"" if start == b"\0" and range_end else start, end
+
+
+async def grant_permission(context: Context, request: m.AuthRoleGrantPermissionRequest) -> bytes:
+    """Answer RoleGrantPermission."""
+    _role(await _administer(context), request.name)
+    if (permission := request.perm) is None:
+        raise errors.no_permission_given()
+    start, end = _bounds(permission.key, permission.range_end)
+    if (end and start == end) or not 0 <= permission.permType < len(_ACCESS):
+        raise errors.invalid_management()
+    if request.name == ROOT:
+        return context.header()
+    return await _change(context, rights.ALLOW, swapped(request.name), start, end, _ACCESS[permission.permType])
+
+
+async def revoke_permission(context: Context, request: m.AuthRoleRevokePermissionRequest) -> bytes:
+    """Answer RoleRevokePermission."""
+    granted, bounds = _role(await _administer(context), request.role), _bounds(request.key, request.range_end)
+    if request.role == ROOT:
+        return context.header()
+    if bounds not in granted:
+        raise errors.permission_not_granted()
+    return await _change(context, rights.ALLOW, swapped(request.role), *bounds, 0)

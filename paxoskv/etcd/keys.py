@@ -1,0 +1,106 @@
+"""Put, DeleteRange and Compact."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+
+from paxoskv.etcd import errors, responses
+from paxoskv.etcd.context import Context
+from paxoskv.etcd.messages import CompactionRequest, DeleteRangeRequest, PutRequest
+from paxoskv.etcd.ranges import interval, scanning
+from paxoskv.etcd.writes import Command
+from paxoskv.grpc.protobuf import MASK_64
+from paxoskv.grpc.status import Code, RpcError
+from paxoskv.kv import operations as ops
+from paxoskv.kv.commands import COMPACT
+from paxoskv.kv.history import Compacted
+from paxoskv.kv.queries import Query
+from paxoskv.kv.replies import APPLIED, DENIED, REPLY_TOO_LARGE, Reply
+
+
+def put_command(request: PutRequest) -> Command:
+    """Return the operation for a put. Raises: RpcError."""
+    if not request.key:
+        raise errors.empty_key()
+    options = ops.PREVIOUS if request.prev_kv else 0
+    if request.ignore_value:
+        if request.value:
+            raise errors.value_provided()
+        options |= ops.KEEP_VALUE | ops.MUST_EXIST
+    if request.ignore_lease:
+        if request.lease:
+            raise errors.lease_provided()
+        options |= ops.KEEP_LEASE | ops.MUST_EXIST
+    if options or request.lease < 0:
+        return ops.PUT_WITH, request.key, request.value, request.lease & MASK_64, options
+    return ops.PUT, request.key, request.value, request.lease
+
+
+def put(context: Context, request: PutRequest) -> None:
+    """Answer Put. It needs no task, which would cost as much as the rest of the call."""
+    context.submit(put_command(request), partial(_answer_put, context, request))
+
+
+def _answer_put(context: Context, request: PutRequest, outcome: Reply | RpcError) -> None:
+    if isinstance(outcome, RpcError):
+        context.fail(outcome)
+        return
+    header = context.acknowledge(outcome)
+    if outcome[0] != APPLIED:
+        context.when_fresh(True, lambda _: context.fail(refusal(context, outcome, [request])))
+    else:
+        context.call.finish(responses.with_key(header, request.key, outcome[3]) if request.prev_kv else header)
+
+
+def refusal(context: Context, reply: Reply, puts: Iterable[PutRequest]) -> RpcError:
+    """Return the error for a refused write that this node has applied.
+
+    The store denies the use of a lease that does not exist. Clients have to hear that it is gone, to grant a new one.
+    """
+    if reply[0] != DENIED:
+        return errors.of_reply(reply[0])
+    lacks_lease = any(one.lease and context.machine.lease(one.lease & MASK_64) is None for one in puts)
+    return errors.lease_not_found() if lacks_lease else context.denial()
+
+
+def delete_command(request: DeleteRangeRequest) -> Command:
+    """Return the operation for a delete. Raises: RpcError."""
+    options = ops.BULK | (ops.PREVIOUS if request.prev_kv else 0)
+    return ops.DELETE_RANGE, *interval(request.key, request.range_end), 0, options
+
+
+async def delete_range(context: Context, request: DeleteRangeRequest) -> bytes:
+    """Answer DeleteRange."""
+    reply = await context.attempt(delete_command(request))
+    if reply[0] == REPLY_TOO_LARGE:
+        return await _delete_large(context, request)
+    if reply[0] != APPLIED:
+        raise refusal(context, reply, ())
+    return responses.deleted(context.backend.header(reply[1]), reply[3]) + responses.prev_kvs(reply[5])
+
+
+async def _delete_large(context: Context, request: DeleteRangeRequest) -> bytes:
+    """Delete keys whose records do not fit in a reply, and read those from the history."""
+    _, revision, _, count, *_ = await context.write(delete_command(DeleteRangeRequest(request.key, request.range_end)))
+    response = responses.deleted(context.backend.header(revision), count)
+    if not count:
+        return response
+    try:
+        await context.fresh()
+        async with scanning(context) as scan:
+            found = await scan.select(Query(*interval(request.key, request.range_end), limit=0, revision=revision - 1))
+            return response + await scan.encode(responses.prev_kvs, found.records)
+    except (RpcError, Compacted) as error:
+        raise errors.own(Code.UNKNOWN, f"{count} keys were deleted, but cannot be returned: {error}") from None
+
+
+async def compact(context: Context, request: CompactionRequest) -> bytes:
+    """Answer Compact. In etcd, a watch can still begin at the compacted revision, so the store keeps one more."""
+    await context.fresh()
+    machine = context.machine
+    if request.revision > machine.revision:
+        raise errors.future_revision()
+    if request.revision < 0 or (machine.compacted_revision and request.revision <= machine.compacted_revision + 1):
+        raise errors.compacted()
+    return context.backend.header((await context.write((COMPACT, max(request.revision - 1, 0))))[1])

@@ -1,0 +1,132 @@
+"""MemberList, the Maintenance service, and gRPC's health checks. The id of a member is its node number."""
+
+from __future__ import annotations
+
+import asyncio
+from zlib import crc32
+
+from paxoskv.etcd import errors, messages as m, responses
+from paxoskv.etcd.context import Context
+from paxoskv.etcd.ranges import check_revision, scanning
+from paxoskv.grpc.protobuf import encode
+from paxoskv.grpc.status import Code, RpcError
+from paxoskv.kv.members import FORMER, LEARNER
+from paxoskv.kv.queries import Query
+from paxoskv.net import protocol
+from paxoskv.node.local_connection import Failed
+
+VERSION = "3.5.13"
+"""The version of etcd that clients are told. Kubernetes asks for the progress of watches from this one on."""
+CLUSTER_VERSION = "3.5.0"
+_HASHED_KEYS = 1_000
+
+
+def _members(context: Context) -> list[m.Member]:
+    handshake = context.backend.node.parts.mesh.handshake
+    scheme = handshake.etcd_urls[handshake.node].partition(":")[0]
+    urls = {node: [url] for node, url in handshake.etcd_urls.items() if url}
+    return [
+        m.Member(node, f"node-{node}", [f"{scheme}://{address}"], urls.get(node, []), part == LEARNER)
+        for node, part, address, _ in handshake.roster.members
+        if part != FORMER
+    ]
+
+
+async def list_members(context: Context, request: m.MemberListRequest) -> bytes:
+    """Answer MemberList. A member has no client URL until this process has heard from it."""
+    if request.linearizable:
+        await context.fresh()
+    return context.backend.header(0) + encode(m.MemberListResponse(members=_members(context)))
+
+
+async def status(context: Context, _: object) -> bytes:
+    """Answer Status. The size is that of the keys and their history in memory."""
+    backend, machine = context.backend, context.machine
+    if backend.engine.distrusted is None:
+        await context.fresh(is_serializable=True)
+    replica, header = backend.engine.replica, context.header()
+    size_bytes = max(1, machine.store.size_bytes + machine.store.history.size_bytes)
+    problems = [errors.no_leader().message if replica.leader is None else None, backend.node.status.gauges["error"]()]
+    response = m.StatusResponse(
+        version=VERSION,
+        dbSize=size_bytes,
+        dbSizeInUse=size_bytes,
+        leader=replica.leader or 0,
+        raftIndex=replica.log.commit_slot,
+        raftTerm=backend.term,
+        raftAppliedIndex=machine.applied_slot,
+        errors=list(filter(None, problems)),
+        isLearner=any(replica.node == member.ID and member.isLearner for member in _members(context)),
+    )
+    return header + encode(response)
+
+
+async def alarm(context: Context, request: m.AlarmRequest) -> m.AlarmResponse:
+    """Answer Alarm. An alarm lasts as long as its cause, so there is nothing to disarm."""
+    if request.action == m.AlarmAction.ACTIVATE:
+        raise errors.own(Code.UNIMPLEMENTED, "alarms cannot be raised by hand: `paxoskv doctor` shows what is wrong")
+    if request.action != m.AlarmAction.GET:
+        return m.AlarmResponse()
+    engine = context.backend.engine
+    full = {*engine.replica.starved_by, *([engine.replica.node] if engine.disk_full else [])}
+    alarms = [m.AlarmMember(node, m.AlarmType.NOSPACE) for node in sorted(full)]
+    if engine.distrusted is not None:
+        alarms.append(m.AlarmMember(engine.replica.node, m.AlarmType.CORRUPT))
+    return m.AlarmResponse(alarms=[one for one in alarms if request.alarm in (m.AlarmType.NONE, one.alarm)])
+
+
+async def defragment(context: Context, _: object) -> m.Response:
+    """Answer Defragment. It does nothing: checkpoints free disk space by themselves."""
+    context.check_admin()
+    return m.Response()
+
+
+async def hash_state(context: Context, _: object) -> m.HashResponse:
+    """Answer Hash, from the digest that the store keeps of its records."""
+    await context.fresh(is_serializable=True)
+    context.check_admin()
+    return m.HashResponse(hash=context.machine.store.contents & 0xFFFFFFFF)
+
+
+async def hash_keys(context: Context, request: m.HashKVRequest) -> bytes:
+    """Answer HashKV with a checksum of the keys at a revision. It is the same on all nodes."""
+    machine = context.machine
+    await context.fresh(is_serializable=request.revision <= machine.revision)
+    context.check_admin()
+    async with scanning(context):
+        check_revision(context, request.revision)
+        header, revision, checksum = context.header(), max(request.revision, 0) or machine.revision, 0
+        start: bytes | None = b""
+        while start is not None:
+            if not machine.prepare_past(revision):
+                page = machine.query(Query(start, b"", limit=_HASHED_KEYS, revision=revision))
+                checksum, start = crc32(responses.kvs(page.records), checksum), page.resume
+            await asyncio.sleep(0)
+    compacted = machine.compacted_revision + 1 if machine.compacted_revision else -1
+    return header + encode(m.HashKVResponse(None, checksum, compacted, revision))
+
+
+async def move_leader(context: Context, request: m.MoveLeaderRequest) -> m.Response:
+    """Answer MoveLeader, on any node."""
+    context.check_admin()
+    if not any(request.targetID == member.ID and not member.isLearner for member in _members(context)):
+        raise errors.bad_transferee()
+    try:
+        await context.connect().ask(protocol.TRANSFER, request.targetID)
+    except Failed as failure:
+        raise errors.own(Code.UNAVAILABLE, str(failure)) from None
+    return m.Response()
+
+
+async def check_health(context: Context, request: m.HealthCheckRequest) -> bytes:
+    """Answer Check of gRPC's health service: a node serves as soon as it has loaded its state, as in etcd."""
+    if request.service:
+        raise RpcError(Code.NOT_FOUND, "unknown service")
+    return encode(m.HealthCheckResponse(m.ServingStatus.SERVING))
+
+
+async def watch_health(context: Context, request: m.HealthCheckRequest) -> None:
+    """Answer Watch of the same service. The call ends when the node stops serving."""
+    state = m.ServingStatus.SERVICE_UNKNOWN if request.service else m.ServingStatus.SERVING
+    context.call.send(encode(m.HealthCheckResponse(state)))
+    await asyncio.Event().wait()

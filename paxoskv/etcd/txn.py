@@ -1,0 +1,216 @@
+"""Txn: etcd's checks, the translation into a transaction of the store, and the response."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from paxoskv.etcd import errors, responses
+from paxoskv.etcd.context import Context
+from paxoskv.etcd.keys import delete_command, put_command, refusal
+from paxoskv.etcd.messages import Compare, RangeRequest, RequestOp, TxnRequest
+from paxoskv.etcd.ranges import check_revision, interval, is_plain_get, query_of, scanning
+from paxoskv.etcd.writes import Command
+from paxoskv.grpc.protobuf import MASK_64
+from paxoskv.grpc.status import Code
+from paxoskv.kv import operations as ops
+from paxoskv.kv.execution import holds
+from paxoskv.kv.limits import BULK_KEYS_MAX
+from paxoskv.kv.replies import APPLIED
+
+OPERATIONS_MAX = 128
+"""In the longest list of a transaction. A nested transaction has what is left."""
+
+_TARGETS = (ops.VERSION, ops.CREATED, ops.MODIFIED, ops.VALUE, ops.LEASE)
+_RELATIONS = (ops.EQUAL, ops.GREATER, ops.LESS, ops.NOT_EQUAL)
+_RANGE, _PUT, _DELETE, _TXN = range(1, 5)
+"""The fields of `ResponseOp`."""
+
+Interval = tuple[bytes, bytes]
+
+
+async def transact(context: Context, request: TxnRequest) -> bytes:
+    """Answer Txn."""
+    command = translate(request)
+    operations = list(_operations(request))
+    ranges = [one.request_range for one in operations if one.request_range]
+    if len(ranges) == len(operations):
+        return await _read(context, request, command[1], ranges)
+    _written(request)
+    past = await _read_past(context, [one for one in ranges if one.revision > 0])
+    reply = await context.attempt(command)
+    if reply[0] != APPLIED:
+        await context.fresh(is_serializable=True)
+        raise refusal(context, reply, [one.request_put for one in operations if one.request_put])
+    _, revision, _, succeeded, results = reply[:5]
+    before = revision - _has_written(request, succeeded, results)
+    return _Response(before, revision, past).build(context.backend.header(revision), request, succeeded, results)
+
+
+def _operations(request: TxnRequest) -> Iterator[RequestOp]:
+    """Yield the operations of both branches, and those nested in them."""
+    for one in (*request.success, *request.failure):
+        yield one
+        if one.request_txn:
+            yield from _operations(one.request_txn)
+
+
+# The request
+
+
+def translate(request: TxnRequest, operations_max: int = OPERATIONS_MAX) -> Command:
+    """Return the transaction of the store. Raises: RpcError."""
+    left = operations_max - max(len(request.compare), len(request.success), len(request.failure))
+    if left < 0:
+        raise errors.too_many_operations()
+    compares = [_compare(one) for one in request.compare]
+    then = [_operation(one, left) for one in request.success]
+    return ops.TXN, compares, then, [_operation(one, left) for one in request.failure]
+
+
+def _compare(compare: Compare) -> tuple[Any, ...]:
+    start, end = interval(compare.key, compare.range_end)
+    if not (0 <= compare.target < len(_TARGETS) and 0 <= compare.result < len(_RELATIONS)):
+        raise errors.own(Code.INVALID_ARGUMENT, "a compare has an unknown target or result")
+    operands = compare.version, compare.create_revision, compare.mod_revision, compare.value, compare.lease & MASK_64
+    relation, operand = _RELATIONS[compare.result], operands[int(compare.target)]
+    if isinstance(operand, int) and operand < 0:  # the store has no negative numbers: this holds always, or never
+        relation, operand = ops.LESS, ops.NUMBER_MAX if relation in (ops.GREATER, ops.NOT_EQUAL) else 0
+    return _TARGETS[compare.target], relation, start, end if compare.range_end else None, operand
+
+
+def _operation(one: RequestOp, operations_max: int) -> Command:
+    match one.request_range, one.request_put, one.request_delete_range, one.request_txn:
+        case None, put, None, None if put:
+            return put_command(put)
+        case read, None, None, None if read:
+            return _range_operation(read)
+        case None, None, delete, None if delete:
+            return delete_command(delete)
+        case None, None, None, nested if nested:
+            return translate(nested, operations_max)
+    raise errors.key_not_found()
+
+
+def _range_operation(request: RangeRequest) -> Command:
+    if is_plain_get(request):
+        return ops.GET, request.key
+    query = query_of(request)
+    options = ops.DESCENDING * query.descending | ops.KEYS_ONLY * request.keys_only
+    if request.count_only or query.revision:  # the past is read by `_read_past`
+        options |= ops.COUNT_ONLY
+    return ops.RANGE_WITH, query.start, query.end, query.limit, options, query.order, *query.modified, *query.created
+
+
+def _written(request: TxnRequest) -> tuple[set[bytes], list[Interval]]:
+    """Return the keys that a transaction may put, and the intervals that it may delete.
+
+    Raises: RpcError, if one run of it could put a key twice, or both put and delete it.
+    """
+    all_puts: set[bytes] = set()
+    all_deletes: list[Interval] = []
+    for branch in (request.success, request.failure):
+        puts: dict[bytes, int] = {}
+        deletes: list[tuple[Interval, int]] = []
+        for index, one in enumerate(branch):
+            keys, intervals = _written_by(one)
+            if not keys.isdisjoint(puts):
+                raise errors.duplicate_key()
+            puts.update(dict.fromkeys(keys, index))
+            deletes += [(bounds, index) for bounds in intervals]
+        ordered = sorted(puts) if deletes else []
+        for (start, end), index in deletes:
+            covered = ordered[bisect_left(ordered, start) : bisect_left(ordered, end) if end else None]
+            if set(map(puts.get, covered)) - {index}:
+                raise errors.duplicate_key()
+            all_deletes.append((start, end))
+        all_puts.update(puts)
+    return all_puts, all_deletes
+
+
+def _written_by(one: RequestOp) -> tuple[set[bytes], list[Interval]]:
+    if one.request_put:
+        return {one.request_put.key}, []
+    if delete := one.request_delete_range:
+        return set(), [interval(delete.key, delete.range_end)]
+    return _written(one.request_txn) if one.request_txn else (set(), [])
+
+
+# Reading without the log
+
+
+async def _read(context: Context, request: TxnRequest, compares: list[Any], ranges: list[RangeRequest]) -> bytes:
+    """Answer a transaction that only reads, from one revision."""
+    await context.fresh(bool(ranges) and all(one.serializable for one in ranges))
+    async with scanning(context) as scan:
+        store, header = context.machine.store, context.header()
+        compared = [interval(one.key, one.range_end) for one in request.compare]
+        for bounds in (*compared, *(interval(one.key, one.range_end) for one in ranges)):
+            context.check_read(*bounds)
+        if sum(store.count(*bounds) for bounds in compared) > BULK_KEYS_MAX:
+            raise errors.own(Code.RESOURCE_EXHAUSTED, f"a transaction compares at most {BULK_KEYS_MAX} keys")
+        succeeded, revision = all(holds(store, compare) for compare in compares), store.revision
+        results = []
+        for one in ranges[: len(request.success)] if succeeded else ranges[len(request.success) :]:
+            check_revision(context, one.revision)
+            results.append((_RANGE, responses.inner_header(revision) + await scan.read(query_of(one, revision))))
+        return responses.txn(header, succeeded, results)
+
+
+async def _read_past(context: Context, ranges: list[RangeRequest]) -> dict[int, bytes]:
+    """Return the responses for ranges at past revisions, by the `id` of the request.
+
+    A command cannot read the past, because replicas keep histories of different lengths. The past does not change, so
+    it is read before the write.
+    """
+    if not ranges:
+        return {}
+    await context.fresh()
+    async with scanning(context) as scan:
+        for one in ranges:
+            check_revision(context, one.revision)
+        return {id(one): await scan.read(query_of(one)) for one in ranges}
+
+
+# The response
+
+
+def _has_written(request: TxnRequest, succeeded: int, results: Sequence[Any]) -> bool:
+    return any(
+        one.request_put
+        or (one.request_delete_range and result[0])
+        or (one.request_txn and _has_written(one.request_txn, *result))
+        for one, result in zip(request.success if succeeded else request.failure, results, strict=True)
+    )
+
+
+class _Response:
+    """Encodes results in their order. Their headers show the old revision up to the first write, then the new one."""
+
+    def __init__(self, before: int, after: int, past: dict[int, bytes]) -> None:
+        self._header = responses.inner_header(before)
+        self._after = responses.inner_header(after)
+        self._past = past
+
+    def build(self, header: bytes, request: TxnRequest, succeeded: int, results: Sequence[Any]) -> bytes:
+        branch = request.success if succeeded else request.failure
+        return responses.txn(header, succeeded, map(self._result, branch, results))
+
+    def _result(self, one: RequestOp, result: Any) -> tuple[int, bytes]:
+        if put := one.request_put:
+            self._header = self._after
+            return _PUT, responses.with_key(self._header, put.key, result[1] if put.prev_kv else None)
+        if read := one.request_range:
+            if is_plain_get(read):
+                return _RANGE, responses.single(self._header, read.key, result)
+            total, more, found = result
+            return _RANGE, self._header + (
+                self._past.get(id(read)) or responses.kvs(found) + responses.counted(total, more)
+            )
+        if one.request_txn:
+            return _TXN, self.build(responses.inner_header(0), one.request_txn, *result)
+        count, _, found = result
+        if count:
+            self._header = self._after
+        return _DELETE, responses.deleted(self._header, count) + responses.prev_kvs(found)

@@ -1,0 +1,282 @@
+"""The Watch service: a stream with many watches, fed by the watches of the node."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from time import monotonic
+from typing import Any, Self
+
+from paxoskv.etcd import responses
+from paxoskv.etcd.context import Context
+from paxoskv.etcd.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
+from paxoskv.etcd.ranges import interval
+from paxoskv.grpc.protobuf import decode, encode
+from paxoskv.grpc.status import RpcError
+from paxoskv.kv.history import Change, Compacted
+from paxoskv.kv.rights import BOUND_BYTES_MAX
+from paxoskv.net import protocol
+from paxoskv.node.watches import TooManyWatches
+
+PROGRESS_S = 5.0
+"""A watch that asked for it hears the revision after this long without an event."""
+FRAGMENT_BYTES_MAX = (2 << 20) - 1024
+NO_WATCH = -1
+_REQUEST_FIELDS_MAX = 64
+_FRAGMENT = encode(WatchResponse(fragment=True))
+_FILTERS = {FilterType.NOPUT: protocol.NO_PUT, FilterType.NODELETE: protocol.NO_DELETE}
+
+
+class Watcher(ABC):
+    """A `Subscriber` of the node's watches on behalf of a call. Its watches end with the `with` block."""
+
+    def __init__(self, context: Context) -> None:
+        self.context = context
+        self.watches = context.backend.service.watches
+        self._held: list[Callable[[], object]] = []
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.watches.forget(self)
+
+    @property
+    def user(self) -> str | None:
+        """Who watches. A new password ends the login."""
+        return self.context.user if self.context.is_logged_in else None
+
+    @property
+    @abstractmethod
+    def is_writable(self) -> bool:
+        """Whether there is room for more events. Until there is, they wait in the history."""
+
+    @abstractmethod
+    def push(self, payload: bytes) -> None:
+        """Take events, progress or the end of a watch, as `paxoskv.net.protocol` encodes them."""
+
+    def hold(self, work: Callable[[], object]) -> None:
+        """Call `work` at the next `resume`."""
+        self._held.append(work)
+
+    def resume(self) -> None:
+        """There is room again."""
+        while self._held:
+            self._held.pop()()
+
+    def answer(self, number: int, *fields: Any) -> None:
+        """A watcher makes no requests."""
+        raise AssertionError(f"an answer to request {number}, which was not made")
+
+    def flush(self) -> None:
+        """Responses leave at the end of this turn of the event loop."""
+        return
+
+
+@dataclass(slots=True)
+class _Watch:
+    """id_field: its id as a response encodes it. unfinished: events of a revision whose rest is still to come."""
+
+    id: int
+    request: WatchCreateRequest
+    id_field: bytes
+    told_s: float
+    unfinished: list[list[bytes]] = field(default_factory=list)
+    unfinished_revision: int = 0
+
+
+async def watch(context: Context, _: object) -> None:
+    """Answer Watch. The watches go on after the client's last request, until it cancels the call."""
+    with _Stream(context) as stream:
+        while (raw := await context.call.receive()) is not None:
+            request = decode(WatchRequest, raw, _REQUEST_FIELDS_MAX)
+            await context.fresh(is_serializable=True)
+            if request.create_request:
+                stream.create(request.create_request)
+            elif request.cancel_request:
+                stream.cancel(request.cancel_request.watch_id)
+            elif request.progress_request:
+                stream.request_progress()
+        await asyncio.Event().wait()
+
+
+class _Stream(Watcher):
+    """The watches of one call.
+
+    Responses are queued in parts that watches share, and joined only when the client has room for them (P33).
+    """
+
+    def __init__(self, context: Context) -> None:
+        super().__init__(context)
+        self._by_number: dict[int, _Watch] = {}
+        self._numbers: dict[int, int] = {}
+        self._number = self._next_id = self._told_revision = self._progress_requests = 0
+        self._queue: deque[Iterator[bytes]] = deque()
+        self._is_waiting = False
+
+    # Requests
+
+    def create(self, request: WatchCreateRequest) -> None:
+        start, end = interval(request.key or b"\0", request.range_end)
+        if reason := self._why_not(request, start, end):
+            self._refuse(reason)
+            return
+        options = protocol.PREVIOUS * request.prev_kv | sum({_FILTERS.get(one, 0) for one in request.filters})
+        self._number += 1
+        try:
+            self.watches.begin(self, self._number, start, end, request.start_revision, options)
+        except TooManyWatches as error:
+            self._refuse(f"paxoskv: {error}")
+        except Compacted as error:
+            self._add(request)
+            self._end(self._number, compact_revision=error.compacted_revision + 1)
+        else:
+            self._add(request)
+
+    def _why_not(self, request: WatchCreateRequest, start: bytes, end: bytes) -> str:
+        try:
+            self.context.check_read(start, end)
+        except RpcError as error:
+            return _reason(error)
+        if start == end:
+            return "mvcc: watcher range is empty"
+        if max(len(start), len(end)) > BOUND_BYTES_MAX:
+            return f"paxoskv: a bound of a watch has at most {BOUND_BYTES_MAX} bytes"
+        is_taken = request.watch_id != 0 and request.watch_id in self._numbers
+        return "mvcc: duplicate watch ID provided on the WatchStream" if is_taken else ""
+
+    def _refuse(self, reason: str) -> None:
+        self._respond(WatchResponse(None, NO_WATCH, created=True, canceled=True, cancel_reason=reason))
+
+    def _add(self, request: WatchCreateRequest) -> None:
+        if not (watch_id := request.watch_id):
+            while self._next_id in self._numbers:
+                self._next_id += 1
+            watch_id, self._next_id = self._next_id, self._next_id + 1
+        self._numbers[watch_id] = self._number
+        self._by_number[self._number] = _Watch(watch_id, request, encode(WatchResponse(None, watch_id)), monotonic())
+        self._respond(WatchResponse(None, watch_id, created=True))
+
+    def cancel(self, watch_id: int) -> None:
+        if (number := self._numbers.get(watch_id)) is not None:
+            self.watches.cancel(self, number)
+            self._end(number)
+
+    def _end(self, number: int, compact_revision: int = 0, reason: str = "") -> None:
+        watch_id = self._by_number.pop(number).id
+        del self._numbers[watch_id]
+        response = WatchResponse(None, watch_id, canceled=True, compact_revision=compact_revision, cancel_reason=reason)
+        self._respond(response, 0 if compact_revision or reason else None)  # a revision would pass unsent events
+
+    def request_progress(self) -> None:
+        """Tell the present revision once all watches have been told everything up to it."""
+        self._progress_requests += 1
+        if self._progress_requests == 1:
+            revision = self.context.machine.revision
+            self.watches.sync(self, revision, partial(self._on_synced, revision))
+
+    def _on_synced(self, revision: int) -> None:
+        # A client resumes after this revision, so it must not be below an event that was sent, or a watch's start.
+        revision = max(revision, self._told_revision)
+        if all(one.request.start_revision <= revision + 1 for one in self._by_number.values()):
+            self._respond(WatchResponse(None, NO_WATCH), revision)
+        requests, self._progress_requests = self._progress_requests, 0
+        if requests > 1:
+            asyncio.get_running_loop().call_soon(self.request_progress)
+
+    # What the node tells
+
+    def push(self, payload: bytes) -> None:
+        number, kind, *rest = protocol.decode(payload)
+        if kind == protocol.EVENTS:
+            self._on_events(*rest)
+        elif kind == protocol.PROGRESS:
+            self._on_progress(rest[0])
+        elif kind == protocol.COMPACTED:
+            self._end(number, compact_revision=rest[2] + 1)
+        else:
+            self._end(number, reason=_reason(self.context.denial()))
+
+    def _on_events(self, last: int, changes: Sequence[Change], numbers: Sequence[int]) -> None:
+        """Send the events up to the revision `last`. A later revision is not complete yet, and waits for its rest."""
+        with_previous = self._by_number[numbers[0]].request.prev_kv
+        complete: list[bytes] = []
+        unfinished: list[bytes] = []
+        for revision, events in changes:
+            (complete if revision <= last else unfinished).extend(
+                [responses.event(revision, one, with_previous) for one in events]
+            )
+        header, now_s = self.context.backend.header(last), monotonic()
+        self._told_revision = max(self._told_revision, last)
+        for number in numbers:
+            one, parts = self._by_number[number], [complete] if complete else []
+            if one.unfinished and one.unfinished_revision <= last:
+                parts, one.unfinished = one.unfinished + parts, []
+            if unfinished:
+                one.unfinished.append(unfinished)
+                one.unfinished_revision = changes[-1][0]
+            if parts:
+                one.told_s = now_s
+                self._queue.append(_messages(header + one.id_field, parts, one.request.fragment))
+        self._send()
+
+    def _on_progress(self, revision: int) -> None:
+        now_s = monotonic()
+        for one in self._by_number.values():
+            is_due = one.request.progress_notify and now_s - one.told_s >= PROGRESS_S
+            if is_due and one.request.start_revision <= revision + 1:
+                one.told_s = now_s
+                self._respond(WatchResponse(None, one.id), revision)
+
+    # Sending
+
+    @property
+    def is_writable(self) -> bool:
+        return not self._queue
+
+    def _respond(self, response: WatchResponse, revision: int | None = None) -> None:
+        header = self.context.header() if revision is None else self.context.backend.header(revision)
+        self._queue.append(iter((header + encode(response),)))
+        self._send()
+
+    def _send(self) -> None:
+        call, queue = self.context.call, self._queue
+        while queue and call.is_writable:
+            if (message := next(queue[0], None)) is None:
+                queue.popleft()
+            else:
+                call.send(message)
+        if queue and not self._is_waiting:
+            self._is_waiting = True
+            call.hold(self._on_room)
+
+    def _on_room(self) -> None:
+        self._is_waiting = False
+        self._send()
+        if not self._queue:
+            self.resume()
+
+
+def _messages(head: bytes, parts: list[list[bytes]], may_fragment: bool) -> Iterator[bytes]:
+    """Yield one response with all events, or fragments if the watch allows them and they are needed."""
+    if not may_fragment:
+        yield b"".join([head, *map(b"".join, parts)])
+        return
+    events: list[bytes] = []
+    size = 0
+    for event in (event for part in parts for event in part):
+        if events and size + len(event) > FRAGMENT_BYTES_MAX:
+            yield b"".join([head, _FRAGMENT, *events])
+            events, size = [], 0
+        events.append(event)
+        size += len(event)
+    yield b"".join([head, *events])
+
+
+def _reason(error: RpcError) -> str:
+    """Return an error as Go prints it: clients compare the reason for a cancelled watch with this text."""
+    return f"rpc error: code = {error.code.name.title().replace('_', '')} desc = {error.message}"
