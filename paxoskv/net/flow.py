@@ -153,9 +153,9 @@ def cut(payload: bytes) -> tuple[bytes, ...]:
     size = len(payload)
     if size <= WHOLE_BYTES_MAX:
         return (frame(payload),)
-    whole = crc32(payload)
+    whole, view = crc32(payload), memoryview(payload)
     starts = range(0, size, PIECE_BYTES)
-    return tuple(frame(encode(PIECE, whole, at, size, payload[at : at + PIECE_BYTES])) for at in starts)
+    return tuple(frame(encode(PIECE, whole, at, size, view[at : at + PIECE_BYTES])) for at in starts)
 
 
 class Pieces:

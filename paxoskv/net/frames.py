@@ -37,6 +37,12 @@ def frame(payload: bytes) -> bytes:
     return _make_header(len(payload), crc32(payload)) + payload
 
 
+def _verified(payload: bytes, checksum: int) -> bytes:
+    if crc32(payload) != checksum:
+        raise FrameError(f"frame of {len(payload)} bytes fails its checksum: damaged on the way")
+    return payload
+
+
 class FrameReader:
     """Cuts a byte stream into payloads. `frame_bytes_max` may be raised once the other side is known."""
 
@@ -51,13 +57,13 @@ class FrameReader:
 
         Raises: FrameError, naming what is wrong; payloads before the bad one are lost with the connection.
         """
-        if self._rest:
-            self._rest += data
-            if not self._complete():
-                return []
-            data = bytes(self._rest)
-            self._rest = bytearray()
         payloads, at, end = [], 0, len(data)
+        if self._rest:
+            at = self._fill(data)
+            if self._missing():
+                return []
+            rest, self._rest = self._rest, bytearray()
+            payloads.append(_verified(bytes(memoryview(rest)[HEADER_BYTES:]), _read_header(rest)[1]))
         while end - at >= HEADER_BYTES:
             length, checksum = _read_header(data, at)
             if not 0 < length <= self.frame_bytes_max:
@@ -65,23 +71,28 @@ class FrameReader:
             stop = at + HEADER_BYTES + length
             if stop > end:
                 break
-            payload = data[at + HEADER_BYTES : stop]
-            if crc32(payload) != checksum:
-                raise FrameError(f"frame of {length} bytes fails its checksum: damaged on the way")
-            payloads.append(payload)
+            payloads.append(_verified(data[at + HEADER_BYTES : stop], checksum))
             at = stop
         if at < end:
-            self._rest += data[at:] if at else data
+            self._rest += memoryview(data)[at:]
         return payloads
 
-    def _complete(self) -> bool:
-        """Whether the kept bytes hold a whole frame: parsing waits for it, so slow bytes cost no copies (H5)."""
+    def _fill(self, data: bytes) -> int:
+        """Add to the incomplete frame what belongs to it, and copy nothing else (H5). Return the bytes used."""
+        used = 0
+        while used < len(data) and (missing := self._missing()):
+            self._rest += memoryview(data)[used : used + missing]
+            used += missing
+        return used
+
+    def _missing(self) -> int:
+        """Return how many bytes the header of the incomplete frame lacks, or else its payload."""
         if len(self._rest) < HEADER_BYTES:
-            return False
+            return HEADER_BYTES - len(self._rest)
         length = int.from_bytes(self._rest[:4], "big")
         if not 0 < length <= self.frame_bytes_max:
             raise self._bad_length(length)
-        return len(self._rest) >= HEADER_BYTES + length
+        return HEADER_BYTES + length - len(self._rest)
 
     def _bad_length(self, length: int) -> FrameError:
         if length >> 16 == TLS_RECORD:

@@ -163,6 +163,8 @@ class FrameStream(asyncio.Protocol, ABC):
         self._queue(frame(bundle(messages)))
 
     def _queue(self, framed: bytes) -> None:
+        if self._outgoing and len(framed) > FLUSH_BYTES:  # joining would copy it
+            self.flush()
         self._outgoing.append(framed)
         self._outgoing_bytes += len(framed)
         if self._outgoing_bytes > FLUSH_BYTES:
