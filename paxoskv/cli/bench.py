@@ -95,6 +95,7 @@ def bench_command(
       paxoskv bench --op put --watchers 1000       with so many watchers
       paxoskv bench --op put --leases 10000        with so many live leases
       paxoskv bench --op txn
+      paxoskv bench --op range --keys 1000         each operation reads all keys
       paxoskv bench --op watch --watchers 100 --clients 8
     """
     is_told = op == "watch"
@@ -110,7 +111,7 @@ def bench_command(
     results = asyncio.run(_run(Plan(_shares(job, count), watching, leases, is_told)))
     document = {"op": op, "clients": clients, **results, "value_size": value_size, "nodes": len(endpoints)}
     document |= {"processes": count, "connections": sharing, "keys": keys, "leases": leases}
-    document["bytes_per_s"] = round(document["ops_per_s"] * VALUES[op] * value_size)
+    document["bytes_per_s"] = round(document["ops_per_s"] * VALUES.get(op, keys) * value_size)
     if client.as_json:
         print_document(document)
     else:
@@ -156,7 +157,7 @@ def _share(total: int, count: int, number: int) -> int:
 async def _run(plan: Plan) -> dict[str, Any]:
     """Run all processes in step; return the merged results."""
     first = plan.loads[0]
-    if first.op == "get":
+    if first.op in ("get", "range"):
         await _preload(first)
     jobs = [*plan.loads, *([plan.watching] if plan.watching else [])]
     async with live_leases(first.client(), plan.leases), _load_processes(jobs) as processes:

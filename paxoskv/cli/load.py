@@ -14,6 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import asdict, dataclass
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -30,6 +31,7 @@ STAMP_BYTES = 8
 """At the beginning of a value: when it was written, by the machine's monotonic clock in nanoseconds."""
 
 TXN_KEYS = 3
+_KEY = b"bench/%08d"
 _BRIEFLY_S = 60.0
 _NEVER = 2**62
 
@@ -42,11 +44,11 @@ class Keys:
 
     def key(self, number: int) -> bytes:
         """Return one of the keys."""
-        return b"bench/%08d" % (number % self._count)
+        return _KEY % (number % self._count)
 
     def any(self, random: Random) -> bytes:
         """Return a random one."""
-        return self.key(int(random.random() * self._count))  # randrange would take longer than all else here
+        return _KEY % int(random.random() * self._count)  # randrange would take longer than all else here
 
 
 def put(kv: Client, keys: Keys, random: Random, value_bytes: int) -> Call:
@@ -58,6 +60,18 @@ def put(kv: Client, keys: Keys, random: Random, value_bytes: int) -> Call:
 def get(kv: Client, keys: Keys, random: Random, value_bytes: int) -> Call:
     """Read a key."""
     return lambda: kv.get(keys.any(random))
+
+
+def read_all(kv: Client, keys: Keys, random: Random, value_bytes: int) -> Call:
+    """Read all keys, in pages."""
+    read = partial(kv.range, start=keys.key(0), end=keys.key(-1) + b"\0")
+
+    async def pages() -> None:
+        page = await read()
+        while page.more:
+            page = await read(continuation=page.continuation)
+
+    return pages
 
 
 def txn(kv: Client, keys: Keys, random: Random, value_bytes: int) -> Call:
@@ -84,10 +98,10 @@ def lease(kv: Client, keys: Keys, random: Random, value_bytes: int) -> Call:
     return grant_and_revoke
 
 
-OPERATIONS: dict[str, Make] = {"put": put, "get": get, "txn": txn, "lease": lease}
+OPERATIONS: dict[str, Make] = {"put": put, "get": get, "range": read_all, "txn": txn, "lease": lease}
 
 VALUES = {"put": 1, "get": 1, "txn": TXN_KEYS, "lease": 0, "watch": 1}
-"""How many values one operation carries, or one event that a watcher is told."""
+"""How many values one operation carries, or one event that a watcher is told. A range carries all."""
 
 
 def written_ns(value: bytes) -> int:

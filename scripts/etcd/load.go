@@ -22,7 +22,7 @@ import (
 
 var (
 	endpoint    = flag.String("endpoint", "", "HOST:PORT of the server")
-	op          = flag.String("op", "put", "put, get, range, txn, lease or watch")
+	op          = flag.String("op", "put", "put, get, range, txn, lease, grant or watch")
 	clients     = flag.Int("clients", 64, "goroutines, each with one call at a time")
 	connections = flag.Int("connections", 8, "connections that the goroutines share")
 	seconds     = flag.Float64("seconds", 4, "duration of the load")
@@ -38,7 +38,7 @@ var (
 const prefix = "load/"
 
 var operations = map[string]func(c *clientv3.Client, number int) error{
-	"put": put, "get": get, "range": getRange, "txn": txn, "lease": lease, "watch": put,
+	"put": put, "get": get, "range": getRange, "txn": txn, "lease": lease, "grant": grant, "watch": put,
 }
 
 func key(number int) string { return fmt.Sprintf("%s%08d", prefix, number%*keys) }
@@ -86,6 +86,15 @@ func lease(c *clientv3.Client, number int) error {
 		return err
 	}
 	_, err = c.Revoke(ctx, granted.ID)
+	return err
+}
+
+// grant grants a lease and revokes it, as `paxoskv bench --op lease` does.
+func grant(c *clientv3.Client, _ int) error {
+	granted, err := c.Grant(ctx, 60)
+	if err == nil {
+		_, err = c.Revoke(ctx, granted.ID)
+	}
 	return err
 }
 

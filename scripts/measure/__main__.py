@@ -1,6 +1,6 @@
 """Measure what paxoskv promises, on this machine: python -m scripts.measure --help
 
-    compare    put and get beside etcd, round by round, so that a noisy machine disturbs both alike
+    compare    ten kinds of work beside etcd, round by round, so that a noisy machine disturbs both alike
     etcd       the same Go program against etcd and against paxoskv's port for etcd's clients, in turns
     cost       processor time or instructions per put and per get, also in turns with another checkout
     latency    one client's puts beside etcd's, in turns of a tenth of a second
@@ -37,6 +37,7 @@ import uvloop
 from scripts.etcd.load import WORKLOADS, run_load
 from scripts.measure import checkpoints, clusters, cost, life, links, queues, replacements
 from scripts.measure.clusters import cluster, secured, standstill
+from scripts.measure.compare import WORKS, load_etcd, load_paxoskv
 from scripts.measure.life_page import page
 from scripts.measure.restarts import Nodes
 from scripts.measure.turns import put_in_turns
@@ -50,14 +51,6 @@ BURDENS: dict[str, tuple[str, int, tuple[str, ...]]] = {
 }
 KILL_AFTER_S = 1.5
 GAP_RUN_S = 5.0
-
-
-def etcd(parent: Path, op: str, clients: int, seconds: float) -> dict[str, Any]:
-    """Load etcd in the same way."""
-    command = [sys.executable, "-m", "scripts.bench_etcd", "--dir", str(parent), "--op", op]
-    command += ["--clients", str(clients), "--seconds", str(seconds)]
-    document: dict[str, Any] = json.loads(subprocess.check_output(command))
-    return document
 
 
 def spread(numbers: list[float]) -> dict[str, float]:
@@ -123,20 +116,18 @@ def cost_command(
 @main.command()
 @click.option("--rounds", type=click.IntRange(1, 100), default=5)
 @click.option("--seconds", type=click.FloatRange(0.5, 600), default=4.0)
+@click.option("--work", type=click.Choice(list(WORKS)), multiple=True, help="Repeatable. Default: all.")
 @click.pass_obj
-def compare(parent: Path, rounds: int, seconds: float) -> None:
+def compare(parent: Path, work: tuple[str, ...], rounds: int, seconds: float) -> None:
     """Load etcd and paxoskv in turn; `ratio` is of operations per second, paxoskv's over etcd's."""
     document = {}
-    for op, clients in LOADS:
+    for kind in work or WORKS:
         theirs, ours = [], []
         for number in range(rounds):
-            click.echo(f"{op}, {clients} clients: round {number + 1} of {rounds}", err=True)
-            os.sync()  # what ran before is not to burden what comes
-            theirs.append(etcd(parent, op, clients, seconds))
-            os.sync()
-            with cluster(parent) as made:
-                ours.append(made.bench(op, clients, seconds))
-        document[f"{op}_{clients}"] = {
+            click.echo(f"{kind}: round {number + 1} of {rounds}", err=True)
+            theirs.append(load_etcd(parent, WORKS[kind], seconds))
+            ours.append(load_paxoskv(parent, WORKS[kind], seconds))
+        document[kind] = {
             "ratio": spread([our["ops_per_s"] / their["ops_per_s"] for our, their in zip(ours, theirs, strict=True)]),
             **{f"etcd_{name}": spread([run[name] for run in theirs]) for name in ("ops_per_s", "p50_ms", "p99_ms")},
             **{f"paxoskv_{name}": spread([run[name] for run in ours]) for name in ("ops_per_s", "p50_ms", "p99_ms")},

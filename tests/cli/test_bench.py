@@ -187,3 +187,9 @@ async def test_gets_whose_values_cannot_be_written_are_exit_code_3(shell: Shell)
         node.always["put"] = refuse(protocol.UNAVAILABLE)
     outcome = await shell("bench", "--op", "get", "--clients", "1", *SHORT, timeout_s=0.3)
     assert (outcome.code, outcome.document["code"]) == (3, "unavailable")
+
+
+async def test_a_range_reads_all_keys(shell: Shell) -> None:
+    outcome = await shell("bench", "--op", "range", "--clients", "1", *SHORT)
+    assert shell.nodes[0].told_keys >= 10 * outcome.document["ops"] > 0
+    assert outcome.document["bytes_per_s"] == round(outcome.document["ops_per_s"] * 10 * 256)
