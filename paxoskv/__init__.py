@@ -21,6 +21,7 @@ A part is imported when it is first used: a node needs no client, and pytest loa
 every run of every project in whose environment paxoskv is installed.
 
 PYTEST_DONT_REWRITE: so pytest does not warn where the program that starts it has imported this page before.
+`etcd` serves etcd's API, over `grpc`.
 """
 
 from __future__ import annotations

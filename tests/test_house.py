@@ -105,7 +105,7 @@ def test_packages_send_their_readers_to_modules_that_exist() -> None:
     lost = []
     for path in sorted((ROOT / "paxoskv").rglob("__init__.py")):
         _, _, guide = (ast.get_docstring(ast.parse(path.read_bytes())) or "").partition("Where to start reading")
-        names = {name for name in re.findall(r"`([a-z_]+)`", guide) if not keyword.iskeyword(name)}
+        names = {name for name in re.findall(r"`([a-z_][a-z0-9_]*)`", guide) if not keyword.iskeyword(name)}
         modules = {module.stem for module in path.parent.iterdir()}
         lost += [f"{path.parent.name}: {name}" for name in sorted(names - modules)]
     assert lost == []
@@ -118,7 +118,7 @@ def test_the_guide_of_a_package_of_the_server_leaves_no_module_out(package: str)
     text = ast.get_docstring(ast.parse((folder / "__init__.py").read_bytes())) or ""
     _, _, guide = text.partition("Where to start reading")
     modules = {path.stem for path in folder.glob("*.py")} - {"__init__"}
-    assert sorted(modules - set(re.findall(r"`([a-z_]+)`", guide))) == []
+    assert sorted(modules - set(re.findall(r"`([a-z_][a-z0-9_]*)`", guide))) == []
 
 
 def test_packages_name_every_module_to_their_readers() -> None:
@@ -126,7 +126,7 @@ def test_packages_name_every_module_to_their_readers() -> None:
     left_out = []
     for path in sorted((ROOT / "paxoskv").rglob("__init__.py")):
         guide = ast.get_docstring(ast.parse(path.read_bytes())) or ""
-        named = set(re.findall(r"`([a-z_]+)`", guide))
+        named = set(re.findall(r"`([a-z_][a-z0-9_]*)`", guide))
         modules = {one.stem for one in path.parent.glob("*.py")} | {
             one.parent.name for one in path.parent.glob("*/__init__.py")
         }

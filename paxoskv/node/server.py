@@ -220,8 +220,6 @@ class Node:
         service.proposals.who_lacks = handshake.who_lacks
         backups = Backups(service.reads, self._checkpointer.copy, supervisor.spawn)
         service.requests.add(backups.handlers, service.reads.may_copy)
-        if config.audit_writes:
-            service.requests.audit_writes()
         self._changes = self._member_changes(journal)
         self._ticker = self._make_ticker()
         self._clients = self._serve_clients(journal)
@@ -249,6 +247,8 @@ class Node:
     def _serve_clients(self, journal: Journal) -> Clients:
         """Return what has the connections of clients."""
         config, service = self._config, self.service
+        if config.audit_writes:
+            service.requests.audit_writes()
         clients = Clients(
             service.requests,
             service.watches,

@@ -97,7 +97,7 @@ def test_a_peer_that_dialled_the_client_port_hears_what_that_port_says() -> None
 
 def test_what_a_later_version_appends_to_a_card_is_ignored() -> None:
     """Nodes are upgraded one by one (P35)."""
-    assert decode_hello(protocol.encode(*FIELDS, "more", [1])) == HELLO
+    assert decode_hello(protocol.encode(*FIELDS, "", "more", [1])) == HELLO
 
 
 @pytest.mark.parametrize("version", [1, PEER_PROTOCOL + 1, -1, "1", None, 1 << 62])

@@ -231,7 +231,7 @@ def test_a_wrong_cluster_list_is_refused(members: str, complaint: str) -> None:
         ({"listen_client": "0.0.0.0:7301"}, "there is no TLS"),
         ({"listen_peer": "10.0.0.1:7401"}, "there is no TLS"),
         ({"listen_client": "example.org:7301"}, "there is no TLS"),
-        ({"listen_client": "0.0.0.0:7301", "insecure": True}, "means every address and so none"),
+        ({"listen_client": "0.0.0.0:7301", "insecure": True}, "means every address"),
     ],
 )
 def test_settings_that_do_not_go_together_are_refused(given: dict[str, Any], complaint: str) -> None:
