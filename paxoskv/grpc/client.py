@@ -11,6 +11,7 @@ from urllib.parse import unquote_to_bytes
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 from paxoskv.grpc.inbox import Inbox
+from paxoskv.grpc.pacer import Pacer
 from paxoskv.grpc.status import Code, RpcError
 
 MESSAGE_BYTES_MAX = 512 << 20
@@ -38,7 +39,7 @@ class Channel(http2.Connection["ClientCall"]):
     """A connection to a server, closed at the end of `async with`. metadata: headers to send with every call."""
 
     def __init__(self, scheme: bytes, authority: bytes) -> None:
-        super().__init__(b"")
+        super().__init__(b"", Pacer())
         self.metadata: dict[bytes, bytes] = {}
         self._origin = scheme, authority
         self._lost = asyncio.Event()
@@ -78,7 +79,7 @@ class Channel(http2.Connection["ClientCall"]):
                 raise RpcError(Code.INTERNAL, f"{path} did not send exactly one response")
             return response
 
-    def on_headers(self, stream: int, headers: hpack.Headers, is_last: int) -> None:
+    def on_headers(self, stream: int, headers: hpack.Headers, is_last: int, size: int) -> None:
         if (call := self.streams.get(stream)) is not None and (is_last or headers.get(b":status") != b"200"):
             call.on_trailers(headers)
 

@@ -11,7 +11,9 @@ Headers = Mapping[bytes, bytes]
 TABLE_BYTES_MAX = 4096
 LIST_BYTES_MAX = 16 << 10
 """The limit for the headers of one block, both encoded and decoded."""
+NAMES_MAX = 100
 _ENTRY_BYTES = 32
+_TWO_SIZES_BYTES = 6
 _CACHED_BLOCKS_MAX = 16
 
 _STATIC_TABLE = (  # appendix A
@@ -107,8 +109,8 @@ class Decoder:
                 name, value, size = table[index - 1]
             elif first >> 5 == 1:
                 capacity, at = _integer(block, at, 0x1F)
-                if headers or capacity > TABLE_BYTES_MAX:
-                    raise BadHeaders(f"the table size comes first in a block, and is at most {TABLE_BYTES_MAX}")
+                if headers or at > _TWO_SIZES_BYTES or capacity > TABLE_BYTES_MAX:
+                    raise BadHeaders(f"the table size comes first, at most twice, and is at most {TABLE_BYTES_MAX}")
                 changes_table |= capacity != self._capacity
                 self._capacity = capacity
                 self._evict()
@@ -127,6 +129,8 @@ class Decoder:
             list_bytes += size
             if list_bytes > LIST_BYTES_MAX:
                 raise BadHeaders(f"the headers have more than {LIST_BYTES_MAX} bytes")
+        if len(headers) > NAMES_MAX:
+            raise BadHeaders(f"a block has more than {NAMES_MAX} headers")
         if changes_table or len(self._cached) >= _CACHED_BLOCKS_MAX:
             self._cached.clear()
         else:

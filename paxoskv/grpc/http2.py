@@ -7,9 +7,11 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
 from struct import Struct
+from time import perf_counter
 from typing import Generic, TypeVar, cast
 
 from paxoskv.grpc import hpack
+from paxoskv.grpc.pacer import Pacer
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
@@ -84,9 +86,10 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
 
     streams: the open ones, by id. last_stream: the highest id so far. window: how many bytes the peer allows us to send
     on the connection. stream_window: the same for a new stream. closed_because: None while the connection is open.
+    blocked_bytes: of the messages that have not been sent completely.
     """
 
-    def __init__(self, expected_preface: bytes) -> None:
+    def __init__(self, expected_preface: bytes, pacer: Pacer) -> None:
         self.streams: dict[int, S] = {}
         self.last_stream = 0
         self.window = self.stream_window = WINDOW_DEFAULT
@@ -94,6 +97,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         self.has_settings = False
         self.messages_sent = 0
         self.loop = asyncio.get_running_loop()
+        self._pacer = pacer
         self._preface = expected_preface
         self._decoder = hpack.Decoder()
         self._input = b""
@@ -105,12 +109,12 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         self._output_bytes = 0
         self._is_paused = self._has_sent_goaway = False
         self._blocked: dict[S, deque[memoryview | Callable[[], None]]] = {}
-        self._blocked_bytes = 0
+        self.blocked_bytes = 0
         self._held: dict[S, list[Callable[[], object]]] = {}
 
     @abstractmethod
-    def on_headers(self, stream: int, headers: hpack.Headers, is_last: int) -> None:
-        """A complete header block arrived. Raises: Violation."""
+    def on_headers(self, stream: int, headers: hpack.Headers, is_last: int, size: int) -> None:
+        """A complete header block of `size` bytes arrived. Raises: Violation."""
 
     # The transport
 
@@ -172,21 +176,28 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
 
     def _read(self) -> None:
         """Handle one turn's worth of the input. The socket is not read while input is left."""
+        began_s = perf_counter()
+        is_done = self._pacer.has_time and self._handle_input()
+        self._pacer.spend(perf_counter() - began_s)
+        if self.transport.is_closing():
+            return
+        if is_done != self._is_reading:
+            self._is_reading = is_done
+            (self.transport.resume_reading if is_done else self.transport.pause_reading)()
+        if not is_done:
+            self._pacer.defer(self._read)
+
+    def _handle_input(self) -> bool:
+        is_done = True
         try:
             is_done = self._read_frames()
         except Violation as violation:
             self.close(str(violation), violation.code)
         except hpack.BadHeaders as error:
             self.close(str(error), COMPRESSION_ERROR)
-        if self.transport.is_closing():
-            return
         if self._blocked or self._held:
             self._unblock()
-        if is_done != self._is_reading:
-            self._is_reading = is_done
-            (self.transport.resume_reading if is_done else self.transport.pause_reading)()
-        if not is_done:
-            self.loop.call_soon(self._read)
+        return is_done
 
     def _read_frames(self) -> bool:
         """Return whether all complete frames were handled."""
@@ -197,7 +208,8 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
             word, flags, number = unpack(data, at)
             size, kind = word >> 8, word & 0xFF
             if size > FRAME_BYTES_MAX:
-                raise Violation(FRAME_SIZE_ERROR, f"a frame has {size} bytes: at most {FRAME_BYTES_MAX} are allowed")
+                reason = f"a frame has {size} bytes: at most {FRAME_BYTES_MAX} are allowed"
+                raise Violation(FRAME_SIZE_ERROR, reason if self.has_settings else "the other side speaks no HTTP/2")
             after = at + 9 + size
             if after > end:
                 break
@@ -210,7 +222,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
             elif kind == DATA and size and flags <= END_STREAM and number in streams:
                 streams[number].on_data(payload, flags)
             elif kind == HEADERS and flags | END_STREAM == END_HEADERS | END_STREAM:
-                self.on_headers(number & WINDOW_MAX, self._decoder.decode(payload), flags & END_STREAM)
+                self.on_headers(number & WINDOW_MAX, self._decoder.decode(payload), flags & END_STREAM, size)
             else:
                 self._on_frame(kind, flags, number & WINDOW_MAX, payload)
         self._input = data[at:]
@@ -244,7 +256,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
             raise Violation(ENHANCE_YOUR_CALM, f"the headers have more than {hpack.LIST_BYTES_MAX} bytes")
         self._unfinished = None if flags & END_HEADERS else (stream, flags, block)
         if flags & END_HEADERS:
-            self.on_headers(stream, self._decoder.decode(block), flags & END_STREAM)
+            self.on_headers(stream, self._decoder.decode(block), flags & END_STREAM, len(block))
 
     def _on_frame(self, kind: int, flags: int, number: int, payload: bytes) -> None:
         if len(payload) != _PAYLOAD_BYTES.get(kind, len(payload)):
@@ -346,9 +358,13 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         self.messages_sent += 1
         data = MESSAGE_HEAD.pack(0, len(message)) + message
         rest = memoryview(data) if stream in self._blocked else self._send_allowed(stream, memoryview(data))
-        if rest:
+        if rest and not self.transport.is_closing():
             self._blocked.setdefault(stream, deque()).append(rest)
-            self._blocked_bytes += len(rest)
+            self.count_blocked(len(data))
+
+    def count_blocked(self, more_bytes: int) -> None:
+        """Count a message that begins or ceases to wait. All of it stays in memory until its last byte is sent."""
+        self.blocked_bytes += more_bytes
 
     def after_messages(self, stream: S, work: Callable[[], None]) -> None:
         """Call `work` when the messages of a stream have been sent."""
@@ -361,7 +377,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         """Whether a message for a stream would begin to leave at once."""
         if self._is_paused or self._output_bytes >= TURN_WRITE_BYTES_MAX or self.window <= 0:
             return False
-        return not self._blocked or (stream not in self._blocked and self._blocked_bytes < BLOCKED_BYTES_MAX)
+        return not self._blocked or (stream not in self._blocked and self.blocked_bytes < BLOCKED_BYTES_MAX)
 
     def hold(self, stream: S, work: Callable[[], object]) -> None:
         """Call `work` when a stream that is not writable becomes so. It is never called if the stream closes first."""
@@ -380,7 +396,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
             return
         if self._blocked:
             queued = self._blocked.pop(stream, ())
-            self._blocked_bytes -= sum(len(part) for part in queued if isinstance(part, memoryview))
+            self.count_blocked(-sum(_whole_bytes(part) for part in queued if isinstance(part, memoryview)))
         if self._held:
             self._held.pop(stream, None)
         stream.on_closed(reason)
@@ -427,12 +443,15 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
             if not isinstance(part, memoryview):
                 part()
                 continue
-            rest = self._send_allowed(stream, part)
-            self._blocked_bytes -= len(part) - len(rest)
-            if rest:
+            if rest := self._send_allowed(stream, part):
                 queue.appendleft(rest)
                 self._blocked[stream] = queue  # behind the others, so that streams take turns
                 return
+            self.count_blocked(-_whole_bytes(part))
+
+
+def _whole_bytes(part: memoryview) -> int:
+    return len(memoryview(part.obj))
 
 
 def _unpadded(payload: bytes, flags: int, skipped: int) -> bytes:

@@ -8,9 +8,6 @@ from collections.abc import Callable
 from paxoskv.grpc.http2 import MESSAGE_HEAD
 from paxoskv.grpc.status import Code, RpcError
 
-_TURN_MESSAGES_MAX = 64
-_TURN_BYTES_MAX = 64 << 10
-
 
 class Inbox:
     """The received bytes of a stream that nobody has read yet.
@@ -24,7 +21,6 @@ class Inbox:
         self._bytes_max = message_bytes_max
         self._on_read = on_read
         self._waiter: asyncio.Future[None] | None = None
-        self._turn_bytes = 0
 
     def add(self, data: bytes, is_last: bool) -> None:
         """Take the payload of a frame."""
@@ -53,13 +49,9 @@ class Inbox:
 
     async def receive(self) -> bytes | None:
         """Wait for the next message. Return None after the last one. Raises: RpcError."""
-        if self._turn_bytes >= _TURN_BYTES_MAX:
-            self._turn_bytes = 0
-            await asyncio.sleep(0)
         while (message := self.take()) is None and not self.has_ended:
             self._waiter = asyncio.get_running_loop().create_future()
             await self._waiter
         if message is None and self.buffer:
             raise RpcError(Code.INTERNAL, "grpc: the stream ends in the middle of a message")
-        self._turn_bytes += len(message or b"") + _TURN_BYTES_MAX // _TURN_MESSAGES_MAX
         return message

@@ -14,7 +14,7 @@ from paxoskv.untrusted import shown
 
 _SLICE_BYTES = 16 << 10
 _RANGES = {int: range(-(1 << 63), 1 << 63), UInt64: range(1 << 64), UInt32: range(1 << 32)}
-_ENUM_RANGE = range(-(1 << 31), 1 << 31)
+_SURROGATE = re.compile(r"[\ud800-\udfff]")
 _DIGITS = re.compile(r"-?[0-9]{1,20}")
 _EXPECTED = {bytes: "a string in base64", str: "a string", bool: "true or false"}
 
@@ -64,7 +64,7 @@ def _written(field: Field, value: Any) -> Any:
         return str(value)
     if field.is_message:
         return to_json(value)
-    return field.type(value).name if isinstance(kind, EnumType) else value
+    return next((one.name for one in field.type if one == value), value) if isinstance(kind, EnumType) else value
 
 
 def from_json(cls: type[M], document: Any, depth: int = 1) -> M:
@@ -105,7 +105,7 @@ def _read(field: Field, raw: Any, depth: int) -> Any:
         except ValueError as error:
             raise BadMessage(f"{field.name} is not base64: {error}") from None
     if kind in _EXPECTED:
-        if type(raw) is kind:
+        if type(raw) is kind and not (kind is str and _SURROGATE.search(raw)):
             return raw
         raise BadMessage(f"{field.name} is {_EXPECTED[kind]}, not {shown(raw)}")
     names = getattr(kind, "__members__", {})
@@ -113,6 +113,6 @@ def _read(field: Field, raw: Any, depth: int) -> Any:
         return names[raw]
     if (type(raw) is str and _DIGITS.fullmatch(raw)) or (type(raw) is float and raw.is_integer()):
         raw = int(raw)
-    if type(raw) is int and raw in _RANGES.get(kind, _ENUM_RANGE):
+    if type(raw) is int and raw in _RANGES.get(kind, _RANGES[int]):
         return raw
     raise BadMessage(f"{field.name} is {' or '.join(names) or 'an integer of 64 bits'}, not {shown(raw)}")

@@ -13,6 +13,7 @@ from urllib.parse import quote
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, Violation, frame
 from paxoskv.grpc.inbox import Inbox
+from paxoskv.grpc.pacer import Pacer
 from paxoskv.grpc.status import Code, RpcError
 
 MESSAGE_BYTES_MAX = 2 << 20
@@ -21,13 +22,22 @@ STREAMS_MAX = 4096
 CONNECTION_BYTES_MAX = 128 << 20
 SERVER_BYTES_MAX = 512 << 20
 """Bytes of open requests, on one connection and on all of them together (P33)."""
+RESERVED_BYTES = 256 << 10
+"""Each connection may use this much even when others have used up the limit of the server."""
+SERVER_BLOCKED_BYTES_MAX = 1 << 30
+"""Bytes of responses that wait for their clients. Beyond that, the client with the most is disconnected (H5)."""
 HANDSHAKE_S = 15.0
 STUCK_S = 60.0
 """A client that reads nothing for this long, while answers wait for it, is disconnected (H5)."""
 
+_CALL_BYTES = 4 << 10
+_MESSAGE_S, _BYTE_S = 30e-6, 0.3e-6
+"""Estimates: the memory of an open call, and the time that a handler needs for a request of a stream."""
 _WINDOW_STEP = 64 << 10
 _STREAM_WINDOW = MESSAGE_BYTES_MAX + 2 * _WINDOW_STEP
 """Every message fits, also while one step of the window has not been returned yet."""
+_SMALL_BYTES = 1 << 10
+"""A call's only request or response of at most this size needs no check: `_CALL_BYTES` includes it."""
 _STATUS_CHARS_MAX = 500
 _UNQUOTED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 
@@ -52,7 +62,8 @@ class Server:
         self.dispatch = dispatch
         self.streaming = streaming
         self.connections: dict[ServerConnection, None] = {}
-        self.request_bytes = 0
+        self.pacer = Pacer()
+        self.request_bytes = self.blocked_bytes = 0
         self.is_leaving = False
 
     def go_away(self, reason: str) -> None:
@@ -71,7 +82,7 @@ class ServerConnection(http2.Connection["ServerCall"]):
     """The connection of one client. peername: its address. certificate: its verified one, if it has shown any."""
 
     def __init__(self, server: Server) -> None:
-        super().__init__(http2.PREFACE)
+        super().__init__(http2.PREFACE, server.pacer)
         self.server = server
         self.request_bytes = 0
         self._timer = self.loop.call_later(HANDSHAKE_S, self._check_handshake)
@@ -104,6 +115,14 @@ class ServerConnection(http2.Connection["ServerCall"]):
         if self.closed_because is None:
             self._timer.cancel()
 
+    def count_blocked(self, more_bytes: int) -> None:
+        server = self.server
+        if more_bytes > 0 and server.blocked_bytes > SERVER_BLOCKED_BYTES_MAX:
+            # Unlike `close`, this cancels the calls in the next turn, not in the middle of whatever is sending now.
+            max(server.connections, key=lambda connection: connection.blocked_bytes).transport.abort()
+        super().count_blocked(more_bytes)
+        server.blocked_bytes += more_bytes
+
     def _abort_when_stuck(self) -> None:
         self._timer.cancel()
         self._timer = self.loop.call_later(STUCK_S, self.transport.abort)
@@ -116,7 +135,7 @@ class ServerConnection(http2.Connection["ServerCall"]):
     def last_accepted(self) -> int:
         return self.last_stream
 
-    def on_headers(self, stream: int, headers: hpack.Headers, is_last: int) -> None:
+    def on_headers(self, stream: int, headers: hpack.Headers, is_last: int, size: int) -> None:
         if not stream & 1:
             raise Violation(http2.PROTOCOL_ERROR, f"a client cannot open stream {stream}")
         if stream <= self.last_stream:
@@ -127,9 +146,8 @@ class ServerConnection(http2.Connection["ServerCall"]):
             self.count_overhead()
             self.reset(call, http2.REFUSED_STREAM, "too many streams")
         elif headers.get(b":method") != b"POST" or headers.get(b"content-type", b"")[:16] != b"application/grpc":
-            self.count_overhead()
             call.fail(RpcError(Code.INTERNAL, "only gRPC is served over HTTP/2: use HTTP/1.1 for the rest"), b"415")
-        else:
+        elif call.charge(_CALL_BYTES + size):
             if (path := headers.get(b":path", b"")) in self.server.streaming:
                 call.begin_streaming(path)
             if is_last:
@@ -139,7 +157,7 @@ class ServerConnection(http2.Connection["ServerCall"]):
 class ServerCall(http2.Stream):
     """One call. It ends with `finish`, `end` or `fail`; after that, or once the client has gone, nothing is sent.
 
-    metadata: the headers of the request. on_cancel: called if the client gives up first.
+    metadata: the headers of the request. on_cancel: called if the call ends before its handler ends it.
     """
 
     __slots__ = (
@@ -175,33 +193,51 @@ class ServerCall(http2.Stream):
 
     async def receive(self) -> bytes | None:
         """Wait for the next request. Return None after the last one. Raises: RpcError."""
-        return None if self._inbox is None else await self._inbox.receive()
+        if self._inbox is None or (request := await self._inbox.receive()) is None:
+            return None
+        await self.peer.server.pacer.reserve(_MESSAGE_S + len(request) * _BYTE_S)
+        return request
 
     def take(self) -> bytes | None:
-        """Return the next request if it is there already. Raises: RpcError."""
-        return None if self._inbox is None else self._inbox.take()
+        """Return the next request if it is there already, and this turn has time for it. Raises: RpcError."""
+        pacer = self.peer.server.pacer
+        if self._inbox is None or not pacer.has_time or (request := self._inbox.take()) is None:
+            return None
+        pacer.spend(_MESSAGE_S + len(request) * _BYTE_S)
+        return request
+
+    def charge(self, size: int) -> bool:
+        """Count memory that the call holds. If it is too much, cancel the call and return False."""
+        peer = self.peer
+        self._charged_bytes += size
+        peer.request_bytes += size
+        peer.server.request_bytes += size
+        is_full = peer.server.request_bytes > SERVER_BYTES_MAX
+        if peer.request_bytes <= (RESERVED_BYTES if is_full else CONNECTION_BYTES_MAX):
+            return True
+        on_cancel = self.on_cancel
+        self.fail(RpcError(Code.RESOURCE_EXHAUSTED, "grpc: too many bytes of requests are open: try again"))
+        if on_cancel is not None:
+            on_cancel()
+        return False
 
     def on_data(self, data: bytes, is_last: int) -> None:
-        peer, server, size = self.peer, self.peer.server, len(data)
+        size = len(data)
         if self._has_request_ended:
             raise Violation(http2.STREAM_CLOSED, f"data follows the end of stream {self.id}")
         self._has_request_ended = is_last != 0
         if not self.is_open:
             return
-        self._charged_bytes += size
-        peer.request_bytes += size
-        server.request_bytes += size
-        if peer.request_bytes > CONNECTION_BYTES_MAX or server.request_bytes > SERVER_BYTES_MAX:
-            self.fail(RpcError(Code.RESOURCE_EXHAUSTED, "grpc: too many bytes of requests are open: try again"))
-        elif is_last and self._inbox is None and size >= 5 and _message_head(data) == (0, size - 5):
-            server.dispatch(self, self.metadata.get(b":path", b""), data[5:])
-        else:
+        if is_last and self._inbox is None and size >= 5 and _message_head(data) == (0, size - 5):
+            if size <= _SMALL_BYTES or self.charge(size):
+                self.peer.server.dispatch(self, self.metadata.get(b":path", b""), data[5:])
+        elif self.charge(size):
             self._collect(data)
 
     def _collect(self, data: bytes) -> None:
-        if self._charged_bytes + self._unreturned_bytes > _STREAM_WINDOW:
-            raise Violation(http2.FLOW_CONTROL_ERROR, f"stream {self.id} exceeds its window")
         inbox = self._inbox = self._inbox or Inbox(MESSAGE_BYTES_MAX, lambda size: None)
+        if len(inbox.buffer) + len(data) + self._unreturned_bytes > _STREAM_WINDOW:
+            raise Violation(http2.FLOW_CONTROL_ERROR, f"stream {self.id} exceeds its window")
         inbox.add(data, self._has_request_ended)
         if self._is_dispatched:
             return
@@ -232,6 +268,9 @@ class ServerCall(http2.Stream):
 
     def on_closed(self, reason: str) -> None:
         self._release(self._charged_bytes)
+        if self._inbox is not None:
+            self._inbox.buffer.clear()
+            self._inbox.add(b"", True)
         on_cancel = self.on_cancel if self.is_open else None
         self.is_open, self.on_cancel, self._inbox = False, None, None
         if on_cancel is not None:
@@ -261,8 +300,9 @@ class ServerCall(http2.Stream):
     def finish(self, message: bytes) -> None:
         """Send the only response, and end the call."""
         peer, stream, size = self.peer, self.id, len(message) + 5
-        fits = size <= FRAME_BYTES_MAX and size <= self.window and size <= peer.window
-        if not (fits and self.is_open and self._has_request_ended):
+        has_room = size <= _SMALL_BYTES or (size <= FRAME_BYTES_MAX and peer.is_writable())
+        fits = has_room and size <= self.window and size <= peer.window
+        if not (fits and self.is_open and self._has_request_ended) or self._has_answered:
             self.send(message)
             self.end()
             return
@@ -271,8 +311,9 @@ class ServerCall(http2.Stream):
         peer.write(head + message + _after_message(_OK_HEAD, stream, _OK_BLOCK))
         peer.window -= size
         peer.messages_sent += 1
-        self.is_open = False
-        peer.drop(self, "")
+        self.is_open, self.on_cancel = False, None
+        self._release(self._charged_bytes)
+        del peer.streams[stream]
 
     def end(self) -> None:
         """End the call with success."""
@@ -290,6 +331,7 @@ class ServerCall(http2.Stream):
             self.peer.after_messages(self, partial(self._send_trailers, hpack.encode(headers | trailers)))
 
     def _send_trailers(self, block: bytes) -> None:
+        self.peer.messages_sent += 1
         self.peer.write(frame(HEADERS, END_HEADERS | END_STREAM, self.id, block))
         if self._has_request_ended:
             self.peer.drop(self, "")

@@ -18,11 +18,12 @@ from unittest import mock
 from paxoskv.net.stream import FrameStream
 from scripts.fuzz.clients import CLIENTS
 from scripts.fuzz.decoders import DECODERS
+from scripts.fuzz.grpc import GRPC
 from scripts.fuzz.noise import Noise
 from scripts.fuzz.ports import PORTS
 from scripts.fuzz.target import Tally, Target
 
-TARGETS: tuple[Target, ...] = (*DECODERS, *PORTS, *CLIENTS)
+TARGETS: tuple[Target, ...] = (*DECODERS, *GRPC, *PORTS, *CLIENTS)
 BATCHES_PER_JOB = 10
 
 
