@@ -101,6 +101,10 @@ class LeaseNotFound(Refused):
     """There is no such lease: it expired, was revoked, or never was. Grant another one."""
 
 
+class LeaseExists(Refused):
+    """A lease with the chosen number already exists."""
+
+
 class TooManyLeases(Refused):
     """The store has no room for another lease until one expires or is revoked."""
 

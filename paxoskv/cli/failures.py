@@ -49,6 +49,7 @@ _KINDS: tuple[tuple[type[Exception], int, str], ...] = (
     (errors.Compacted, NOT_MET, "compacted"),
     (errors.FutureRevision, NOT_MET, "future_revision"),
     (errors.LeaseNotFound, NOT_MET, "lease_not_found"),
+    (errors.LeaseExists, NOT_MET, "lease_exists"),
     (errors.NotANumber, NOT_MET, "not_a_number"),
     (errors.NumberOverflow, NOT_MET, "number_overflow"),
     (errors.PermissionDenied, DENIED, "permission_denied"),

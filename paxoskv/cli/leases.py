@@ -35,10 +35,12 @@ def lease_command() -> None:
 
 @lease_command.command("grant", short_help="Make a lease, and print its ID.")
 @click.argument("ttl_s", type=Seconds(0.001, TTL_S_MAX), metavar="TTL_S")
+@click.option("--id", "lease", type=click.IntRange(min=1), metavar="ID", help="Use this ID; it must be free.")
+@click.option("--shared", is_flag=True, help="Let every user use it who may write all its keys.")
 @client_options()
-def grant_command(client: ClientOptions, ttl_s: float) -> int:
+def grant_command(client: ClientOptions, ttl_s: float, lease: int | None, shared: bool) -> int:
     """Make a lease that ends after TTL_S seconds unless it is kept alive, and print its ID."""
-    result = perform(client, lambda kv: kv.grant(ttl_s))
+    result = perform(client, lambda kv: kv.grant(ttl_s, id=lease or 0, shared=shared))
     if client.as_json:
         print_document({"lease": result.lease, "ttl_s": result.ttl_s, **place(result)})
     else:
@@ -133,7 +135,7 @@ def ttl_command(client: ClientOptions, lease: int, keys: bool) -> int:
 @lease_command.command("list")
 @client_options()
 def list_command(client: ClientOptions) -> int:
-    """Print all leases, the oldest first."""
+    """Print all leases, in the order of their IDs."""
 
     async def work(kv: Client) -> list[LeaseInfo]:
         return [info async for info in kv.leases()]

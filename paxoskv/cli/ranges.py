@@ -13,6 +13,7 @@ from paxoskv.cli.failures import DONE
 from paxoskv.cli.options import ClientOptions, base64_option, client_options, end_option, read_options, to_bytes
 from paxoskv.cli.output import age, entry_document, place, print_document, print_entries
 from paxoskv.client import Client, Continuation, RangeResult
+from paxoskv.client.ops import ORDERS
 
 PAGE_ENTRIES = 1000
 
@@ -34,6 +35,7 @@ class _Wish:
 @click.argument("key", metavar="PREFIX")
 @end_option
 @click.option("--limit", type=click.IntRange(min=1), default=None, help="Print at most so many keys (all).")
+@click.option("--sort-by", type=click.Choice(ORDERS), help="Sort by this field; JSON also has the total count.")
 @click.option("--descending", is_flag=True, help="The last keys first.")
 @click.option("--keys-only", is_flag=True, help="Print no values.")
 @click.option("--count", "is_count", is_flag=True, help="Print only how many keys there are.")
@@ -56,6 +58,7 @@ def range_command(
     descending: bool,
     keys_only: bool,
     min_revision: int | None,
+    sort_by: str | None,
     **others: Any,
 ) -> int:
     """Print the keys that begin with PREFIX and their values, in order of the keys: KEY, a tab, VALUE.
@@ -66,14 +69,19 @@ def range_command(
       paxoskv range config/
       paxoskv range a --end c                     from a up to c, that one excluded
       paxoskv range log/ --descending --limit 1   the last one
+      paxoskv range jobs/ --sort-by created       the oldest first
       paxoskv range jobs/ --count
       paxoskv range "" --revision 17              everything, as it was then
     """
     where = _where(key, end, is_base64)
     which = {**others, "created": (created_since or 0, 0), "modified": (modified_since or 0, 0)}
     if is_count:
-        _refuse_with_count(limit, descending, keys_only, after, min_revision)
+        _refuse_with_count(limit, descending, keys_only, after, min_revision, sort_by)
         return _count(client, where, which)
+    if sort_by is not None:
+        if after is not None or min_revision is not None:
+            raise click.UsageError("--sort-by cannot be used with --after or --min-revision.")
+        return _sorted(client, keys_only, by=sort_by, limit=limit or 0, descending=descending, **where, **which)
     last = None if after is None else to_bytes(after, is_base64)
     wish = _Wish(where, which, last, limit, descending, keys_only, min_revision)
     document = perform(client, lambda kv: _read(kv, wish, client.as_json))
@@ -100,6 +108,17 @@ def _count(client: ClientOptions, where: dict[str, Any], which: dict[str, Any]) 
         print_document({"count": result.keys, **place(result)})
     else:
         click.echo(result.keys)
+    return DONE
+
+
+def _sorted(client: ClientOptions, keys_only: bool, **arguments: Any) -> int:
+    result = perform(client, lambda kv: kv.sorted_range(keys_only=keys_only, **arguments))
+    if client.as_json:
+        entries = [entry_document(entry, keys_only) for entry in result.entries]
+        counts = {"count": len(entries), "total": result.total, "more": result.more}
+        print_document({"entries": entries, **counts, **place(result)})
+    else:
+        print_entries(result.entries, keys_only)
     return DONE
 
 

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from paxoskv.client.results import Ballot, Entry, LeaseInfo, LeaseNumber
 from paxoskv.errors import (
     FutureRevision,
+    LeaseExists,
     LeaseNotFound,
     NotANumber,
     NumberOverflow,
@@ -114,7 +115,8 @@ def grant_answer(answer: tuple[Any, ...]) -> WriteAnswer:
     """A write answer; when applied, its reply goes on with the id of a lease and its time to live."""
     ballot, reply = write_answer(answer)
     if reply[0] == replies.APPLIED:
-        _numbers(_at_least(reply, 5)[3:5])
+        number(_at_least(reply, 5)[4])
+        lease_number(reply[3])
     return ballot, reply
 
 
@@ -348,7 +350,7 @@ REFUSALS: dict[int, tuple[type[Refused | TooLarge], str]] = {
     replies.DENIED: (PermissionDenied, "no role of the user allows that, or nobody has logged in"),
     replies.NO_SUCH_USER: (Refused, "there is no such user, or no such role"),
     replies.ALREADY_EXISTS: (Refused, "a user or a role of that name exists"),
-    replies.LEASE_EXISTS: (Refused, "a lease with that number exists"),
+    replies.LEASE_EXISTS: (LeaseExists, "a lease with that number already exists"),
     replies.KEY_NOT_FOUND: (Refused, "the key does not exist"),
     replies.FUTURE_REVISION: (FutureRevision, "the revision does not exist yet"),
 }

@@ -68,6 +68,9 @@ def to_items(what: str, expected: str, given: Iterable[T], is_item: Callable[[T]
     raise TypeError(f"{what} must be {expected}, not {shown(given)}")
 
 
+Revisions = tuple[int, int]
+"""The first and the last of some revisions, both included; 0 as the last: no end."""
+
 UNBOUNDED = b""
 """As the end of an interval: the end of all keys."""
 
@@ -130,6 +133,14 @@ def to_revision(what: str, given: int) -> int:
     if not 0 <= to_int(what, given) <= NUMBER_MAX:
         raise BadRequest(f"the {what} is {shown(given)}: revisions are numbers from 0 to 2**63 - 1")
     return given
+
+
+def to_bounds(what: str, given: Revisions) -> Revisions:
+    """Return the first and the last revision of a filter. Raises: TypeError, BadRequest."""
+    if not isinstance(given, (tuple, list)) or len(given) != 2:
+        raise TypeError(f"{what} must be a pair, the first and the last revision, not {shown(given)}")
+    first, last = given
+    return to_revision("bound of revisions", first), to_revision("bound of revisions", last)
 
 
 def to_limit(given: int) -> int:

@@ -114,7 +114,7 @@ class Lease:
 
     @property
     def id(self) -> int:
-        """The number of the lease, never used again."""
+        """The number of the lease."""
         return LeaseNumber(self._entered().id)
 
     @property

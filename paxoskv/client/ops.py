@@ -19,12 +19,22 @@ its value holds, "!=" neither.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 
-from paxoskv.client.arguments import Interval, interval, to_bytes, to_key, to_limit, to_revision, to_signed
+from paxoskv.client.arguments import (
+    Interval,
+    Revisions,
+    interval,
+    to_bounds,
+    to_bytes,
+    to_key,
+    to_limit,
+    to_revision,
+    to_signed,
+)
 from paxoskv.client.calls.base import LeaseLike, Text, attachment, lease_id
 from paxoskv.client.outcomes import Deleted, Page, Written
-from paxoskv.client.results import Entry, TxnResult
+from paxoskv.client.results import Entry, SortedResult, TxnResult
 from paxoskv.client.steps import Guard, Operation, put_options, range_options, to_compares, to_operations
 from paxoskv.errors import BadRequest, TooLarge
 from paxoskv.kv import operations
@@ -37,6 +47,7 @@ __all__ = [
     "Deleted",
     "Interval",
     "Operation",
+    "Order",
     "Page",
     "Relation",
     "Written",
@@ -54,10 +65,15 @@ __all__ = [
     "present",
     "put",
     "range",
+    "sorted_range",
     "txn",
     "value",
     "version",
 ]
+
+Order = Literal["key", "version", "created", "modified", "value"]
+ORDERS = get_args(Order)
+"""Fields of an entry; the place of each is its number in the log."""
 
 Relation = Literal["=", "!=", "<", ">"]
 _RELATIONS = {
@@ -87,7 +103,7 @@ def put(
     attached, expiry = attachment(lease, ttl_s)
     options = expiry | put_options(keep_lease, if_absent, if_present, previous)
     if not options:
-        return Operation((operations.PUT, name, content, attached))
+        return Operation(operations.put(name, content, attached))
     return Operation((operations.PUT_WITH, name, content, attached, options))
 
 
@@ -139,6 +155,26 @@ def range(
     """Read the keys of a range, at most `limit`; 0: as many as one reply may hold."""
     options = range_options(descending, keys_only) | bool(count_only) * operations.COUNT_ONLY
     return Operation((operations.RANGE, *interval(prefix, start, end), to_limit(limit), options))
+
+
+def sorted_range(
+    prefix: Text | None = None,
+    *,
+    start: Text | None = None,
+    end: Text | None = None,
+    by: Order = "key",
+    limit: int = 0,
+    descending: bool = False,
+    keys_only: bool = False,
+    created: Revisions = (0, 0),
+    modified: Revisions = (0, 0),
+) -> Operation[SortedResult]:
+    """Read a range as `sorted_range` of the client does. If it is too large for a reply, the transaction is refused."""
+    if by not in ORDERS:
+        raise BadRequest(f"cannot sort by {shown(by)}: choose {', '.join(ORDERS)}")
+    how = to_limit(limit), range_options(descending, keys_only), ORDERS.index(by)
+    bounds = *to_bounds("modified", modified), *to_bounds("created", created)
+    return Operation((operations.RANGE_WITH, *interval(prefix, start, end), *how, *bounds))
 
 
 def txn(

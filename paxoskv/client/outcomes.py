@@ -6,7 +6,7 @@ from itertools import repeat
 from typing import Any, NamedTuple
 
 from paxoskv.client import answers
-from paxoskv.client.results import Ballot, Entry, TxnResult
+from paxoskv.client.results import Ballot, Entry, SortedResult, TxnResult
 from paxoskv.kv import operations
 from paxoskv.kv.operations import Operation
 from paxoskv.net.checks import items, number
@@ -76,6 +76,9 @@ def _result(operation: Operation, raw: Any, scope: bytes, place: Place) -> Any:
         case operations.RANGE:
             count, more, records = items(raw, 3)
             return Page(number(count), bool(number(more)), _entries(records, scope))
+        case operations.RANGE_WITH:
+            total, more, records = items(raw, 3)
+            return SortedResult(_entries(records, scope), number(total), bool(number(more)), *place)
         case operations.TXN:
             return carried_out(operation, raw, scope, place)
         case _:

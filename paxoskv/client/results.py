@@ -212,6 +212,20 @@ class RangeResult(NamedTuple):
         return self.continuation is not None
 
 
+class SortedResult(NamedTuple):
+    """A sorted range, read at one revision.
+
+    total: keys in the range, whatever the limit and the filters. more: the limit left entries out.
+    """
+
+    entries: tuple[Entry, ...]
+    total: int
+    more: bool
+    revision: int
+    slot: int
+    ballot: Ballot
+
+
 class CountOfKeys(NamedTuple):
     """keys: how many there are in a range, the number that `key_count` tells as well."""
 
@@ -247,7 +261,7 @@ class LeaseNumber(int):
 class GrantResult(NamedTuple):
     """A lease was granted; it can be given wherever a lease is taken: `put("key", "value", lease=kv.grant(60))`.
 
-    lease: the id of the new lease, never used again. ttl_s: how long it lives unless it is kept alive.
+    lease: the id of the new lease. ttl_s: how long it lives unless it is kept alive.
     """
 
     lease: int

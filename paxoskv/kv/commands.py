@@ -228,8 +228,10 @@ def write(session: int, seq: int, acked: int, operation: Operation) -> bytes:
     return pack((operation[0], session, seq, acked, *operation[1:]))
 
 
-def grant(session: int, seq: int, acked: int, ttl_ms: int) -> bytes:
+def grant(session: int, seq: int, acked: int, ttl_ms: int, lease: int = 0, options: int = 0) -> bytes:
     """Ask for a lease that lives for `ttl_ms` of log time unless it is renewed; its id comes with the reply."""
+    if lease or options:
+        return pack((GRANT_WITH, session, seq, acked, ttl_ms, lease, options))
     return pack((GRANT, session, seq, acked, ttl_ms))
 
 

@@ -202,7 +202,7 @@ def argument(operation: Operation, name: str) -> Any:
 
 def put(key: bytes, value: bytes, lease: int = 0) -> Operation:
     """Set `key` to `value`, attached to a lease or, with 0, to none."""
-    return PUT, key, value, lease
+    return (PUT, key, value, lease) if lease <= NUMBER_MAX else (PUT_WITH, key, value, lease, 0)
 
 
 def delete(key: bytes) -> Operation:

@@ -13,7 +13,13 @@ from heapq import merge, nlargest, nsmallest
 from itertools import accumulate, islice
 from typing import Any, NamedTuple, TypeVar
 
-from paxoskv.kv.operations import BY_CREATED, BY_KEY, BY_MODIFIED, BY_VALUE, BY_VERSION
+from paxoskv.kv.operations import (
+    BY_CREATED,
+    BY_KEY,
+    BY_MODIFIED,
+    BY_VALUE,
+    BY_VERSION,
+)
 from paxoskv.kv.records import (
     CREATED,
     HEADER_BYTES,

@@ -168,6 +168,9 @@ PREVIOUS = 1
 NO_PUT = 2
 NO_DELETE = 4
 
+ORDER_SHIFT = 16
+"""The options of a RANGE have its order (BY_KEY...) above so many bits. See `Page` in `paxoskv.kv.queries`."""
+
 OK = 0
 BAD_REQUEST = 1
 """The client is wrong: nothing was done, and nothing will be however often it tries."""

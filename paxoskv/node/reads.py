@@ -8,7 +8,7 @@ from typing import Any
 from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import COUNT_ONLY, DESCENDING, KEYS_ONLY
+from paxoskv.kv.operations import BY_VALUE, COUNT_ONLY, DESCENDING, KEYS_ONLY
 from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX, Page, Query, Shape
 from paxoskv.kv.records import VALUE, is_deadline
 from paxoskv.kv.rights import READ
@@ -148,7 +148,8 @@ class Reads:
         if max(len(blob(start)), len(blob(end))) > self._limits.key_bytes_max + 1:
             waiter.fail(protocol.TOO_LARGE, f"a bound of a range has at most {self._limits.key_bytes_max} bytes", 0)
             return None
-        if number(options) > DESCENDING | KEYS_ONLY | COUNT_ONLY:
+        order, options = divmod(number(options), 1 << protocol.ORDER_SHIFT)
+        if options > DESCENDING | KEYS_ONLY | COUNT_ONLY or order > BY_VALUE:
             waiter.fail(protocol.BAD_REQUEST, f"unknown options {options}: is the client newer?", 0)
             return None
         modified_min, modified_max, created_min, created_max = map(number, bounds)
@@ -163,6 +164,7 @@ class Reads:
             (modified_min, modified_max),
             (created_min, created_max),
             PAGE_KEYS_MAX,
+            order,
         )
         serve = partial(self._serve_range, query, mode, waiter.user)
         return partial(self._scan, mode, number(least), serve, waiter, query.revision)
@@ -283,6 +285,6 @@ def _looked_at(query: Query, page: Page) -> int:
 
     How many a filter or the past left out is not known: as many as it may be.
     """
-    if query.is_filtered or query.revision:
+    if query.is_filtered or query.revision or query.order:
         return PAGE_KEYS_MAX
     return len(page.records) + sum(len(record[VALUE]) for _, record in page.records) // KEY_BYTES

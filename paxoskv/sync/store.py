@@ -54,7 +54,7 @@ class Lease(Part[aio.Lease]):
 
     @property
     def id(self) -> int:
-        """The number of the lease, never used again."""
+        """The number of the lease."""
         return self._aio.id
 
     @property
@@ -167,6 +167,7 @@ class Store(Facade[aio.Store]):
     range = blocking(aio.Store.range)
     scan = iterating_pages(aio.Store.scan, aio.Store._pages)
     count = blocking(aio.Store.count)
+    sorted_range = blocking(aio.Store.sorted_range)
     delete_range = blocking(aio.Store.delete_range)
     compact = blocking(aio.Store.compact)
     txn = blocking(aio.Store.txn)

@@ -8,7 +8,7 @@ from typing import Any
 
 from paxoskv.kv.records import CREATED, LEASE, MODIFIED, VALUE, VERSION, Record, is_deadline
 from paxoskv.web.reading import State
-from paxoskv.web.text import ESCAPED_BYTES_MAX, exact, name, readable
+from paxoskv.web.text import ESCAPED_BYTES_MAX, exact, name, readable, unrounded
 
 PREVIEW_BYTES = 160
 VALUE_BYTES_SHOWN = 64 << 10
@@ -47,7 +47,7 @@ def entry(state: State, key: bytes, record: Record | None, value_bytes: int) -> 
     return told | {
         "created_s": state.time_s(record[CREATED]),
         "expires_ms": left_ms if expires else None,
-        "lease": 0 if expires else record[LEASE],
+        "lease": 0 if expires else unrounded(record[LEASE]),
         "lease_ms": None if expires else left_ms,
         "lease_ttl_ms": None if view is None or expires else view.ttl_ms,
     }

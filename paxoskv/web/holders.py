@@ -16,7 +16,7 @@ from paxoskv.web.entries import PREVIEW_BYTES, identity, to_id
 from paxoskv.web.past import prepare
 from paxoskv.web.reading import State, Work
 from paxoskv.web.slices import Steps
-from paxoskv.web.text import name, readable
+from paxoskv.web.text import name, readable, unrounded
 
 LOCKS = 50
 LEASES = 100
@@ -41,7 +41,7 @@ def leases(after: int) -> Work:
         for view in views[:LEASES]:
             told.append(
                 {
-                    "lease": view.lease,
+                    "lease": unrounded(view.lease),
                     "ttl_ms": view.ttl_ms,
                     "left_ms": state.left_ms(view.remaining_ms),
                     "keys": view.keys,
@@ -52,7 +52,7 @@ def leases(after: int) -> Work:
                 }
             )
             yield
-        following = views[LEASES - 1].lease if len(views) > LEASES else None
+        following = unrounded(views[LEASES - 1].lease) if len(views) > LEASES else None
         return {"leases": told, "next": following, "total": machine.leases, "mark": None}
 
     return work
@@ -152,7 +152,7 @@ def _holder(
         "value": readable(holder.value, PREVIEW_BYTES),
         "since_s": state.time_s(since),
         "came_s": state.time_s(holder.created),
-        "lease": holder.lease,
+        "lease": unrounded(holder.lease),
         "left_ms": None if view is None else state.left_ms(view.remaining_ms),
     }
 

@@ -11,7 +11,7 @@ from paxoskv.web.entries import from_id
 from paxoskv.web.reading import Question, Work
 
 TEXT_CHARS_MAX = 1024
-_NUMBER = re.compile(r"[0-9]{1,18}")
+_NUMBER = re.compile(r"[0-9]{1,20}")
 
 Query = Mapping[str, str]
 

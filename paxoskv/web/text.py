@@ -99,3 +99,8 @@ def _parts(marked: str) -> list[str]:
     """Return what stands outside and inside of the marks of escapes, in turns."""
     parts = re.split(f"[{_BEGIN}{_END}]", marked.replace(_END + _BEGIN, ""))
     return parts if parts[-1] else parts[:-1]
+
+
+def unrounded(number: int) -> int | str:
+    """Return a number for the page, as text if JavaScript would round it."""
+    return number if number < 1 << 53 else str(number)

@@ -72,3 +72,16 @@ async def test_sigterm_ends_keeping_alive(shell: Shell, spawn: Spawn) -> None:
     assert await line(keeping) == b"lease 1 lives for another 30 s\n"
     keeping.send_signal(signal.SIGTERM)
     assert (await ending(keeping))[0] == -signal.SIGTERM
+
+
+async def test_a_lease_has_the_number_that_was_chosen(shell):
+    lease = str(2**64 - 1)
+    assert (await shell("lease", "grant", "30", "--id", lease, "--shared")).out.decode() == f"{lease}\n"
+    again = await shell("lease", "grant", "30", "--id", lease)
+    assert (again.code, "already exists" in again.err) == (1, True)
+    await shell("put", "k", "v", "--lease", lease)
+    assert lease in (await shell("get", "k", "-o", "json")).out.decode()
+    assert lease in (await shell("lease", "list")).out.decode()
+    assert (await shell("lease", "keep-alive", lease, "--once")).code == 0
+    assert (await shell("lease", "revoke", lease)).out == b"revoked, 1 keys deleted\n"
+    assert (await shell("lease", "grant", "30", "--id", str(2**64))).code == 2

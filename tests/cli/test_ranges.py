@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.cli.conftest import Outcome, Shell
+from tests.cli.conftest import Outcome, Shell, feed
 
 
 def keys(outcome: Outcome) -> list[str]:
@@ -108,3 +108,15 @@ async def test_delete_gives_back_what_was_there(shell: Shell) -> None:
     assert (await shell("delete", "b", "--prefix", "--previous")).out == b"b\t2\n"
     none = await shell("delete", "b", "--prefix")
     assert (none.code, none.out) == (1, b"")
+
+
+async def test_a_range_is_sorted_alone_and_in_a_transaction(shell, monkeypatch):
+    shell.seed({b"b": b"1", b"c": b"2", b"a": b"3"})
+    assert (await shell("range", "", "--sort-by", "created", "--keys-only")).out == b"b\nc\na\n"
+    document = (await shell("range", "", "--sort-by", "value", "--limit", "1", "-o", "json")).document
+    assert (document["count"], document["total"], document["more"]) == (1, 3, True)
+    assert (await shell("range", "", "--sort-by", "value", "--after", "a")).code == 2
+    feed(monkeypatch, b'then\nrange "" --sort-by created --limit 1\n')
+    assert b"range: 1 of 3\n  b\t1\n" in (await shell("txn")).out
+    feed(monkeypatch, b'then\nrange "" --sort-by size\n')
+    assert "cannot sort by 'size'" in (await shell("txn")).err

@@ -100,6 +100,7 @@ def _range(connection: FakeConnection, number: int, fields: list[Any]) -> None:
         (bounds[0], bounds[1]),
         (bounds[2], bounds[3]),
         PAGE_KEYS_MAX,
+        options >> protocol.ORDER_SHIFT,
     )
     page = connection.node.store.machine.query(query)
     connection.node.told_keys += len(page.records)

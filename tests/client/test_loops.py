@@ -42,6 +42,7 @@ CALLS: dict[str, Callable[[client.Store], Awaitable[Any] | AsyncIterator[Any]]] 
     "range": lambda kv: kv.range(),
     "revoke": lambda kv: kv.revoke(1),
     "scan": lambda kv: kv.scan(),
+    "sorted_range": lambda kv: kv.sorted_range(),
     "status": lambda kv: kv.status(),
     "sync": lambda kv: kv.sync(),
     "time_to_live": lambda kv: kv.time_to_live(1),

@@ -11,6 +11,7 @@ from paxoskv import client
 from paxoskv.client import JSON, ops
 from paxoskv.errors import BadRequest, GuardFailed, NotANumber, OutcomeUnknown, Unavailable
 from paxoskv.net import protocol
+from tests.client import serving
 from tests.client.fake import FakeNode, apply_and_drop, drop, hold
 
 PATIENCE_S = 30.0
@@ -202,3 +203,30 @@ async def test_a_guarded_write_of_unknown_fate_is_told_as_such(node: FakeNode) -
     async with client.connect(node.endpoint, timeout_s=0.3) as kv:
         with pytest.raises(OutcomeUnknown):
             await kv.guarded(ops.absent("halt")).put("k", "v")
+
+
+@pytest.mark.parametrize(
+    ("how", "expected"),
+    [
+        ({"by": "created"}, "dbca"),
+        ({"by": "modified", "descending": True, "limit": 2}, "da"),
+        ({"by": "version", "descending": True, "limit": 3}, "dab"),
+        ({"by": "value", "keys_only": True, "limit": 4}, "cabd"),
+        ({"descending": True, "limit": 3}, "dcb"),
+        ({"by": "value", "created": (3, 0), "limit": 1}, "c"),
+    ],
+)
+async def test_a_sorted_range_is_the_same_in_pages_and_in_a_transaction(node, monkeypatch, how, expected):
+    monkeypatch.setattr(serving, "PAGE_KEYS_MAX", 2)
+    async with client.connect(node.endpoint) as whole:
+        kv = whole.scoped("p/")
+        for key, value in ("d0", "b2", "c1", "a2", "d3"):
+            await kv.put(key, value)
+        await whole.put("other", "")
+        found = await kv.sorted_range(**how)
+        assert (await kv.txn(then=[ops.sorted_range(**how)])).results[0][:4] == found[:4]
+    assert (b"".join(one.key for one in found.entries).decode(), found.total, found.more) == (
+        expected,
+        4,
+        len(expected) < 4,
+    )

@@ -81,18 +81,26 @@ def _grow(name: str, key: bytes, text: bytes) -> ops.Operation[Any]:
     return make(key, text)
 
 
-def _range(count: bool = False, **others: Any) -> ops.Operation[Any]:
-    return ops.range(count_only=count, **others)
+def _range(count: bool = False, sort_by: Any = None, **others: Any) -> ops.Operation[Any]:
+    if sort_by is None:
+        return ops.range(count_only=count, **others)
+    if count:
+        raise BadRequest("a range is sorted or counted, not both; a sorted one reports its total")
+    return ops.sorted_range(by=sort_by.decode(errors="replace"), **others)
 
 
-_CONDITIONS = {"keep_lease": bool, "if_absent": bool, "if_present": bool, "previous": bool}
+def _flags(make: Callable[..., object]) -> dict[str, type]:
+    """Return the arguments of a function of `ops` that are true or false, so that a new one needs no line here."""
+    return {name: bool for name, annotation in make.__annotations__.items() if annotation == "bool"}
+
+
 _GROWING = [operations.OPERATIONS[op].name for op in operations.GROWING]
 
 OPERATIONS: dict[str, Form] = {
-    "put": Form(ops.put, {"key": bytes, "value": bytes, "lease": int, "ttl_s": float, **_CONDITIONS}, 2, 2),
+    "put": Form(ops.put, {"key": bytes, "value": bytes, "lease": int, "ttl_s": float, **_flags(ops.put)}, 2, 2),
     "get": Form(ops.get, {"key": bytes}, 1, 1),
     "delete": Form(_delete, {"key": bytes, **_SPAN, "limit": int, "previous": bool}, 1, 0),
-    "range": Form(_range, {**_SPAN, "limit": int, "descending": bool, "keys_only": bool, "count": bool}, 1, 0),
+    "range": Form(_range, {**_SPAN, "limit": int, **_flags(ops.sorted_range), "count": bool, "sort_by": bytes}, 1, 0),
     "incr": Form(ops.incr, {"key": bytes, "by": int}, 2, 1),
     **{name: Form(partial(_grow, name), {"key": bytes, "text": bytes}, 2, 2, "size_bytes") for name in _GROWING},
 }

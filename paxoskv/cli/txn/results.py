@@ -7,7 +7,7 @@ from typing import Any
 
 from paxoskv.cli.output import entry_document, optional_document
 from paxoskv.cli.txn.fields import OPERATIONS, Plan, Step
-from paxoskv.client import Entry, TxnResult
+from paxoskv.client import Entry, SortedResult, TxnResult
 from paxoskv.client.outcomes import Deleted, Page, Written
 
 
@@ -37,6 +37,9 @@ def _document(step: Step, result: Any) -> dict[str, Any]:
         case Page():
             entries = [entry_document(entry) for entry in result.entries]
             return {**op, "count": result.keys, "more": result.more, "entries": entries}
+        case SortedResult():
+            entries = [entry_document(entry) for entry in result.entries]
+            return {**op, "count": len(entries), "total": result.total, "more": result.more, "entries": entries}
         case bool():
             return {**op, "deleted": int(result)}
         case int():
@@ -64,6 +67,9 @@ def _lines(step: Step, result: Any) -> Iterator[bytes]:
             yield from _entries(result.entries)
         case int():
             yield b"%b: %d" % (op, result)
+        case SortedResult():
+            yield b"%b: %d of %d" % (op, len(result.entries), result.total)
+            yield from _entries(result.entries)
         case None:
             yield op + b": does not exist"
         case Entry():

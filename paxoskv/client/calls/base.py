@@ -15,7 +15,6 @@ from paxoskv.errors import BadRequest, Unavailable
 from paxoskv.kv import commands, operations
 from paxoskv.kv.operations import Compare, Operation
 from paxoskv.net import protocol
-from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.untrusted import shown
 
 Text = str | bytes
@@ -109,8 +108,8 @@ def lease_id(lease: LeaseLike) -> int:
         return int(number)
     if type(number) is not int:
         raise TypeError(f"a lease is a Lease or its number, not {shown(lease)}")
-    if not 0 <= number <= NUMBER_MAX:
-        raise BadRequest(f"the lease is {shown(number)}: leases are numbers from 1 to 2**63 - 1")
+    if not 0 <= number <= operations.LEASE_MAX:
+        raise BadRequest(f"the lease is {shown(number)}: leases are numbers from 1 to 2**64 - 1")
     return number
 
 

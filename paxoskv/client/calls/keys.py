@@ -27,7 +27,7 @@ from paxoskv.client.steps import put_options, scoped
 from paxoskv.errors import BadRequest, NotANumber, NumberOverflow, TooLarge, Unavailable
 from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol
-from paxoskv.net.checks import items as array
+from paxoskv.net.checks import NUMBER_MAX, items as array
 from paxoskv.untrusted import shown
 
 _LARGE_BYTES = 64 << 10
@@ -65,7 +65,7 @@ class KeyCalls(Calls):
         """
         name, content = self._prefix + to_key(key), to_bytes("value", value)
         attached, expiry = attachment(lease, ttl_s)
-        if not (expiry or keep_lease or if_absent or if_present or previous or self._guards):
+        if not (expiry or keep_lease or if_absent or if_present or previous or self._guards or attached > NUMBER_MAX):
             deadline_s, writer = self._wire.now_s() + self._timeout_s, self._wire.writer
             ballot, reply = await writer.write(
                 deadline_s, answers.write_answer, commands.put, (name, content, attached)

@@ -51,12 +51,15 @@ class LeaseCalls(Calls):
     async def _found(self, lease: int) -> tuple[int, float]:
         return lease, await self.keep_alive(lease)
 
-    async def grant(self, ttl_s: float) -> GrantResult:
-        """Make a lease that ends after `ttl_s` unless `keep_alive` is called in time: whose business that is.
+    async def grant(self, ttl_s: float, *, id: int = 0, shared: bool = False) -> GrantResult:
+        """Make a lease that ends after `ttl_s` unless the caller renews it with `keep_alive`.
 
-        Raises: TooManyLeases, BadRequest if the time is too short or too long.
+        id: its number, up to 2**64 - 1; with 0 the cluster chooses one. shared: the lease has no owner, and every user
+        may use it who may write all its keys.
+        Raises: LeaseExists, TooManyLeases, BadRequest if the time is too short or too long.
         """
-        ballot, reply = await self._write(answers.grant_answer, commands.grant, to_ttl_ms(ttl_s))
+        arguments = to_ttl_ms(ttl_s), lease_id(id), bool(shared) * commands.SHARED
+        ballot, reply = await self._write(answers.grant_answer, commands.grant, *arguments)
         _, revision, slot, lease, ttl_ms = reply[:5]
         return GrantResult(LeaseNumber(lease), ttl_ms / 1000, revision, slot, ballot)
 
@@ -96,7 +99,7 @@ class LeaseCalls(Calls):
             after = found.keys[-1]
 
     async def leases(self) -> AsyncIterator[LeaseInfo]:
-        """Yield all leases, without their keys, the oldest first; page by page, each as it is when read."""
+        """Yield all leases, without their keys, by number; page by page, each as it is when read."""
         async for page in self._lease_pages():
             for lease in page:
                 yield lease

@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
+from operator import attrgetter
 
-from paxoskv.client import answers
+from paxoskv.client import answers, ops
 from paxoskv.client.answers import RangeAnswer
-from paxoskv.client.arguments import Interval, interval, to_int, to_limit, to_revision
+from paxoskv.client.arguments import Interval, Revisions, interval, to_bounds, to_int, to_limit, to_revision
 from paxoskv.client.calls.base import Calls, Consistency, Text, explained, read_mode
-from paxoskv.client.results import Continuation, CountOfKeys, DeleteRangeResult, Entry, RangeResult, WriteResult
-from paxoskv.client.steps import range_options
+from paxoskv.client.results import (
+    Continuation,
+    CountOfKeys,
+    DeleteRangeResult,
+    Entry,
+    RangeResult,
+    SortedResult,
+    WriteResult,
+)
+from paxoskv.client.steps import range_options, scoped
 from paxoskv.errors import BadRequest, Unavailable
 from paxoskv.kv import commands, operations
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.untrusted import shown
-
-Revisions = tuple[int, int]
-"""The first and the last of some revisions, both included; 0 as the last: no end."""
 
 _ANY: Revisions = (0, 0)
 
@@ -130,6 +136,47 @@ class RangeCalls(Calls):
             if continuation is None:
                 return
 
+    async def sorted_range(
+        self,
+        prefix: Text | None = None,
+        *,
+        start: Text | None = None,
+        end: Text | None = None,
+        by: ops.Order = "key",
+        limit: int = 0,
+        descending: bool = False,
+        keys_only: bool = False,
+        revision: int | None = None,
+        created: Revisions = _ANY,
+        modified: Revisions = _ANY,
+        consistency: Consistency = "linearizable",
+    ) -> SortedResult:
+        """Return the entries of a range sorted by one of their fields, and how many keys the range has.
+
+        Entries that tie are in ascending order of their keys. limit: return only the first ones; 0 for all.
+        The other arguments are those of `range`. Raises: Compacted, FutureRevision.
+        """
+        operation = ops.sorted_range(
+            prefix, start=start, end=end, by=by, limit=limit, descending=descending, keys_only=keys_only
+        )
+        _, first, last, _, options, order, *_ = scoped(operation, self._prefix)
+        where, options = Interval(first, last), options | order << protocol.ORDER_SHIFT
+        total, at, slot, ballot = await self.count(
+            prefix, start=start, end=end, revision=revision, consistency=consistency
+        )
+        entries: list[Entry] = []
+        wanted = min(limit or total, total) + 1  # one more shows whether the limit cuts anything
+        while total and not (by == "key" and len(entries) == wanted):
+            page = await self._ask(protocol.AT_LEAST, where, wanted, options, at, at, modified, created)
+            entries += page.entries  # the first ones of the part of the range that the node has looked at
+            if len(entries) >= wanted or page.resume is None:
+                entries = sorted(entries, key=attrgetter(by), reverse=bool(descending))[:wanted]
+            if page.resume is None:
+                break
+            where = _rest(where, Continuation(at, page.resume), descending and by == "key")
+        chosen = tuple(entry._replace(value=b"") if keys_only else entry for entry in entries[: wanted - 1])
+        return SortedResult(self._entries(chosen), total, len(entries) == wanted, at, slot, ballot)
+
     async def count(
         self,
         prefix: Text | None = None,
@@ -202,7 +249,7 @@ class RangeCalls(Calls):
         modified: Revisions,
         created: Revisions,
     ) -> RangeAnswer:
-        bounds = (*_to_bounds("modified", modified), *_to_bounds("created", created))
+        bounds = (*to_bounds("modified", modified), *to_bounds("created", created))
         fields = (mode, *where, limit, options, revision, least, *bounds)
         try:
             answer: RangeAnswer = await self._read(answers.range_answer, protocol.RANGE, *fields)
@@ -214,14 +261,6 @@ class RangeCalls(Calls):
         ballot, revision, slot, entries, _, resume, age_s = answer
         continuation = None if resume is None else Continuation(revision, resume)
         return RangeResult(self._entries(entries), continuation, revision, slot, ballot, age_s)
-
-
-def _to_bounds(what: str, given: Revisions) -> Revisions:
-    """Return the first and the last revision of a filter. Raises: TypeError, BadRequest."""
-    if not isinstance(given, (tuple, list)) or len(given) != 2:
-        raise TypeError(f"{what} must be a pair, the first and the last revision, not {shown(given)}")
-    first, last = given
-    return to_revision("bound of revisions", first), to_revision("bound of revisions", last)
 
 
 def _beyond(where: Interval, key: bytes, descending: bool) -> Interval:

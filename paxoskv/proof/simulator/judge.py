@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from paxoskv.client.results import Entry
 from paxoskv.errors import (
     FutureRevision,
+    LeaseExists,
     LeaseNotFound,
     NotANumber,
     NumberOverflow,
@@ -42,6 +43,7 @@ _MARKS = {
 
 _CODES: dict[type[PaxoskvError], tuple[int, ...]] = {
     LeaseNotFound: (replies.LEASE_NOT_FOUND,),
+    LeaseExists: (replies.LEASE_EXISTS,),
     TooManyLeases: (replies.TOO_MANY_LEASES,),
     TooManyLeaseKeys: (replies.TOO_MANY_LEASE_KEYS,),
     NotANumber: (replies.NOT_A_NUMBER,),

@@ -17,6 +17,7 @@ class Question(NamedTuple):
     keys_only: bool = False
     created: tuple[int, int] = (0, 0)
     modified: tuple[int, int] = (0, 0)
+    by: str = "key"
 
     @property
     def is_plain(self) -> bool:
@@ -27,9 +28,11 @@ class Question(NamedTuple):
         """Return everything that a revision has to tell."""
         found = past.range_in(revision, self.interval)
         matching = [(key, record) for key, record in found if self._matches(record)]
+        place = ("key", "value", "created", "modified", "version").index(self.by)
+        matching.sort(key=lambda one: (one[0], *one[1])[place], reverse=self.descending)
         if self.keys_only:
             matching = [(key, (b"", *record[1:])) for key, record in matching]
-        return matching[::-1] if self.descending else matching
+        return matching
 
     def _matches(self, record: Record) -> bool:
         return _within(record[1], self.created) and _within(record[2], self.modified)

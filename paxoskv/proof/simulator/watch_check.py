@@ -10,7 +10,7 @@ from paxoskv.client.results import Entry
 from paxoskv.proof.simulator.marks import Marks
 from paxoskv.proof.simulator.model import Model
 from paxoskv.proof.simulator.model_history import Event, Interval, Record
-from paxoskv.proof.simulator.model_operations import GONE_BY_ITSELF
+from paxoskv.proof.simulator.model_operations import DEADLINES, GONE_BY_ITSELF
 from paxoskv.proof.simulator.world import World
 
 
@@ -106,7 +106,7 @@ class WatchCheck:
 
 def _why_gone(previous: Record | None) -> Record | None:
     """Return what is left of a key that has expired by itself: that is always told, without the value."""
-    return (b"", *previous[1:]) if previous is not None and previous[4] & GONE_BY_ITSELF else None
+    return (b"", *previous[1:]) if previous is not None and previous[4] - GONE_BY_ITSELF in DEADLINES else None
 
 
 def _record(entry: Entry | None) -> Record | None:

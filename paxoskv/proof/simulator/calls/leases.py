@@ -8,14 +8,17 @@ from paxoskv.proof.simulator.calls.desk import ANY, Call, Desk
 
 _TTLS_S = (0.1, 0.3, 1.0, 1.5)
 _NEVER_GRANTED = 1 << 40
+_CHOSEN = (0, 0, 0, 0x694D << 48, (1 << 64) - 1)
 
 
 async def grant(desk: Desk) -> None:
     """Make a lease."""
     ttl_s = desk.rng.choice(_TTLS_S)
     ttl_ms = round(ttl_s * 1000)
-    op = desk.open(desk.judge.attempt("write", b"", b"", (commands.GRANT, ttl_ms)))
-    result = await desk.settle(op, desk.client.grant(ttl_s))
+    chosen = _CHOSEN[sum(desk.mark) % len(_CHOSEN)]
+    deed = (commands.GRANT_WITH, ttl_ms, chosen, 0) if chosen else (commands.GRANT, ttl_ms)
+    op = desk.open(desk.judge.attempt("write", b"", b"", deed))
+    result = await desk.settle(op, desk.client.grant(ttl_s, id=chosen))
     if result is not None:
         desk.judge.leases.append(result.lease)
         desk.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, result.lease, ttl_ms))
@@ -27,7 +30,8 @@ async def attach(desk: Desk) -> None:
     op = desk.open(desk.judge.attempt("write", key, desk.mark, raw.put(key, desk.mark, lease)))
     result = await desk.settle(op, desk.client.put(key, desk.mark, lease=lease))
     if result is not None:
-        desk.judge.wrote(op, (replies.APPLIED, result.revision, result.slot))
+        previous = (None,) if op.deed[0] == raw.PUT_WITH else ()
+        desk.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, *previous))
 
 
 async def keep_alive(desk: Desk) -> None:

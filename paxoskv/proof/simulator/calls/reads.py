@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from paxoskv.client.ops import ORDERS
 from paxoskv.client.results import Continuation, RangeResult
 from paxoskv.errors import Compacted, FutureRevision
 from paxoskv.proof.simulator.calls.desk import ANY, COUNTERS, KEYS, TEXTS, Call, Desk
@@ -44,6 +45,21 @@ async def pages(desk: Desk) -> None:
             break
     whole = question._replace(limit=question.limit * _PAGES_MAX)
     desk.judge.paged(op, whole, revision, slot, entries, continuation is not None)
+
+
+async def sorted_range(desk: Desk) -> None:
+    """Read the first entries of a range in any order, and its total."""
+    question = _any_question(desk)._replace(by=desk.rng.choice(ORDERS), revision=None)
+    op, how = desk.open(desk.judge.ask("range")), question._asdict()
+    start, end = how.pop("interval")
+    try:
+        result = await desk.client.sorted_range(start=start, end=end, consistency=desk.strict, **how)
+    except Compacted as error:
+        desk.judge.cannot_read(op, error.revision - 1, error.revision)
+        return
+    desk.judge.paged(op, question, result.revision, result.slot, list(records_of(result.entries)), result.more)
+    if result.total != len(desk.judge.model.past.range_in(result.revision, question.interval)):
+        desk.judge.complain(f"{question} at revision {result.revision} has no total of {result.total}")
 
 
 async def count(desk: Desk) -> None:
@@ -134,5 +150,5 @@ def _some_revision(desk: Desk) -> int:
     return max(1, newest - desk.rng.choice((-3, 0, 0, 1, 3, 10, 30, newest)))
 
 
-READS: dict[Call, int] = {past: 8, pages: 8, count: 3, many: 3, recent: 4}
+READS: dict[Call, int] = {past: 8, pages: 6, sorted_range: 2, count: 3, many: 3, recent: 4}
 """Kinds of calls, and how often each comes among those of a program."""

@@ -38,8 +38,8 @@ def as_client_op(operation: raw.Operation) -> client_ops.Operation[Any]:
         case raw.DELETE_RANGE:
             start, end, limit, options = arguments
             return client_ops.delete_range(start=start, end=end, limit=limit, previous=bool(options))
-        case raw.RANGE:
-            return _range(*arguments)
+        case raw.RANGE | raw.RANGE_WITH:
+            return _range(*arguments[:5])
         case raw.TXN:
             return client_ops.txn(*as_client_txn(operation))
         case _:
@@ -84,21 +84,19 @@ def _raw_result(operation: raw.Operation, result: Any) -> Any:
             return record_of(result)
         case raw.RANGE:
             return result.keys, int(result.more), records_of(result.entries)
+        case raw.RANGE_WITH:
+            return result.total, int(result.more), records_of(result.entries)
         case raw.TXN:
             return as_raw_results(operation, result)
         case _:
             return int(result)
 
 
-def _range(start: bytes, end: bytes, limit: int, options: int) -> client_ops.Operation[Any]:
-    return client_ops.range(
-        start=start,
-        end=end,
-        limit=limit,
-        descending=bool(options & raw.DESCENDING),
-        keys_only=bool(options & raw.KEYS_ONLY),
-        count_only=bool(options & raw.COUNT_ONLY),
-    )
+def _range(start: bytes, end: bytes, limit: int, options: int, order: int | None = None) -> client_ops.Operation[Any]:
+    how: dict[str, Any] = {"descending": bool(options & raw.DESCENDING), "keys_only": bool(options & raw.KEYS_ONLY)}
+    if order is None:
+        return client_ops.range(start=start, end=end, limit=limit, count_only=bool(options & raw.COUNT_ONLY), **how)
+    return client_ops.sorted_range(start=start, end=end, limit=limit, by=client_ops.ORDERS[order], **how)
 
 
 def _compare(target: int, relation: int, start: bytes, end: bytes | None, operand: Any) -> client_ops.Compare:

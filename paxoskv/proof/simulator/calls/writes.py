@@ -126,7 +126,9 @@ def _any_operation(desk: Desk, depth: int) -> raw.Operation:
         case 6:
             return raw.get(key)
         case 7:
-            return raw.read_range(*_interval(rng), rng.choice((0, 2)), rng.randrange(8))
+            plain, order = raw.read_range(*_interval(rng), rng.choice((0, 2)), rng.randrange(8)), sum(desk.mark) % 8
+            is_sorted = order <= raw.BY_VALUE and not plain[4] & raw.COUNT_ONLY
+            return (raw.RANGE_WITH, *plain[1:], order, 0, 0, 0, 0) if is_sorted else plain
         case _:
             return raw.incr(rng.choice((key, b"x0", b"x0")), rng.choice((1, -3, _HUGE)))
 
