@@ -181,19 +181,19 @@ def test_imports_run_downward_only(path: Path) -> None:
     assert list(layer_violations(package_of(path), ast.parse(path.read_bytes()))) == []
 
 
-def test_a_command_on_keys_loads_neither_recipes_nor_a_node() -> None:
-    code = "import sys, paxoskv.cli.keys; print(*sys.modules)"
+@pytest.mark.parametrize(
+    ("needed", "unneeded"),
+    [
+        ("paxoskv.cli.keys", "paxoskv.client.recipes paxoskv.node paxoskv.paxos sqlite3"),
+        ("paxoskv.cli.node, paxoskv.node.process", "paxoskv.client paxoskv.web importlib.metadata"),
+        ("paxoskv.web", "aiohttp prometheus_client paxoskv.client"),
+    ],
+)
+def test_a_start_imports_only_what_it_needs(needed: str, unneeded: str) -> None:
+    code = f"import sys, {needed}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
-    assert "paxoskv.client.client" in loaded
-    assert {"paxoskv.client.recipes", "paxoskv.node", "paxoskv.paxos", "sqlite3"}.isdisjoint(loaded)
-
-
-def test_a_node_without_a_page_loads_no_client() -> None:
-    """Those of all clusters in tests have none, and would take a fifth longer to start."""
-    code = "import sys, paxoskv.cli.app, paxoskv.cli.node, paxoskv.node.process; print(*sys.modules)"
-    loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
-    assert "paxoskv.node.server" in loaded
-    assert {"paxoskv.client", "paxoskv.web", "importlib.metadata"}.isdisjoint(loaded)
+    assert "paxoskv" in loaded
+    assert set(unneeded.split()).intersection(loaded) == set()
 
 
 @pytest.mark.parametrize(

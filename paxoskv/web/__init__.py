@@ -12,11 +12,12 @@ and who holds them (`holders`); `reading` answers them, in `slices`, and `entrie
 whatever bytes it has, and with `times`. Who has logged in (`logins`, `who`) may change keys (`edits`).
 
 The port also serves `paxoskv.etcd`: `switch` finds the gRPC connections, and `gateway` translates JSON.
+
+aiohttp (`http1`) and the site are imported for the first HTTP/1 request. Only the `timekeeper` runs before that.
 """
 
 from __future__ import annotations
 
 from paxoskv.web.server import http_port
-from paxoskv.web.waiting import waiting_port
 
-__all__ = ["http_port", "waiting_port"]
+__all__ = ["http_port"]

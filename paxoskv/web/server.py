@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from typing import Protocol
-
-from aiohttp import web
-from aiohttp.typedefs import Handler, Middleware
+from importlib import import_module
+from typing import TYPE_CHECKING, Protocol
 
 from paxoskv.etcd.api import Api
 from paxoskv.grpc.server import ServerConnection
@@ -24,20 +22,16 @@ from paxoskv.node.ports import bind, cannot_listen
 from paxoskv.node.server import BACKLOG, Node
 from paxoskv.node.settings import parse_address
 from paxoskv.web.allowed_hosts import AllowedHosts
-from paxoskv.web.gateway import Gateway
-from paxoskv.web.page import BODY_BYTES_MAX
-from paxoskv.web.seen import Seen
-from paxoskv.web.site import Site
 from paxoskv.web.switch import Switch
+from paxoskv.web.timekeeper import Timekeeper
+
+if TYPE_CHECKING:
+    from paxoskv.web.http1 import Http1
 
 log = logging.getLogger(__name__)
 
 CONNECTIONS_MAX = 4096
 """With HTTP/1. Those with gRPC are bounded by the setting connections_max."""
-IDLE_S = 75.0
-"""A connection that has asked for nothing for so long is closed, also one that never finishes its question."""
-END_S = 0.2
-"""For so long answers may go on when the node has ended; a watch would for ever."""
 
 WANTS_TLS = b"""HTTP/1.1 400 Bad Request\r
 Content-Type: text/plain\r
@@ -47,20 +41,7 @@ this port speaks TLS: write https:// in front of its address
 """
 """The last words to somebody who speaks plain text to a port with TLS."""
 
-OPEN = ("/livez", "/readyz", "/health", "/metrics")
-"""What anybody may know who reaches the port: those who probe a node have no certificate."""
-
 ETCD_IS_OFF = "paxoskv: etcd's API is switched off on this node: set etcd_api to on (--etcd-api on)"
-
-HEADERS = {
-    "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
-    "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-    "X-Content-Type-Options": "nosniff",
-    "Referrer-Policy": "no-referrer",
-    "Cross-Origin-Resource-Policy": "same-origin",
-    "Cache-Control": "no-cache",
-    "Server": "paxoskv",
-}
 
 
 @asynccontextmanager
@@ -70,23 +51,25 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
     credentials: what it serves with; without any it speaks plain text.
     Raises: NodeFailure, if a port that was asked for cannot be had.
     """
-    address, site = config.http_address, Site()
+    address = config.http_address
     sock = None if address is None else await _listen(address, config)
     if address is None or sock is None:
         yield lambda node: None
         return
 
     url = f"{'http' if credentials is None else 'https'}://{address}/"
-
+    started: asyncio.Future[tuple[Node, Api, Timekeeper]] = asyncio.get_running_loop().create_future()
     api: Api | None = None
 
     def open_site(node: Node) -> None:
         nonlocal api
         api = Api(node, "" if config.etcd_url else ETCD_IS_OFF)
         node.parts.mesh.handshake.etcd_urls[config.node] = config.etcd_url
-        site.gateway = Gateway(api)
         node.status.gauges["http"] = lambda: url
-        site.seen = Seen(node, config, None if credentials is None else credentials.asking)
+        timekeeper = Timekeeper(node, config.directory)
+        stack.push_async_callback(timekeeper.close)
+        stack.push_async_callback(api.close)
+        started.set_result((node, api, timekeeper))
 
     wants_certificate = credentials is not None and config.tls_client_auth == "required"
 
@@ -98,13 +81,18 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
             return None
         return ServerConnection(api.grpc)
 
-    async with serving(site, sock, guard(_allowed_hosts(config, address), wants_certificate), credentials, accept_grpc):
+    async def start_http1() -> Http1:
+        for module in ("paxoskv.web.http1", "paxoskv.web.site"):
+            await asyncio.to_thread(import_module, module)  # on the loop, that could cost the leadership (P42)
+        from paxoskv.web import http1, site
+
+        pages = site.Site(config, None if credentials is None else credentials.asking)
+        started.add_done_callback(lambda _: pages.open(*started.result()))
+        return await http1.Http1.start(pages, _allowed_hosts(config, address), wants_certificate)
+
+    async with serving(start_http1, sock, credentials, accept_grpc), AsyncExitStack() as stack:
         log.info("serving HTTP", extra={"address": address})
-        try:
-            yield open_site
-        finally:
-            if api is not None:
-                await api.close()
+        yield open_site
 
 
 async def _listen(address: str, config: NodeConfig) -> socket.socket | None:
@@ -135,12 +123,38 @@ def _allowed_hosts(config: NodeConfig, address: str) -> AllowedHosts:
     return AllowedHosts([*known, *config.http_hosts.split(",")], is_local=is_loopback(parse_address(address)[0]))
 
 
-class Answers(Protocol):
-    """What is answered; see `Site`."""
+class _OnDemand:
+    """Starts the HTTP/1 server for its first request. Importing it takes as long as the rest of a node's start."""
 
-    def routes(self) -> Iterable[web.RouteDef]: ...
+    def __init__(self, start: Callable[[], Awaitable[Http1]]) -> None:
+        self._start = start
+        self._starting: asyncio.Task[None] | None = None
+        self._server: Http1 | None = None
 
-    async def close(self) -> None: ...
+    @property
+    def connections(self) -> int:
+        return 0 if self._server is None else self._server.connections
+
+    def prepare(self) -> asyncio.Task[None]:
+        if self._starting is None:
+            self._starting = asyncio.create_task(self._run(), name="start of HTTP/1")
+        return self._starting
+
+    def accept(self) -> asyncio.Protocol | None:
+        return None if self._server is None else self._server.accept()
+
+    async def close(self) -> None:
+        if self._starting is not None:
+            await self._starting
+        if self._server is not None:
+            await self._server.close()
+
+    async def _run(self) -> None:
+        try:
+            self._server = await self._start()
+        except Exception as error:  # the node goes on, and the next request tries again
+            log.error("cannot load the HTTP server; if paxoskv was upgraded, restart the node", exc_info=error)
+            self._starting = None
 
 
 class Serves(Protocol):
@@ -153,29 +167,20 @@ class Serves(Protocol):
 
 @asynccontextmanager
 async def serving(
-    site: Answers,
+    start_http1: Callable[[], Awaitable[Http1]],
     sock: socket.socket,
-    guard: Middleware,
     credentials: Serves | None,
     accept_grpc: Callable[[asyncio.Transport], asyncio.Protocol | None] = lambda transport: None,
 ) -> AsyncIterator[None]:
     """Answer on a socket until the block ends."""
-    app = web.Application(middlewares=[guard], client_max_size=BODY_BYTES_MAX)
-    app.on_response_prepare.append(_add_headers)
-    app.add_routes(site.routes())
-    runner = web.AppRunner(
-        app, handler_cancellation=True, access_log=None, keepalive_timeout=IDLE_S, shutdown_timeout=END_S
-    )
-    await runner.setup()
-    handler = runner.server
-    assert handler is not None, "it was set up"
-
+    http1 = _OnDemand(start_http1)
     undecided: set[Switch] = set()
     accept = partial(
         Switch,
-        lambda transport, is_grpc: accept_grpc(transport) if is_grpc else handler(),
+        lambda transport, is_grpc: accept_grpc(transport) if is_grpc else http1.accept(),
+        http1.prepare,
         undecided,
-        lambda: len(undecided) + len(handler.connections) < CONNECTIONS_MAX and has_files_left(),
+        lambda: len(undecided) + http1.connections < CONNECTIONS_MAX and has_files_left(),
     )
 
     server: asyncio.AbstractServer | TlsServer
@@ -189,36 +194,4 @@ async def serving(
         server.close()
         for connection in list(undecided):
             connection.transport.abort()
-        await site.close()
-        await runner.cleanup()
-
-
-def guard(hosts: AllowedHosts, wants_certificate: bool) -> Middleware:
-    """Return what every request passes.
-
-    wants_certificate: of whoever asks for more than what `OPEN` names, as clients need one too.
-    """
-
-    @web.middleware
-    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-        is_probe = request.path in OPEN and "Host" not in request.headers  # browsers always send one, HAProxy does not
-        refusal = None if is_probe else hosts.refusal(request.headers)
-        if refusal is not None:
-            return web.Response(status=403, text=f"refused: {refusal}\n")
-        if wants_certificate and request.path not in OPEN and not request.get_extra_info("peercert"):
-            return web.Response(status=403, text=f"refused: without a certificate only {', '.join(OPEN)} answer\n")
-        try:
-            return await handler(request)
-        except web.HTTPException:
-            raise
-        except Exception as error:
-            log.error("a request nobody foresaw: please report this", extra={"path": request.path}, exc_info=error)
-            return web.Response(
-                status=500, text=f"an error of ours, {type(error).__name__}: see the log\n", headers=HEADERS
-            )
-
-    return middleware
-
-
-async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:
-    response.headers.update(HEADERS)
+        await http1.close()

@@ -4,24 +4,36 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from ssl import SSLContext
 
 from aiohttp import web
 
 from paxoskv.etcd import errors
+from paxoskv.etcd.api import Api
 from paxoskv.etcd.maintenance import CLUSTER_VERSION, VERSION
+from paxoskv.node.config import NodeConfig
 from paxoskv.node.footprint import footprint
+from paxoskv.node.server import Node
 from paxoskv.web import health, metrics
 from paxoskv.web.gateway import Gateway, failure, json_response
 from paxoskv.web.page import Page
 from paxoskv.web.seen import Seen
+from paxoskv.web.timekeeper import Timekeeper
 
 
 class Site:
     """Answers for a node. seen: that node once it serves; before that, only probes and the files of the page answer."""
 
-    def __init__(self) -> None:
+    def __init__(self, config: NodeConfig, dialling: SSLContext | None) -> None:
+        self._config = config
+        self._dialling = dialling
         self.seen: Seen | None = None
         self.gateway: Gateway | None = None
+
+    def open(self, node: Node, api: Api, timekeeper: Timekeeper) -> None:
+        """Answer for `node` from now on."""
+        self.gateway = Gateway(api)
+        self.seen = Seen(node, self._config, self._dialling, timekeeper.watch)
 
     async def close(self) -> None:
         """Look at the node no more."""

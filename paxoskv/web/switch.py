@@ -19,12 +19,20 @@ Choose = Callable[[asyncio.Transport, bool], asyncio.Protocol | None]
 class Switch(asyncio.Protocol):
     """A connection until its protocol is known.
 
+    prepare_http1: returns what has to finish before `choose` is asked for HTTP/1.
     undecided: all such connections of the port. has_room: whether the port takes another connection (H7).
     """
 
-    def __init__(self, choose: Choose, undecided: set[Switch], has_room: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        choose: Choose,
+        prepare_http1: Callable[[], asyncio.Future[None]],
+        undecided: set[Switch],
+        has_room: Callable[[], bool],
+    ) -> None:
         self._has_room = has_room
         self._choose = choose
+        self._prepare_http1 = prepare_http1
         self._undecided = undecided
         self._received = b""
 
@@ -40,6 +48,19 @@ class Switch(asyncio.Protocol):
         self._received += data
         if _TELLING.startswith(self._received):
             return
+        if self._received.startswith(_TELLING) or (preparing := self._prepare_http1()).done():
+            self._hand_over()
+        else:
+            self._timer.cancel()
+            self.transport.pause_reading()
+            preparing.add_done_callback(self._on_prepared)
+
+    def _on_prepared(self, _: object) -> None:
+        if self in self._undecided and not self.transport.is_closing():
+            self.transport.resume_reading()
+            self._hand_over()
+
+    def _hand_over(self) -> None:
         protocol = self._choose(self.transport, self._received.startswith(_TELLING))
         if protocol is None:
             self.transport.abort()

@@ -7,6 +7,7 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -18,7 +19,8 @@ from paxoskv.node.ports import bind
 from paxoskv.node.settings import parse_address
 from paxoskv.web.allowed_hosts import AllowedHosts
 from paxoskv.web.health import Check, report
-from paxoskv.web.server import guard, serving
+from paxoskv.web.http1 import Http1
+from paxoskv.web.server import serving
 
 WAITS = "the node waits until the cluster wants it as a member: its log says for what"
 
@@ -37,7 +39,8 @@ async def waiting_port(values: Mapping[str, Any]) -> AsyncIterator[None]:
     ca, cert, key = (values.get(name) for name in ("tls_ca", "tls_cert", "tls_key"))
     credentials = None if ca is None or cert is None or key is None else _Presented(Files(ca, cert, key))
     hosts = AllowedHosts([host, *values.get("http_hosts", "").split(",")], is_local=is_loopback(host))
-    async with serving(_Site(), await bind(address, "HTTP"), guard(hosts, wants_certificate=False), credentials):
+    start = partial(Http1.start, _Site(), hosts, wants_certificate=False)
+    async with serving(start, await bind(address, "HTTP"), credentials):
         yield
 
 

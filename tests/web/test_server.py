@@ -6,6 +6,7 @@ import asyncio
 import json
 import logging
 import socket
+import threading
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from paxoskv import tls_context
 from paxoskv.client.survey import ask
 from paxoskv.node.exits import NodeFailure
 from paxoskv.node.server import serve
-from paxoskv.web import http_port, server, switch
+from paxoskv.web import http1, http_port, server, switch
 from tests.certificates import Certificates
 from tests.support import PortLease, eventually
 from tests.web.nodes import Visitor, config_in, on_its_default_port, running
@@ -155,7 +156,7 @@ async def test_whoever_connects_and_says_nothing_is_sent_away(
     sent: bytes, tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """aiohttp before 3.14.4 waits for ever: then as many as may connect keep everybody else out."""
-    monkeypatch.setattr(server, "IDLE_S", 0.05)
+    monkeypatch.setattr(http1, "IDLE_S", 0.05)
     monkeypatch.setattr(switch, "SILENT_S", 0.5)
     config = config_in(tmp_path, ports)
     async with running(config):
@@ -164,6 +165,43 @@ async def test_whoever_connects_and_says_nothing_is_sent_away(
         async with asyncio.timeout(20):
             assert await silent.read() == b""
         writer.close()
+
+
+async def ask_livez(config):
+    reader, writer = await asyncio.open_connection(*config.http_address.split(":"))
+    writer.write(b"GET /livez HTTP/1.0\r\n\r\n")
+    try:
+        return await asyncio.wait_for(reader.read(), 20)
+    except ConnectionError:
+        return b""
+    finally:
+        writer.close()
+
+
+async def test_the_first_requests_share_one_import_beside_the_loop(tmp_path, ports, monkeypatch):
+    imported, may_finish = [], threading.Event()
+    monkeypatch.setattr(server, "import_module", lambda name: (imported.append(name), may_finish.wait(60)))
+    config = config_in(tmp_path, ports)
+    async with http_port(config, None):
+        asking = asyncio.gather(ask_livez(config), ask_livez(config))
+        await eventually(lambda: imported)
+        assert len(imported) == 1
+        may_finish.set()
+        assert [b" 200 " in answer for answer in await asking] == [True, True]
+    assert len(imported) == len(set(imported))
+
+
+async def test_a_failed_import_ends_one_request_and_is_tried_again(tmp_path, ports, monkeypatch, caplog):
+    def fail(name):
+        raise OSError("Too many open files")
+
+    config = config_in(tmp_path, ports)
+    async with http_port(config, None):
+        with monkeypatch.context() as patch:
+            patch.setattr(server, "import_module", fail)
+            assert await ask_livez(config) == b""
+        assert "cannot load the HTTP server" in caplog.text
+        assert b" 200 " in await ask_livez(config)
 
 
 async def test_a_port_that_was_asked_for_has_to_be_free(tmp_path: Path, ports: PortLease) -> None:

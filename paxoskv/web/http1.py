@@ -1,0 +1,109 @@
+"""The HTTP/1 side of the port: aiohttp, and the checks that every request passes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterable
+from typing import Protocol
+
+from aiohttp import web
+from aiohttp.typedefs import Handler, Middleware
+
+from paxoskv.web.allowed_hosts import AllowedHosts
+from paxoskv.web.page import BODY_BYTES_MAX
+
+log = logging.getLogger(__name__)
+
+IDLE_S = 75.0
+"""A connection that has asked for nothing for so long is closed, also one that never finishes its question."""
+END_S = 0.2
+"""For so long answers may go on when the node has ended; a watch would for ever."""
+
+OPEN = ("/livez", "/readyz", "/health", "/metrics")
+"""What anybody may know who reaches the port: those who probe a node have no certificate."""
+
+HEADERS = {
+    "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+    "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+    "X-Content-Type-Options": "nosniff",
+    "Referrer-Policy": "no-referrer",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Cache-Control": "no-cache",
+    "Server": "paxoskv",
+}
+
+
+class Answers(Protocol):
+    """What is answered; see `Site`."""
+
+    def routes(self) -> Iterable[web.RouteDef]: ...
+
+    async def close(self) -> None: ...
+
+
+class Http1:
+    """Serves a site on the connections that it is given. Made by `start`."""
+
+    def __init__(self, site: Answers, runner: web.AppRunner) -> None:
+        assert runner.server is not None, "the runner was set up"
+        self._site = site
+        self._runner = runner
+        self._server = runner.server
+
+    @classmethod
+    async def start(cls, site: Answers, hosts: AllowedHosts, wants_certificate: bool) -> Http1:
+        """Set up aiohttp. hosts, wants_certificate: see `_guard`."""
+        app = web.Application(middlewares=[_guard(hosts, wants_certificate)], client_max_size=BODY_BYTES_MAX)
+        app.on_response_prepare.append(_add_headers)
+        app.add_routes(site.routes())
+        runner = web.AppRunner(
+            app, handler_cancellation=True, access_log=None, keepalive_timeout=IDLE_S, shutdown_timeout=END_S
+        )
+        await runner.setup()
+        return cls(site, runner)
+
+    @property
+    def connections(self) -> int:
+        """How many connections are open."""
+        return len(self._server.connections)
+
+    def accept(self) -> asyncio.Protocol:
+        """Return the protocol for a new connection."""
+        return self._server()
+
+    async def close(self) -> None:
+        """Close the site and all connections."""
+        await self._site.close()
+        await self._runner.cleanup()
+
+
+def _guard(hosts: AllowedHosts, wants_certificate: bool) -> Middleware:
+    """Return what every request passes.
+
+    wants_certificate: of whoever asks for more than what `OPEN` names, as clients need one too.
+    """
+
+    @web.middleware
+    async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
+        is_probe = request.path in OPEN and "Host" not in request.headers  # browsers always send one, HAProxy does not
+        refusal = None if is_probe else hosts.refusal(request.headers)
+        if refusal is not None:
+            return web.Response(status=403, text=f"refused: {refusal}\n")
+        if wants_certificate and request.path not in OPEN and not request.get_extra_info("peercert"):
+            return web.Response(status=403, text=f"refused: without a certificate only {', '.join(OPEN)} answer\n")
+        try:
+            return await handler(request)
+        except web.HTTPException:
+            raise
+        except Exception as error:
+            log.error("a request nobody foresaw: please report this", extra={"path": request.path}, exc_info=error)
+            return web.Response(
+                status=500, text=f"an error of ours, {type(error).__name__}: see the log\n", headers=HEADERS
+            )
+
+    return middleware
+
+
+async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:
+    response.headers.update(HEADERS)
