@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter, deque
 from collections.abc import Callable
 from functools import partial
@@ -274,10 +273,9 @@ class Clients:
         """Tell everybody who leads now."""
         self._tell(protocol.encode(0, protocol.LEADER, *self._leader()))
 
-    async def reassure(self) -> None:
-        """Tell those who wait that this node lives, until cancelled."""
-        while True:
-            await asyncio.sleep(SIGN_OF_LIFE_S)
+    def reassure(self) -> None:
+        """Tell waiting clients that this node is alive. To be called every SIGN_OF_LIFE_S."""
+        if self._streams:
             news = protocol.encode(0, protocol.LEADER, *self._leader())
             for stream in list(self._streams):
                 stream.reassure(news)

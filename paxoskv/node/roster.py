@@ -24,6 +24,7 @@ class Roster:
         self._told = told or self._founders
         self._changes: tuple[Change, ...] = ()
         self.on_changed: Callable[[], None] = lambda: None
+        self._update()
 
     @property
     def logged(self) -> Roll:
@@ -46,7 +47,7 @@ class Roster:
     @property
     def members(self) -> tuple[Member, ...]:
         """Those of today, without who was removed."""
-        return tuple(member for member in map(Member._make, self.latest.members) if member.part != FORMER)
+        return self._members
 
     @property
     def addresses(self) -> dict[int, str]:
@@ -78,10 +79,14 @@ class Roster:
     def follow(self, changes: Sequence[Change]) -> None:
         """The state here has come to other changes."""
         self._changes = tuple(changes)
-        self.on_changed()
+        self._update()
 
     def hear(self, roll: Roll) -> None:
         """Another node says this."""
         if roll.slot > self.latest.slot:
             self._told = roll
-            self.on_changed()
+            self._update()
+
+    def _update(self) -> None:
+        self._members = tuple(member for member in map(Member._make, self.latest.members) if member.part != FORMER)
+        self.on_changed()

@@ -27,7 +27,7 @@ from paxoskv.node import member_changes, redial
 from paxoskv.node.backups import Backups
 from paxoskv.node.catch_up import CatchUp
 from paxoskv.node.checkpointer import Checkpointer, load
-from paxoskv.node.clients import Clients, ClientStream
+from paxoskv.node.clients import SIGN_OF_LIFE_S, Clients, ClientStream
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.credentials import Credentials
 from paxoskv.node.digests import Digests
@@ -221,8 +221,8 @@ class Node:
         backups = Backups(service.reads, self._checkpointer.copy, supervisor.spawn)
         service.requests.add(backups.handlers, service.reads.may_copy)
         self._changes = self._member_changes(journal)
-        self._ticker = self._make_ticker()
         self._clients = self._serve_clients(journal)
+        self._ticker = self._make_ticker()
         times = Times(service.proposals.times, service.gate.times, self._writer.times)
         self.recent = Recent(config.directory, lambda: (engine.machine.revision, self._clients.reads), times, clock)
         self.status.gauges.update(self.recent.gauges())
@@ -343,7 +343,6 @@ class Node:
         await self._listen(lambda: ClientStream(self._clients), client_socket, self._config.listen_client, "clients")
         self._mesh.start(self._peers, self._config.peer_queue_bytes_max)
         self._ticker.start()
-        self._supervisor.spawn(self._clients.reassure(), "signs of life")
         self._supervisor.spawn(self._memory.run(), "memory of peers")
         self._supervisor.inform(self._health.watch, "health")
         self._supervisor.spawn(self._checkpointer.run(), "checkpoints")
@@ -409,6 +408,7 @@ class Node:
         ticker = Ticker(engine, self.service, self.watchdog, asyncio.get_running_loop().call_later, TICK_S)
         ticker.every(redial.LOOK_S, links.look)
         ticker.every(member_changes.LOOK_S, self._changes.look)
+        ticker.every(SIGN_OF_LIFE_S, self._clients.reassure)
         return ticker
 
     def _on_taken(self) -> None:

@@ -14,7 +14,7 @@ from paxoskv.node.turns import CallLater, Timer
 from paxoskv.node.watchdog import Watchdog
 
 SLEEP_S_MAX = 0.2
-"""The longest time between two ticks. A periodic job, or the timeout of a request, may be this late."""
+"""The longest time between two ticks. The timeout of a request may be this late."""
 
 STALL_S = 0.05
 """A tick that is later than this is reported to the core as a stall (P57)."""
@@ -54,7 +54,7 @@ class Ticker:
         engine.on_busy = self._wake
 
     def every(self, period_s: float, run: Callable[[], None]) -> None:
-        """Call `run` at the first tick after each period."""
+        """Call `run` at the last tick of each period, or at every tick if they are further apart."""
         self._jobs.append(_Job(run, period_s, self._engine.clock() + period_s))
 
     def start(self) -> None:
@@ -70,7 +70,7 @@ class Ticker:
             self._timer = None
 
     def _tick(self) -> None:
-        """An error here ends the node, and no other tick follows."""
+        """Do what is due. An error here ends the node."""
         engine, self._timer = self._engine, None
         self._watchdog.measure()
         now = engine.clock()
@@ -78,12 +78,12 @@ class Ticker:
             engine.replica.on_stall(now - self._set_s, now)  # it may have begun right after the timer was set
         engine.on_timer()
         self._service.on_timer()
-        for job in self._jobs:
-            if now >= job.due_s:
-                job.due_s = now + job.period_s
-                job.run()
         idle_s = engine.idle_s()
         self._set(now, max(self._tick_s, min(idle_s, self._service.idle_s(), SLEEP_S_MAX)))
+        for job in self._jobs:
+            if job.due_s < self._due_s:
+                job.due_s = now + job.period_s
+                job.run()
 
     def _wake(self) -> None:
         """Shorten the sleep, because the engine has work. A tick that is overdue stays, so its lateness is seen."""
