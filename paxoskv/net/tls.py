@@ -11,7 +11,7 @@ import os
 import re
 import ssl
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple, NoReturn, Self
@@ -281,6 +281,17 @@ class LiveClient(ssl.SSLContext):
     def __init__(self, present: Callable[[], ssl.SSLContext], host: str | None = None) -> None:
         self._present = present
         self._host = host
+        self._protocols: list[str] = []
+
+    def set_alpn_protocols(self, alpn_protocols: Iterable[str]) -> None:
+        """Offer these protocols, also after the files were renewed."""
+        self._protocols = list(alpn_protocols)
+
+    def _context(self) -> ssl.SSLContext:
+        context = self._present()
+        if self._protocols:
+            context.set_alpn_protocols(self._protocols)
+        return context
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Travel to another process, as a client may that is not connected yet."""
@@ -288,11 +299,11 @@ class LiveClient(ssl.SSLContext):
 
     def wrap_bio(self, *arguments: Any, **named: Any) -> ssl.SSLObject:
         """Return our side of a new connection of an event loop."""
-        return self._present().wrap_bio(*arguments, **named | ({"server_hostname": self._host} if self._host else {}))
+        return self._context().wrap_bio(*arguments, **named | ({"server_hostname": self._host} if self._host else {}))
 
     def wrap_socket(self, *arguments: Any, **named: Any) -> ssl.SSLSocket:
         """Return our side of a new connection of a blocking program."""
-        return self._present().wrap_socket(*arguments, **named)
+        return self._context().wrap_socket(*arguments, **named)
 
 
 class Renewed:

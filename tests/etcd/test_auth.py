@@ -1,0 +1,145 @@
+"""Users, roles and certificates on the etcd port (P56)."""
+
+from dataclasses import replace
+
+import pytest
+
+import paxoskv
+from paxoskv.etcd import client, messages as m, methods
+from paxoskv.etcd.api import ROUTES
+from paxoskv.net import passwords
+from tests.certificates import Certificates
+from tests.etcd.conftest import Etcd, dial, error_of
+from tests.web.nodes import running
+
+DENIED = "PERMISSION_DENIED permission denied"
+
+
+@pytest.fixture(autouse=True)
+def cheap_passwords(monkeypatch):
+    monkeypatch.setitem(passwords._COST, "n", 2)
+    monkeypatch.setattr("paxoskv.node.logins.FAILURE_PAUSE_S", 0)
+
+
+async def enable(etcd):
+    """ana may read and write a/, through a role that has the store's name for administrators."""
+    for user, role in ("root", "root"), ("ana", "admin"):
+        await etcd(methods.USER_ADD, user, "secret")
+        await etcd(methods.ROLE_ADD, role)
+        await etcd(methods.USER_GRANT, user, role)
+    await etcd(methods.ROLE_GRANT, "admin", m.Permission(m.PermissionType.READWRITE, b"a/", b"a0"))
+    await etcd(methods.AUTH_ENABLE)
+
+
+@pytest.fixture
+async def ana(etcd, config):
+    """A connection of ana. `etcd` becomes one of root."""
+    await enable(etcd)
+    await client.log_in(etcd.channel, "root", "secret")
+    async with await dial(config.http_address) as channel:
+        await client.log_in(channel, "ana", "secret")
+        yield Etcd(channel)
+
+
+async def test_without_a_login_only_what_describes_the_cluster_is_served(etcd):
+    assert await error_of(etcd(methods.AUTH_ENABLE)) == "FAILED_PRECONDITION root user does not exist"
+    assert await error_of(etcd(methods.AUTHENTICATE, "a", "b")) == "FAILED_PRECONDITION authentication is not enabled"
+    await enable(etcd)
+    served = {methods.MEMBER_LIST, methods.STATUS, methods.ALARM, methods.HEALTH_CHECK, methods.AUTH_STATUS}
+    others = {methods.WATCH, methods.HEALTH_WATCH, methods.AUTHENTICATE, *methods.NOT_OFFERED}
+    for token, error in (b"", "INVALID_ARGUMENT user name is empty"), (b"\xff", "UNAUTHENTICATED invalid auth token"):
+        etcd.channel.metadata[b"token"] = token
+        for method in {route.method for route in ROUTES.values()} - others:
+            assert await etcd(method) if method in served else await error_of(etcd(method)) == error
+        with etcd.watch(b"a/k") as stream:
+            assert (await stream.receive()).cancel_reason.endswith(error.partition(" ")[2])
+    assert "authentication failed" in await error_of(etcd(methods.AUTHENTICATE, "ana", "wrong"))
+
+
+async def test_a_user_has_only_the_keys_of_her_roles_on_both_ports(ana, config):
+    await ana.put(b"a/k")
+    assert await ana.keys(b"a/", b"a0") == [b"a/k"]
+    for method, *request in (
+        (methods.PUT, b"b"),
+        (methods.RANGE, b"b"),
+        (methods.RANGE, b"a/", b"b"),
+        (methods.DELETE_RANGE, b"a/", b"b"),
+        (methods.TXN, [m.Compare(key=b"b")]),
+        (methods.TXN, [], [], [m.RequestOp(m.RangeRequest(b"b"))]),
+        (methods.LOCK, b"b"),
+        (methods.LEADER, b"b"),
+        (methods.COMPACT, 2),
+        (methods.HASH_KV,),
+        (methods.USER_LIST,),
+        (methods.USER_GET, "root"),
+        (methods.USER_GRANT, "ana", "root"),
+        (methods.AUTH_DISABLE,),
+    ):
+        assert await error_of(ana(method, *request)) == DENIED
+    async with paxoskv.connect(config.listen_client, user="ana", password="secret", timeout_s=30) as kv:
+        assert await kv.get("a/k")
+        with pytest.raises(paxoskv.PermissionDenied):
+            await kv.get("b")
+
+
+async def test_a_lease_belongs_to_those_who_may_write_its_keys(etcd, ana):
+    lease = await etcd.grant()
+    await ana.put(b"a/k", lease=lease)
+    assert (await ana(methods.KEEP_ALIVE, lease)).TTL == 600
+    await etcd.put(b"b", lease=lease)
+    for method, *more in (methods.KEEP_ALIVE,), (methods.REVOKE,), (methods.TIME_TO_LIVE, True):
+        assert await error_of(ana(method, lease, *more)) == DENIED
+    await etcd(methods.REVOKE, lease)
+    assert await error_of(ana.put(b"a/k", lease=lease)) == "NOT_FOUND requested lease not found"
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ((methods.USER_PASSWORD, "ana", "another"), "Unauthenticated desc = etcdserver: invalid auth token"),
+        ((methods.ROLE_REVOKE, "admin", b"a/", b"a0"), "PermissionDenied desc = etcdserver: permission denied"),
+    ],
+)
+async def test_a_watch_ends_with_its_login_or_its_permission(etcd, ana, change, reason):
+    with ana.watch(b"a/k") as stream:
+        assert not (await stream.receive()).canceled
+        await etcd(*change)
+        await etcd.put(b"a/k")
+        assert (await stream.receive()).cancel_reason == f"rpc error: code = {reason}"
+
+
+async def test_users_and_roles_are_listed_and_protected(etcd, ana):
+    assert (await etcd(methods.USER_LIST)).users == ["ana", "root"]
+    assert (await etcd(methods.ROLE_LIST)).roles == ["admin", "root"]
+    assert (await ana(methods.USER_GET, "ana")).roles == ["admin"]
+    assert (await ana(methods.ROLE_GET, "admin")).perm == [m.Permission(m.PermissionType.READWRITE, b"a/", b"a0")]
+    for text, *call in (
+        ("user name already exists", methods.USER_ADD, "ana", "another"),
+        ("role name already exists", methods.ROLE_ADD, "admin"),
+        ("role name not found", methods.USER_GRANT, "ana", "none"),
+        ("role is not granted to the user", methods.USER_REVOKE, "ana", "root"),
+        ("permission is not granted to the role", methods.ROLE_REVOKE, "admin", b"b"),
+        ("invalid auth management", methods.USER_DELETE, "root"),
+        ("invalid auth management", methods.ROLE_DELETE, "root"),
+    ):
+        assert (await error_of(etcd(*call))).endswith(text)
+    await etcd(methods.USER_DELETE, "ana")
+    await etcd(methods.AUTH_DISABLE)
+    assert await ana.put(b"b")
+
+
+async def test_a_certificate_is_required_and_names_the_user_of_grpc_only(config, tmp_path):
+    certificates = Certificates(tmp_path / "certificates")
+    config = replace(config, **certificates.settings(1))
+    both = certificates.client()
+    both.set_alpn_protocols(["h2", "http/1.1"])
+    async with running(config, ssl=both) as browser:
+        async with await dial(config.http_address, paxoskv.tls_context(config.tls_ca)) as stranger:
+            assert (await error_of(Etcd(stranger).put(b"k"))).startswith("UNAVAILABLE")
+        async with await dial(config.http_address, certificates.client()) as channel:
+            assert channel.transport.get_extra_info("ssl_object").selected_alpn_protocol() == "h2"
+            await enable(ana := Etcd(channel))
+            assert await ana.put(b"a/k", bytes(500_000)) == 2
+            assert await error_of(ana.put(b"b")) == DENIED
+        async with browser.session.post("/v3/kv/range", json={"key": "YS9r"}) as answer:
+            assert (await answer.json())["error"] == "etcdserver: user name is empty"

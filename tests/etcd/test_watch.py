@@ -1,0 +1,84 @@
+"""The Watch service: every change once and in order, and no revision that runs ahead of the events (P29)."""
+
+from paxoskv.etcd import messages as m, watch
+from paxoskv.etcd.methods import COMPACT, DELETE_RANGE
+from paxoskv.node import watches
+
+PROGRESS = m.WatchRequest(progress_request=m.Empty())
+
+
+async def create(stream, *arguments, **named):
+    stream.send(m.WatchRequest(m.WatchCreateRequest(*arguments, **named)))
+    return await stream.receive()
+
+
+async def test_each_kind_of_client_watches_what_the_other_writes(etcd, kv):
+    with etcd.watch(b"k", prev_kv=True) as stream:
+        assert (await stream.receive()).created
+        await kv.put("k", "1")
+        assert (await stream.receive()).events == [m.Event(kv=m.KeyValue(b"k", 2, 2, 1, b"1"))]
+        async with kv.watch("k") as ours:
+            await etcd(DELETE_RANGE, b"k")
+            assert (await anext(aiter(ours))).revision == 3
+        deletion = m.Event(m.EventType.DELETE, m.KeyValue(b"k", mod_revision=3), m.KeyValue(b"k", 2, 2, 1, b"1"))
+        assert (await stream.receive()).events == [deletion]
+
+
+async def test_watches_of_a_stream_are_numbered_refused_and_cancelled_one_by_one(etcd):
+    with etcd.watch(b"k", watch_id=1) as stream:
+        assert (await stream.receive()).watch_id == 1
+        assert (await create(stream, b"other")).watch_id == 0
+        assert (await create(stream, b"k", filters=[m.FilterType.NOPUT])).watch_id == 2
+        assert "duplicate watch ID" in (await create(stream, b"k", watch_id=2)).cancel_reason
+        empty = await create(stream, b"k", b"a")
+        assert empty == m.WatchResponse(empty.header, -1, True, True, 0, "mvcc: watcher range is empty")
+        stream.send(m.WatchRequest(cancel_request=m.WatchCancelRequest(1)))
+        assert (await stream.receive()).canceled
+        await etcd.put(b"k")
+        await etcd(DELETE_RANGE, b"k")
+        told = await stream.receive()
+        assert (told.watch_id, [one.type for one in told.events]) == (2, [m.EventType.DELETE])
+
+
+async def test_a_watch_from_a_compacted_revision_learns_where_it_can_begin(etcd):
+    first, second = await etcd.put(b"k"), await etcd.put(b"k")
+    await etcd(COMPACT, second)
+    with etcd.watch(b"k", start_revision=first) as stream:
+        assert (await stream.receive()).created
+        ended = await stream.receive()
+        assert (ended.canceled, ended.compact_revision, ended.header.revision) == (True, second, 0)
+
+
+async def test_progress_is_told_only_after_all_earlier_events(etcd):
+    revisions = [await etcd.put(b"k", bytes(400_000)) for _ in range(8)]
+    with etcd.watch(b"k", start_revision=1) as stream:
+        stream.send(PROGRESS)
+        assert (await stream.receive()).created
+        told = []
+        while (response := await stream.receive()).events:
+            told += [one.kv.mod_revision for one in response.events]
+            assert response.header.revision == told[-1]
+        assert (told, response.watch_id, response.header.revision) == (revisions, -1, revisions[-1])
+
+
+async def test_an_idle_watch_hears_the_revision_if_it_asked_for_that(etcd, monkeypatch):
+    monkeypatch.setattr(watch, "PROGRESS_S", 0)
+    monkeypatch.setattr(watches, "PROGRESS_S", 0)
+    with etcd.watch(b"k") as stream:
+        await stream.receive()
+        await create(stream, b"k", progress_notify=True)
+        revision = await etcd.put(b"other")
+        while (response := await stream.receive()).header.revision < revision:
+            assert response.watch_id == 1
+        assert (response.watch_id, response.events) == (1, ())
+
+
+async def test_a_large_revision_comes_in_one_message_or_in_marked_fragments(etcd):
+    for key in b"a", b"b", b"c":
+        await etcd.put(key, bytes(900_000))
+    revision = (await etcd(DELETE_RANGE, b"a", b"z")).header.revision
+    for fragment, expected in (False, [(3, False)]), (True, [(2, True), (1, False)]):
+        with etcd.watch(b"a", b"z", revision, prev_kv=True, fragment=fragment) as stream:
+            await stream.receive()
+            told = [await stream.receive() for _ in expected]
+            assert [(len(one.events), one.fragment) for one in told] == expected
