@@ -23,7 +23,7 @@ import sys
 import tempfile
 import time
 from array import array
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -33,10 +33,15 @@ from typing import Any
 import click
 import uvloop
 
-from scripts.grpc_wire import MESSAGE_BYTES_MAX, Connection, Reply, field_bytes, fields_of, headers
+from paxoskv.etcd.client import call
+from paxoskv.etcd.messages import Empty, PutRequest
+from paxoskv.etcd.methods import PUT, RANGE, STATUS
+from paxoskv.grpc.client import Channel, ClientCall, connect
+from paxoskv.grpc.hpack import Headers
+from paxoskv.grpc.protobuf import delimited
+from paxoskv.grpc.status import RpcError
 
 HOST = "127.0.0.1"
-PUT, RANGE, STATUS = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range", "/etcdserverpb.Maintenance/Status"
 START_S = 30.0
 FILL_CLIENTS = 64
 
@@ -66,15 +71,36 @@ class Outcome:
     cpu_s: float
 
 
+class _Call(ClientCall):
+    """A call without an inbox and a task. on_end: gets the size of the response, or 0 if the call failed."""
+
+    on_end: Callable[[int], None]
+
+    def __init__(self, channel: Channel, stream: int) -> None:
+        self.id, self.window = stream, channel.stream_window
+        self._channel, self._size, self._status = channel, 0, None
+        channel.streams[stream] = self
+
+    def on_data(self, data: bytes, is_last: int) -> None:
+        self._size += len(data)
+
+    def on_trailers(self, trailers: Headers) -> None:
+        del self._channel.streams[self.id]
+        self.on_end(self._size)
+
+    def on_closed(self, reason: str) -> None:
+        self.on_end(0)
+
+
 class Load:
     """Closed loops: every client asks again as soon as its answer is there. Callbacks only; tasks would cost more."""
 
-    def __init__(self, plan: Plan, connections: list[Connection]) -> None:
+    def __init__(self, plan: Plan, connections: list[Channel]) -> None:
         self._plan = plan
         self._connections = connections
         self._random = random.Random()
-        self._value = self._random.randbytes(plan.value_size)
-        self._header_block = headers(f"{HOST}:{plan.port}", PUT if plan.op == "put" else RANGE)
+        self._value = delimited(2, self._random.randbytes(plan.value_size)) if plan.op == "put" else b""
+        self._header_block = _header_block(plan.port, PUT.path if plan.op == "put" else RANGE.path)
         self._latencies_ns: array[int] = array("q")
         self._errors = 0
         self._running = 0
@@ -93,21 +119,22 @@ class Load:
         cpu_s = time.process_time() - cpu_began_s
         return Outcome(self._latencies_ns, self._errors, time.monotonic() - began, cpu_s)
 
-    def _ask(self, connection: Connection) -> None:
-        message = field_bytes(1, key(self._random.randrange(self._plan.keys)))
-        if self._plan.op == "put":
-            message += field_bytes(2, self._value)
-        began_ns = time.perf_counter_ns()
-        connection.call(self._header_block, message, partial(self._answered, connection, began_ns))
+    def _ask(self, connection: Channel) -> None:
+        message = delimited(1, key(self._random.randrange(self._plan.keys))) + self._value
+        request = _Call(connection, connection.begin(self._header_block))
+        connection.send_only(request, message)
+        request.on_end = partial(self._answered, connection, time.perf_counter_ns())
+        if self._plan.clients == 1:  # no other request could share the packet
+            connection.flush()
 
-    def _answered(self, connection: Connection, began_ns: int, reply: Reply) -> None:
+    def _answered(self, connection: Channel, began_ns: int, size: int) -> None:
         now_ns = time.perf_counter_ns()
         expected_bytes = self._plan.value_size if self._plan.op == "get" else 1
-        if reply is None or len(reply) < expected_bytes:  # a refusal, or a key that was filled and is not there
+        if size < expected_bytes:  # a refusal, or a key that was filled and is not there
             self._errors += 1
         else:
             self._latencies_ns.append(now_ns - began_ns)
-        if now_ns < self._stop_at_ns and reply is not None:
+        if now_ns < self._stop_at_ns and size:
             self._ask(connection)
             return
         self._running -= 1
@@ -120,21 +147,20 @@ def key(number: int) -> bytes:
     return b"bench/%08d" % number
 
 
-async def connect(port: int) -> Connection:
-    """Open a connection to the etcd that serves clients at `port`."""
-    loop = asyncio.get_running_loop()
-    _, connection = await loop.create_connection(Connection, HOST, port)
-    return connection
+def _header_block(port: int, path: str) -> bytes:
+    """Return headers whose names come from HPACK's static table, which etcd decodes with less work than literals."""
+    named = {b"\x04": path, b"\x01": f"{HOST}:{port}", b"\x0f\x10": "application/grpc", b"\0\x02te": "trailers"}
+    return b"\x83\x86" + b"".join(name + bytes([len(value)]) + value.encode() for name, value in named.items())
 
 
 def run_plan(plan: Plan) -> Outcome:
     """Body of a process of the generator."""
 
     async def main() -> Outcome:
-        connections = [await connect(plan.port) for _ in range(plan.connections)]
+        connections = [await connect(HOST, plan.port) for _ in range(plan.connections)]
         outcome = await Load(plan, connections).run()
         for connection in connections:
-            connection.close()
+            connection.close("done")
         return outcome
 
     return uvloop.run(main())
@@ -186,12 +212,11 @@ async def find_leader(ports: list[int], directory: Path) -> int:
     while time.monotonic() < deadline:
         for port in ports:
             try:
-                connection = await connect(port)
-                leads = says_it_leads(await connection.unary(headers(f"{HOST}:{port}", STATUS), b""))
-                connection.close()
-            except ConnectionError:
+                async with await connect(HOST, port) as channel:
+                    status = await call(channel, STATUS, Empty())
+            except (ConnectionError, RpcError):
                 continue
-            if leads:
+            if status.header is not None and status.header.member_id == status.leader:
                 return port
         await asyncio.sleep(0.1)
     raise click.ClickException(f"etcd has no leader after {START_S:g} s; its nodes logged:\n{last_logs(directory)}")
@@ -202,22 +227,12 @@ def last_logs(directory: Path) -> str:
     return "\n".join(path.read_text(errors="replace")[-1_000:] for path in sorted(directory.glob("n*.log")))
 
 
-def says_it_leads(status: bytes) -> bool:
-    """Say whether an etcd's StatusResponse names as leader (field 4) the member that sent it (header, its field 2)."""
-    fields = fields_of(status)
-    header = fields.get(1)
-    return isinstance(header, bytes) and 4 in fields and fields_of(header).get(2) == fields[4]
-
-
 async def fill(port: int, keys: int, value_size: int) -> None:
     """Write every key once."""
-    connection = await connect(port)
-    header_block = headers(f"{HOST}:{port}", PUT)
-    for first in range(0, keys, FILL_CLIENTS):
-        numbers = range(first, min(first + FILL_CLIENTS, keys))
-        messages = [field_bytes(1, key(number)) + field_bytes(2, bytes(value_size)) for number in numbers]
-        await asyncio.gather(*(connection.unary(header_block, message) for message in messages))
-    connection.close()
+    async with await connect(HOST, port) as channel:
+        for first in range(0, keys, FILL_CLIENTS):
+            numbers = range(first, min(first + FILL_CLIENTS, keys))
+            await asyncio.gather(*(call(channel, PUT, PutRequest(key(one), bytes(value_size))) for one in numbers))
 
 
 def cpu_s_of(process: subprocess.Popen[bytes]) -> float:
@@ -277,7 +292,7 @@ def report(plan: Plan, nodes: int, outcomes: list[Outcome], etcd_cpu_s: float) -
 @click.option("--connections", type=click.IntRange(1, 1_000), default=None, help="Default: one per 8 clients.")
 @click.option("--processes", type=click.IntRange(1, 16), default=1, help="Processes of the generator.")
 @click.option("--seconds", type=click.FloatRange(0.1, 3_600), default=10.0)
-@click.option("--value-size", type=click.IntRange(1, MESSAGE_BYTES_MAX - 64), default=256, help="Bytes.")
+@click.option("--value-size", type=click.IntRange(1, 1 << 20), default=256, help="Bytes.")
 @click.option("--keys", type=click.IntRange(1, 1_000_000), default=10_000, help="Keys, drawn at random.")
 @click.option("--nodes", type=click.IntRange(1, 7), default=3)
 @click.option("--dir", "parent", type=click.Path(file_okay=False, exists=True, path_type=Path), default=Path("."))

@@ -9,7 +9,7 @@ from typing import Self
 from urllib.parse import unquote_to_bytes
 
 from paxoskv.grpc import hpack, http2
-from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, HEADERS, frame
+from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, MESSAGE_HEAD, frame
 from paxoskv.grpc.inbox import Inbox
 from paxoskv.grpc.pacer import Pacer
 from paxoskv.grpc.status import Code, RpcError
@@ -62,18 +62,33 @@ class Channel(http2.Connection["ClientCall"]):
 
     def open(self, path: str) -> ClientCall:
         """Begin a call. Raises: RpcError, if the connection has ended."""
+        call = ClientCall(self, self.begin(_header_block(*self._origin, path, *self.metadata.items())))
+        self.streams[call.id] = call
+        return call
+
+    def begin(self, header_block: bytes) -> int:
+        """Open a stream, and return its id. Raises: RpcError, if the connection has ended."""
         if self.closed_because is not None:
             raise RpcError(Code.UNAVAILABLE, self.closed_because)
         self.last_stream = stream = self.last_stream + 1 | 1
-        self.write(frame(HEADERS, END_HEADERS, stream, _header_block(*self._origin, path, *self.metadata.items())))
-        call = self.streams[stream] = ClientCall(self, stream)
-        return call
+        self.write(frame(HEADERS, END_HEADERS, stream, header_block))
+        return stream
+
+    def send_only(self, call: ClientCall, request: bytes) -> None:
+        """Send the only request of a call: in one frame, if it fits."""
+        data = MESSAGE_HEAD.pack(0, len(request)) + request
+        if len(data) <= min(FRAME_BYTES_MAX, call.window, self.window) and self.is_writable():
+            self.window -= len(data)
+            self.messages_sent += 1
+            self.write(frame(DATA, END_STREAM, call.id, data))
+        else:
+            call.send(request)
+            call.end()
 
     async def unary(self, path: str, request: bytes) -> bytes:
         """Send one request, and return its response. Raises: RpcError."""
         with self.open(path) as call:
-            call.send(request)
-            call.end()
+            self.send_only(call, request)
             response = await call.receive()
             if response is None or await call.receive() is not None:
                 raise RpcError(Code.INTERNAL, f"{path} did not send exactly one response")

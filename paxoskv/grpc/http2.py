@@ -137,7 +137,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
             return
         self.send_goaway(reason, code)
         self._end(reason)
-        self._flush()
+        self.flush()
         if self._is_paused:
             self.transport.abort()
         else:
@@ -344,7 +344,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
     def write(self, frames: bytes) -> None:
         """Send frames at the end of this turn of the event loop."""
         if not self._output:
-            self.loop.call_soon(self._flush)
+            self.loop.call_soon(self.flush)
         self._output.append(frames)
         self._output_bytes += len(frames)
 
@@ -413,9 +413,10 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
             data = data[size:]
         return data
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
+        """Send what was written now."""
         output, self._output, self._output_bytes = self._output, [], 0
-        if self.transport.is_closing():
+        if not output or self.transport.is_closing():
             return
         self.transport.write(b"".join(output))
         if self._is_paused and self.transport.get_write_buffer_size() > BLOCKED_BYTES_MAX // 4:

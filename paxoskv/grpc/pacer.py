@@ -7,6 +7,8 @@ from collections import deque
 from collections.abc import Callable
 
 TURN_S = 0.02
+_CARRIED_S = 0.002
+"""Less than this is carried into the next turn, which saves a callback in most turns."""
 
 
 class Pacer:
@@ -22,7 +24,7 @@ class Pacer:
         """Count work of this turn."""
         self._spent_s += seconds
         self.has_time = self._spent_s < TURN_S
-        if not self._is_scheduled:
+        if (self._waiting or self._spent_s > _CARRIED_S) and not self._is_scheduled:
             self._is_scheduled = True
             asyncio.get_running_loop().call_soon(self._next_turn)
 

@@ -18,9 +18,8 @@ from paxoskv import connect
 from paxoskv.cli.load import Job, run_client
 from paxoskv.cli.tally import Tally
 from paxoskv.client import Client
-from scripts import bench_etcd
-from scripts.bench_etcd import Load, Plan, etcd_cluster, find_leader, quantile_ms
-from scripts.grpc_wire import Connection
+from paxoskv.grpc import client as grpc
+from scripts.bench_etcd import HOST, Load, Plan, etcd_cluster, find_leader, quantile_ms
 from scripts.measure.clusters import cluster
 
 TURN_S = 0.1
@@ -48,18 +47,16 @@ def put_in_turns(parent: Path, turns: int) -> list[Turn]:
 
 
 async def _take_turns(etcd_port: int, endpoints: str, turns: int) -> list[Turn]:
-    etcd = await bench_etcd.connect(etcd_port)
-    async with connect(endpoints) as kv:
+    async with await grpc.connect(HOST, etcd_port) as etcd, connect(endpoints) as kv:
         await _etcd_ms(etcd, etcd_port, WARMUP_S)
         await _paxoskv_ms(kv, WARMUP_S)
         taken = []
         for _ in range(turns):
             taken.append(Turn(await _etcd_ms(etcd, etcd_port, TURN_S), await _paxoskv_ms(kv, TURN_S)))
-    etcd.close()
     return taken
 
 
-async def _etcd_ms(connection: Connection, port: int, seconds: float) -> float:
+async def _etcd_ms(connection: grpc.Channel, port: int, seconds: float) -> float:
     """Return the median latency of puts to etcd, one after the other."""
     plan = Plan("put", port, 1, 1, seconds, VALUE_BYTES, KEYS, start_at=0.0)
     outcome = await Load(plan, [connection]).run()

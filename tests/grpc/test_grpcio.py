@@ -1,18 +1,18 @@
 """Our server with grpcio's client, and our client with both servers, over sockets."""
 
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
-from random import Random
+import subprocess
+import sys
 
-import grpc
 import pytest
 
 from paxoskv.grpc.client import connect
-from paxoskv.grpc.server import MESSAGE_BYTES_MAX, ServerConnection
+from paxoskv.grpc.server import ServerConnection
 from paxoskv.grpc.status import Code, RpcError
+from tests.grpc import their_side
+from tests.grpc.their_side import MESSAGES, TEXT
 
-MESSAGES = [Random(size).randbytes(size) for size in (0, 1, 16_379, 16_380, 65_536, *[MESSAGE_BYTES_MAX] * 3)]
-TEXT = "100% größer\n%41"
+THEIR_SIDE = [sys.executable, their_side.__file__]
 
 
 @pytest.fixture
@@ -24,17 +24,8 @@ async def our_port(server):
 
 @pytest.fixture
 def their_port():
-    handlers = {
-        "echo": grpc.unary_unary_rpc_method_handler(lambda request, call: request),
-        "fail": grpc.unary_unary_rpc_method_handler(lambda text, call: call.abort(grpc.StatusCode.NOT_FOUND, text)),
-        "stream": grpc.stream_stream_rpc_method_handler(lambda requests, call: requests),
-    }
-    with ThreadPoolExecutor(2) as threads:
-        server = grpc.server(threads, [grpc.method_handlers_generic_handler("t", handlers)])
-        port = server.add_insecure_port("127.0.0.1:0")
-        server.start()
-        yield port
-        server.stop(None).wait()
+    with subprocess.Popen(THEIR_SIDE, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        yield int(process.stdout.readline())
 
 
 @pytest.fixture(params=["our_port", "their_port"])
@@ -43,17 +34,7 @@ def port(request):
 
 
 async def test_grpcio_calls_our_server(server, our_port):
-    def use():
-        with grpc.insecure_channel(f"127.0.0.1:{our_port}", [("grpc.enable_http_proxy", 0)]) as channel:
-            calls = [channel.unary_unary("/t/echo").future(one, 60, [("token", "secret")]) for one in MESSAGES]
-            assert [call.result() for call in calls] == MESSAGES
-            assert list(channel.stream_stream("/t/stream")(iter(MESSAGES), 60)) == MESSAGES
-            too_large = channel.unary_unary("/t/echo").future(bytes(3 * MESSAGE_BYTES_MAX), 60)
-            assert too_large.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
-            failed = channel.unary_unary("/t/fail").future(TEXT.encode(), 60)
-            assert (failed.code(), failed.details()) == (grpc.StatusCode.NOT_FOUND, TEXT)
-
-    await asyncio.to_thread(use)
+    await asyncio.to_thread(subprocess.run, [*THEIR_SIDE, str(our_port)], check=True)
     assert server.calls[0].metadata[b"token"] == b"secret"
 
 
