@@ -39,6 +39,12 @@ MIXES = [
 ]
 
 
+def test_replies_without_a_slot_may_stand_among_others() -> None:
+    mix = Mix(operations=100, clients=6, keys=1, functions=(PUT, DELETE, DELETE), unknown=0.0, distinct=True, hot=True)
+    calls = [call._replace(slot=None) if number % 2 else call for number, call in enumerate(random_calls(1, mix))]
+    assert check_revisions(split(record(calls))).disorders == ()
+
+
 @pytest.mark.parametrize("mix", MIXES, ids=str)
 def test_what_a_right_store_answers_passes(mix: Mix) -> None:
     for seed in range(3):

@@ -202,8 +202,11 @@ def _may_delete(operation: Operation) -> bool:
 def _first_delete(deletes: Sequence[Operation]) -> tuple[list[Operation], Operation | None]:
     """Return the delete that removed the key, if any did, and again if it is sure that it was this one.
 
-    Of several with one revision it is the one in the first slot; those in the same slot cannot be told apart.
+    Of several with one revision it is the one in the first slot; those in the same slot cannot be told apart. Nor can
+    they if one has no slot, as with replies of etcd's API.
     """
+    if len(deletes) > 1 and any(op.slot is None for op in deletes):
+        return [min(deletes, key=_end)], None
     deletes = sorted(deletes, key=lambda op: (op.slot or 0, _end(op)))
     is_sure = len(deletes) == 1 or (len(deletes) > 1 and (deletes[0].slot or 0) < (deletes[1].slot or 0))
     return deletes[:1], deletes[0] if is_sure else None

@@ -78,13 +78,15 @@ class Cluster:
         seed: int,
         settings: Mapping[str, object] | None = None,
         build: Build = THIS,
+        has_http: bool = False,
     ) -> Cluster:
         """Make `count` nodes in `root`, with their journals, and the proxies between them. No node runs yet.
 
         settings: of every node, besides its addresses. build: of every node; another version makes its own journals.
+        has_http: whether nodes have an HTTP port, which serves etcd's API.
         """
         ports = Ports()
-        addresses = {node: Addresses(ports.take(), ports.take()) for node in range(1, count + 1)}
+        addresses = {node: _addresses(ports, has_http) for node in range(1, count + 1)}
         try:
             network = await Network.open(addresses, ports, seed)
         except BaseException:
@@ -121,6 +123,11 @@ class Cluster:
         """Where clients connect: to the proxies."""
         return [f"{LOOPBACK}:{self.network.port(CLIENTS, node)}" for node in self.nodes]
 
+    @property
+    def http_ports(self) -> list[int]:
+        """Where clients of etcd's API connect: to the proxies."""
+        return [self.network.http_port(node) for node in self.nodes]
+
     def member(self, node: int) -> Member:
         """Return a node's files, addresses and process."""
         return self._members[node]
@@ -140,7 +147,8 @@ class Cluster:
     def next_address(self) -> tuple[int, Addresses] | None:
         """Return the number and the ports of the next node, None if there is room for no more."""
         node = max(self._members) + 1
-        return None if node > self._number_max else (node, Addresses(self._ports.take(), self._ports.take()))
+        has_http = self._members[node - 1].addresses.http is not None
+        return None if node > self._number_max else (node, _addresses(self._ports, has_http))
 
     async def let_in(self, node: int, addresses: Addresses) -> None:
         """Make the files and links of a node that is to join. It does not run yet."""
@@ -293,7 +301,7 @@ class Cluster:
             "listen_client": member.endpoint,
             "advertise_client": f"{LOOPBACK}:{self.network.port(CLIENTS, number)}",
             "routes": ",".join(f"{node}=localhost:{self.network.port(number, node)}" for node in others),
-            "listen_http": NO_HTTP,
+            "listen_http": f"{LOOPBACK}:{member.addresses.http}" if member.addresses.http else NO_HTTP,
             **self._settings,
         }
         return config_text(values)
@@ -304,6 +312,10 @@ class Cluster:
             self._meant.discard(process)
         else:
             self.on_end(member.number, code, process.last_words())
+
+
+def _addresses(ports: Ports, has_http: bool) -> Addresses:
+    return Addresses(ports.take(), ports.take(), ports.take() if has_http else None)
 
 
 def _page(root: Path, node: int, shim: Shim) -> Page | None:

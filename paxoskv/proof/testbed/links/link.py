@@ -25,13 +25,16 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
 class Link:
-    """Serves one port. forward: what the dialler says. backward: what comes back.
+    """Serves one port. forward: what the dialler says. backward: what comes back. is_raw: see `Wire`.
 
     While nobody listens at the target nobody listens here either, so that a dead node looks dead: a dialler draws
     conclusions from a refused connection.
     """
 
-    def __init__(self, port: int, target_port: int, forward: Direction, backward: Direction) -> None:
+    def __init__(
+        self, port: int, target_port: int, forward: Direction, backward: Direction, is_raw: bool = False
+    ) -> None:
+        self.is_raw = is_raw
         self.forward = forward
         self.backward = backward
         self._port = port
@@ -201,8 +204,8 @@ class _Connection:
         self.dialler = _End(self)
         self._target = _End(self)
         self._link = link
-        self._forth = Wire(link.forward, self.dialler, self._target, self.reset)
-        self._back = Wire(link.backward, self._target, self.dialler, self.reset)
+        self._forth = Wire(link.forward, self.dialler, self._target, self.reset, link.is_raw)
+        self._back = Wire(link.backward, self._target, self.dialler, self.reset, link.is_raw)
 
     def wire_from(self, end: _End) -> Wire:
         """The wire that takes what `end` says."""

@@ -27,6 +27,7 @@ class Addresses:
 
     client: int
     peer: int
+    http: int | None = None
 
 
 class Network:
@@ -61,6 +62,10 @@ class Network:
         if (whence, whither) not in self._chosen:
             self._chosen[whence, whither] = self._ports.take()
         return self._chosen[whence, whither]
+
+    def http_port(self, node: int) -> int:
+        """Return where clients reach the HTTP port of a node. This link shares the faults of their other one."""
+        return self.port("http", node)
 
     async def let_in(self, newcomer: int, nodes: Mapping[int, Addresses]) -> None:
         """Start the proxies between one more node and the others of `nodes`, and from the clients to it."""
@@ -107,7 +112,10 @@ class Network:
             if whence != whither and (whence in new or whither in new)
         ]
         ends += [((CLIENTS, node), nodes[node].client) for node in new]
-        return [[str(end[0]), str(end[1]), self.port(*end), target] for end, target in ends]
+        return [
+            *([str(end[0]), str(end[1]), self.port(*end), target, False] for end, target in ends),
+            *([CLIENTS, str(node), self.http_port(node), http, True] for node in new if (http := nodes[node].http)),
+        ]
 
     async def _order(self, order: dict[str, Any]) -> dict[str, Any]:
         """Give an order and return the answer, which is awaited even if the caller is cancelled meanwhile.

@@ -28,9 +28,9 @@ LINE_BYTES_MAX = 1 << 20
 
 
 class Proxies:
-    """All links of a cluster. plan: [[dialler, target, port, target_port], ...], the ends named like `1` or `c`."""
+    """All links of a cluster. plan: [[dialler, target, port, target_port, is_raw], ...]; an end is `1` or `c`."""
 
-    def __init__(self, plan: Iterable[tuple[str, str, int, int]], seed: int) -> None:
+    def __init__(self, plan: Iterable[tuple[str, str, int, int, bool]], seed: int) -> None:
         self._directions: dict[str, Direction] = {}
         self._guarded: list[int] = []
         self._swept: list[str] = []
@@ -85,8 +85,8 @@ class Proxies:
         with suppress(ProcessLookupError):
             self._guarded.append(os.pidfd_open(pid))
 
-    def _link(self, dialler: str, target: str, port: int, target_port: int) -> Link:
-        return Link(port, target_port, self._direction(dialler, target), self._direction(target, dialler))
+    def _link(self, dialler: str, target: str, port: int, target_port: int, is_raw: bool) -> Link:
+        return Link(port, target_port, self._direction(dialler, target), self._direction(target, dialler), is_raw)
 
     def _direction(self, whence: str, whither: str) -> Direction:
         name = f"{whence}>{whither}"

@@ -44,10 +44,10 @@ class FrameCutter:
     A long frame may also be taken before it is whole: `take_begun`, then `take_rest` of whatever comes next.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, is_strange: bool = False) -> None:
         self._rest = bytearray()
         self._missing_bytes = 0
-        self._is_strange = False
+        self._is_strange = is_strange
 
     def take_rest(self, data: bytes) -> tuple[bytes, bytes]:
         """Return what `data` adds to a frame that was taken when it was begun, and what comes after it."""
@@ -93,15 +93,21 @@ class Queued(NamedTuple):
 
 
 class Wire:
-    """Carries what `source` says to `sink`. on_reset: the connection has to be reset."""
+    """Carries what `source` says to `sink`. on_reset: the connection has to be reset.
 
-    def __init__(self, direction: Direction, source: Source, sink: Sink, on_reset: Callable[[], None]) -> None:
+    is_raw: the bytes are not our frames and have no checksums. Damage then resets the connection, as it does with TLS.
+    """
+
+    def __init__(
+        self, direction: Direction, source: Source, sink: Sink, on_reset: Callable[[], None], is_raw: bool = False
+    ) -> None:
+        self._is_raw = is_raw
         self._direction = direction
         self._source = source
         self._sink = sink
         self._on_reset = on_reset
         self._loop = asyncio.get_running_loop()
-        self._cutter = FrameCutter()
+        self._cutter = FrameCutter(is_raw)
         self._queue: list[Queued] = []
         self._number = 0
         self._turn_s = 0.0
@@ -119,7 +125,7 @@ class Wire:
         self._carry_part(rest, now_s)
         for frame in self._cutter.feed(data):
             deliveries = self._direction.fate(frame, now_s, self._turn_s)
-            if deliveries is None:
+            if deliveries is None or (self._is_raw and any(one.data != frame for one in deliveries)):
                 self._on_reset()
                 return
             if self._has_hole:
