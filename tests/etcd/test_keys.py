@@ -35,7 +35,7 @@ async def test_both_kinds_of_clients_share_keys_and_revisions(etcd, kv, http):
     async with http.get("/health"):
         assert (await kv.put("ours", "1", ttl_s=600)).revision == 1
     assert (await etcd(RANGE, b"ours")).kvs == [m.KeyValue(b"ours", 1, 1, 1, b"1", lease=0)]
-    assert await etcd.put(b"theirs") == (await kv.get("theirs")).record.modified == 2
+    assert await etcd.put(b"theirs") == (await kv.get("theirs")).revision == 2
 
 
 async def test_a_put_can_keep_the_value_or_the_lease(etcd):
