@@ -22,7 +22,7 @@ def serve():
         server = grpc.server(threads, [grpc.method_handlers_generic_handler("t", handlers)])
         port = server.add_insecure_port("127.0.0.1:0")
         server.start()
-        print(port, flush=True)
+        print(port, flush=True)  # noqa: T201 - the test reads it
         sys.stdin.read()
         server.stop(None).wait()
 
