@@ -9,6 +9,7 @@ import msgpack
 import pytest
 
 from paxoskv.kv import commands
+from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import DEPTH_MAX as TXN_DEPTH_MAX, ITEMS_MAX, KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import Operation, get, incr, put_with, read_range, txn
@@ -69,25 +70,25 @@ def test_transactions_nested_to_the_limit_pass_with_their_answers(operation: Ope
     machine.apply(1, commands.encode_batch(0, [commands.open_session()]))
     machine.apply(2, commands.encode_batch(0, [commands.put(1, 1, 0, b"k", b"v")]))
     command = commands.write(1, 2, 1, deepest(operation))
-    commands.check(command, limits)
+    admit(command, limits)
     [reply] = machine.apply(3, commands.encode_batch(0, [command]))
     answer: tuple[Any, ...] = (7, protocol.OK, (1, 1), reply)
     assert protocol.decode(protocol.encode(*answer)) == answer
     with pytest.raises(commands.BadCommand, match=f"more than {TXN_DEPTH_MAX} transactions"):
-        commands.check(commands.write(1, 3, 2, deepest(operation, TXN_DEPTH_MAX + 1)), limits)
+        admit(commands.write(1, 3, 2, deepest(operation, TXN_DEPTH_MAX + 1)), limits)
 
 
 def test_lists_pass_up_to_their_limits() -> None:
     limits = KvLimits(txn_operations_max=ITEMS_MAX, keep_alive_leases_max=ITEMS_MAX)
     for items in (SHORT_ITEMS_MAX, SHORT_ITEMS_MAX + 1, ITEMS_MAX):
-        commands.check(commands.keep_alive(range(1, items + 1)), limits)
-        commands.check(commands.write(1, 1, 0, txn([], [incr(b"k", 1)] * items)), limits)
+        admit(commands.keep_alive(range(1, items + 1)), limits)
+        admit(commands.write(1, 1, 0, txn([], [incr(b"k", 1)] * items)), limits)
     for command in (
         commands.keep_alive(range(1, ITEMS_MAX + 2)),
         commands.write(1, 1, 0, txn([], [incr(b"k", 1)] * (ITEMS_MAX + 1))),
     ):
-        with pytest.raises(commands.BadCommand, match=f"at most {ITEMS_MAX} items"):
-            commands.check(command, limits)
+        with pytest.raises(commands.BadCommand, match=f"<= {ITEMS_MAX}"):
+            admit(command, limits)
 
 
 # Shown

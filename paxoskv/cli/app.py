@@ -15,7 +15,6 @@ from paxoskv.cli import failures, output, signals
 from paxoskv.cli.envfiles import check_variables
 from paxoskv.cli.groups import HelpfulGroup
 from paxoskv.cli.options import root_options
-from paxoskv.kv.operations import OPERATIONS
 from paxoskv.version import build
 
 
@@ -27,7 +26,8 @@ class Verb(NamedTuple):
 
 
 COMMANDS = {
-    **{shape.name: Verb("paxoskv.cli.keys", shape.summary) for shape in OPERATIONS.values() if shape.summary},
+    "incr": Verb("paxoskv.cli.keys", "Add to a number."),
+    "append": Verb("paxoskv.cli.keys", "Add text to the end of a value."),
     "backup": Verb("paxoskv.cli.backup", "Write all keys to a file, while the cluster goes on."),
     "bench": Verb("paxoskv.cli.bench", "Measure operations per second and latencies."),
     "cas": Verb("paxoskv.cli.keys", "Set a key only if it holds what you expect."),

@@ -11,6 +11,7 @@ from typing import Any, Generic, TypeVar
 from paxoskv.client.arguments import to_items, within
 from paxoskv.kv import operations
 from paxoskv.kv.operations import Compare
+from paxoskv.kv.schema import OPERATIONS
 
 T = TypeVar("T")
 
@@ -61,7 +62,7 @@ def scoped(operation: operations.Operation, scope: bytes) -> operations.Operatio
         compares, *branches = arguments
         scoped_branches = [tuple(scoped(one, scope) for one in branch) for branch in branches]
         return op, scoped_compares(compares, scope), *scoped_branches
-    if operations.OPERATIONS[op].is_on_interval:
+    if "start" in OPERATIONS[op].__struct_fields__:
         start, end, *more = arguments
         return op, *within(scope, start, end), *more
     key, *more = arguments

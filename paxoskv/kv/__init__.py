@@ -13,9 +13,9 @@ the same log hold the same keys, the same sessions and the same digest, whatever
 It never does I/O, reads no clock, draws no random number, calls no `hash()` and iterates over no set. It never skips
 what it cannot read: a batch or a command of a newer version raises, and the node stops (P35).
 
-Where to start reading: `commands` (what stands in the log; `FORMS` lists every command), `gate` (what may enter it),
-`machine` (what it does, exactly once), then the way of a command: `operations` (what it looks like, and what is wrong
-with it), `execution` (what it does), `change` (all of it or nothing, at one revision), `replies` (the answer). What
+Where to start reading: `schema` (a class for every command), `commands` and `operations` (their numbers, and how
+clients encode them), `gate` (what may enter the log), `machine` (applies it, exactly once), `execution` (what an
+operation does), `change` (all of it or nothing, at one revision), `replies` (the answer). What
 the state consists of: `store` and `records` (keys and what they hold), `leases`, `members` (who decides in the
 cluster), `rights` (who may do what), `sessions` (who writes, expiry) and `kept_replies` (for retries), `history` (the
 last changes, for watches and the past), `digest` (how replicas compare), `snapshot` (all of it, in pieces), `founding`

@@ -6,9 +6,9 @@ from itertools import islice
 
 from paxoskv.kv.leases import Leases
 from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
-from paxoskv.kv.operations import Operation
 from paxoskv.kv.records import VALUE, Record
 from paxoskv.kv.replies import LEASE_NOT_FOUND, REPLY_TOO_LARGE, TOO_MANY_KEYS, TOO_MANY_LEASE_KEYS, Refused
+from paxoskv.kv.schema import Put
 from paxoskv.kv.store import Store
 
 Found = tuple[bytes, Record]
@@ -76,12 +76,11 @@ class Change:
 
     # Writes
 
-    def put(self, operation: Operation) -> None:
+    def put(self, put: Put) -> None:
         """Carry out a PUT. Raises: Refused, if there is no such lease or it holds too many keys."""
-        _, key, value, lease = operation
-        if lease:
-            self._check_lease(lease, key)
-        self.write(key, value, lease)
+        if put.lease:
+            self._check_lease(put.lease, put.key)
+        self.write(put.key, put.value, put.lease)
 
     def write(self, key: bytes, value: bytes, lease: int) -> None:
         """Set `key` to `value`. lease: that it has already, or a DEADLINE: nothing about it is to be checked."""

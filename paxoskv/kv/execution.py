@@ -1,4 +1,4 @@
-"""Carries out operations and transactions (see `paxoskv.kv.operations`) within one change."""
+"""Carries out operations and transactions (see `paxoskv.kv.schema`) within one change."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import operator
 from collections.abc import Callable
 from typing import Any
 
+from paxoskv.kv import schema
 from paxoskv.kv.change import Change, Found
 from paxoskv.kv.leases import Leases
 from paxoskv.kv.limits import SORTED_BYTES_PER_KEY, KvLimits
@@ -13,12 +14,9 @@ from paxoskv.kv.operations import (
     ABSENT,
     APPEND,
     BULK,
-    BY_KEY,
     BY_VALUE,
-    COUNT_ONLY,
     DELETE,
     DELETE_RANGE,
-    DESCENDING,
     EQUAL,
     EXPIRES,
     GET,
@@ -27,7 +25,6 @@ from paxoskv.kv.operations import (
     INCR,
     KEEP_LEASE,
     KEEP_VALUE,
-    KEYS_ONLY,
     MUST_EXIST,
     PREVIOUS,
     PUT,
@@ -36,13 +33,10 @@ from paxoskv.kv.operations import (
     RANGE_WITH,
     TXN,
     Compare,
-    Operation,
 )
-from paxoskv.kv.queries import Query, ordered, scan
+from paxoskv.kv.queries import Query, Shape, ordered, scan
 from paxoskv.kv.records import DEADLINE, HEADER_BYTES, LEASE, VALUE, Record, header, lend, unpack_bare, value_head
 from paxoskv.kv.replies import (
-    APPLIED,
-    COMPARE_FAILED,
     KEY_NOT_FOUND,
     NOT_A_NUMBER,
     NUMBER_OVERFLOW,
@@ -61,63 +55,56 @@ _PLACES = (0, 3, 1, 2, 4, 0)
 _RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (operator.eq, operator.ne, operator.lt, operator.gt)
 
 
-def execute(store: Store, leases: Leases, limits: KvLimits, now_ms: int, operation: Operation) -> tuple[Any, ...]:
+def execute(
+    store: Store, leases: Leases, limits: KvLimits, now_ms: int, operation: schema.Operation
+) -> tuple[Any, ...]:
     """Carry out an operation, which may be a transaction: the whole of it or, if it is refused, nothing.
 
     now_ms: log time. Returns the code of the reply and what follows revision and slot in it.
     """
-    op = operation[0]
+    op = operation.op
     change = Change(store, leases, limits, now_ms)
     try:
-        result = _transaction(change, operation) if op == TXN else _OPERATIONS[op](change, operation)
+        result = _OPERATIONS[op](change, operation)
     except Refused as refusal:
         change.undo()
         return (refusal.code, change.index) if op == TXN else (refusal.code,)
     change.commit()
-    return _outcome(op, result)
-
-
-def _outcome(op: int, result: Any) -> tuple[Any, ...]:
-    """Return code and rest of the reply that tells the result of a single operation."""
-    if op in (TXN, DELETE_RANGE):
-        return (APPLIED, *result)
-    if op == PUT:
-        return (APPLIED,)
-    if op == PUT_WITH:
-        written, record = result
-        return (APPLIED if written else COMPARE_FAILED, record)
-    return (APPLIED, result)
+    return operation.outcome(result)
 
 
 # Transactions
 
 
-def _transaction(change: Change, operation: Operation) -> tuple[int, tuple[Any, ...]]:
+_Decided = tuple[int, list[Any]]
+"""Whether the compares held, and the chosen branch. The transactions in it are decided too."""
+
+
+def _transaction(change: Change, operation: schema.Txn) -> tuple[int, tuple[Any, ...]]:
     """Decide every compare on the state before the transaction, as etcd does, then carry out what they chose."""
     return _carry_out(change, _decide(change, operation))
 
 
-def _decide(change: Change, operation: Operation) -> Operation:
-    """Return (TXN, succeeded, branch) of a transaction, those nested in its branch decided as well."""
-    _, compares, then, otherwise = operation
+def _decide(change: Change, operation: schema.Txn) -> _Decided:
     succeeded = 1
-    for compare in compares:
+    for compare in operation.compares:
         if compare[3] is not None and compare[0] != ABSENT:
             change.spend(change.count(compare[2], compare[3]))
         if not holds(change.store, compare):
             succeeded = 0
             break
-    branch = then if succeeded else otherwise
-    return TXN, succeeded, [_decide(change, one) if one[0] == TXN else one for one in branch]
+    branch = operation.then if succeeded else operation.otherwise
+    return succeeded, [_decide(change, one) if type(one) is schema.Txn else one for one in branch]
 
 
-def _carry_out(change: Change, decided: Operation) -> tuple[int, tuple[Any, ...]]:
+def _carry_out(change: Change, decided: _Decided) -> tuple[int, tuple[Any, ...]]:
     """Carry out the branch of a decided transaction; return whether it is `then`, and its results."""
-    _, succeeded, branch = decided
+    succeeded, branch = decided
     results = []
     for operation in branch:
         change.index += 1
-        results.append(_STEPS[operation[0]](change, operation))
+        run = _carry_out if type(operation) is tuple else _OPERATIONS[operation.op]
+        results.append(run(change, operation))
     return succeeded, tuple(results)
 
 
@@ -186,33 +173,33 @@ def _number(value: bytes) -> int:
 # The operations
 
 
-def _delete(change: Change, operation: Operation) -> int:
-    return int(change.delete(operation[1]))
+def _delete(change: Change, operation: schema.Delete) -> int:
+    return int(change.delete(operation.key))
 
 
-def _get(change: Change, operation: Operation) -> Record | None:
-    key = operation[1]
+def _get(change: Change, operation: schema.Get) -> Record | None:
+    key = operation.key
     return change.give(key, change.get(key))
 
 
-def _incr(change: Change, operation: Operation) -> int:
-    _, key, delta = operation
+def _incr(change: Change, operation: schema.Incr) -> int:
+    key, delta = operation.key, operation.delta
     record = change.get(key)
     number = incremented(record[VALUE] if record else None, delta)
     change.write(key, b"%d" % number, record[LEASE] if record else 0)
     return number
 
 
-def _append(change: Change, operation: Operation) -> int:
-    _, key, suffix = operation
+def _append(change: Change, operation: schema.Append) -> int:
+    key, suffix = operation.key, operation.value
     record = change.get(key)
     value = appended(bytes(record[VALUE]) if record else None, suffix, change.limits.grown_value_bytes_max)
     change.write(key, value, record[LEASE] if record else 0)
     return len(value)
 
 
-def _put_with(change: Change, operation: Operation) -> tuple[int, Record | None]:
-    _, key, value, lease, options = operation
+def _put_with(change: Change, operation: schema.PutWith) -> tuple[int, Record | None]:
+    key, value, lease, options = operation.key, operation.value, operation.lease, operation.options
     record = change.get(key)
     if options & MUST_EXIST and record is None:
         raise Refused(KEY_NOT_FOUND)
@@ -226,12 +213,12 @@ def _put_with(change: Change, operation: Operation) -> tuple[int, Record | None]
     elif options & KEEP_LEASE and record is not None:
         change.write(key, value, record[LEASE])
     else:
-        change.put((PUT, key, value, lease))
+        change.put(schema.Put(key=key, value=value, lease=lease))
     return 1, change.give(key, record) if options & PREVIOUS else None
 
 
-def _delete_range(change: Change, operation: Operation) -> tuple[Any, ...]:
-    _, start, end, limit, options = operation
+def _delete_range(change: Change, operation: schema.DeleteRange) -> tuple[Any, ...]:
+    start, end, limit, options = operation.start, operation.end, operation.limit, operation.options
     total = change.count(start, end)
     if options & BULK:
         count = min(total, limit or total)
@@ -245,51 +232,39 @@ def _delete_range(change: Change, operation: Operation) -> tuple[Any, ...]:
     return len(keys), int(total > len(keys)), previous
 
 
-def _range(change: Change, operation: Operation) -> tuple[int, int, tuple[Found, ...]]:
-    _, start, end, limit, options = operation
-    total = change.count(start, end)
-    if options & COUNT_ONLY:
+def _range(change: Change, operation: schema.Range) -> tuple[int, int, tuple[Found, ...]]:
+    total = change.count(operation.start, operation.end)
+    query = Query.of(operation, scan_max=change.keys_left)
+    if query.shape is Shape.COUNT:
         return total, 0, ()
     told: list[Found] = []
-    query = Query(start, end, limit, descending=bool(options & DESCENDING), scan_max=change.keys_left)
     found, _ = scan(change.store, query)
     change.spend(len(found))
     for key, packed in found:
-        shown = unpack_bare(packed) if options & KEYS_ONLY else lend(packed)
+        shown = unpack_bare(packed) if query.shape is Shape.KEYS else lend(packed)
         if not change.has_room(key, shown):
             break
         told.append((key, shown))
     return len(told), int(total > len(told)), tuple(told)
 
 
-def _range_with(change: Change, operation: Operation) -> tuple[Any, ...]:
-    """Unlike RANGE, it is refused if the reply cannot hold all that was asked for."""
-    start, end, limit, options, order = operation[1:6]
-    total = change.count(start, end)
-    if options & COUNT_ONLY:
+def _range_with(change: Change, operation: schema.RangeWith) -> tuple[Any, ...]:
+    total = change.count(operation.start, operation.end)
+    query = Query.of(operation, scan_max=total)
+    if query.shape is Shape.COUNT:
         return total, 0, ()
-    query = Query(
-        start,
-        end,
-        limit,
-        descending=bool(options & DESCENDING),
-        modified=operation[6:8],
-        created=operation[8:10],
-        scan_max=total,
-        order=order,
-    )
-    change.spend(bulk=total if order != BY_KEY or query.is_filtered else min(total, limit or total))
+    change.spend(bulk=total if query.scans_all else min(total, query.limit or total))
     found, following = scan(change.store, query)
-    if order == BY_VALUE:
+    if query.order == BY_VALUE:
         change.spend(bulk=sum([len(packed) - HEADER_BYTES for _, packed in found]) // SORTED_BYTES_PER_KEY)
     chosen = ordered(found, query)
     change.spend(len(chosen))
-    show = unpack_bare if options & KEYS_ONLY else lend
+    show = unpack_bare if query.shape is Shape.KEYS else lend
     records = tuple([(key, change.give(key, show(packed))) for key, packed in chosen])
     return total, int(following is not None or len(chosen) < len(found)), records
 
 
-_OPERATIONS: dict[int, Callable[[Change, Operation], Any]] = {
+_OPERATIONS: dict[int, Callable[[Change, Any], Any]] = {
     PUT: Change.put,
     DELETE: _delete,
     DELETE_RANGE: _delete_range,
@@ -299,7 +274,5 @@ _OPERATIONS: dict[int, Callable[[Change, Operation], Any]] = {
     GET: _get,
     RANGE: _range,
     RANGE_WITH: _range_with,
+    TXN: _transaction,
 }
-
-_STEPS = {**_OPERATIONS, TXN: _carry_out}
-"""What a branch is made of, once all compares are decided."""

@@ -10,53 +10,77 @@ Members may be of different versions. What not all of them know waits on the lea
 
 from __future__ import annotations
 
-from typing import Final, NewType
+import re
+from contextlib import suppress
+from functools import reduce
+from operator import or_
+from typing import Any, Final, Literal, NamedTuple, NewType
+
+from msgspec import defstruct
+from msgspec.msgpack import Decoder
 
 from paxoskv.kv import rights
-from paxoskv.kv.commands import (
-    CARRIED_OUT,
-    FORMS,
-    GOVERN,
-    GRANT,
-    GRANT_WITH,
-    KEEP_ALIVE,
-    OPEN_SESSION,
-    REVOKE,
-    BadCommand,
-    Decoded,
-    Fields,
-    UnknownCommand,
-    check,
-    decode_batch,
-    decode_command,
-    on_behalf,
+from paxoskv.kv.commands import CAS, ON_BEHALF, UnknownCommand, decode_batch
+from paxoskv.kv.limits import ITEMS_MAX, KvLimits
+from paxoskv.kv.operations import BadCommand, CommandTooLarge
+from paxoskv.kv.schema import (
+    KINDS,
+    OPERATIONS,
+    Command,
+    Grant,
+    KeepAlive,
+    Number,
+    OnBehalf,
+    OpenSession,
+    Positive,
+    Txn,
 )
-from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import ETCD, NEWER_TARGETS, NUMBER_MAX, OPERATIONS, features_of
-from paxoskv.untrusted import shown
+from paxoskv.packing import pack
+from paxoskv.untrusted import shown, unpack
 
 FEATURES: Final = frozenset(
     {
-        *(form.feature for form in FORMS.values()),
-        *(shape.feature for shape in OPERATIONS.values()),
-        *(feature for shape in OPERATIONS.values() for feature in shape.newer_options.values()),
-        *NEWER_TARGETS.values(),
+        *(kind.feature for kind in KINDS.values() if kind.feature),
+        *(feature for kind in OPERATIONS.values() for feature in kind.newer_options.values()),
         rights.HARD_PASSWORDS,
         *rights.NEWER_ACTIONS.values(),
     }
-    - {""}
 )
 """What this version understands and an older one may not, by name; nodes announce it to one another."""
 
-Entry = NewType("Entry", tuple[bytes, Fields])
-"""A command that may enter the log, and its fields as every member will decode them.
+ATTRIBUTION_BYTES_MAX = 4 * rights.NAME_CHARS_MAX + 32
+"""What it takes at most to say whose a command is."""
 
-To the interpreter a bare tuple: one is made for every put.
-"""
+Entry = NewType("Entry", tuple[bytes, Command])
+"""A command that may enter the log: encoded, and as every member will decode it."""
+
+
+class Decoded(NamedTuple):
+    """A batch with its commands decoded."""
+
+    elapsed_ms: int
+    commands: list[Command]
+    features: tuple[str, ...] = ()
+
+
+def _with_header(kind: type[Command]) -> Any:
+    """Return the subclass that has session, seq and acked before the fields. Its dict is for `user`."""
+    types: Any = (Positive, Positive, Number) if kind.has_session else (Literal[0],) * 3
+    header = list(zip(("session", "seq", "acked"), types, strict=True))
+    return defstruct(kind.__name__, header, bases=(kind,), tag=kind.op, dict=True)
+
+
+COMMANDS: Final = {op: _with_header(kind) for op, kind in KINDS.items() if getattr(kind, "writes", True)}
+"""The classes of decoded commands, by number."""
+
+_decode = Decoder(reduce(or_, COMMANDS.values())).decode
+
+
+# Into the log
 
 
 def admit(
-    command: bytes, limits: KvLimits, user: str | None = None, is_forwarded: bool = False, has_users: bool = True
+    encoded: bytes, limits: KvLimits, user: str | None = None, is_forwarded: bool = False, has_users: bool = True
 ) -> Entry:
     """Let a command of a client through.
 
@@ -65,28 +89,93 @@ def admit(
     lease has a name, so that its owner still has it when permissions count.
     Raises: BadCommand, or CommandTooLarge for a key or a value beyond `limits` (H1, H3).
     """
-    fields = check(command, limits, is_forwarded)
-    if user is not None and (has_users or fields[0] in (OPEN_SESSION, GRANT, GRANT_WITH)):
-        command, fields = on_behalf(user, command, fields)
-    return Entry((command, fields))
+    command = decode_command(encoded)
+    if command.user is not None:
+        if not is_forwarded:
+            raise BadCommand("only nodes say whose command it is")
+        _check_user(command.user)
+    if command.op > CAS:
+        _check_limits(command, len(encoded), limits)
+    if not len(encoded) <= limits.key_bytes_max <= limits.value_bytes_max:  # a short command has only short fields
+        _check_lengths(command, limits)
+    if user is not None and (has_users or isinstance(command, OpenSession | Grant)):
+        _check_user(user)
+        encoded, command.user = pack((ON_BEHALF, 0, 0, 0, user, encoded)), user  # type: ignore[misc]
+    return Entry((encoded, command))
 
 
-def admit_own(command: bytes) -> Entry:
+def admit_own(encoded: bytes) -> Entry:
     """Let through what a node has made itself. Raises: BadCommand."""
-    return Entry((command, decode_command(command)))
+    return Entry((encoded, decode_command(encoded)))
 
 
-def features_needed(fields: Fields) -> frozenset[str]:
+def features_needed(command: Command) -> frozenset[str]:
     """Return what every member has to understand before a command may be proposed."""
-    op = fields[0]
-    if op in CARRIED_OUT:
-        return frozenset(features_of((op, *fields[4:])))
-    if op == GOVERN:
-        return rights.features_of(fields[4])
-    if (op == REVOKE and fields[4] > NUMBER_MAX) or (op == KEEP_ALIVE and max(fields[4]) > NUMBER_MAX):
-        return frozenset((ETCD,))
-    feature = FORMS[op].feature
-    return frozenset((feature,)) if feature else frozenset()
+    return frozenset(command.features())
+
+
+def _check_user(user: str) -> None:
+    if not rights.is_name(user):
+        raise BadCommand(f"a user has a name of 1 to {rights.NAME_CHARS_MAX} characters, not {len(user)}")
+
+
+def _check_limits(command: Command, size_bytes: int, limits: KvLimits) -> None:
+    """Check everything but a put, a delete and a cas, which only their key and values limit."""
+    if size_bytes > limits.command_bytes_max + (0 if command.user is None else ATTRIBUTION_BYTES_MAX):
+        raise CommandTooLarge(f"the command has {size_bytes} bytes: at most {limits.command_bytes_max} are allowed")
+    if command.is_for_leaders:
+        raise BadCommand(f"only a leader may {command.name}")
+    if isinstance(command, Txn):
+        for what, count in zip(("operations", "compares"), _count(command, limits, 1), strict=True):
+            if count > limits.txn_operations_max:
+                raise CommandTooLarge(
+                    f"the transaction has {count} {what}: at most {limits.txn_operations_max} are allowed"
+                )
+    elif isinstance(command, Grant) and not limits.lease_ttl_ms_min <= command.ttl_ms <= limits.lease_ttl_ms_max:
+        raise BadCommand(
+            f"a lease lives for {limits.lease_ttl_ms_min} to {limits.lease_ttl_ms_max} ms, not {command.ttl_ms}"
+        )
+    elif isinstance(command, KeepAlive) and (count := len(command.leases)) > limits.keep_alive_leases_max:
+        raise CommandTooLarge(f"{count} leases at once: at most {limits.keep_alive_leases_max} are allowed")
+
+
+def _count(txn: Txn, limits: KvLimits, depth: int) -> tuple[int, int]:
+    """Return how many operations and compares a transaction runs at most, with those nested in it."""
+    if depth > limits.txn_depth_max:
+        raise CommandTooLarge(f"{depth} transactions are nested: at most {limits.txn_depth_max} are allowed")
+    most_operations = most_compares = 0
+    for branch in (txn.then, txn.otherwise):
+        operations, compares = len(branch), 0
+        for one in branch:
+            if type(one) is Txn:
+                nested = _count(one, limits, depth + 1)
+                operations, compares = operations + nested[0], compares + nested[1]
+        most_operations, most_compares = max(most_operations, operations), max(most_compares, compares)
+    return most_operations, len(txn.compares) + most_compares
+
+
+def _check_lengths(command: Command, limits: KvLimits) -> None:
+    """Check every key and value of a command, and of what is nested in it."""
+    for name in command.__struct_fields__:
+        _check_length(name, getattr(command, name), limits)
+    if isinstance(command, Txn):
+        for _, _, start, end, operand in command.compares:
+            _check_length("key" if end is None else "start", start, limits)
+            _check_length("end", end, limits)
+            _check_length("value", operand, limits)
+        for one in command.then + command.otherwise:
+            _check_lengths(one, limits)
+
+
+def _check_length(name: str, field: object, limits: KvLimits) -> None:
+    if type(field) is bytes:
+        is_bound = name in ("start", "end")  # the bound right after the longest key has one byte more
+        most = limits.key_bytes_max + is_bound if is_bound or name == "key" else limits.value_bytes_max
+        if len(field) > most:
+            raise CommandTooLarge(f"the {name} has {len(field)} bytes: at most {most} are allowed")
+
+
+# Out of the log
 
 
 def read(slot: int, value: bytes) -> Decoded:
@@ -100,6 +189,50 @@ def read(slot: int, value: bytes) -> Decoded:
             f"slot {slot} takes a newer version, which understands {', '.join(unknown)}: upgrade this node"
         )
     try:
-        return Decoded(elapsed_ms, [decode_command(command) for command in commands], features)
+        return Decoded(elapsed_ms, list(map(decode_command, commands)), features)
     except BadCommand as error:
         raise UnknownCommand(f"slot {slot} holds a command that this version cannot apply: {error}") from error
+
+
+def decode_command(encoded: bytes, is_within: bool = False) -> Command:
+    """Return a command whose fields fit the schema. is_within: it is wrapped in ON_BEHALF. Raises: BadCommand."""
+    try:
+        command: Command = _decode(encoded)
+    except (ValueError, RecursionError) as error:
+        raise BadCommand(_complaint(encoded, error)) from None
+    if command.acked < command.seq:
+        return command
+    if command.has_session:
+        raise BadCommand(f"acked {command.acked} is not below seq {command.seq}")
+    if is_within and (command.is_for_leaders or isinstance(command, OnBehalf)):
+        raise BadCommand(f"the command {command.name!r} cannot be sent for a user")
+    if isinstance(command, OnBehalf):
+        user, command = command.sender, decode_command(command.command, is_within=True)
+        command.user = user  # type: ignore[misc]
+    return command
+
+
+def as_tuple(command: Command) -> tuple[Any, ...]:
+    """Return a decoded command as the array that its client sent."""
+    return unpack(pack(command), ITEMS_MAX)
+
+
+def _complaint(encoded: bytes, error: Exception) -> str:
+    """Return the decoder's error with the name of the field. The decoder only gives a path, such as `$[5][0][1]`."""
+    if isinstance(error.__cause__, BadCommand):
+        return str(error.__cause__)
+    problem, _, path = str(error).partition(" - at `$")
+    places, kinds, what = [int(place) for place in re.findall(r"\d+", path)], COMMANDS, "command"
+    with suppress(ValueError, TypeError, LookupError):  # so malformed that no field has a name
+        part = unpack(encoded, ITEMS_MAX)
+        while places != [0]:
+            kind = kinds[part[0]]
+            what = kind.name
+            field = kind.__struct_fields__[places[0] - 1]
+            what = f"{field} of {what}"
+            if field not in ("then", "otherwise"):
+                break
+            part, places, kinds = part[places[0]][places[1]], places[2:], KINDS
+        else:
+            return f"unknown operation {shown(part[0])}: a newer version may know it"
+    return f"invalid {what}: {problem}"

@@ -7,10 +7,9 @@ from functools import partial
 from typing import Any
 from zlib import crc32
 
-from paxoskv.kv import access, digest, milestones, queries
+from paxoskv.kv import access, digest, milestones, queries, schema
 from paxoskv.kv.commands import (
     ABSENT,
-    CARRIED_OUT,
     CAS,
     CLOSE_SESSION,
     COMPACT,
@@ -28,13 +27,10 @@ from paxoskv.kv.commands import (
     RESUME,
     REVOKE,
     SHARED,
-    Decoded,
-    Fields,
-    user_of,
 )
 from paxoskv.kv.execution import execute
 from paxoskv.kv.founding import Founding, digest_of_rules, founding_of
-from paxoskv.kv.gate import FEATURES, read
+from paxoskv.kv.gate import FEATURES, Decoded, read
 from paxoskv.kv.history import Change, KeptEvent, told
 from paxoskv.kv.leases import Leases, LeaseView
 from paxoskv.kv.limits import KvLimits
@@ -56,6 +52,7 @@ from paxoskv.kv.replies import (
     Reply,
 )
 from paxoskv.kv.rights import Rights
+from paxoskv.kv.schema import Command
 from paxoskv.kv.sessions import Sessions
 from paxoskv.kv.snapshot import EVENT_BYTES_MAX, BadSnapshot, Form, Loading, Snapshot, translated
 from paxoskv.kv.store import Store
@@ -275,9 +272,9 @@ class Machine:
         views = (self._leases.view(lease, self.now_ms) for lease in self.lease_ids(after, limit))
         return [view for view in views if view is not None]
 
-    def weight_ms(self, fields: Fields) -> float:
+    def weight_ms(self, command: Command) -> float:
         """Return about how long a command would take beyond a plain put: see `paxoskv.kv.weights`."""
-        return weight_ms(self._store, fields)
+        return weight_ms(self._store, command)
 
     def digest(self) -> str:
         """Return 16 hex digits, equal on every replica that applied the same log under the same rules.
@@ -316,7 +313,7 @@ class Machine:
         if self._leases.are_due(self.now_ms):
             self._end_leases(commands)
         self._store.expire(self.now_ms, self._limits.expiry_keys_max)
-        replies = [self._execute(fields) for fields in commands]
+        replies = [self._execute(command) for command in commands]
         if value:
             self.batch_slot = slot
         self._store.history.settle()
@@ -326,24 +323,24 @@ class Machine:
             milestones.add(self.milestones, slot, self.marks[slot], MARK_SLOTS)
         return replies
 
-    def _end_leases(self, commands: list[Fields]) -> None:
+    def _end_leases(self, commands: list[Command]) -> None:
         """Expire leases, except those that the batch keeps alive: it asked before anybody saw them end (P26)."""
-        for fields in commands:
-            if fields[0] in (KEEP_ALIVE, EXTEND):
-                self._execute(fields)
-            elif fields[0] == RESUME:  # its time passes when its turn comes
+        for command in commands:
+            if command.op in (KEEP_ALIVE, EXTEND):
+                self._execute(command)
+            elif command.op == RESUME:  # its time passes when its turn comes
                 self._leases.keep_remainders(self.now_ms)
         self._leases.expire(self.now_ms)
 
     # Exactly once
 
-    def _execute(self, fields: Fields) -> Reply:
+    def _execute(self, command: Command) -> Reply:
         """Execute a command, unless it is a copy: a write with a known number gets its first reply again (P25)."""
-        op, session_id, seq, acked = fields[:4]
+        op, session_id, seq, acked = command.op, command.session, command.seq, command.acked
         if not session_id:
-            return _WITHOUT_SESSION[op](self, fields)
+            return _WITHOUT_SESSION[op](self, command)
         rights = self.rights
-        if rights.is_enforced and not rights.owns(user_of(fields), SESSION, session_id):
+        if rights.is_enforced and not rights.owns(command.user, SESSION, session_id):
             return self._reply(SESSION_EXPIRED)
         session = self._sessions.touch(session_id, self.now_ms)
         if session is None:
@@ -356,117 +353,118 @@ class Machine:
             return session.reply(seq)
         if seq != session.acked + 1 and not self._sessions.has_room(session):
             return self._reply(TOO_MANY_REPLIES)
-        is_denied = rights.is_enforced and not access.may(rights, self._leases, fields)
-        reply = self._reply(DENIED) if is_denied else _WRITES[op](self, fields)
+        is_denied = rights.is_enforced and not access.may(rights, self._leases, command)
+        reply = self._reply(DENIED) if is_denied else _WRITES[op](self, command)
         session.keep(seq, reply)
         return reply
 
     # Who may
 
-    def _govern(self, fields: Fields) -> Reply:
-        return self._reply(self.rights.change(user_of(fields), fields[4]))
+    def _govern(self, command: schema.Govern) -> Reply:
+        return self._reply(self.rights.change(command.user, command.action))
 
-    def _open_session(self, fields: Fields) -> Reply:
-        if self.rights.is_enforced and user_of(fields) not in self.rights.users:
+    def _open_session(self, command: Command) -> Reply:
+        if self.rights.is_enforced and command.user not in self.rights.users:
             return self._reply(DENIED)
         session_id = self._sessions.open(self.now_ms)
         if session_id is None:
             return self._reply(TOO_MANY_SESSIONS)
-        self.rights.own(user_of(fields), SESSION, session_id)
+        self.rights.own(command.user, SESSION, session_id)
         return self._reply(APPLIED, session_id)
 
     # The writes
 
-    def _put(self, fields: Fields) -> Reply:
-        if fields[6]:
-            return self._operate(fields)
-        self._store.put(fields[4], fields[5])
+    def _put(self, command: schema.Put) -> Reply:
+        if command.lease:
+            return self._operate(command)
+        self._store.put(command.key, command.value)
         return (APPLIED, self._store.revision, self.applied_slot)
 
-    def _delete(self, fields: Fields) -> Reply:
-        deleted = self._store.delete(fields[4])
+    def _delete(self, command: schema.Delete) -> Reply:
+        deleted = self._store.delete(command.key)
         return self._reply(APPLIED, int(deleted))
 
-    def _cas(self, fields: Fields) -> Reply:
-        key, value, condition, operand = fields[4:]
+    def _cas(self, command: schema.Cas) -> Reply:
+        key, value, condition, operand = command.key, command.value, command.condition, command.operand
         if not _holds(condition, operand, self._store.packed(key)):
             return self._reply(COMPARE_FAILED, self._store.lend(key))
         self._store.put(key, value)
         return self._reply(APPLIED)
 
-    def _close_session(self, fields: Fields) -> Reply:
-        self._sessions.close(fields[1])
+    def _close_session(self, command: Command) -> Reply:
+        self._sessions.close(command.session)
         return self._reply(APPLIED)
 
-    def _operate(self, fields: Fields) -> Reply:
+    def _operate(self, command: schema.Operation) -> Reply:
         """Execute an operation or a transaction of `paxoskv.kv.operations`."""
-        return self._reply(*execute(self._store, self._leases, self._limits, self.now_ms, fields[:1] + fields[4:]))
+        return self._reply(*execute(self._store, self._leases, self._limits, self.now_ms, command))
 
-    def _first_revision(self, fields: Fields) -> Reply:
+    def _first_revision(self, command: Command) -> Reply:
         if not self._store.revision:
             self._store.seal({})
         return self._reply(APPLIED)
 
-    def _compact(self, fields: Fields) -> Reply:
-        if fields[4] > self._store.revision:
+    def _compact(self, command: schema.Compact) -> Reply:
+        if command.revision > self._store.revision:
             return self._reply(FUTURE_REVISION)
-        self._store.history.compact(fields[4])
+        self._store.history.compact(command.revision)
         return self._reply(APPLIED)
 
     # Leases
 
-    def _grant(self, fields: Fields) -> Reply:
-        chosen, options = fields[5:] or (0, 0)
+    def _grant(self, command: schema.Grant) -> Reply:
+        chosen, options = (command.lease, command.options) if isinstance(command, schema.GrantWith) else (0, 0)
         if chosen in self._leases:
             return self._reply(LEASE_EXISTS)
-        lease = self._leases.grant(fields[4], self.now_ms, chosen, options & SHARED)
+        lease = self._leases.grant(command.ttl_ms, self.now_ms, chosen, options & SHARED)
         if lease is None:
             return self._reply(TOO_MANY_LEASES)
-        self.rights.own(None if options & SHARED else user_of(fields), LEASE, lease)
-        return self._reply(APPLIED, lease, fields[4])
+        self.rights.own(None if options & SHARED else command.user, LEASE, lease)
+        return self._reply(APPLIED, lease, command.ttl_ms)
 
-    def _keep_alive(self, fields: Fields) -> Reply:
-        allowed = [lease for lease in dict.fromkeys(fields[4]) if self.may_use_lease(user_of(fields), lease)]
+    def _keep_alive(self, command: schema.KeepAlive) -> Reply:
+        allowed = [lease for lease in dict.fromkeys(command.leases) if self.may_use_lease(command.user, lease)]
         ttls_ms = {lease: self._leases.renew(lease, self.now_ms) for lease in allowed}
-        return self._reply(APPLIED, tuple([ttls_ms.get(lease, 0) for lease in fields[4]]))
+        return self._reply(APPLIED, tuple([ttls_ms.get(lease, 0) for lease in command.leases]))
 
-    def _revoke(self, fields: Fields) -> Reply:
-        deleted = self._leases.revoke(fields[4]) if self.may_use_lease(user_of(fields), fields[4]) else None
+    def _revoke(self, command: schema.Revoke) -> Reply:
+        deleted = self._leases.revoke(command.lease) if self.may_use_lease(command.user, command.lease) else None
         if deleted is None:
             return self._reply(LEASE_NOT_FOUND)
         return self._reply(APPLIED, deleted)
 
-    def _extend(self, fields: Fields) -> Reply:
+    def _extend(self, command: Command) -> Reply:
         return self._reply(APPLIED, self._leases.renew_all(self.now_ms))
 
-    def _resume(self, fields: Fields) -> Reply:
+    def _resume(self, command: schema.Resume) -> Reply:
         self.has_resumed = True
-        if fields[4] == self.batch_slot:
+        if command.slot == self.batch_slot:
             self.batch_slot = self.applied_slot
-            self.now_ms += fields[5]
+            self.now_ms += command.elapsed_ms
             self._sessions.expire(self.now_ms)
         return self._reply(APPLIED, self._leases.keep_remainders(self.now_ms))
 
-    def _change_members(self, fields: Fields) -> Reply:
-        return self._reply(APPLIED if self._members.change(self.applied_slot, *fields[4:]) else MEMBERS_CHANGED)
+    def _change_members(self, command: schema.ChangeMembers) -> Reply:
+        counts = self._members.change(self.applied_slot, command.follows, command.phase2, command.members)
+        return self._reply(APPLIED if counts else MEMBERS_CHANGED)
 
     def _reply(self, code: int, *extra: Any) -> Reply:
         return (code, self._store.revision, self.applied_slot, *extra)
 
 
-_WRITES: dict[int, Callable[[Machine, Fields], Reply]] = {
+_WRITES: dict[int, Callable[[Machine, Any], Reply]] = {
+    **dict.fromkeys(schema.OPERATIONS, Machine._operate),  # the three most frequent ones have shortcuts
     PUT: Machine._put,
     DELETE: Machine._delete,
     CAS: Machine._cas,
     CLOSE_SESSION: Machine._close_session,
-    **dict.fromkeys(CARRIED_OUT, Machine._operate),
     GRANT: Machine._grant,
     GRANT_WITH: Machine._grant,
     REVOKE: Machine._revoke,
     COMPACT: Machine._compact,
     GOVERN: Machine._govern,
 }
-_WITHOUT_SESSION: dict[int, Callable[[Machine, Fields], Reply]] = {
+_WITHOUT_SESSION: dict[int, Callable[[Machine, Any], Reply]] = {
     OPEN_SESSION: Machine._open_session,
     KEEP_ALIVE: Machine._keep_alive,
     FIRST_REVISION: Machine._first_revision,

@@ -8,10 +8,11 @@ As long as there was none, the members are those that the cluster was founded wi
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
 
-from paxoskv.kv.operations import BadCommand, check_number
-from paxoskv.untrusted import shown
+from msgspec import Meta
+
+from paxoskv.kv.operations import BadCommand
 
 ALPHA = 64
 """Fixed for the life of every cluster: a slot that is in somebody's log must not change its members."""
@@ -27,6 +28,12 @@ MEMBERS_MAX = 64
 NODE_MAX = 1 << 31
 ADDRESS_CHARS_MAX = 300
 INCARNATION_CHARS_MAX = 64
+
+_Node = Annotated[int, Meta(ge=1, le=NODE_MAX)]
+_Part = Annotated[int, Meta(ge=VOTER, le=FORMER)]
+_Address = Annotated[str, Meta(min_length=1, max_length=ADDRESS_CHARS_MAX)]
+_Incarnation = Annotated[str, Meta(max_length=INCARNATION_CHARS_MAX)]
+MemberList = Annotated[tuple[tuple[_Node, _Part, _Address, _Incarnation], ...], Meta(max_length=MEMBERS_MAX)]
 
 
 class Member(NamedTuple):
@@ -82,27 +89,12 @@ class Members:
         self.changes += tuple(Change._make((*one[:4], tuple(map(Member._make, one[4])))) for one in items)
 
 
-def check_members(phase2: Any, members: Any) -> None:
-    """Let the arguments of a change through that make sense. Raises: BadCommand."""
-    check_number("phase-2 quorum", phase2, 0)
-    if type(members) is not tuple or not 0 < len(members) <= MEMBERS_MAX:
-        raise BadCommand(f"the members are an array of 1 to {MEMBERS_MAX}, not {shown(members)}")
+def check_members(phase2: int, members: MemberList) -> None:
+    """Check that the members are in order and have a quorum. Raises: BadCommand."""
     before = voters = 0
-    for member in members:
-        if type(member) is not tuple or len(member) != 4:
-            raise BadCommand(f"a member is an array of 4 items, not {shown(member)}")
-        node, part, address, incarnation = member
-        if type(node) is not int or not before < node <= NODE_MAX:
-            raise BadCommand(f"the numbers of members ascend from 1 to {NODE_MAX}, not {shown(node)} after {before}")
-        if part not in (VOTER, LEARNER, FORMER) or type(part) is not int:
-            raise BadCommand(f"the part of a member is {VOTER}, {LEARNER} or {FORMER}, not {shown(part)}")
-        _check_text("address", address, 1, ADDRESS_CHARS_MAX)
-        _check_text("incarnation", incarnation, 0, INCARNATION_CHARS_MAX)
+    for node, part, _, _ in members:
+        if node <= before:
+            raise BadCommand(f"the numbers of members ascend, not {node} after {before}")
         before, voters = node, voters + (part == VOTER)
     if not max(1, phase2) <= voters:
         raise BadCommand(f"a phase-2 quorum of {phase2 or 'one or more'} does not exist among {voters} voters")
-
-
-def _check_text(name: str, text: Any, least: int, most: int) -> None:
-    if type(text) is not str or not least <= len(text) <= most:
-        raise BadCommand(f"the {name} of a member is a text of {least} to {most} characters, not {shown(text)}")

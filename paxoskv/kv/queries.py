@@ -19,6 +19,9 @@ from paxoskv.kv.operations import (
     BY_MODIFIED,
     BY_VALUE,
     BY_VERSION,
+    COUNT_ONLY,
+    DESCENDING,
+    KEYS_ONLY,
 )
 from paxoskv.kv.records import (
     CREATED,
@@ -31,6 +34,7 @@ from paxoskv.kv.records import (
     unpack,
     unpack_all,
 )
+from paxoskv.kv.schema import Range, RangeWith
 from paxoskv.kv.store import Store
 
 T = TypeVar("T")
@@ -76,6 +80,25 @@ class Query:
     created: tuple[int, int] = (0, 0)
     scan_max: int = PAGE_KEYS_MAX
     order: int = BY_KEY
+
+    @classmethod
+    def of(cls, asked: Range, **more: Any) -> Query:
+        """Return the query for a range of a transaction or of a client. more: other fields of the query."""
+        shape = (
+            Shape.COUNT if asked.options & COUNT_ONLY else Shape.KEYS if asked.options & KEYS_ONLY else Shape.RECORDS
+        )
+        if isinstance(asked, RangeWith):
+            more["order"] = asked.order
+            more["modified"] = asked.modified_min, asked.modified_max
+            more["created"] = asked.created_min, asked.created_max
+        return cls(
+            asked.start, asked.end, asked.limit, descending=bool(asked.options & DESCENDING), shape=shape, **more
+        )
+
+    @property
+    def scans_all(self) -> bool:
+        """Whether it may have to look at every key of its interval, whatever its limit."""
+        return self.order != BY_KEY or self.is_filtered
 
     @property
     def is_filtered(self) -> bool:
@@ -215,6 +238,8 @@ def _fitting(found: list[Packed], has_values: bool, bytes_max: int) -> int:
 
 
 def _passes(packed: bytes, query: Query) -> bool:
+    created: int
+    modified: int
     _, created, modified, _, _ = header(packed)
     (modified_min, modified_max), (created_min, created_max) = query.modified, query.created
     return modified_min <= modified <= (modified_max or modified) and created_min <= created <= (created_max or created)

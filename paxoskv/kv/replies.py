@@ -2,25 +2,10 @@
 
 A reply is `(code, revision, slot, ...)`; more fields may follow in later versions.
 
-    put, cas         (APPLIED, revision, slot)
-    delete           (APPLIED, revision, slot, deleted)          deleted: 1 if the key existed, else 0
-    open_session     (APPLIED, revision, slot, session)          session: the id of the new session, from 1
-    close_session    (APPLIED, revision, slot)
-    cas, put_with    (COMPARE_FAILED, revision, slot, record)    record: the present one, None if the key is absent
-    any other write  (APPLIED, revision, slot, result)           of keys: the result as `paxoskv.kv.operations` has it
-    put_with         (APPLIED, revision, slot, record)           record: the previous one if it was asked for, or None
-    delete_range     (APPLIED, revision, slot, deleted, more, records)   records: ((key, record), ...), if asked for
-    txn              (APPLIED, revision, slot, succeeded, results)       see `paxoskv.kv.operations`
-    grant            (APPLIED, revision, slot, lease, ttl_ms)    lease: the id of the new lease, from 1
-    keep_alive       (APPLIED, revision, slot, ttls_ms)          one for each lease asked; 0: there is no such lease
-    revoke           (APPLIED, revision, slot, deleted)          deleted: how many keys the lease held
-    extend           (APPLIED, revision, slot, leases)           leases: how many there are
-    resume           (APPLIED, revision, slot, leases)           the same
-    compact          (APPLIED, revision, slot)
-    change members   (APPLIED, revision, slot)
-    govern           (APPLIED, revision, slot)
-    any refusal      (code, revision, slot)                      nothing was changed
-    refused txn      (code, revision, slot, index)               index: of the operation; -1: it was the compares
+    (APPLIED, revision, slot, ...)              followed by the `reply` of the command in `paxoskv.kv.schema`
+    (COMPARE_FAILED, revision, slot, record)    record: the present one, None if the key is absent
+    (code, revision, slot)                      a refusal: nothing was changed
+    (code, revision, slot, index)               a refused transaction; index: of the operation, -1 for the compares
 
 revision: of the store right after the command. slot: where the command was first applied; a retry is told the same.
 """

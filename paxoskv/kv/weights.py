@@ -10,8 +10,18 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from paxoskv.kv.commands import GOVERN, KEEP_ALIVE, REVOKE, Fields
-from paxoskv.kv.operations import GROWING, KEEP_VALUE, OPERATIONS, PUT_WITH, RANGE_WITH, TXN, Operation, argument
+from paxoskv.kv import schema
+from paxoskv.kv.commands import GOVERN, KEEP_ALIVE, REVOKE
+from paxoskv.kv.operations import (
+    APPEND,
+    DELETE_RANGE,
+    KEEP_VALUE,
+    PUT_WITH,
+    RANGE,
+    RANGE_WITH,
+    TXN,
+)
+from paxoskv.kv.queries import Query
 from paxoskv.kv.store import Store
 
 COMPARES_PER_MS = 2_000
@@ -26,61 +36,61 @@ GOVERN_MS = 1.0
 """Of a change of users and roles, where there are thousands, and of who may do what is found anew after it."""
 
 
-def weight_ms(store: Store, fields: Fields) -> float:
+def weight_ms(store: Store, command: schema.Command) -> float:
     """Return the time that a command takes because of what it finds; 0 for most."""
-    weigh = _WEIGHTS.get(fields[0])
-    return weigh(store, (fields[0], *fields[4:])) if weigh else 0.0
+    weigh = _WEIGHTS.get(command.op)
+    return weigh(store, command) if weigh else 0.0
 
 
-def _growing(store: Store, operation: Operation) -> float:
-    return len(store.packed(operation[1]) or b"") / BYTES_PER_MS
+def _copying(store: Store, operation: schema.Append | schema.PutWith) -> float:
+    return len(store.packed(operation.key) or b"") / BYTES_PER_MS
 
 
-def _put_with(store: Store, operation: Operation) -> float:
-    return _growing(store, operation) if operation[4] & KEEP_VALUE else 0.0
+def _put_with(store: Store, put: schema.PutWith) -> float:
+    return _copying(store, put) if put.options & KEEP_VALUE else 0.0
 
 
-def _interval(store: Store, operation: Operation) -> float:
-    found, limit = store.count(operation[1], operation[2]), argument(operation, "limit")
-    return (min(found, limit) if limit else found) / VISITS_PER_MS
+def _interval(store: Store, operation: schema.Range | schema.DeleteRange) -> float:
+    found = store.count(operation.start, operation.end)
+    return min(found, operation.limit or found) / VISITS_PER_MS
 
 
-def _range_with(store: Store, operation: Operation) -> float:
-    scanned = store.count(operation[1], operation[2]) if any(operation[5:]) else 0
+def _range_with(store: Store, operation: schema.RangeWith) -> float:
+    scanned = store.count(operation.start, operation.end) if Query.of(operation).scans_all else 0
     return _interval(store, operation) + scanned / COMPARES_PER_MS
 
 
-def _revoke(store: Store, command: Operation) -> float:
-    return len(store.leased(command[1])) / VISITS_PER_MS
+def _revoke(store: Store, command: schema.Revoke) -> float:
+    return len(store.leased(command.lease)) / VISITS_PER_MS
 
 
-def _keep_alive(_: Store, command: Operation) -> float:
-    return len(command[1]) / RENEWALS_PER_MS
+def _keep_alive(_: Store, command: schema.KeepAlive) -> float:
+    return len(command.leases) / RENEWALS_PER_MS
 
 
-def _transaction(store: Store, transaction: Operation) -> float:
+def _transaction(store: Store, txn: schema.Txn) -> float:
     """The longer branch counts: which one it will be is not known yet."""
-    _, compares, then, otherwise = transaction
     compared = 0
-    for _, _, start, end, _ in compares:
+    for _, _, start, end, _ in txn.compares:
         if end is not None:
             compared += store.count(start, end)
-    return compared / COMPARES_PER_MS + max(_branch(store, then), _branch(store, otherwise))
+    return compared / COMPARES_PER_MS + max(_branch(store, txn.then), _branch(store, txn.otherwise))
 
 
-def _branch(store: Store, branch: Sequence[Any]) -> float:
+def _branch(store: Store, branch: Sequence[schema.Step]) -> float:
     """Each operation has a key at least; for some that is not all."""
     weight = len(branch) / VISITS_PER_MS
     for operation in branch:
-        if operation[0] in _WEIGHTS:
-            weight += _WEIGHTS[operation[0]](store, operation)
+        if operation.op in _WEIGHTS:
+            weight += _WEIGHTS[operation.op](store, operation)
     return weight
 
 
 _WEIGHTS: dict[int, Callable[[Store, Any], float]] = {
-    **dict.fromkeys(GROWING, _growing),
+    APPEND: _copying,
     PUT_WITH: _put_with,
-    **{op: _interval for op, shape in OPERATIONS.items() if shape.is_on_interval},
+    DELETE_RANGE: _interval,
+    RANGE: _interval,
     RANGE_WITH: _range_with,
     REVOKE: _revoke,
     KEEP_ALIVE: _keep_alive,

@@ -13,26 +13,19 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from paxoskv.kv.access import needs_of
 from paxoskv.kv.commands import (
-    CARRIED_OUT,
-    CAS,
     CLOSE_SESSION,
     COMPACT,
-    DELETE,
     FIRST_REVISION,
-    FORMS,
     GOVERN,
     GRANT,
     GRANT_WITH,
     KEEP_ALIVE,
     OPEN_SESSION,
-    PUT,
     REVOKE,
     BadCommand,
-    Fields,
-    decode_command,
 )
+from paxoskv.kv.gate import as_tuple, decode_command
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import APPLIED, COMPARE_FAILED, DENIED, NO_SUCH_USER
 from paxoskv.kv.rights import (
@@ -52,6 +45,7 @@ from paxoskv.kv.rights import (
     WRITE,
     Action,
 )
+from paxoskv.kv.schema import Command
 from paxoskv.net import protocol
 from paxoskv.node import membership
 from paxoskv.node.answers import Sink, Waiter
@@ -183,20 +177,16 @@ def writing(waiter: Waiter, command: bytes) -> Waiter:
         fields = decode_command(command)
     except BadCommand:
         return asked(waiter, "write", ())
-    return waiter if fields[0] in _UNTOLD else asked(waiter, FORMS[fields[0]].name, _written(fields))
+    return waiter if fields.op in _UNTOLD else asked(waiter, fields.name, _written(fields))
 
 
-def _written(fields: Fields) -> Iterator[Any]:
+def _written(command: Command) -> Iterator[Any]:
     """Yield the keys and ranges that a command may write, or the lease or revision that it is about."""
-    op, arguments = fields[0], fields[4:]
-    if op in (PUT, DELETE, CAS):
-        yield arguments[0]
-    elif op in CARRIED_OUT:
-        for access, start, end in needs_of((op, *arguments)):
-            if access == WRITE:
-                yield start if end == start + b"\0" else b"[%b, %b)" % (start, end)
-    elif op in (GRANT, GRANT_WITH, REVOKE, COMPACT):
-        yield arguments[0]
+    for access, start, end in command.needs():
+        if access == WRITE:
+            yield start if end == start + b"\0" else b"[%b, %b)" % (start, end)
+    if command.op in (GRANT, GRANT_WITH, REVOKE, COMPACT):
+        yield as_tuple(command)[4]
 
 
 def _text(part: Any) -> str:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection
 from typing import Protocol
 
 from paxoskv.histogram import Histogram
-from paxoskv.kv.commands import Decoded
+from paxoskv.kv.gate import Decoded
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import Change
 from paxoskv.kv.replies import Reply

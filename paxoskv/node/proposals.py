@@ -8,10 +8,11 @@ from collections import deque
 from collections.abc import Callable, Iterable
 
 from paxoskv.histogram import Histogram
-from paxoskv.kv.commands import CLOSE_SESSION, Decoded, Fields, encode_batch
-from paxoskv.kv.gate import FEATURES, Entry, admit_own, features_needed
+from paxoskv.kv.commands import CLOSE_SESSION, encode_batch
+from paxoskv.kv.gate import FEATURES, Decoded, Entry, admit_own, features_needed
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.replies import Reply
+from paxoskv.kv.schema import Command
 from paxoskv.kv.weights import WEIGHTY
 from paxoskv.net import protocol
 from paxoskv.node.answers import Sink, Waiter
@@ -21,7 +22,7 @@ from paxoskv.node.log_time import ELAPSED_MS_MAX, TELL_S, LogTime
 from paxoskv.node.turns import CallLater, CallSoon
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot
 
-Submitted = tuple[bytes, Fields, Waiter, float]
+Submitted = tuple[bytes, Command, Waiter, float]
 """A command, what is in it, who waits for its reply, and since when."""
 
 HasRoom = Callable[[float], bool]
@@ -125,7 +126,7 @@ class Proposals:
             waiter.fail(protocol.DISK_FULL, self.full_disks)
             return
         command, fields = entry
-        if FEATURES and fields[0] > CLOSE_SESSION and not self._is_understood(fields, waiter):
+        if FEATURES and fields.op > CLOSE_SESSION and not self._is_understood(fields, waiter):
             return
         size = len(command)
         if self.bytes_in_flight + size > self._bytes_max:
@@ -136,14 +137,14 @@ class Proposals:
             self._queue.append((command, fields, waiter, self._clock()))
             self._queue_bytes += size
             if not self._may_be_heavy:
-                self._may_be_heavy = fields[0] in WEIGHTY
+                self._may_be_heavy = fields.op in WEIGHTY
         else:
             self._replace_former(fields)
             self._large.append((command, fields, waiter, self._clock()))
         if not self._flush_is_due:
             self._flush_soon()
 
-    def _is_understood(self, fields: Fields, waiter: Waiter) -> bool:
+    def _is_understood(self, fields: Command, waiter: Waiter) -> bool:
         """Whether all members could apply a command; if not, its client hears what to do (P35)."""
         for feature in sorted(features_needed(fields)):
             if lacking := self.who_lacks(feature):
@@ -157,11 +158,11 @@ class Proposals:
                 return False
         return True
 
-    def _replace_former(self, fields: Fields) -> None:
+    def _replace_former(self, fields: Command) -> None:
         """A client that repeats a large command has given up the connection on which it waits: send it once."""
         for former in self._large:
-            command, (_, session, seq, *_), waiter, _ = former
-            if session and (session, seq) == (fields[1], fields[2]):
+            command, queued, waiter, _ = former
+            if queued.session and (queued.session, queued.seq) == (fields.session, fields.seq):
                 self._large.remove(former)
                 self.bytes_in_flight -= len(command)
                 waiter.unknown("the same write has arrived again, on another way")
@@ -448,7 +449,7 @@ class Proposals:
         return elapsed_ms
 
 
-def _features_of(batch: Iterable[Fields]) -> tuple[str, ...]:
+def _features_of(batch: Iterable[Command]) -> tuple[str, ...]:
     """Return what every member has to understand for a batch."""
-    needed = [features_needed(fields) for fields in batch if fields[0] > CLOSE_SESSION]
+    needed = [features_needed(fields) for fields in batch if fields.op > CLOSE_SESSION]
     return tuple(sorted(frozenset().union(*needed)))

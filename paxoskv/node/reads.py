@@ -5,13 +5,15 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from msgspec import ValidationError, convert
+
 from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import BY_VALUE, COUNT_ONLY, DESCENDING, KEYS_ONLY
-from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX, Page, Query, Shape
+from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX, Page, Query
 from paxoskv.kv.records import VALUE, is_deadline
 from paxoskv.kv.rights import READ
+from paxoskv.kv.schema import RangeWith
 from paxoskv.net import protocol
 from paxoskv.net.checks import blob, lease_number, number
 from paxoskv.net.protocol import ProtocolError
@@ -149,23 +151,12 @@ class Reads:
             waiter.fail(protocol.TOO_LARGE, f"a bound of a range has at most {self._limits.key_bytes_max} bytes", 0)
             return None
         order, options = divmod(number(options), 1 << protocol.ORDER_SHIFT)
-        if options > DESCENDING | KEYS_ONLY | COUNT_ONLY or order > BY_VALUE:
-            waiter.fail(protocol.BAD_REQUEST, f"unknown options {options}: is the client newer?", 0)
+        try:
+            asked = convert((RangeWith.op, start, end, number(limit), options, order, *map(number, bounds)), RangeWith)
+        except ValidationError:
+            waiter.fail(protocol.BAD_REQUEST, f"unknown options {options} or order {order}: is the client newer?", 0)
             return None
-        modified_min, modified_max, created_min, created_max = map(number, bounds)
-        query = Query(
-            start,
-            end,
-            min(number(limit) or PAGE_KEYS_MAX, PAGE_KEYS_MAX),
-            PAGE_BYTES_MAX,
-            number(revision),
-            bool(options & DESCENDING),
-            _shape(options),
-            (modified_min, modified_max),
-            (created_min, created_max),
-            PAGE_KEYS_MAX,
-            order,
-        )
+        query = Query.of(asked, revision=number(revision), bytes_max=PAGE_BYTES_MAX, scan_max=PAGE_KEYS_MAX)
         serve = partial(self._serve_range, query, mode, waiter.user)
         return partial(self._scan, mode, number(least), serve, waiter, query.revision)
 
@@ -274,17 +265,11 @@ def _fields(request: Request, least: int, most: int) -> list[Any]:
     return [*request[2:], *[0] * (most - len(request))]
 
 
-def _shape(options: int) -> Shape:
-    if options & COUNT_ONLY:
-        return Shape.COUNT
-    return Shape.KEYS if options & KEYS_ONLY else Shape.RECORDS
-
-
 def _looked_at(query: Query, page: Page) -> int:
     """Return about how many keys a page has looked at, and what it tells, counted in keys of KEY_BYTES.
 
     How many a filter or the past left out is not known: as many as it may be.
     """
-    if query.is_filtered or query.revision or query.order:
+    if query.scans_all or query.revision:
         return PAGE_KEYS_MAX
     return len(page.records) + sum(len(record[VALUE]) for _, record in page.records) // KEY_BYTES

@@ -7,12 +7,13 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from paxoskv.kv.commands import GOVERN, KEEP_ALIVE, BadCommand, CommandTooLarge, keep_alive, user_of
+from paxoskv.kv.commands import KEEP_ALIVE, BadCommand, CommandTooLarge, keep_alive
 from paxoskv.kv.gate import Entry, admit
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import DEADLINE
 from paxoskv.kv.rights import HARD_PASSWORDS, READ
+from paxoskv.kv.schema import Govern, KeepAlive
 from paxoskv.net import protocol
 from paxoskv.net.checks import blob, items, number
 from paxoskv.net.passwords import VERIFIER_BYTES
@@ -160,10 +161,10 @@ class Requests:
 
     def _route(self, entry: Entry, waiter: Waiter) -> None:
         command, fields = entry
-        if fields[0] == GOVERN:
-            waiter = audit.governing(waiter, fields[4])
+        if isinstance(fields, Govern):
+            waiter = audit.governing(waiter, fields.action)
         if self._engine.takes_writes:
-            is_renewal = fields[0] == KEEP_ALIVE and self._engine.machine.rights.is_enforced
+            is_renewal = fields.op == KEEP_ALIVE and self._engine.machine.rights.is_enforced
             self._proposals.submit(self._rightful(entry) if is_renewal else entry, waiter)
         elif (leader := self._engine.replica.leader) is not None:
             self._forwards.submit(leader, command, waiter)
@@ -180,7 +181,8 @@ class Requests:
         at by name alone. Instead of such a lease one is named that never exists, and the answer says so.
         """
         machine, (_, fields) = self._engine.machine, renewal
-        user, leases = user_of(fields), fields[4]
+        assert isinstance(fields, KeepAlive), f"{fields.name} is no renewal"
+        user, leases = fields.user, fields.leases
         rightful = [
             lease if machine.lease(lease) is None or machine.rights.may_keep(user, machine.leased(lease)) else NO_LEASE
             for lease in leases

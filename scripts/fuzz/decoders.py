@@ -16,6 +16,7 @@ from paxoskv.client import answers, events
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.errors import BadRequest
 from paxoskv.kv import commands
+from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.net import codec, protocol
@@ -77,7 +78,7 @@ def _take_message(payload: bytes) -> None:
 
 def _take_command(command: bytes) -> None:
     """What may enter the log can be applied, by a machine with a session 1 and by one without."""
-    commands.check(command, LIMITS)
+    admit(command, LIMITS)
     value = commands.encode_batch(0, [command])
     fresh, ready = Machine(LIMITS), Machine(LIMITS)
     ready.apply(1, commands.encode_batch(0, [commands.open_session()]))

@@ -67,7 +67,7 @@ def operation_list(rng: Random, key: bytes, value: bytes) -> list[operations.Ope
         operations.put_with(key, value, rng.randrange(3), rng.randrange(64)),
         operations.delete_range(key, key + b"z", rng.randrange(3), rng.randrange(2)),
         operations.incr(key, rng.randrange(-3, 3)),
-        *((op, key, value) for op in operations.GROWING),
+        operations.append(key, value),
     ]
     reads = [operations.get(key), operations.read_range(key, b"", rng.randrange(3), rng.randrange(8))]
     compares = [

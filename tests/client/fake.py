@@ -11,10 +11,12 @@ from typing import Any
 import msgpack
 
 from paxoskv.kv import replies
-from paxoskv.kv.commands import CLOSE_SESSION, FORMS, OPEN_SESSION, TXN, check, decode_command, encode_batch
+from paxoskv.kv.commands import CLOSE_SESSION, OPEN_SESSION, encode_batch
+from paxoskv.kv.gate import admit, as_tuple, decode_command
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.operations import PUT_WITH
+from paxoskv.kv.operations import PUT_WITH, TXN
+from paxoskv.kv.schema import KINDS
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
 from tests.client import serving
@@ -24,7 +26,7 @@ Request = tuple[Any, ...]
 Action = Callable[["FakeConnection", Request], None]
 
 COMMANDS = {
-    **{op: form.name.replace(" ", "_") for op, form in FORMS.items()},
+    **{op: form.name.replace(" ", "_") for op, form in KINDS.items()},
     OPEN_SESSION: "open",
     CLOSE_SESSION: "close",
     TXN: "txn",
@@ -66,9 +68,9 @@ class FakeStore:
 
     def apply(self, command: bytes) -> tuple[Any, ...]:
         """Put one command into the log; return its reply."""
-        check(command, self.limits)
+        admit(command, self.limits)
         reply = self._choose(encode_batch(0, [command]))[0]
-        fields = decode_command(command)
+        fields = as_tuple(decode_command(command))
         if fields[0] == OPEN_SESSION:
             self.session_count += 1
         elif fields[0] != CLOSE_SESSION and reply[0] in EXECUTED and reply[2] == self.machine.applied_slot:

@@ -5,25 +5,17 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable
-from functools import partial
 from typing import Any
 
 import pytest
 
 from paxoskv import client, ops
 from paxoskv.errors import WrongLoop
-from paxoskv.kv.operations import OPERATIONS, Shape
 from tests.client.fake import FakeNode
 
-
-def change(shape: Shape, kv: client.Store) -> Awaitable[Any]:
-    """Call what is one operation on one key."""
-    call: Callable[..., Awaitable[Any]] = getattr(kv, shape.name)
-    return call("k", 1 if "delta" in shape.arguments else "v")
-
-
 CALLS: dict[str, Callable[[client.Store], Awaitable[Any] | AsyncIterator[Any]]] = {
-    **{shape.name: partial(change, shape) for shape in OPERATIONS.values() if shape.summary},
+    "append": lambda kv: kv.append("k", "v"),
+    "incr": lambda kv: kv.incr("k"),
     "attach": lambda kv: kv.attach("k", None),
     "cas": lambda kv: kv.cas("k", "v", absent=True),
     "compact": lambda kv: kv.compact(1),

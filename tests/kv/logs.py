@@ -6,6 +6,7 @@ from random import Random
 
 from paxoskv.kv import commands, operations as ops, rights
 from paxoskv.kv.commands import ABSENT, EXPECT_VALUE, REVISION
+from paxoskv.kv.gate import decode_command
 from paxoskv.kv.limits import KvLimits
 from paxoskv.packing import pack
 
@@ -58,7 +59,7 @@ def operation(random: Random, depth: int = 1) -> ops.Operation:
         ops.delete(name),
         ops.get(name),
         ops.incr(name, random.choice([1, -5, (1 << 63) - 1, (1 << 63) - 1])),
-        *((op, name, random.randbytes(random.randrange(9))) for op in ops.GROWING),
+        ops.append(name, random.randbytes(random.randrange(9))),
         ops.put_with(name, value(random), 0, random.choice([0, 1, 2, 3, 4, 5, 6, 8, 9, 11])),
         ops.put_with(name, value(random), lease(random), ops.PREVIOUS),
         ops.put_with(name, value(random), random.choice([90, 9_000]), ops.EXPIRES | random.choice([0, 1, 4, 8, 9])),
@@ -186,10 +187,9 @@ def governed_log(seed: int, slots: int = 120) -> list[bytes]:
 
 
 def _of(user: str | None, encoded: bytes) -> bytes:
-    fields = commands.decode_command(encoded)
-    if user is None or fields[0] in (commands.EXTEND, commands.RESUME):
+    if user is None or decode_command(encoded).is_for_leaders:
         return encoded
-    return commands.on_behalf(user, encoded, fields)[0]
+    return pack((commands.ON_BEHALF, 0, 0, 0, user, encoded))
 
 
 def random_log(seed: int, slots: int = 120) -> list[bytes]:

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from paxoskv.kv import commands, operations as ops
-from paxoskv.kv.commands import BadCommand, check
-from paxoskv.kv.gate import features_needed
+from paxoskv.kv.commands import BadCommand
+from paxoskv.kv.gate import admit, features_needed
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import EXPIRES, IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, TTL_MS_MAX
@@ -136,7 +136,7 @@ def test_a_snapshot_knows_when_keys_expire() -> None:
 )
 def test_what_makes_no_sense_never_enters_the_log(operation: ops.Operation) -> None:
     with pytest.raises(BadCommand):
-        check(commands.write(1, 1, 0, operation), KvLimits())
+        admit(commands.write(1, 1, 0, operation), KvLimits())
 
 
 def test_a_deadline_is_no_lease_that_a_client_may_name() -> None:
@@ -149,6 +149,6 @@ def test_a_deadline_is_no_lease_that_a_client_may_name() -> None:
 def test_expiring_keys_wait_until_all_members_know_them() -> None:
     for options, features in ((EXPIRES, {ops.EXPIRING}), (KEEP_VALUE | IF_PRESENT, {ops.EXPIRING}), (IF_ABSENT, set())):
         operation = ops.put_with(b"k", b"", options & EXPIRES, options)
-        assert features_needed(check(commands.write(1, 1, 0, operation), KvLimits())) == features
-        nested = check(commands.write(1, 1, 0, ops.txn((), [operation])), KvLimits())
-        assert features_needed(nested) == features
+        assert features_needed(admit(commands.write(1, 1, 0, operation), KvLimits())[1]) == features
+        nested = admit(commands.write(1, 1, 0, ops.txn((), [operation])), KvLimits())
+        assert features_needed(nested[1]) == features

@@ -10,13 +10,14 @@ from typing import Any
 import pytest
 
 from paxoskv.kv import commands, operations as ops
-from paxoskv.kv.commands import BadCommand, Decoded, decode_command, encode_batch, on_behalf, user_of
-from paxoskv.kv.gate import Entry, admit, admit_own
+from paxoskv.kv.commands import BadCommand, encode_batch
+from paxoskv.kv.gate import Decoded, Entry, admit, admit_own, decode_command
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import Member
-from paxoskv.kv.operations import NUMBER_MAX, OPERATIONS, TXN
+from paxoskv.kv.operations import NUMBER_MAX, TXN
 from paxoskv.kv.rights import NAME_CHARS_MAX, SECRET_BYTES_MAX
+from paxoskv.kv.schema import OPERATIONS
 from paxoskv.packing import pack
 
 LIMITS = KvLimits(
@@ -41,7 +42,7 @@ NAMES = ("", "root", "ana", "\0", "é" * NAME_CHARS_MAX, "\U0001f600" * (NAME_CH
 
 def argument(random: Random, name: str) -> Any:
     """Return any argument of an operation, at its limits and beyond."""
-    if name in ("lease", "limit", "options", "order", "revision"):
+    if name in ("lease", "limit", "options", "order") or name.endswith(("_min", "_max")):
         return random.choice((*NUMBERS, *range(16)))
     if name == "delta":
         return random.choice((*NUMBERS, -NUMBER_MAX - 1))
@@ -55,7 +56,7 @@ def operation(random: Random, depth: int = 1) -> tuple[Any, ...]:
         return TXN, compares, *(tuple(operation(random, depth + 1) for _ in range(random.randrange(4))) for _ in "ab")
     op = random.choice([*OPERATIONS, random.randrange(256)] if random.random() < 0.05 else [*OPERATIONS])
     shape = OPERATIONS.get(op)
-    return op, *(argument(random, name) for name in (shape.arguments if shape else ("key",)))
+    return op, *(argument(random, name) for name in (shape.__struct_fields__ if shape else ("key",)))
 
 
 def compare(random: Random) -> tuple[Any, ...]:
@@ -153,7 +154,7 @@ class Life:
             entries = self._passed([*own, *[self.client] * self.random.randrange(6)])
             for command, fields in entries:
                 decoded = decode_command(command)
-                assert (decoded, user_of(decoded)) == (fields, user_of(fields))
+                assert (decoded, decoded.user) == (fields, fields.user)
             value = encode_batch(self.random.choice((0, 0, 1, 700_000)), [command for command, _ in entries])
             other = self.restarted() if not slot % 8 else None
             replies = self.machine.apply(slot, value)
@@ -195,11 +196,10 @@ def test_no_command_enters_the_log_in_a_name_that_nobody_can_have(name: str) -> 
 @pytest.mark.parametrize("name", ["", "x" * (NAME_CHARS_MAX + 1), "x" * 100_000])
 def test_a_log_that_holds_such_a_name_opens_with_the_state_that_its_leader_had(name: str) -> None:
     """Leaders of d7ebf96 let them in, and applied the fields that they had checked before they added the name."""
-    user = on_behalf("ana", b"", ())[1]
     leader, reader = Machine(LIMITS), Machine(LIMITS)
     governed = [commands.open_session(), commands.govern(1, 1, 0, (1, "root", b"v", b"s"))]
     for slot, plain in enumerate((*governed, commands.open_session(), commands.put(2, 1, 0, b"k", b"v")), 1):
-        fields = type(user)(decode_command(plain))
+        fields = decode_command(plain)
         fields.user = name
         value = encode_batch(0, [pack((commands.ON_BEHALF, 0, 0, 0, name, plain))])
         assert leader.apply(slot, value, Decoded(0, [fields])) == reader.apply(slot, value)

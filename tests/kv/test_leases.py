@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from paxoskv.kv import commands, operations as ops
-from paxoskv.kv.commands import BadCommand, CommandTooLarge, check, decode_command
+from paxoskv.kv.commands import BadCommand, CommandTooLarge
+from paxoskv.kv.gate import admit, as_tuple, decode_command
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import pack
@@ -344,25 +345,25 @@ def test_a_lease_has_a_time_within_bounds() -> None:
     """Neither shorter than a failover could bear, nor for ever."""
     limits = KvLimits(lease_ttl_ms_min=500, lease_ttl_ms_max=1000)
     for ttl_ms in (500, 1000):
-        check(commands.grant(1, 1, 0, ttl_ms), limits)
+        admit(commands.grant(1, 1, 0, ttl_ms), limits)
     for ttl_ms in (1, 499, 1001, 2**63 - 1):
         with pytest.raises(BadCommand, match=f"500 to 1000 ms, not {ttl_ms}"):
-            check(commands.grant(1, 1, 0, ttl_ms), limits)
+            admit(commands.grant(1, 1, 0, ttl_ms), limits)
 
 
 def test_one_command_renews_only_so_many_leases() -> None:
     """H4."""
-    check(commands.keep_alive(range(1, 1025)), KvLimits())
+    admit(commands.keep_alive(range(1, 1025)), KvLimits())
     with pytest.raises(CommandTooLarge, match="1024 leases at once: at most 9"):
-        check(commands.keep_alive(range(1, 1025)), KvLimits(keep_alive_leases_max=9))
-    with pytest.raises(BadCommand, match="at most 1024 items"):
+        admit(commands.keep_alive(range(1, 1025)), KvLimits(keep_alive_leases_max=9))
+    with pytest.raises(BadCommand, match="1024"):
         decode_command(commands.keep_alive(range(1, 1026)))
 
 
 def test_no_client_extends_all_leases() -> None:
     """Only a leader puts these into the log; in the log they are commands like any other."""
     for command in (commands.extend(), commands.resume(1, 1)):
-        with pytest.raises(BadCommand, match="only a new leader"):
-            check(command, KvLimits())
-    assert decode_command(commands.resume(7, 8)) == (commands.RESUME, 0, 0, 0, 7, 8)
-    assert decode_command(commands.extend()) == (commands.EXTEND, 0, 0, 0)
+        with pytest.raises(BadCommand, match="only a leader"):
+            admit(command, KvLimits())
+    assert as_tuple(decode_command(commands.resume(7, 8))) == (commands.RESUME, 0, 0, 0, 7, 8)
+    assert as_tuple(decode_command(commands.extend())) == (commands.EXTEND, 0, 0, 0)

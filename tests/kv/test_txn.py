@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 
 from paxoskv.kv import commands, operations as ops
-from paxoskv.kv.commands import EXPECT_VALUE, BadCommand, CommandTooLarge, check, decode_command
+from paxoskv.kv.commands import EXPECT_VALUE, BadCommand, CommandTooLarge
+from paxoskv.kv.gate import admit, decode_command
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import (
     ABSENT,
@@ -428,20 +429,20 @@ def test_a_transaction_has_at_most_so_many_operations() -> None:
     """Those of the longer branch and of nested ones, itself not counted; the same for compares."""
     limits = KvLimits(txn_operations_max=5)
     two = [ops.get(b"a")] * 2
-    check(encoded(ops.txn([], two, [*two, ops.txn([], two, two)])), limits)
+    admit(encoded(ops.txn([], two, [*two, ops.txn([], two, two)])), limits)
     with pytest.raises(CommandTooLarge, match="6 operations: at most 5"):
-        check(encoded(ops.txn([], [], [*two, *two, ops.txn([], [ops.get(b"a")])])), limits)
+        admit(encoded(ops.txn([], [], [*two, *two, ops.txn([], [ops.get(b"a")])])), limits)
     three = [cmp(VERSION, EQUAL, b"a", 1)] * 3
-    check(encoded(ops.txn(three, [ops.txn(three[:2], [])])), limits)
+    admit(encoded(ops.txn(three, [ops.txn(three[:2], [])])), limits)
     with pytest.raises(CommandTooLarge, match="6 compares: at most 5"):
-        check(encoded(ops.txn(three, [ops.txn(three, [])])), limits)
+        admit(encoded(ops.txn(three, [ops.txn(three, [])])), limits)
 
 
 def test_transactions_are_nested_only_so_deep() -> None:
     """A limit at the door, and a wider one for what any version can read."""
-    check(encoded(nested(4)), KvLimits(txn_depth_max=4))
+    admit(encoded(nested(4)), KvLimits(txn_depth_max=4))
     with pytest.raises(CommandTooLarge, match="5 transactions are nested: at most 4"):
-        check(encoded(nested(5)), KvLimits(txn_depth_max=4))
+        admit(encoded(nested(5)), KvLimits(txn_depth_max=4))
     assert decode_command(encoded(nested(8)))
     with pytest.raises(BadCommand, match="more than 8"):
         decode_command(encoded(nested(9)))
@@ -465,13 +466,13 @@ def test_keys_and_values_are_bounded_wherever_they_stand() -> None:
         ops.txn([cmp(VERSION, EQUAL, b"k", 1, end=b"k" * 6)], []),
     ):
         with pytest.raises(CommandTooLarge):
-            check(encoded(ops.txn([], [ops.txn([], [], [operation])])), limits)
+            admit(encoded(ops.txn([], [ops.txn([], [], [operation])])), limits)
         if operation[0] in (ops.INCR, ops.APPEND, ops.DELETE_RANGE, ops.PUT_WITH):
             with pytest.raises(CommandTooLarge):
-                check(encoded(operation), limits)
-    check(encoded(ops.delete_range(b"k" * 5, b"k" * 5)), limits)
+                admit(encoded(operation), limits)
+    admit(encoded(ops.delete_range(b"k" * 5, b"k" * 5)), limits)
     with pytest.raises(CommandTooLarge, match=r"command has \d+ bytes: at most 200"):
-        check(encoded(ops.txn([], [ops.put(b"k", b"v" * 6)] * 20)), limits)
+        admit(encoded(ops.txn([], [ops.put(b"k", b"v" * 6)] * 20)), limits)
 
 
 def test_what_was_written_under_larger_limits_is_applied_under_smaller_ones() -> None:

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from paxoskv.kv.commands import Decoded, change_members, decode_command, encode_batch
+from paxoskv.kv.commands import change_members, encode_batch
+from paxoskv.kv.gate import Decoded, decode_command
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import ALPHA, VOTER, Member

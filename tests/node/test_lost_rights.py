@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from paxoskv.kv import commands, rights
-from paxoskv.kv.commands import user_of
 from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.rights import ADMIN, READ, WRITE, Action
@@ -115,5 +114,5 @@ def test_without_users_only_what_begins_something_has_a_name() -> None:
     """A put stays as its client has sent it: it costs nothing more."""
     limits, put, grant = KvLimits(), commands.put(1, 1, 0, b"k", b"v"), commands.grant(1, 1, 0, TTL_MS)
     assert admit(put, limits, "ana", has_users=False)[0] is put
-    assert user_of(admit(grant, limits, "ana", has_users=False)[1]) == "ana"
-    assert user_of(admit(put, limits, "ana")[1]) == "ana"
+    assert admit(grant, limits, "ana", has_users=False)[1].user == "ana"
+    assert admit(put, limits, "ana")[1].user == "ana"

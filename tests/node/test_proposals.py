@@ -8,7 +8,7 @@ from itertools import count
 
 import pytest
 
-from paxoskv.kv import commands, gate, operations
+from paxoskv.kv import commands, gate, operations, schema
 from paxoskv.kv.gate import admit_own
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.members import VOTER, Member
@@ -784,8 +784,7 @@ def test_an_idle_leader_sleeps_until_the_next_expiry() -> None:
 @pytest.fixture
 def newer(monkeypatch: pytest.MonkeyPatch) -> bytes:
     """A command that takes the feature `texts`."""
-    append = operations.OPERATIONS[operations.APPEND]._replace(feature="texts")
-    monkeypatch.setitem(operations.OPERATIONS, operations.APPEND, append)
+    monkeypatch.setattr(schema.Append, "feature", "texts")
     for module in (gate, proposals):
         monkeypatch.setattr(module, "FEATURES", frozenset({"texts"}))
     return commands.write(1, 1, 0, operations.txn([], [operations.append(b"k", b"v")]))

@@ -16,7 +16,7 @@ from paxoskv import PermissionDenied, errors, ops
 from paxoskv.client import members, users
 from paxoskv.errors import LoginFailed
 from paxoskv.kv import commands, rights
-from paxoskv.kv.gate import features_needed
+from paxoskv.kv.gate import decode_command, features_needed
 from paxoskv.kv.rights import READ, WRITE
 from paxoskv.net import passwords, protocol
 from paxoskv.net.passwords import VERIFIER_BYTES
@@ -238,7 +238,7 @@ def test_what_earlier_versions_cannot_check_waits_for_all_members() -> None:
     """P35. They would let nobody in with such a password."""
     for is_hard, needed in ((True, {rights.HARD_PASSWORDS}), (False, set())):
         action = (rights.SET_USER, "ana", passwords.make_verifier("password", is_hard), b"")
-        assert features_needed(commands.decode_command(commands.govern(1, 1, 0, action))) == needed
+        assert features_needed(decode_command(commands.govern(1, 1, 0, action))) == needed
 
 
 async def test_a_client_learns_which_verifiers_all_members_check(place: Place) -> None:

@@ -9,6 +9,8 @@ import pytest
 from aiohttp import web
 
 from paxoskv.kv import commands, rights
+from paxoskv.kv.gate import admit
+from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.node.logins import TOKEN_PREFIX, Logins as ClientLogins
 from paxoskv.web.logins import LOGIN_S, Logins
@@ -35,7 +37,7 @@ class Town:
 
     def as_ana(self, command: bytes) -> bytes:
         """Return a command of hers."""
-        return commands.on_behalf("ana", command, commands.decode_command(command))[0]
+        return admit(command, KvLimits(), "ana")[0]
 
     @property
     def epoch(self) -> int:

@@ -7,12 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any, NamedTuple, get_args
 
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
-from paxoskv.kv import operations
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,11 +74,6 @@ def _delete(**fields: Any) -> ops.Operation[Any]:
     return ops.delete_range(start=key, end=key + b"\0", previous=fields["previous"])
 
 
-def _grow(name: str, key: bytes, text: bytes) -> ops.Operation[Any]:
-    make: Callable[..., ops.Operation[Any]] = getattr(ops, name)
-    return make(key, text)
-
-
 def _range(count: bool = False, sort_by: Any = None, **others: Any) -> ops.Operation[Any]:
     if sort_by is None:
         return ops.range(count_only=count, **others)
@@ -94,15 +87,13 @@ def _flags(make: Callable[..., object]) -> dict[str, type]:
     return {name: bool for name, annotation in make.__annotations__.items() if annotation == "bool"}
 
 
-_GROWING = [operations.OPERATIONS[op].name for op in operations.GROWING]
-
 OPERATIONS: dict[str, Form] = {
     "put": Form(ops.put, {"key": bytes, "value": bytes, "lease": int, "ttl_s": float, **_flags(ops.put)}, 2, 2),
     "get": Form(ops.get, {"key": bytes}, 1, 1),
     "delete": Form(_delete, {"key": bytes, **_SPAN, "limit": int, "previous": bool}, 1, 0),
     "range": Form(_range, {**_SPAN, "limit": int, **_flags(ops.sorted_range), "count": bool, "sort_by": bytes}, 1, 0),
     "incr": Form(ops.incr, {"key": bytes, "by": int}, 2, 1),
-    **{name: Form(partial(_grow, name), {"key": bytes, "text": bytes}, 2, 2, "size_bytes") for name in _GROWING},
+    "append": Form(lambda key, text: ops.append(key, text), {"key": bytes, "text": bytes}, 2, 2, "size_bytes"),
 }
 """Every operation that a text or a document may name."""
 

@@ -10,7 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from paxoskv.kv import commands, operations as ops, replies
+from paxoskv.kv import commands, operations as ops, replies, schema
+from paxoskv.kv.gate import as_tuple, decode_command
 from paxoskv.kv.limits import KvLimits
 from paxoskv.proof.simulator.electorate import Electorate
 from paxoskv.proof.simulator.key_leases import KeyLeases
@@ -90,13 +91,13 @@ class Model:
         """Execute the next slot; return what every command has to be answered."""
         assert slot == self.applied_slot + 1, f"slot {slot} after {self.applied_slot}"
         elapsed_ms, batch, _ = commands.decode_batch(value)
-        decoded = [commands.decode_command(command) for command in batch]
+        decoded = [decode_command(command) for command in batch]
         self.applied_slot = slot
         self.now_ms += elapsed_ms
         self._end_sessions()
         self._end_leases(decoded)
         self._end_keys()
-        answers = [self._execute(fields) for fields in decoded]
+        answers = [self._execute(command) for command in decoded]
         self._batch_slot = slot if value else self._batch_slot
         self.past.end_slot()
         self.electorate.on_applied(slot)
@@ -131,13 +132,13 @@ class Model:
             del self._sessions[number]
         self.expired += len(gone)
 
-    def _end_leases(self, batch: list[Deed]) -> None:
+    def _end_leases(self, batch: list[schema.Command]) -> None:
         """A lease whose time is over ends, unless this very batch keeps it alive; so many a slot, then later."""
-        for fields in batch:
-            if fields[0] == commands.RESUME:
+        for command in batch:
+            if command.op == commands.RESUME:
                 self.leases.keep(self.now_ms, self.applied_slot)
-            if fields[0] in (commands.KEEP_ALIVE, commands.EXTEND):
-                self._renew(self.leases.alive if fields[0] == commands.EXTEND else self._own(fields))
+            if command.op in (commands.KEEP_ALIVE, commands.EXTEND):
+                self._renew(self._own(command) if isinstance(command, schema.KeepAlive) else self.leases.alive)
         ended = 0
         for lease in self.leases.overdue(self.now_ms, self.applied_slot):
             if ended >= self.limits.expiry_keys_max:
@@ -160,11 +161,11 @@ class Model:
 
     # Exactly once
 
-    def _execute(self, fields: Deed) -> Reply:
-        op, number, seq, acked = fields[:4]
+    def _execute(self, command: schema.Command) -> Reply:
+        op, number, seq, acked = command.op, command.session, command.seq, command.acked
         if not number:
-            return self._without_session(fields)
-        user = commands.user_of(fields)
+            return self._without_session(command)
+        user = command.user
         session = self._sessions.get(number)
         if session is None or not self.permissions.has(user, "session", number):
             return self._reply(replies.SESSION_EXPIRED)
@@ -180,35 +181,36 @@ class Model:
             return session.kept[seq]
         if self._is_full(session) and seq != session.acked + 1:
             return self._reply(replies.TOO_MANY_REPLIES)
-        session.kept[seq] = reply = self._write((op, *fields[4:]), number, user)
+        session.kept[seq] = reply = self._write((op, *as_tuple(command)[4:]), number, user)
         return reply
 
     def _is_full(self, session: _Session) -> bool:
         size = sum(_bytes_in(reply) for reply in session.kept.values() if len(reply) > 3)
         return len(session.kept) >= self.limits.session_replies_max or size >= self.limits.session_reply_bytes_max
 
-    def _without_session(self, fields: Deed) -> Reply:
-        if fields[0] == commands.OPEN_SESSION:
-            return self._open(commands.user_of(fields))
-        if fields[0] == commands.FIRST_REVISION:
+    def _without_session(self, command: schema.Command) -> Reply:
+        if command.op == commands.OPEN_SESSION:
+            return self._open(command.user)
+        if command.op == commands.FIRST_REVISION:
             if not self.revision:
                 self._keep({})
             return self._reply(replies.APPLIED)
-        if fields[0] == commands.EXTEND:
+        if command.op == commands.EXTEND:
             self.extended += len(self.leases.alive)
             return self._reply(replies.APPLIED, len(self._renew(self.leases.alive)))
-        if fields[0] == commands.RESUME:
-            return self._resume(*fields[4:])
-        if fields[0] == commands.MEMBERS:
-            return self._reply(self.electorate.change(self.applied_slot, *fields[4:]))
-        own = self._own(fields)
+        if isinstance(command, schema.Resume):
+            return self._resume(command.slot, command.elapsed_ms)
+        if command.op == commands.MEMBERS:
+            return self._reply(self.electorate.change(self.applied_slot, *as_tuple(command)[4:]))
+        assert isinstance(command, schema.KeepAlive), f"the model lacks the command {command.name}"
+        own = self._own(command)
         renewed = dict(zip(own, self._renew(own), strict=True))
-        return self._reply(replies.APPLIED, tuple([renewed.get(lease, 0) for lease in fields[4]]))
+        return self._reply(replies.APPLIED, tuple([renewed.get(lease, 0) for lease in command.leases]))
 
-    def _own(self, fields: Deed) -> list[int]:
+    def _own(self, command: schema.KeepAlive) -> list[int]:
         """Return those of the leases to be kept alive that are the user's."""
-        user = commands.user_of(fields)
-        return [lease for lease in fields[4] if self.permissions.may_end(user, lease)]
+        user = command.user
+        return [lease for lease in command.leases if self.permissions.may_end(user, lease)]
 
     def _resume(self, slot: int, elapsed_ms: int) -> Reply:
         """A new leader goes on: the time since the last batch passes, if that was in the slot that it knows of."""

@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from paxoskv.kv import members
-from paxoskv.kv.commands import decode_batch, decode_command
+from paxoskv.kv.commands import decode_batch
+from paxoskv.kv.gate import decode_command
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot, Value, Vote
@@ -182,7 +183,7 @@ class Oracle(Agreement):
     def _authors(self, slot: Slot) -> set[Ballot]:
         """Return the ballots of whoever may have made the value of a slot, not only proposed it again."""
         value = self.chosen[slot]
-        if any(command[1] for command in map(decode_command, decode_batch(value).commands)):
+        if any(command.session for command in map(decode_command, decode_batch(value).commands)):
             return {self._origins[slot][value].ballot}
         return self._proposers(slot)
 

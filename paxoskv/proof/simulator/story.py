@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from paxoskv.kv import commands
+from paxoskv.kv.gate import as_tuple, decode_command
+from paxoskv.kv.schema import KINDS
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, Slot, Value, Vote
 from paxoskv.paxos.messages import (
     Accept,
@@ -94,10 +96,10 @@ def value_in_words(value: Value) -> str:
 
 def _command(command: bytes) -> str:
     try:
-        op, session, seq, _, *arguments = commands.decode_command(command)
+        op, session, seq, _, *arguments = as_tuple(decode_command(command))
     except commands.BadCommand:
         return f"{len(command)} bytes that are no command"
-    name = commands.FORMS[op].name
+    name = KINDS[op].name
     words = " ".join(part.decode(errors="replace") for part in arguments[:2] if isinstance(part, bytes))
     return f"{name} {words} ({session}/{seq})" if words else f"{name} ({session}/{seq})"
 

@@ -11,25 +11,30 @@ from __future__ import annotations
 import runpy
 from typing import Final
 
-from paxoskv.kv import execution
+from paxoskv.kv import execution, schema
 from paxoskv.kv.change import Change
-from paxoskv.kv.operations import INCR, OPERATIONS, Operation, Shape
+from paxoskv.kv.operations import INCR
 
 TALLY: Final = 250
-"""(TALLY, key): add 1 to the number that a key holds, and tell it."""
-
 FEATURE: Final = "tallies of the testbed"
 
 
-def _tally(change: Change, operation: Operation) -> int:
-    number: int = execution._OPERATIONS[INCR](change, (INCR, operation[1], 1))
+class Tally(schema.Operation, tag=TALLY, kw_only=True):
+    """Add 1 to the number that a key holds. Reply: the sum."""
+
+    name, reply, feature = "tally", (schema.Signed,), FEATURE
+    key: schema.Key
+
+
+def _tally(change: Change, operation: Tally) -> int:
+    number: int = execution._OPERATIONS[INCR](change, schema.Incr(key=operation.key, delta=1))
     return number
 
 
 def main() -> None:
     """Run the command line of this process, with that operation in every table."""
-    OPERATIONS[TALLY] = Shape("tally", ("key",), feature=FEATURE)
-    execution._OPERATIONS[TALLY] = execution._STEPS[TALLY] = _tally
+    vars(schema)["Step"] |= schema.register(Tally)
+    execution._OPERATIONS[TALLY] = _tally
     runpy.run_module("paxoskv", run_name="__main__", alter_sys=True)  # it imports the rest, which reads the tables
 
 

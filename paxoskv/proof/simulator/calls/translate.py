@@ -8,6 +8,7 @@ from typing import Any
 from paxoskv.client import ops as client_ops
 from paxoskv.client.results import Entry, TxnResult
 from paxoskv.kv import operations as raw
+from paxoskv.kv.schema import OPERATIONS
 from paxoskv.proof.simulator.model_history import Record
 
 
@@ -43,7 +44,7 @@ def as_client_op(operation: raw.Operation) -> client_ops.Operation[Any]:
         case raw.TXN:
             return client_ops.txn(*as_client_txn(operation))
         case _:
-            make: Callable[..., client_ops.Operation[Any]] = getattr(client_ops, raw.OPERATIONS[op].name)
+            make: Callable[..., client_ops.Operation[Any]] = getattr(client_ops, OPERATIONS[op].name)
             return make(*arguments)
 
 

@@ -121,8 +121,7 @@ def _any_operation(desk: Desk, depth: int) -> raw.Operation:
         case 4:
             return raw.delete_range(*_interval(rng), rng.choice((0, 1)), rng.randrange(2))
         case 5:
-            text = desk.value()
-            return raw.GROWING[text[-1] % len(raw.GROWING)], key, text  # not drawn: seeds keep their lives
+            return raw.append(key, desk.value())
         case 6:
             return raw.get(key)
         case 7:

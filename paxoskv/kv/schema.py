@@ -1,0 +1,468 @@
+"""One class for each command and operation: its fields, its reply, the rights and the feature that it needs.
+
+Inside a transaction an operation is the array `[op, field, ...]`. As a command it is
+`[op, session, seq, acked, field, ...]`, and `gate` derives that class from the one here. Numbers and fields never
+change after a release. docs/development.md says how to add one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Annotated, Any, ClassVar, Final, Literal, TypeVar
+
+from msgspec import Meta, Raw, Struct
+
+from paxoskv.kv import commands, operations as ops, rights
+from paxoskv.kv.limits import DEPTH_MAX, ITEMS_MAX
+from paxoskv.kv.members import MemberList, check_members
+from paxoskv.kv.operations import ETCD, EXPIRING, NUMBER_MAX, BadCommand
+from paxoskv.kv.records import is_deadline
+from paxoskv.kv.replies import APPLIED, COMPARE_FAILED
+from paxoskv.untrusted import shown, unpack
+
+Number = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
+Positive = Annotated[int, Meta(ge=1, le=NUMBER_MAX)]
+Signed = Annotated[int, Meta(le=NUMBER_MAX)]
+Key = Annotated[bytes, Meta(min_length=1)]
+Lease = Annotated[int, Meta(ge=1)]
+Unsigned = Annotated[int, Meta(ge=0)]
+"""A number of 64 bits, such as a lease or 0; msgpack has no larger ones."""
+
+_Target = Annotated[int, Meta(ge=ops.VALUE, le=ops.ABSENT)]
+_Relation = Annotated[int, Meta(ge=ops.EQUAL, le=ops.GREATER)]
+_Compare = tuple[_Target, _Relation, bytes, bytes | None, Unsigned | bytes | None]
+_OPERANDS: Final[dict[int, type]] = {ops.VALUE: bytes, ops.ABSENT: type(None)}
+"""The type of a compare's operand, by its target. All others are numbers."""
+
+
+class Record(Struct, array_like=True, gc=False):
+    """A record in a reply; see `paxoskv.kv.records`. Later versions may append fields."""
+
+    value: bytes
+    created: Number
+    modified: Number
+    version: Number
+    lease: Unsigned
+
+
+class Found(Struct, array_like=True, gc=False):
+    """A key and its record in a reply."""
+
+    key: bytes
+    record: Record
+
+
+class Command(Struct, array_like=True, forbid_unknown_fields=True):
+    """The base of all. A subclass sets the first group of attributes; the second is filled in for it.
+
+    reply: the types of what follows (code, revision, slot) once it is applied.
+    is_conditional: it may be answered with COMPARE_FAILED and the present record.
+    feature: what every member has to understand before it may enter the log (P35). The first release needs none.
+    user: whose command it is, None if no node has said so.
+    """
+
+    name: ClassVar[str]
+    reply: ClassVar[tuple[Any, ...]] = ()
+    is_conditional: ClassVar[bool] = False
+    feature: ClassVar[str] = ""
+    has_session: ClassVar[bool] = True
+    is_for_leaders: ClassVar[bool] = False
+
+    op: ClassVar[int]
+    session: ClassVar[int]
+    seq: ClassVar[int]
+    acked: ClassVar[int]
+    user: ClassVar[str | None] = None
+
+    def features(self) -> Iterable[str]:
+        """Return the features that it needs with these arguments."""
+        return (self.feature,) if self.feature else ()
+
+    def needs(self) -> Iterable[rights.Need]:
+        """Return the keys that it may read and write, in any branch."""
+        return ()
+
+    def attaches_to(self) -> Iterable[int]:
+        """Return the leases that it may attach keys to."""
+        return ()
+
+
+class Operation(Command):
+    """A command on keys. It has the field `key`, or `start` and `end`.
+
+    writes: False if it only reads; then it exists only inside transactions.
+    reads: its reply always reveals what was there, which needs the right to read. reading_options: those with which
+    it does. newer_options: the feature of each option that is younger than the operation.
+    """
+
+    writes: ClassVar[bool] = True
+    reads: ClassVar[bool] = True
+    reading_options: ClassVar[int] = 0
+    newer_options: ClassVar[dict[int, str]] = {}
+
+    def features(self: Any) -> Iterable[str]:
+        found = [self.feature] if self.feature else []
+        if self.newer_options:
+            found += [feature for option, feature in self.newer_options.items() if self.options & option]
+        return found
+
+    def needs(self: Any) -> Iterator[rights.Need]:
+        start, end = (self.key, self.key + b"\0") if hasattr(self, "key") else (self.start, self.end)
+        if self.writes:
+            yield rights.WRITE, start, end
+        if self.reads or (self.reading_options and self.options & self.reading_options):
+            yield rights.READ, start, end
+
+    @classmethod
+    def outcome(cls, result: Any) -> tuple[Any, ...]:
+        """Turn its result inside a transaction into the code and the rest of the reply that it gets alone.
+
+        A result is None, the only item of `reply`, or a tuple of them. A conditional one is (written, record).
+        """
+        if cls.is_conditional:
+            return APPLIED if result[0] else COMPARE_FAILED, result[1]
+        return (APPLIED, result) if len(cls.reply) == 1 else (APPLIED, *(result or ()))
+
+
+KINDS: Final[dict[int, type[Command]]] = {}
+OPERATIONS: Final[dict[int, type[Operation]]] = {}
+"""All classes by their number, and those of them that are operations."""
+
+C = TypeVar("C", bound=Command)
+
+
+def register(kind: type[C]) -> type[C]:
+    """Add a class to the tables. Its fields are keyword-only, which lets `gate` put the header before them."""
+    op = kind.__struct_config__.tag
+    assert isinstance(op, int), f"{kind.name} has no number"
+    assert op not in KINDS, f"{kind.name} has the number of {KINDS[op].name}"
+    kind.op, KINDS[op] = op, kind
+    if issubclass(kind, Operation):
+        OPERATIONS[op] = kind
+    return kind
+
+
+# Operations
+
+
+@register
+class Put(Operation, tag=ops.PUT, kw_only=True):
+    """Set a key, attached to a lease or, with 0, to none."""
+
+    name, reads = "put", False
+    key: Key
+    value: bytes
+    lease: Number
+
+    def attaches_to(self) -> Iterable[int]:
+        return (self.lease,) if self.lease else ()
+
+
+@register
+class PutWith(Operation, tag=ops.PUT_WITH, kw_only=True):
+    """Set a key under options. Reply: the previous record, if it was asked for or failed the condition."""
+
+    name, reply, is_conditional = "put with options", (Record | None,), True
+    reads, reading_options = False, ops.PREVIOUS | ops.IF_ABSENT | ops.IF_PRESENT
+    newer_options: ClassVar = {ops.EXPIRES: EXPIRING, ops.KEEP_VALUE: EXPIRING, ops.MUST_EXIST: ETCD}
+    key: Key
+    value: bytes
+    lease: Unsigned
+    options: Annotated[int, Meta(ge=0, lt=2 * ops.MUST_EXIST)]
+
+    def __post_init__(self) -> None:
+        options, is_present = self.options, self.options & (ops.IF_PRESENT | ops.MUST_EXIST)
+        if options & ops.KEEP_LEASE and options & ops.EXPIRES:
+            raise BadCommand("a key cannot keep the time or the lease that it has, and get a time to live: choose one")
+        if options & ops.KEEP_LEASE and self.lease:
+            raise BadCommand(f"lease {self.lease} cannot be set while the present one is kept")
+        if options & ops.IF_ABSENT and is_present:
+            raise BadCommand("no key is both absent and present: choose one of the conditions")
+        if options & ops.EXPIRES and not 0 < self.lease <= ops.TTL_MS_MAX:
+            raise BadCommand(f"a key lives for 1 to {ops.TTL_MS_MAX} ms, not for {self.lease}")
+        if options & ops.KEEP_VALUE and (self.value or not is_present):
+            raise BadCommand("only a key that is present keeps its value, and then none is given")
+
+    def features(self) -> Iterable[str]:
+        return (*super().features(), *_features_of_lease(self.lease))
+
+    def attaches_to(self) -> Iterable[int]:
+        return (self.lease,) if self.lease and not self.options & ops.EXPIRES else ()
+
+
+@register
+class Cas(Operation, tag=commands.CAS, kw_only=True):
+    """Set a key if a condition holds: EXPECT_VALUE, ABSENT or REVISION. Transactions have compares instead."""
+
+    name, is_conditional = "cas", True
+    key: Key
+    value: bytes
+    condition: Literal[0, 1, 2]
+    operand: bytes | Number | None
+
+    def __post_init__(self) -> None:
+        if type(self.operand) is not (bytes, type(None), int)[self.condition]:
+            raise BadCommand(f"condition {self.condition} cannot have the operand {shown(self.operand)}")
+
+
+@register
+class Delete(Operation, tag=ops.DELETE, kw_only=True):
+    """Remove a key. Reply: 1 if it existed, else 0."""
+
+    name, reply, reads = "delete", (Number,), False
+    key: Key
+
+
+@register
+class DeleteRange(Operation, tag=ops.DELETE_RANGE, kw_only=True):
+    """Remove the keys of an interval, or the first `limit`. Reply: how many, whether more are left, their records."""
+
+    name, reply = "delete range", (Number, Number, tuple[Found, ...])
+    reads, reading_options = False, ops.PREVIOUS
+    newer_options: ClassVar = {ops.BULK: ETCD}
+    start: bytes
+    end: bytes
+    limit: Number
+    options: Annotated[int, Meta(ge=0, le=ops.PREVIOUS | ops.BULK)]
+
+
+@register
+class Incr(Operation, tag=ops.INCR, kw_only=True):
+    """Add to the number that a key holds. Reply: the sum."""
+
+    name, reply = "incr", (Signed,)
+    key: Key
+    delta: Signed
+
+
+@register
+class Append(Operation, tag=ops.APPEND, kw_only=True):
+    """Add to the end of a value. Reply: its new length."""
+
+    name, reply, reads = "append", (Number,), False
+    key: Key
+    value: bytes
+
+
+@register
+class Get(Operation, tag=ops.GET, kw_only=True):
+    """Read a key."""
+
+    name, reply, writes = "get", (Record | None,), False
+    key: Key
+
+
+@register
+class Range(Operation, tag=ops.RANGE, kw_only=True):
+    """Read as many keys of an interval as fit. Reply: how many were read, whether there are more, their records."""
+
+    name, reply, writes = "range", (Number, Number, tuple[Found, ...]), False
+    start: bytes
+    end: bytes
+    limit: Number
+    options: Annotated[int, Meta(ge=0, le=ops.DESCENDING | ops.KEYS_ONLY | ops.COUNT_ONLY)]
+
+
+@register
+class RangeWith(Range, tag=ops.RANGE_WITH, kw_only=True):
+    """Filter and sort an interval. The reply counts all keys of the interval. If it does not fit, it is refused."""
+
+    name, feature = "sorted range", ETCD
+    order: Annotated[int, Meta(ge=ops.BY_KEY, le=ops.BY_VALUE)]
+    modified_min: Number
+    modified_max: Number
+    created_min: Number
+    created_max: Number
+
+
+@register
+class Txn(Operation, tag=ops.TXN, kw_only=True):
+    """Run `then` if all compares hold, else `otherwise`. Reply: 1 for `then`, and the result of each operation."""
+
+    name, reply = "transaction", (Number, tuple)
+    compares: Annotated[tuple[_Compare, ...], Meta(max_length=ITEMS_MAX)]
+    then: Annotated[tuple[Step, ...], Meta(max_length=ITEMS_MAX)]
+    otherwise: Annotated[tuple[Step, ...], Meta(max_length=ITEMS_MAX)]
+
+    def __post_init__(self) -> None:
+        for target, relation, start, end, operand in self.compares:
+            if not start and end is None:
+                raise BadCommand("the key of a compare is empty")
+            is_too_large = type(operand) is int and operand > NUMBER_MAX and target != ops.LEASE
+            if type(operand) is not _OPERANDS.get(target, int) or is_too_large:
+                raise BadCommand(f"target {target} cannot be compared with {shown(operand)}")
+            if target == ops.ABSENT and relation > ops.NOT_EQUAL:
+                raise BadCommand("absence is compared only by = and !=")
+        self._check_depth(1)
+
+    def _check_depth(self, depth: int) -> None:
+        if depth > DEPTH_MAX:
+            raise BadCommand(f"more than {DEPTH_MAX} transactions are nested in one another")
+        for one in self.then + self.otherwise:
+            if type(one) is Txn:
+                one._check_depth(depth + 1)
+
+    def features(self) -> Iterator[str]:
+        for target, _, _, _, operand in self.compares:
+            if target == ops.LEASE:
+                yield from _features_of_lease(operand)
+        for one in self.then + self.otherwise:
+            yield from one.features()
+
+    def needs(self) -> Iterator[rights.Need]:
+        for _, _, start, end, _ in self.compares:
+            yield rights.READ, start, start + b"\0" if end is None else end
+        for one in self.then + self.otherwise:
+            yield from one.needs()
+
+    def attaches_to(self) -> Iterable[int]:
+        return [lease for one in self.then + self.otherwise for lease in one.attaches_to()]
+
+
+Step = Put | PutWith | Delete | DeleteRange | Incr | Append | Get | Range | RangeWith | Txn
+"""What a branch of a transaction may hold."""
+
+
+# Sessions and leases
+
+
+@register
+class OpenSession(Command, tag=commands.OPEN_SESSION):
+    """Reply: the id of a new session."""
+
+    name, reply, has_session = "open session", (Number,), False
+
+
+@register
+class CloseSession(Command, tag=commands.CLOSE_SESSION):
+    """Forget the session and its replies."""
+
+    name = "close session"
+
+
+@register
+class Grant(Command, tag=commands.GRANT, kw_only=True):
+    """Make a lease. Reply: its number and its time to live."""
+
+    name, reply = "grant", (Unsigned, Number)
+    ttl_ms: Positive
+
+
+@register
+class GrantWith(Grant, tag=commands.GRANT_WITH, kw_only=True):
+    """Make a lease with a chosen number, or with 0 the next free one."""
+
+    name, feature = "grant with options", ETCD
+    lease: Unsigned
+    options: Annotated[int, Meta(ge=0, le=commands.SHARED)]
+
+    def __post_init__(self) -> None:
+        if is_deadline(self.lease):
+            raise BadCommand(f"lease {self.lease} is reserved for keys that expire by themselves: choose another one")
+
+
+@register
+class KeepAlive(Command, tag=commands.KEEP_ALIVE, kw_only=True):
+    """Renew leases. Reply: the time to live of each, 0 if it does not exist.
+
+    It needs no session, because renewing twice is harmless. So one command can renew the leases of many clients.
+    """
+
+    name, reply, has_session = "keep alive", (tuple[Number, ...],), False
+    leases: Annotated[tuple[Lease, ...], Meta(min_length=1, max_length=ITEMS_MAX)]
+
+    def features(self) -> Iterable[str]:
+        return _features_of_lease(max(self.leases))
+
+
+@register
+class Revoke(Command, tag=commands.REVOKE, kw_only=True):
+    """End a lease. Reply: how many keys were deleted with it."""
+
+    name, reply = "revoke", (Number,)
+    lease: Lease
+
+    def features(self) -> Iterable[str]:
+        return _features_of_lease(self.lease)
+
+
+def _features_of_lease(lease: Any) -> Iterable[str]:
+    return (ETCD,) if lease > NUMBER_MAX else ()
+
+
+# The store and the cluster
+
+
+@register
+class Compact(Command, tag=commands.COMPACT, kw_only=True):
+    """Forget the history up to a revision."""
+
+    name = "compact"
+    revision: Number
+
+
+@register
+class FirstRevision(Command, tag=commands.FIRST_REVISION):
+    """Move a store at revision 0 to revision 1, where etcd begins."""
+
+    name, has_session, feature = "first revision", False, ETCD
+
+
+@register
+class Govern(Command, tag=commands.GOVERN, kw_only=True):
+    """Change users or roles."""
+
+    name = "govern"
+    encoded: Raw
+
+    def __post_init__(self) -> None:
+        rights.check_action(self.action)
+
+    @property
+    def action(self) -> rights.Action:
+        """The change; see `paxoskv.kv.rights`."""
+        return unpack(bytes(self.encoded), ITEMS_MAX)
+
+    def features(self) -> Iterable[str]:
+        return rights.features_of(self.action)
+
+
+@register
+class OnBehalf(Command, tag=commands.ON_BEHALF, kw_only=True):
+    """A client's command and its user; only nodes send this.
+
+    The name may have any length, because earlier versions let such names into the log. They have no rights.
+    """
+
+    name, has_session = "on behalf of", False
+    sender: str
+    command: bytes
+
+
+@register
+class Extend(Command, tag=commands.EXTEND):
+    """Renew all leases. Reply: how many there are."""
+
+    name, reply, has_session, is_for_leaders = "extend all leases", (Number,), False, True
+
+
+@register
+class Resume(Command, tag=commands.RESUME, kw_only=True):
+    """See `commands.resume`. Reply: how many leases there are."""
+
+    name, reply, has_session, is_for_leaders = "resume", (Number,), False, True
+    slot: Number
+    elapsed_ms: Number
+
+
+@register
+class ChangeMembers(Command, tag=commands.MEMBERS, kw_only=True):
+    """Name all members anew; see `paxoskv.kv.members`."""
+
+    name, has_session, is_for_leaders = "change members", False, True
+    follows: Number
+    phase2: Number
+    members: MemberList
+
+    def __post_init__(self) -> None:
+        check_members(self.phase2, self.members)
