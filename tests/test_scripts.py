@@ -148,3 +148,15 @@ def test_the_cost_of_an_operation_is_measured_in_turns_and_nothing_is_left(tmp_p
         assert row["ratio"]["median"] == pytest.approx(row["paxoskv"]["all"] / row["beside"]["all"], rel=0.02)
         assert 0 < row["paxoskv"]["leader"] < row["paxoskv"]["all"]
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("command", "figure"),
+    [("idle --seconds 1", "leader_percent"), ("start", "get_ms"), ("overload --seconds 1 --stall 6", "elections")],
+)
+def test_three_nodes_are_measured_and_nothing_is_left(tmp_path, command, figure):
+    options = ["--dir", str(tmp_path), *command.split(), "--rounds", "1"]
+    output = subprocess.check_output([sys.executable, "-m", "scripts.measure", *options], cwd=ROOT, timeout=100)
+    assert json.loads(output)["paxoskv"][figure]["median"] > 0
+    assert list(tmp_path.iterdir()) == []

@@ -3,6 +3,9 @@
     compare    ten kinds of work beside etcd, round by round, so that a noisy machine disturbs both alike
     etcd       the same Go program against etcd and against paxoskv's port for etcd's clients, in turns
     cost       processor time or instructions per put and per get, also in turns with another checkout
+    idle       processor time of nodes without requests, and their failover; also with another checkout, and mixed
+    start      processor time of a node's start and of a command; also with another checkout
+    overload   elections while the machine stalls or is busy; also with another checkout, and mixed
     latency    one client's puts beside etcd's, in turns of a tenth of a second
     failover   the longest gap in writes after kill -9 of the leader, try by try
     size       resident memory, throughput and elections as the keys grow
@@ -26,6 +29,7 @@ import statistics
 import subprocess
 import sys
 import time
+from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -35,11 +39,12 @@ import click
 import uvloop
 
 from scripts.etcd.load import WORKLOADS, run_load
-from scripts.measure import checkpoints, clusters, cost, life, links, queues, replacements
+from scripts.measure import checkpoints, clusters, cost, idle, life, links, overload, queues, replacements, start
 from scripts.measure.clusters import cluster, secured, standstill
 from scripts.measure.compare import WORKS, load_etcd, load_paxoskv
 from scripts.measure.life_page import page
 from scripts.measure.restarts import Nodes
+from scripts.measure.trio import Trio, trio
 from scripts.measure.turns import put_in_turns
 
 LOADS = (("put", 64), ("get", 64))
@@ -81,6 +86,54 @@ beside_option = click.option(
     metavar="PYTHON",
     help="The interpreter of another checkout, which is measured in turns with this one.",
 )
+
+
+def in_turns(
+    parent: Path, beside: Path | None, rounds: int, measure: Callable[[Trio], Awaitable[dict[str, float]]], mixed: bool
+) -> None:
+    """Measure fresh nodes of each checkout in each round. mixed: also a cluster whose node 2 is of the other one."""
+    kinds = {"paxoskv": [sys.executable]} | ({"beside": [str(beside.absolute())]} if beside else {})
+    if beside and mixed:
+        kinds["mixed"] = kinds["paxoskv"] + kinds["beside"]
+
+    async def once(pythons: list[str]) -> dict[str, float]:
+        async with trio(parent, pythons) as nodes:
+            return await measure(nodes)
+
+    runs = [{kind: uvloop.run(once(pythons)) for kind, pythons in kinds.items()} for _ in range(rounds)]
+    document = {kind: {name: spread([run[kind][name] for run in runs]) for name in runs[0][kind]} for kind in kinds}
+    click.echo(json.dumps(document))
+
+
+@main.command("idle")
+@beside_option
+@click.option("--rounds", type=click.IntRange(1, 100), default=5)
+@click.option("--seconds", type=click.FloatRange(0.5), default=10.0)
+@click.pass_obj
+def idle_command(parent: Path, beside: Path | None, rounds: int, seconds: float) -> None:
+    """Measure nodes without requests, then stop their leader, and kill the next one."""
+    in_turns(parent, beside, rounds, lambda nodes: idle.measure(nodes, seconds), mixed=True)
+
+
+@main.command("start")
+@beside_option
+@click.option("--rounds", type=click.IntRange(1, 100), default=5)
+@click.pass_obj
+def start_command(parent: Path, beside: Path | None, rounds: int) -> None:
+    """Measure the processor time of a node's start, and of `paxoskv get`."""
+    in_turns(parent, beside, rounds, start.measure, mixed=False)
+
+
+@main.command("overload")
+@beside_option
+@click.option("--rounds", type=click.IntRange(1, 100), default=3)
+@click.option("--seconds", type=click.FloatRange(0.5), default=20.0)
+@click.option("--busy", type=click.IntRange(0, 100), default=0, help="Busy processes beside the nodes.")
+@click.option("--stall", type=click.FloatRange(0, 10), default=1.0, help="The longest stall in seconds; 0 for none.")
+@click.pass_obj
+def overload_command(parent: Path, beside: Path | None, rounds: int, seconds: float, busy: int, stall: float) -> None:
+    """Count the elections among healthy nodes on an overloaded machine."""
+    in_turns(parent, beside, rounds, lambda nodes: overload.measure(nodes, seconds, busy, stall), mixed=True)
 
 
 @main.command("cost")
