@@ -91,9 +91,11 @@ class DiskRoom:
     async def _has_room(self, growth_bytes: int) -> bool:
         """Whether a checkpoint fits on the disk when the journal has grown by so much, or that need not grow."""
         free, total = await self._folder.space()
-        free -= max(0, min(LOG_BYTES, total // LOG_SHARE) - (await self._folder.size(WAL_NAME) or 0))
         self._slack_bytes = slack = min(SLACK_BYTES_MAX, total // SLACK_SHARE)
         size = self._checkpointer.needed_bytes
+        log_bytes = min(LOG_BYTES, total // LOG_SHARE)
+        if free < log_bytes + size + growth_bytes + 2 * slack:  # otherwise the log's present size cannot matter
+            free -= max(0, log_bytes - (await self._folder.size(WAL_NAME) or 0))
         if free >= size + growth_bytes + slack * (2 if self._is_held else 1):
             return True
         return free >= 0 and await self._journal.spare_bytes() >= max(slack, size // SPARE_SHARE)

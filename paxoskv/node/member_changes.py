@@ -103,10 +103,9 @@ class MemberChanges:
     # How far a change is
 
     def look(self) -> None:
-        """Advance the latest change, and tell the peers whom this node sees. To be called every LOOK_S."""
+        """Advance the latest change. To be called every LOOK_S."""
         if changes := self._engine.machine.members:
             self._look(changes[-1])
-        self.views.tell()
 
     def _look(self, last: Change) -> None:
         if not self._has_settled(last):

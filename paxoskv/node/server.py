@@ -72,6 +72,7 @@ log = logging.getLogger(__name__)
 
 TICK_S = 0.01
 """Below the shortest election timeout that a configuration may ask for."""
+VIEW_S = 0.25
 DRAIN_TIMEOUT_S = 1.0
 HAND_OVER_TIMEOUT_S = 1.0
 ENDPOINTS_TOLD_MAX = 12
@@ -409,6 +410,7 @@ class Node:
         ticker.every(redial.LOOK_S, links.look)
         ticker.every(member_changes.LOOK_S, self._changes.look)
         ticker.every(SIGN_OF_LIFE_S, self._clients.reassure)
+        ticker.every(VIEW_S, self._changes.views.tell)
         return ticker
 
     def _on_taken(self) -> None:

@@ -79,7 +79,9 @@ class Ticker:
         engine.on_timer()
         self._service.on_timer()
         idle_s = engine.idle_s()
-        self._set(now, max(self._tick_s, min(idle_s, self._service.idle_s(), SLEEP_S_MAX)))
+        if idle_s > self._tick_s:
+            idle_s = min(idle_s, self._service.idle_s(), SLEEP_S_MAX)
+        self._set(now, max(self._tick_s, idle_s))
         for job in self._jobs:
             if job.due_s < self._due_s:
                 job.due_s = now + job.period_s

@@ -21,7 +21,7 @@ BUDGET_S = 0.1
 """Lateness that counts as a stall: two heartbeats, a quarter of the shortest election timeout."""
 STACK_AFTER_S = 1.0
 """Length of a stall from which on its stack is logged, once."""
-LOOK_S = 0.25
+LOOK_S = 0.5
 """How often the thread looks."""
 
 

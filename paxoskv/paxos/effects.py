@@ -103,8 +103,9 @@ class Effects:
         self.behind = None
         self.role_changed = False
         self.notes = ()
-        for name, value in asked.items():
-            setattr(self, name, value)
+        if asked:
+            for name, value in asked.items():
+                setattr(self, name, value)
 
     def note(self, reason: str, about: str = "") -> None:
         """Say why this step does not do what somebody may expect of it."""

@@ -81,10 +81,10 @@ class LeaderReads:
         if self._confirming is None or not self._quorums.is_phase2(self._acks):
             return
         group, self._confirming = self._confirming, None
-        self._ready += [(self.read_slot, token) for token in group.tokens]
-        out.send_now += [
-            Envelope(sender, ReadAnswer(ask, self._ballot, self.read_slot, commit_slot)) for sender, ask in group.asks
-        ]
+        for token in group.tokens:
+            self._ready.append((self.read_slot, token))
+        for sender, ask in group.asks:
+            out.send_now.append(Envelope(sender, ReadAnswer(ask, self._ballot, self.read_slot, commit_slot)))
 
     def release(self, commit_slot: Slot, out: Effects) -> None:
         """Hand out the confirmed reads whose slot has been reached."""

@@ -103,7 +103,7 @@ class Replica(Roles):
             self._lead(self._leader, now, out)
         else:
             self._follow(now, out)
-        if self._leader_reads:
+        if self._leader_reads and not self._leader_reads.is_idle:
             self._serve_reads(now, out)
         self._mender.on_timer(now, out)
         if self._connectivity.is_due(now):
@@ -284,7 +284,7 @@ class Replica(Roles):
             return  # what it promised binds no vote here
         if self._leader and msg.promised > self._leader.ballot:
             self._give_way(sender, msg.promised, now, out)
-        elif self._leader_reads:
+        elif self._leader_reads and not self._leader_reads.is_idle:
             self._leader_reads.on_ack(sender, msg)
             self._serve_reads(now, out)
 
@@ -485,7 +485,8 @@ class Replica(Roles):
         self._finish_round(reads, out)
         if reads.wants_round():
             self._begin_round(now, out, for_reads=True)
-            self._finish_round(reads, out)
+            if self._quorums.phase2 == 1:  # no answer is needed
+                self._finish_round(reads, out)
 
     # Every step
 
