@@ -1,12 +1,17 @@
-"""Answers of nodes, checked field by field before a caller sees them (H1), and refusals in the words of errors.
+"""Checks the answers of nodes before a caller sees them (H1), and turns refusals into errors.
 
-Checks raise ProtocolError. Shapes: `paxoskv.net.protocol`. Fields are append-only, so more than we know are welcome.
+`paxoskv.net.protocol` describes the answers, and `paxoskv.kv.schema` the replies to writes. Checks raise ProtocolError.
+Later versions may append fields, so extra ones are accepted.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from functools import cache
+from types import GenericAlias
+from typing import Annotated, Any, NamedTuple, TypeVar
+
+from msgspec import Meta, Struct, ValidationError, convert, defstruct
 
 from paxoskv.client.results import Ballot, Entry, LeaseInfo, LeaseNumber
 from paxoskv.errors import (
@@ -24,8 +29,10 @@ from paxoskv.errors import (
 )
 from paxoskv.kv import replies
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.operations import PUT
+from paxoskv.kv.schema import KINDS, Found, Number, Record, Unsigned
 from paxoskv.net import protocol
-from paxoskv.net.checks import NUMBER_BITS, NUMBER_MAX, blob, items, lease_number, number, text, words
+from paxoskv.net.checks import number, words
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.untrusted import shown
 
@@ -35,17 +42,10 @@ WriteAnswer = tuple[Ballot, replies.Reply]
 GetAnswer = tuple[Any, ...]
 """(ballot, revision, slot, record), and age_s if the node told it. The record is None if the key does not exist."""
 
+RangeAnswer = tuple[Any, ...]
+"""(ballot, revision, slot, ((key, record), ...), count, resume), and age_s if the node told it."""
 
-class RangeAnswer(NamedTuple):
-    """entries: in the order asked for. matches: how many. resume: the bound of the next page, None for the last."""
-
-    ballot: Ballot
-    revision: int
-    slot: int
-    entries: tuple[Entry, ...]
-    matches: int
-    resume: bytes | None
-    age_s: float | None
+T = TypeVar("T")
 
 
 class SyncAnswer(NamedTuple):
@@ -65,154 +65,198 @@ class Refusal(NamedTuple):
     detail: int = 0
 
 
-def write_answer(answer: tuple[Any, ...], has_condition: bool = False) -> WriteAnswer:
-    """`[number, OK, ballot, reply]`. has_condition: whether the write has one, so that a reply may say it failed."""
-    ballot, reply = _at_least(answer, 4)[2:4]
-    code, revision, slot = _at_least(items(reply), 3)[:3]
-    if not type(code) is type(revision) is type(slot) is int or (code | revision | slot) >> NUMBER_BITS:
-        _numbers(reply[:3])
-    if code == replies.COMPARE_FAILED and not has_condition:
-        raise ProtocolError("the condition of a write that has none cannot fail")
-    return _ballot(ballot), reply
+class _Array(Struct, array_like=True):
+    """Named fields at the start of an array."""
 
 
-def delete_answer(answer: tuple[Any, ...]) -> WriteAnswer:
-    """A write answer; when applied, its reply goes on with 0 or 1: whether the key existed."""
-    return _with_number(write_answer(answer))
+class _Answer(_Array):
+    request: Any
+    status: Number
 
 
-def session_answer(answer: tuple[Any, ...]) -> WriteAnswer:
-    """A write answer; when applied, its reply goes on with the id of the new session."""
-    return _with_number(write_answer(answer))
+class _Led(_Answer):
+    ballot: tuple[Number, Number]
 
 
-def signed_answer(answer: tuple[Any, ...]) -> WriteAnswer:
-    """A write answer; when applied, its reply goes on with a signed number."""
-    ballot, reply = write_answer(answer)
-    if reply[0] == replies.APPLIED:
-        signed(_at_least(reply, 4)[3])
-    return ballot, reply
+class _Reply(_Array):
+    code: Number
+    revision: Number
+    slot: Number
 
 
-def put_with_answer(answer: tuple[Any, ...]) -> WriteAnswer:
-    """A write answer; applied or not, its reply goes on with a record or nil."""
-    ballot, reply = write_answer(answer, has_condition=True)
-    if reply[0] in (replies.APPLIED, replies.COMPARE_FAILED):
-        optional_record(_at_least(reply, 4)[3])
-    return ballot, reply
+class _Write(_Led):
+    reply: _Reply
 
 
-def delete_range_answer(answer: tuple[Any, ...]) -> WriteAnswer:
-    """A write answer; when applied, its reply goes on with a count, 0 or 1, and records."""
-    ballot, reply = write_answer(answer)
-    if reply[0] == replies.APPLIED:
-        _numbers(_at_least(reply, 6)[3:5])
-        entries(reply[5])
-    return ballot, reply
+class _Failed(_Reply):
+    record: Record | None
 
 
-def grant_answer(answer: tuple[Any, ...]) -> WriteAnswer:
-    """A write answer; when applied, its reply goes on with the id of a lease and its time to live."""
-    ballot, reply = write_answer(answer)
-    if reply[0] == replies.APPLIED:
-        number(_at_least(reply, 5)[4])
-        lease_number(reply[3])
-    return ballot, reply
+class _Read(_Led):
+    revision: Number
+    slot: Number
 
 
-def keep_alive_answer(answer: tuple[Any, ...]) -> WriteAnswer:
-    """A write answer; when applied, its reply goes on with the times to live, 0 for a lease that does not exist."""
-    ballot, reply = write_answer(answer)
-    if reply[0] == replies.APPLIED:
-        _numbers(items(_at_least(reply, 4)[3]))
-    return ballot, reply
+class _Get(_Read):
+    record: Record | None
+    age_ms: Number | None = None
 
 
-def txn_answer(answer: tuple[Any, ...]) -> WriteAnswer:
-    """A write answer; when applied, its reply goes on with 0 or 1, and results that are checked one by one later."""
-    ballot, reply = write_answer(answer)
-    if reply[0] == replies.APPLIED:
-        number(_at_least(reply, 5)[3])
-        items(reply[4])
-    return ballot, reply
+class _Range(_Read):
+    found: tuple[Found, ...]
+    count: Number
+    resume: bytes | None
+    age_ms: Number | None = None
 
 
-def cas_answer(answer: tuple[Any, ...]) -> WriteAnswer:
-    """A write answer; when the compare failed, its reply goes on with the present record or nil."""
-    ballot, reply = write_answer(answer, has_condition=True)
-    if reply[0] == replies.COMPARE_FAILED:
-        optional_record(_at_least(reply, 4)[3])
-    return ballot, reply
+class _View(_Array):
+    lease: Unsigned
+    ttl_ms: Number
+    remaining_ms: Number
+    key_count: Number
+
+    def info(self, keys: tuple[bytes, ...] = ()) -> LeaseInfo:
+        return LeaseInfo(LeaseNumber(self.lease), self.ttl_ms / 1000, self.remaining_ms / 1000, self.key_count, keys)
+
+
+class _Lease(_Read):
+    view: _View | None
+    keys: tuple[bytes, ...]
+    more: Any
+
+
+class _Leases(_Read):
+    views: tuple[_View, ...]
+    more: Any
+
+
+class _Backup(_Answer):
+    backup: Number
+    size_bytes: Number
+
+
+class _Part(_Answer):
+    data: Annotated[bytes, Meta(min_length=1)]
+
+
+class _Refusal(_Answer):
+    message: str
+    retry_after_ms: Number
+    detail: Any = None
+
+
+class _Status(Struct):
+    """The fields of a status that other code relies on. Each may be missing."""
+
+    cluster: str = ""
+    node: Number = 0
+    role: str = ""
+    leader: Number = 0
+    ballot: tuple[Number, Number] = (0, 0)
+    phase2_quorum: Number = 0
+
+
+def _checked(raw: Any, shape: type[T]) -> T:
+    try:
+        return convert(raw, shape, builtin_types=(bytes,))  # without this, text would be read as base64
+    except ValidationError as error:
+        raise ProtocolError(f"invalid answer: {error}") from None
+
+
+def _array_of(*types: Any) -> type[Struct]:
+    return defstruct("Array", [(f"item{place}", one) for place, one in enumerate(types)], bases=(_Array,))
+
+
+@cache
+def reply_to(op: int) -> Callable[[tuple[Any, ...]], WriteAnswer]:
+    """Return the function that checks the answer to a command."""
+    kind = KINDS[op]
+    applied = _array_of(Any, Any, Any, *kind.reply)
+
+    def parse(answer: tuple[Any, ...]) -> WriteAnswer:
+        code = _checked(answer, _Write).reply.code
+        if code == replies.COMPARE_FAILED:
+            if not kind.is_conditional:
+                raise ProtocolError("the condition of a write that has none cannot fail")
+            _checked(answer[3], _Failed)
+        elif code == replies.APPLIED and kind.reply:
+            _checked(answer[3], applied)
+        return answer[2], answer[3]
+
+    return parse
+
+
+write_answer = reply_to(PUT)
+"""Checks the answer to any command whose reply is only code, revision and slot."""
+
+
+def result_of(op: int, raw: Any) -> Any:
+    """Check and return the result of an operation inside a transaction."""
+    _checked((raw,), _result_shape(op))
+    return raw
+
+
+@cache
+def _result_shape(op: int) -> type[Struct]:
+    kind = KINDS[op]
+    types = (Number, *kind.reply) if kind.is_conditional else kind.reply or (None,)
+    return _array_of(types[0] if len(types) == 1 else GenericAlias(tuple, types))
 
 
 def get_answer(answer: tuple[Any, ...]) -> GetAnswer:
-    """`[number, OK, ballot, revision, slot, record, age_ms]`."""
-    _at_least(answer, 6)
-    record = answer[5]
-    fields = None if record is None else record_fields(record)
-    checked = (_ballot(answer[2]), number(answer[3]), number(answer[4]), fields)
-    return (*checked, _age_s(answer, 6)) if len(answer) > 6 else checked
+    """Check the answer to a GET."""
+    age_ms = _checked(answer, _Get).age_ms
+    return *answer[2:5], answer[5] and answer[5][:5], None if age_ms is None else age_ms / 1000
 
 
 def range_answer(answer: tuple[Any, ...]) -> RangeAnswer:
-    """`[number, OK, ballot, revision, slot, [[key, record], ...], count, resume, age_ms]`."""
-    _at_least(answer, 8)
-    resume = None if answer[7] is None else blob(answer[7])
-    ballot, revision, slot = sync_answer(answer)
-    return RangeAnswer(ballot, revision, slot, entries(answer[5]), number(answer[6]), resume, _age_s(answer, 8))
+    """Check the answer to a RANGE."""
+    age_ms = _checked(answer, _Range).age_ms
+    return *answer[2:8], None if age_ms is None else age_ms / 1000
 
 
 def sync_answer(answer: tuple[Any, ...]) -> SyncAnswer:
-    """`[number, OK, ballot, revision, slot]`: how the answers to all reads begin."""
-    _at_least(answer, 5)
-    return SyncAnswer(_ballot(answer[2]), number(answer[3]), number(answer[4]))
+    """Check the start of the answer to any read."""
+    read = _checked(answer, _Read)
+    return SyncAnswer(read.ballot, read.revision, read.slot)
 
 
 def lease_answer(answer: tuple[Any, ...]) -> tuple[LeaseInfo | None, bool]:
-    """`[number, OK, ballot, revision, slot, lease, [key, ...], more]`; return the lease, and whether it has more."""
-    _at_least(answer, 8)
-    if answer[5] is None:
-        return None, False
-    keys = tuple(blob(key) for key in items(answer[6]))
-    return _lease(answer[5])._replace(keys=keys), bool(answer[7])
+    """Return the lease, and whether it has more keys."""
+    read = _checked(answer, _Lease)
+    return (None, False) if read.view is None else (read.view.info(read.keys), bool(read.more))
 
 
 def leases_answer(answer: tuple[Any, ...]) -> tuple[tuple[LeaseInfo, ...], bool]:
-    """`[number, OK, ballot, revision, slot, [lease, ...], more]`; return the leases, and whether there are more."""
-    _at_least(answer, 7)
-    leases = tuple(_lease(raw) for raw in items(answer[5]))
-    if answer[6] and not leases:
+    """Return the leases, and whether there are more."""
+    read = _checked(answer, _Leases)
+    if read.more and not read.views:
         raise ProtocolError("an empty page of leases says that more follow")
-    return leases, bool(answer[6])
+    return tuple(view.info() for view in read.views), bool(read.more)
 
 
 def backup_answer(answer: tuple[Any, ...]) -> tuple[int, int]:
-    """`[number, OK, backup, size_bytes]`."""
-    _at_least(answer, 4)
-    return number(answer[2]), number(answer[3])
+    """Return the number of a backup, and its size."""
+    begun = _checked(answer, _Backup)
+    return begun.backup, begun.size_bytes
 
 
 def part_answer(answer: tuple[Any, ...]) -> bytes:
-    """`[number, OK, bytes]`, of which there are some."""
-    data = blob(_at_least(answer, 3)[2])
-    if not data:
-        raise ProtocolError("a part of a backup is empty")
-    return data
+    """Return a part of a backup."""
+    return _checked(answer, _Part).data
 
 
 def transfer_answer(answer: tuple[Any, ...]) -> Ballot:
-    """`[number, OK, ballot]`."""
-    return _ballot(_at_least(answer, 3)[2])
+    """Return the ballot of the new leader."""
+    return _checked(answer, _Led).ballot
 
 
 def status_answer(answer: tuple[Any, ...]) -> dict[str, Any]:
     """`[number, OK, {field: value}]`: fields that others rely on are of their type, the rest can be said in JSON."""
-    fields = _at_least(answer, 3)[2]
+    fields = answer[2] if len(answer) > 2 else None
     if type(fields) is not dict or not _is_plain(fields):
         raise ProtocolError(f"a status is a map of names and what JSON knows, not {shown(fields)}")
-    for name, check in _STATUS.items():
-        if name in fields:
-            check(fields[name])
+    _checked(fields, _Status)
     return fields
 
 
@@ -220,79 +264,30 @@ _DETAILED = (protocol.COMPACTED, protocol.FUTURE_REVISION)
 
 
 def refusal(answer: tuple[Any, ...]) -> Refusal:
-    """`[number, status, message, retry_after_ms, detail]`."""
-    _at_least(answer, 4)
-    detail = number(_at_least(answer, 5)[4]) if answer[1] in _DETAILED else 0
-    return Refusal(number(answer[1]), words(answer[2]), number(answer[3]) / 1000, detail)
+    """Check an answer with an error status."""
+    told = _checked(answer, _Refusal)
+    detail = number(told.detail) if told.status in _DETAILED else 0
+    return Refusal(told.status, words(told.message), told.retry_after_ms / 1000, detail)
 
 
-def entries(raw: Any) -> tuple[Entry, ...]:
-    """`[[key, record], ...]`."""
-    return tuple(_entry(one) for one in items(raw))
-
-
-def optional_record(raw: Any) -> tuple[Any, ...] | None:
-    """A record or nil."""
-    return None if raw is None else record_fields(raw)
-
-
-def signed(raw: Any) -> int:
-    """Return `raw` if it is a number of 64 bits with its sign."""
-    if type(raw) is not int or not -NUMBER_MAX - 1 <= raw <= NUMBER_MAX:
-        raise ProtocolError(f"expected a signed number of 64 bits, got {shown(raw)}")
-    return raw
+def entries(found: tuple[Any, ...], scope: bytes) -> tuple[Entry, ...]:
+    """Return the entries for keys and records that are checked already, with `scope` taken off each key."""
+    cut, new = len(scope), tuple.__new__  # the constructor of a named tuple takes twice as long
+    try:
+        return tuple(
+            [
+                new(Entry, (key[cut:] if cut else key, value, created, modified, version, lease))
+                for key, (value, created, modified, version, lease) in found
+            ]
+        )
+    except ValueError:  # a later version has appended fields
+        return tuple([Entry(one[0][cut:], *one[1][:5]) for one in found])
 
 
 def record_fields(record: Any) -> tuple[Any, ...]:
-    """`[value, created, modified, version, lease]`: the fields of an entry after its key."""
-    fields = record if type(record) is tuple and len(record) == 5 else _at_least(items(record), 5)[:5]
-    value, created, modified, version, lease = fields
-    are_numbers = type(created) is type(modified) is type(version) is type(lease) is int
-    if type(value) is not bytes or not are_numbers or (created | modified | version | lease) >> NUMBER_BITS:
-        blob(value)
-        _numbers(fields[1:4])
-        lease_number(lease)
-    return fields
-
-
-def _with_number(answer: WriteAnswer) -> WriteAnswer:
-    _, reply = answer
-    if reply[0] == replies.APPLIED:
-        number(_at_least(reply, 4)[3])
-    return answer
-
-
-def _entry(raw: Any) -> Entry:
-    pair = _at_least(items(raw), 2)
-    return Entry(blob(pair[0]), *record_fields(pair[1]))
-
-
-def _lease(raw: Any) -> LeaseInfo:
-    """`[lease, ttl_ms, remaining_ms, key_count]`."""
-    ttl_ms, remaining_ms, key_count = _numbers(_at_least(items(raw), 4)[1:4])
-    return LeaseInfo(LeaseNumber(lease_number(raw[0])), ttl_ms / 1000, remaining_ms / 1000, key_count)
-
-
-def _age_s(answer: tuple[Any, ...], at: int) -> float | None:
-    """Return the age that follows the other fields of some reads, None without one."""
-    return None if len(answer) <= at or answer[at] is None else number(answer[at]) / 1000
-
-
-def _ballot(raw: Any) -> Ballot:
-    round_, node = items(raw, 2)
-    if not type(round_) is type(node) is int or (round_ | node) >> NUMBER_BITS:
-        _numbers(raw)
-    return round_, node
-
-
-_STATUS: dict[str, Callable[[Any], Any]] = {
-    "cluster": text,
-    "node": number,
-    "role": text,
-    "leader": number,
-    "ballot": _ballot,
-    "phase2_quorum": number,
-}
+    """Check a record; return the fields of an entry after its key."""
+    _checked(record, Record)
+    return tuple(record[:5])
 
 
 def _is_plain(value: Any) -> bool:
@@ -302,20 +297,6 @@ def _is_plain(value: Any) -> bool:
     if type(value) is tuple:
         return all(map(_is_plain, value))
     return value is None or type(value) in (str, int, float, bool)
-
-
-def _numbers(raws: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Return `raws` if all of them are natural numbers: in one call, since every answer has many of them."""
-    for raw in raws:
-        if type(raw) is not int or not 0 <= raw <= NUMBER_MAX:
-            number(raw)
-    return raws
-
-
-def _at_least(array: tuple[Any, ...], count: int) -> tuple[Any, ...]:
-    if len(array) < count:
-        raise ProtocolError(f"an answer or a part of it has {len(array)} items where {count} are needed")
-    return array
 
 
 _LIMITS = KvLimits()

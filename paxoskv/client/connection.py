@@ -144,6 +144,8 @@ class Connection(FrameStream):
             self._listener.on_checked(self, answers.get_answer, checked)
         elif checked := shapes.PUT_ANSWERS.read(payload):
             self._listener.on_checked(self, answers.write_answer, checked)
+        elif checked := shapes.RANGE_ANSWERS.read(payload):
+            self._listener.on_checked(self, answers.range_answer, checked)
         else:
             self._on_messages(protocol.decode(payload))
 

@@ -8,8 +8,8 @@ from paxoskv.client import answers
 from paxoskv.client.request import Parse
 from paxoskv.errors import GuardFailed
 from paxoskv.kv import operations, replies
+from paxoskv.kv.schema import OPERATIONS
 from paxoskv.net.checks import items
-from paxoskv.net.protocol import ProtocolError
 
 
 def guarded_parse(op: int, parse: Parse) -> Parse:
@@ -19,12 +19,13 @@ def guarded_parse(op: int, parse: Parse) -> Parse:
     """
 
     def parse_guarded(answer: tuple[Any, ...]) -> Any:
-        _, (code, revision, slot, *more) = answers.txn_answer(answer)
+        _, (code, revision, slot, *more) = answers.reply_to(operations.TXN)(answer)
         if code != replies.APPLIED:
             return parse((*answer[:3], (code, revision, slot, *_places_alone(op, more))))
         if not more[0]:
             return GuardFailed("nothing was written: the guard does not hold any more")
-        return parse((*answer[:3], _alone(op, revision, slot, items(more[1], 1)[0])))
+        code, *rest = OPERATIONS[op].outcome(answers.result_of(op, items(more[1], 1)[0]))
+        return parse((*answer[:3], (code, revision, slot, *rest)))
 
     return parse_guarded
 
@@ -34,17 +35,3 @@ def _places_alone(op: int, places: list[Any]) -> list[Any]:
     if op != operations.TXN:
         return []
     return [place - 1 if type(place) is int and place > 0 else place for place in places]
-
-
-def _alone(op: int, revision: int, slot: int, result: Any) -> tuple[Any, ...]:
-    """Return the reply that an operation would have got outside a transaction."""
-    if op == operations.PUT:
-        return replies.APPLIED, revision, slot
-    if op == operations.PUT_WITH:
-        written, record = items(result, 2)
-        return (replies.APPLIED if written else replies.COMPARE_FAILED), revision, slot, record
-    if op in (operations.DELETE_RANGE, operations.TXN):
-        return replies.APPLIED, revision, slot, *items(result)
-    if type(result) is not int:
-        raise ProtocolError(f"operation {op} was answered with {type(result).__name__}")
-    return replies.APPLIED, revision, slot, result

@@ -171,7 +171,7 @@ class Keeper:
         while not self._writer.is_closed:
             try:
                 deadline_s = self._loop.time() + FOREVER_S
-                await self._writer.write(deadline_s, answers.signed_answer, commands.revoke, (lease,))
+                await self._writer.write(deadline_s, answers.reply_to(commands.REVOKE), commands.revoke, (lease,))
             except LeaseNotFound:
                 return was_tried
             except OutcomeUnknown:
@@ -213,7 +213,9 @@ class Keeper:
         left_s = min(kept.expires_s for kept in batch) - sent_s
         try:
             command = commands.keep_alive(kept.id for kept in batch)
-            _, reply = await self._writer.write_freely(self._loop.time() + left_s, answers.keep_alive_answer, command)
+            _, reply = await self._writer.write_freely(
+                self._loop.time() + left_s, answers.reply_to(commands.KEEP_ALIVE), command
+            )
         except PaxoskvError as error:
             for kept in batch:
                 kept.problem = str(error)

@@ -1,4 +1,4 @@
-"""What the operations of a transaction return, checked field by field (H1): all here raise ProtocolError."""
+"""What the operations of a transaction return, checked by the schema (H1)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from paxoskv.client.results import Ballot, Entry, SortedResult, TxnResult
 from paxoskv.kv import operations
 from paxoskv.kv.operations import Operation
 from paxoskv.net.checks import items, number
-from paxoskv.net.protocol import ProtocolError
 
 
 class Written(NamedTuple):
@@ -49,7 +48,7 @@ Place = tuple[int, int, Ballot]
 
 
 def carried_out(operation: Operation, raw: Any, scope: bytes, place: Place) -> TxnResult:
-    """Return what `[succeeded, [result, ...]]` says of a transaction; its keys have `scope` before them."""
+    """Return what `[succeeded, [result, ...]]` says; its keys have `scope` before them. Raises: ProtocolError."""
     succeeded, results = items(raw, 2)
     branch = operation[2 if number(succeeded) else 3]
     decoded = map(_result, branch, items(results, len(branch)), repeat(scope), repeat(place))
@@ -57,38 +56,28 @@ def carried_out(operation: Operation, raw: Any, scope: bytes, place: Place) -> T
 
 
 def _result(operation: Operation, raw: Any, scope: bytes, place: Place) -> Any:
-    """Return the result of one operation; their shapes are those of `paxoskv.kv.operations`."""
-    match operation[0]:
-        case operations.PUT:
-            if raw is not None:
-                raise ProtocolError(f"a put in a transaction was answered with {type(raw).__name__}")
-            return _WRITTEN
+    op = operation[0]
+    if op == operations.PUT and raw is None:
+        return _WRITTEN
+    answers.result_of(op, raw)
+    match op:
         case operations.PUT_WITH:
-            written, record = items(raw, 2)
-            return Written(bool(number(written)), _entry(operation, record))
+            return Written(bool(raw[0]), _entry(operation, raw[1]))
         case operations.GET:
             return _entry(operation, raw)
         case operations.DELETE:
-            return bool(number(raw))
+            return bool(raw)
         case operations.DELETE_RANGE:
-            count, more, records = items(raw, 3)
-            return Deleted(number(count), bool(number(more)), _entries(records, scope))
+            return Deleted(raw[0], bool(raw[1]), answers.entries(raw[2], scope))
         case operations.RANGE:
-            count, more, records = items(raw, 3)
-            return Page(number(count), bool(number(more)), _entries(records, scope))
+            return Page(raw[0], bool(raw[1]), answers.entries(raw[2], scope))
         case operations.RANGE_WITH:
-            total, more, records = items(raw, 3)
-            return SortedResult(_entries(records, scope), number(total), bool(number(more)), *place)
+            return SortedResult(answers.entries(raw[2], scope), raw[0], bool(raw[1]), *place)
         case operations.TXN:
             return carried_out(operation, raw, scope, place)
         case _:
-            return answers.signed(raw)
+            return raw
 
 
 def _entry(operation: Operation, record: Any) -> Entry | None:
-    fields = answers.optional_record(record)
-    return None if fields is None else Entry(operation[1], *fields)
-
-
-def _entries(records: Any, scope: bytes) -> tuple[Entry, ...]:
-    return tuple(entry._replace(key=entry.key[len(scope) :]) for entry in answers.entries(records))
+    return None if record is None else Entry(operation[1], *record[:5])

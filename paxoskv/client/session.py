@@ -168,7 +168,9 @@ class Writer:
             raise Unavailable("not sent in time: the session of this client is still being opened") from None
         try:
             if self._session is None:
-                _, reply = await self.write_freely(deadline_s, answers.session_answer, commands.open_session())
+                _, reply = await self.write_freely(
+                    deadline_s, answers.reply_to(commands.OPEN_SESSION), commands.open_session()
+                )
                 self._session = Session(reply[3])
             return self._session
         finally:

@@ -60,7 +60,7 @@ class Store(KeyCalls, RangeCalls, LeaseCalls, ClusterCalls):
                 return ballot, (code, revision, slot, result)
             return ballot, reply
 
-        _, reply = await self._write_keys(parse, scoped(operation, scope))
+        _, reply = await self._write_keys(scoped(operation, scope), parse)
         result: TxnResult = reply[3]
         return result
 

@@ -7,8 +7,7 @@ from typing import Any
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.untrusted import prose, shown
 
-NUMBER_BITS = 63
-NUMBER_MAX = (1 << NUMBER_BITS) - 1
+NUMBER_MAX = (1 << 63) - 1
 
 
 def number(raw: Any) -> int:

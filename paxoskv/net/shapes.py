@@ -25,6 +25,7 @@ _Zero = Annotated[int, Meta(ge=0, le=0)]
 """The status OK, and the reply code APPLIED."""
 _Ballot = tuple[_Number, _Number]
 _Record = tuple[bytes, _Number, _Number, _Number, _Number]
+_Page = Annotated[tuple[tuple[bytes, _Record], ...], Meta(max_length=1 << 16)]
 
 
 class Shape:
@@ -51,3 +52,4 @@ class Shape:
 GETS = Shape(Annotated[int, Meta(ge=protocol.GET, le=protocol.GET)], _Request, _Number, bytes)
 GET_ANSWERS = Shape(_Request, _Zero, _Ballot, _Number, _Number, _Record | None)
 PUT_ANSWERS = Shape(_Request, _Zero, _Ballot, tuple[_Zero, _Number, _Number])
+RANGE_ANSWERS = Shape(_Request, _Zero, _Ballot, _Number, _Number, _Page, _Number, bytes | None)

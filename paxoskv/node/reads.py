@@ -272,4 +272,4 @@ def _looked_at(query: Query, page: Page) -> int:
     """
     if query.scans_all or query.revision:
         return PAGE_KEYS_MAX
-    return len(page.records) + sum(len(record[VALUE]) for _, record in page.records) // KEY_BYTES
+    return len(page.records) + sum([len(record[VALUE]) for _, record in page.records]) // KEY_BYTES

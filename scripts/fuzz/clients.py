@@ -13,6 +13,7 @@ from paxoskv.client.channel import Channel
 from paxoskv.client.connection import Connection
 from paxoskv.client.events import WatchStream
 from paxoskv.errors import PaxoskvError
+from paxoskv.kv.schema import KINDS
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from scripts.fuzz import samples
@@ -27,16 +28,9 @@ WATCHES = 5
 FRAMES_PER_CONNECTION = 50
 
 _PARSERS: tuple[Callable[[tuple[Any, ...]], Any], ...] = (
-    answers.write_answer,
-    answers.delete_answer,
-    answers.cas_answer,
+    *map(answers.reply_to, KINDS),
     answers.get_answer,
     answers.range_answer,
-    answers.put_with_answer,
-    answers.delete_range_answer,
-    answers.grant_answer,
-    answers.keep_alive_answer,
-    answers.txn_answer,
     answers.lease_answer,
     answers.leases_answer,
     answers.status_answer,

@@ -19,6 +19,7 @@ from paxoskv.kv import commands
 from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
+from paxoskv.kv.schema import KINDS
 from paxoskv.net import codec, protocol
 from paxoskv.net.frames import HEADER_BYTES, HELLO_FRAME_BYTES_MAX, FrameError, FrameReader, frame
 from paxoskv.net.peering import Refused, decode_hello
@@ -93,18 +94,9 @@ def _take_batch(value: bytes) -> None:
 # Answers, as a client takes them
 
 _PARSERS: tuple[Callable[[tuple[Any, ...]], object], ...] = (
-    answers.write_answer,
-    answers.delete_answer,
-    answers.session_answer,
-    answers.cas_answer,
+    *map(answers.reply_to, KINDS),
     answers.get_answer,
     answers.range_answer,
-    answers.signed_answer,
-    answers.put_with_answer,
-    answers.delete_range_answer,
-    answers.grant_answer,
-    answers.keep_alive_answer,
-    answers.txn_answer,
     answers.sync_answer,
     answers.lease_answer,
     answers.leases_answer,

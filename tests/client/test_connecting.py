@@ -181,7 +181,7 @@ async def test_status_of_a_node_that_cannot_answer_is_unavailable(node: FakeNode
 async def test_a_status_that_nobody_could_print_is_none(node: FakeNode, fields: object) -> None:
     """H1: `paxoskv status` relies on it, whatever answers at the endpoint."""
     node.plan["status"].append(raw(protocol.OK, fields))
-    with pytest.raises(Unavailable, match=r"a status is a map|expected (a number|an array)"):
+    with pytest.raises(Unavailable, match=r"a status is a map|invalid answer"):
         await client.node_status(node.endpoint)
 
 

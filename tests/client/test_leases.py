@@ -106,7 +106,7 @@ class TestByHand:
             found = (await kv.get("k")).entry
             assert found is not None
             assert (found.value, found.lease) == (b"w", lease)
-            with pytest.raises(BadRequest, match="KEEP_LEASE"):
+            with pytest.raises(BadRequest, match="present one is kept"):
                 await kv.put("k", "x", keep_lease=True, lease=lease)
 
     @pytest.mark.parametrize(("keep_lease", "keys_left"), [(True, 0), (False, 1)])

@@ -260,3 +260,10 @@ async def test_malformed_pages_are_no_pages(node: FakeNode, answer: tuple[Any, .
     async with client.connect(node.endpoint, timeout_s=0.3) as kv:
         with pytest.raises(Unavailable):
             await kv.range("")
+
+
+async def test_a_page_may_have_fields_of_a_later_version(node):
+    node.always["range"] = raw(protocol.OK, BALLOT, 4, 4, [(b"k", (b"v", 1, 2, 3, 0, "new"), "new")], 1, None, 500, 7)
+    async with client.connect(node.endpoint) as kv:
+        page = await kv.range()
+    assert (page.entries, page.age_s) == (((b"k", b"v", 1, 2, 3, 0),), 0.5)

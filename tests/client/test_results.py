@@ -164,7 +164,7 @@ async def test_any_number_of_keys_is_written(node: FakeNode, kv: client.Client) 
 
 
 async def test_two_values_of_any_allowed_size_are_compared_and_set(kv: client.Client) -> None:
-    old, new = b"1" * (1 << 20), b"2" * (1 << 20)
+    old, new = b"1" * (3 << 19), b"2" * (3 << 19)
     await kv.put("k", old)
     for keep_lease in (False, True):
         assert await kv.cas("k", new, expect=old, keep_lease=keep_lease)

@@ -281,7 +281,7 @@ async def test_a_number_used_twice_at_the_same_time_confuses_only_its_owner(prey
 async def test_the_largest_value_is_written_and_read(prey: Prey) -> None:
     """The limit itself is within the limits, on every way: client, log, peer (P32)."""
     async with prey.cluster.connect() as kv:
-        key, value = b"k" * 4_096, b"v" * (1 << 20)
+        key, value = b"k" * 4_096, b"v" * (3 << 19)
         await kv.put(key, value)
         assert (await kv.get(key)).value == value
         await kv.delete(key)

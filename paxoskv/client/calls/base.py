@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Literal, Protocol
 
-from paxoskv.client.answers import WriteAnswer
+from paxoskv.client.answers import WriteAnswer, reply_to
 from paxoskv.client.arguments import to_key, to_revision, to_seconds
 from paxoskv.client.guards import guarded_parse
 from paxoskv.client.request import Parse
@@ -57,11 +57,7 @@ class Calls:
 
     def _entry(self, key: bytes, fields: tuple[Any, ...] | None) -> Entry | None:
         """Return the entry of a whole key, as this view names it."""
-        return None if fields is None else Entry(key[len(self._prefix) :], *fields)
-
-    def _entries(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
-        cut = len(self._prefix)
-        return tuple(entry._replace(key=entry.key[cut:]) for entry in entries) if cut else entries
+        return None if fields is None else Entry(key[len(self._prefix) :], *fields[:5])
 
     def _write(self, parse: Parse, encode: Callable[..., bytes], *args: object) -> Awaitable[WriteAnswer]:
         deadline_s = self._deadline_s()
@@ -69,9 +65,9 @@ class Calls:
             raise BadRequest("a guarded view writes keys and does nothing else: use the one that it was made from")
         return self._wire.writer.write(deadline_s, parse, encode, args)
 
-    def _write_keys(self, parse: Parse, operation: Operation) -> Awaitable[WriteAnswer]:
+    def _write_keys(self, operation: Operation, parse: Parse | None = None) -> Awaitable[WriteAnswer]:
         """Carry out an operation on keys, if all guards hold. Raises: GuardFailed."""
-        deadline_s = self._deadline_s()
+        deadline_s, parse = self._deadline_s(), parse or reply_to(operation[0])
         if self._guards:
             parse = guarded_parse(operation[0], parse)
             operation = operations.txn(self._guards, (operation,))

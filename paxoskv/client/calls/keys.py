@@ -94,7 +94,7 @@ class KeyCalls(Calls):
 
     async def _put_with(self, name: bytes, content: bytes, attached: int, options: int) -> PutResult:
         operation = operations.put_with(name, content, attached, options)
-        ballot, reply = await self._write_keys(answers.put_with_answer, operation)
+        ballot, reply = await self._write_keys(operation)
         code, revision, slot, found = reply[:4]
         return PutResult(revision, slot, ballot, code == replies.APPLIED, self._entry(name, found))
 
@@ -116,7 +116,7 @@ class KeyCalls(Calls):
         puts = [operations.put(self.whole_key(key), to_bytes("value", value), attached) for key, value in pairs]
         if expiry:
             puts = [(operations.PUT_WITH, *put[1:], expiry) for put in puts]
-        ballot, reply = await self._write_keys(answers.txn_answer, operations.txn((), puts))
+        ballot, reply = await self._write_keys(operations.txn((), puts))
         return PutResult(reply[1], reply[2], ballot)
 
     async def put_all(self, items: Items, *, lease: LeaseLike | None = None, ttl_s: float | None = None) -> int:
@@ -133,10 +133,7 @@ class KeyCalls(Calls):
         name = self.whole_key(key)
         if previous:
             return await self._take(name)
-        if self._guards:
-            ballot, reply = await self._write_keys(answers.delete_answer, operations.delete(name))
-        else:
-            ballot, reply = await self._write(answers.delete_answer, commands.delete, name)
+        ballot, reply = await self._write_keys(operations.delete(name))
         _, revision, slot, deleted = reply[:4]
         return DeleteResult(bool(deleted), revision, slot, ballot)
 
@@ -183,7 +180,9 @@ class KeyCalls(Calls):
         _, name, content, _, options = write
         if self._guards or options:
             return await self._cas_by_txn(write, condition, operand)
-        ballot, reply = await self._write(answers.cas_answer, commands.cas, name, content, condition, operand)
+        ballot, reply = await self._write(
+            answers.reply_to(commands.CAS), commands.cas, name, content, condition, operand
+        )
         code, at, slot, *found = reply
         current = self._entry(name, found[0]) if code else None
         return CasResult(code == replies.APPLIED, at, slot, ballot, current)
@@ -254,7 +253,7 @@ class KeyCalls(Calls):
 
     async def _number(self, operation: ops.Operation[int]) -> tuple[int, int, int, Ballot]:
         """Carry out an operation that is answered with a number; return that, revision, slot and ballot."""
-        ballot, reply = await self._write_keys(answers.signed_answer, scoped(operation, self._prefix))
+        ballot, reply = await self._write_keys(scoped(operation, self._prefix))
         _, revision, slot, number = reply[:4]
         return number, revision, slot, ballot
 
@@ -265,9 +264,9 @@ class KeyCalls(Calls):
         exists = operations.compare(operations.ABSENT, operations.NOT_EQUAL, name, None)
         compares = (holds,) if condition == commands.ABSENT else (holds, exists)
         write = operations.txn(compares, (put,), (operations.get(name),))
-        ballot, reply = await self._write_keys(answers.txn_answer, write)
+        ballot, reply = await self._write_keys(write)
         _, revision, slot, succeeded, results = reply[:5]
-        found = None if succeeded else answers.optional_record(array(results, 1)[0])
+        found = None if succeeded else answers.result_of(operations.GET, array(results, 1)[0])
         return CasResult(bool(succeeded), revision, slot, ballot, self._entry(name, found))
 
     async def _read_at(self, name: bytes, revision: int) -> GetAnswer:
@@ -287,13 +286,13 @@ class KeyCalls(Calls):
                 return PutResult(found.revision, found.slot, found.ballot, found.entry is not None, found.entry)
             unchanged = operations.compare(operations.MODIFIED, operations.EQUAL, name, found.entry.modified)
             put = operations.put(name, found.entry.value, lease)
-            ballot, reply = await self._write_keys(answers.txn_answer, operations.txn([unchanged], [put]))
+            ballot, reply = await self._write_keys(operations.txn([unchanged], [put]))
             if reply[3]:
                 return PutResult(reply[1], reply[2], ballot)
 
     async def _take(self, name: bytes) -> DeleteResult:
         operation = operations.delete_range(name, name + b"\0", 0, operations.PREVIOUS)
-        ballot, reply = await self._write_keys(answers.delete_range_answer, operation)
+        ballot, reply = await self._write_keys(operation)
         _, revision, slot, deleted, _, records = reply[:6]
         found = self._entry(name, records[0][1]) if records else None
         return DeleteResult(bool(deleted), revision, slot, ballot, found)

@@ -59,7 +59,7 @@ class LeaseCalls(Calls):
         Raises: LeaseExists, TooManyLeases, BadRequest if the time is too short or too long.
         """
         arguments = to_ttl_ms(ttl_s), lease_id(id), bool(shared) * commands.SHARED
-        ballot, reply = await self._write(answers.grant_answer, commands.grant, *arguments)
+        ballot, reply = await self._write(answers.reply_to(commands.GRANT), commands.grant, *arguments)
         _, revision, slot, lease, ttl_ms = reply[:5]
         return GrantResult(LeaseNumber(lease), ttl_ms / 1000, revision, slot, ballot)
 
@@ -68,7 +68,7 @@ class LeaseCalls(Calls):
         number = lease_id(lease)
         deadline_s = self._deadline_s()
         command = commands.keep_alive([number])
-        _, reply = await self._wire.writer.write_freely(deadline_s, answers.keep_alive_answer, command)
+        _, reply = await self._wire.writer.write_freely(deadline_s, answers.reply_to(commands.KEEP_ALIVE), command)
         ttl_ms: int = reply[3][0] if reply[3] else 0
         if not ttl_ms:
             raise _not_found(number)
@@ -76,7 +76,7 @@ class LeaseCalls(Calls):
 
     async def revoke(self, lease: LeaseLike) -> RevokeResult:
         """End a lease, and delete the keys that it holds. Raises: LeaseNotFound."""
-        ballot, reply = await self._write(answers.signed_answer, commands.revoke, lease_id(lease))
+        ballot, reply = await self._write(answers.reply_to(commands.REVOKE), commands.revoke, lease_id(lease))
         _, revision, slot, deleted = reply[:4]
         return RevokeResult(deleted, revision, slot, ballot)
 

@@ -167,15 +167,15 @@ class RangeCalls(Calls):
         entries: list[Entry] = []
         wanted = min(limit or total, total) + 1  # one more shows whether the limit cuts anything
         while total and not (by == "key" and len(entries) == wanted):
-            page = await self._ask(protocol.AT_LEAST, where, wanted, options, at, at, modified, created)
+            page = self._page(await self._ask(protocol.AT_LEAST, where, wanted, options, at, at, modified, created))
             entries += page.entries  # the first ones of the part of the range that the node has looked at
-            if len(entries) >= wanted or page.resume is None:
+            if len(entries) >= wanted or page.continuation is None:
                 entries = sorted(entries, key=attrgetter(by), reverse=bool(descending))[:wanted]
-            if page.resume is None:
+            if page.continuation is None:
                 break
-            where = _rest(where, Continuation(at, page.resume), descending and by == "key")
+            where = _rest(where, page.continuation, descending and by == "key")
         chosen = tuple(entry._replace(value=b"") if keys_only else entry for entry in entries[: wanted - 1])
-        return SortedResult(self._entries(chosen), total, len(entries) == wanted, at, slot, ballot)
+        return SortedResult(chosen, total, len(entries) == wanted, at, slot, ballot)
 
     async def count(
         self,
@@ -196,15 +196,14 @@ class RangeCalls(Calls):
         where = interval(prefix, start, end, self._prefix)
         mode, least = read_mode(consistency)
         at = 0 if revision is None else to_revision("revision", revision)
-        first = answer = await self._ask(mode, where, 0, operations.COUNT_ONLY, at, least, modified, created)
-        count = first.matches
-        while answer.resume is not None:
-            where = Interval(answer.resume, where.end)
-            mode = protocol.AT_LEAST
-            at = least = first.revision
-            answer = await self._ask(mode, where, 0, operations.COUNT_ONLY, at, least, modified, created)
-            count += answer.matches
-        return CountOfKeys(count, first.revision, first.slot, first.ballot)
+        first = await self._ask(mode, where, 0, operations.COUNT_ONLY, at, least, modified, created)
+        ballot, at, slot, _, count, resume = first[:6]
+        while resume is not None:
+            where = Interval(resume, where.end)
+            answer = await self._ask(protocol.AT_LEAST, where, 0, operations.COUNT_ONLY, at, at, modified, created)
+            matches, resume = answer[4:6]
+            count += matches
+        return CountOfKeys(count, at, slot, ballot)
 
     async def delete_range(
         self,
@@ -225,9 +224,9 @@ class RangeCalls(Calls):
             raise BadRequest('name what to delete: a prefix, start or end; the prefix "" means every key')
         where = interval(prefix, start, end, self._prefix)
         operation = operations.delete_range(*where, to_limit(limit), bool(previous) * operations.PREVIOUS)
-        ballot, reply = await self._write_keys(answers.delete_range_answer, operation)
+        ballot, reply = await self._write_keys(operation)
         _, revision, slot, deleted, more, records = reply[:6]
-        gone = self._entries(answers.entries(records))
+        gone = answers.entries(records, self._prefix)
         return DeleteRangeResult(deleted, bool(more), gone, revision, slot, ballot)
 
     async def compact(self, revision: int) -> WriteResult:
@@ -258,9 +257,9 @@ class RangeCalls(Calls):
         return answer
 
     def _page(self, answer: RangeAnswer) -> RangeResult:
-        ballot, revision, slot, entries, _, resume, age_s = answer
+        ballot, revision, slot, found, _, resume, *age_s = answer
         continuation = None if resume is None else Continuation(revision, resume)
-        return RangeResult(self._entries(entries), continuation, revision, slot, ballot, age_s)
+        return RangeResult(answers.entries(found, self._prefix), continuation, revision, slot, ballot, *age_s)
 
 
 def _beyond(where: Interval, key: bytes, descending: bool) -> Interval:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from paxoskv.client import Client
-from paxoskv.client.answers import signed_answer
+from paxoskv.client.answers import reply_to
 from paxoskv.interpreter import module_command
+from paxoskv.kv.operations import INCR
 from paxoskv.launcher.process import Build
 from paxoskv.proof.testbed.newer import TALLY
 
@@ -18,5 +19,5 @@ def installed_for(python: str) -> Build:
 
 async def tally(kv: Client, key: bytes) -> int:
     """Add 1 to a number as only NEXT can. Raises: BadRequest or Unavailable, while a member runs another build."""
-    _, (_, _, _, number) = await kv._write_keys(signed_answer, (TALLY, key))
+    _, (_, _, _, number) = await kv._write_keys((TALLY, key), reply_to(INCR))
     return int(number)
