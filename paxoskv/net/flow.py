@@ -24,6 +24,9 @@ PIECE = 24
 PIECE_BYTES = 16 << 10
 WHOLE_BYTES_MAX = 32 << 10
 """A payload up to here is one frame, a longer one is cut: what is urgent waits for one frame at most."""
+FAST_WINDOW_BYTES = 1 << 20
+FAST_PIECE_BYTES = 128 << 10
+"""A link with such a window carries such a piece in a few milliseconds. Fewer pieces save both nodes time."""
 
 WINDOW_BYTES_MIN = 32 << 10
 WINDOW_BYTES_START = 64 << 10
@@ -85,6 +88,11 @@ class Lane:
         """What waits here, and what is on its way."""
         return self.position - self._confirmed
 
+    @property
+    def piece_bytes(self) -> int:
+        """The size of pieces that suits this link."""
+        return FAST_PIECE_BYTES if self._window.size >= FAST_WINDOW_BYTES else PIECE_BYTES
+
     def has_room(self, share: float = 1.0) -> bool:
         """Whether another parcel would leave soon. share: of the bound, for who leaves the rest to others."""
         return self.backlog_bytes <= min(BACKLOG_WINDOWS * self._window.size, self._bytes_max) * share
@@ -107,7 +115,7 @@ class Lane:
     def send_message(self, payload: bytes, send: Callable[[bytes], None]) -> None:
         """Send a payload as bulk. If it is short and may leave now, `send` takes it unframed, and may bundle it."""
         if self._waiting or len(payload) > WHOLE_BYTES_MAX or self._sent - self._confirmed >= self._window.size:
-            self.send(cut(payload))
+            self.send(cut(payload, self.piece_bytes))
         else:
             self.position += len(payload)
             self._release(payload, send)
@@ -148,14 +156,14 @@ class Lane:
         self._write(frame(encode(MARK, self._sent)))
 
 
-def cut(payload: bytes) -> tuple[bytes, ...]:
+def cut(payload: bytes, piece_bytes: int = PIECE_BYTES) -> tuple[bytes, ...]:
     """Return the frames in which `payload` travels."""
     size = len(payload)
-    if size <= WHOLE_BYTES_MAX:
+    if size <= max(WHOLE_BYTES_MAX, piece_bytes):
         return (frame(payload),)
     whole, view = crc32(payload), memoryview(payload)
-    starts = range(0, size, PIECE_BYTES)
-    return tuple(frame(encode(PIECE, whole, at, size, view[at : at + PIECE_BYTES])) for at in starts)
+    starts = range(0, size, piece_bytes)
+    return tuple(frame(encode(PIECE, whole, at, size, view[at : at + piece_bytes])) for at in starts)
 
 
 class Pieces:

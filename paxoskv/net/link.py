@@ -10,7 +10,7 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Protocol
 
 from paxoskv.net.dialling import ANSWER_S_MAX, Dialler
-from paxoskv.net.flow import Lane
+from paxoskv.net.flow import PIECE_BYTES, Lane
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX
 from paxoskv.net.node_names import PeerNames
 from paxoskv.net.peering import Hello, Life, Refused, decode_hello
@@ -163,6 +163,11 @@ class PeerLink:
     def backlog_bytes(self) -> int:
         """Bulk that the peer has not read yet."""
         return 0 if self._lane is None else self._lane.backlog_bytes
+
+    @property
+    def piece_bytes(self) -> int:
+        """The size of pieces that suits this link."""
+        return PIECE_BYTES if self._lane is None else self._lane.piece_bytes
 
     def takes(self, key: Hashable) -> bool:
         """Whether bulk that is sent now would leave soon, and that of this name is not on its way already."""

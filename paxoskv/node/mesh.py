@@ -80,7 +80,7 @@ class Mesh:
         self._inbound: dict[NodeId, Inbound] = {}
         self._strangers: dict[Inbound, None] = {}
         self._sinks: dict[NodeId, Sink] = {}
-        self._last: tuple[Message | None, tuple[bytes, ...]] = (None, ())
+        self._last: tuple[Message | None, int, tuple[bytes, ...]] = (None, 0, ())
         self._queue_bytes_max = 0
         self._life_signs = LifeSigns()
 
@@ -152,7 +152,7 @@ class Mesh:
         elif type(message) in codec.ANNOUNCING:
             link.send_at_once(frame(codec.encode(message, self.handshake.seq())))
         else:
-            link.send_at_once(self._parcel(message, _whole)[0])
+            link.send_at_once(self._parcel(message)[0])
             if type(message) is Heartbeat:
                 link.look()
 
@@ -173,12 +173,14 @@ class Mesh:
 
     def _send_values(self, link: PeerLink, message: Message, key: Hashable) -> None:
         if link.takes(key):
-            link.send_bulk(self._parcel(message, cut), key, at_once=True)
+            link.send_bulk(self._parcel(message, link.piece_bytes), key, at_once=True)
 
-    def _parcel(self, message: Message, into_frames: Callable[[bytes], tuple[bytes, ...]]) -> tuple[bytes, ...]:
-        if self._last[0] is not message:
-            self._last = (message, into_frames(codec.encode(message)))
-        return self._last[1]
+    def _parcel(self, message: Message, piece_bytes: int = 0) -> tuple[bytes, ...]:
+        """Return the frames of a message. An urgent one is not cut: its pieces would get between those of a value."""
+        if self._last[0] is not message or self._last[1] != piece_bytes:
+            payload = codec.encode(message)
+            self._last = (message, piece_bytes, cut(payload, piece_bytes) if piece_bytes else (frame(payload),))
+        return self._last[2]
 
     def has_room(self, quorums: Quorums, share: float = 1.0) -> bool:
         """Whether values that are sent now would reach those soon who choose them. share: see `Lane.has_room`."""
@@ -457,11 +459,6 @@ def _marks(raw: Any) -> dict[Slot, str]:
     if len(pairs) > MARKS_MAX or any(len(checks.text(mark)) != DIGEST_CHARS for _, mark in pairs):
         raise ProtocolError(f"more than {MARKS_MAX} digests, or one that does not have {DIGEST_CHARS} characters")
     return {checks.number(slot): mark for slot, mark in pairs}
-
-
-def _whole(payload: bytes) -> tuple[bytes, ...]:
-    """Return the frame of what is urgent: cut, it would get between the pieces of a value."""
-    return (frame(payload),)
 
 
 class _PeerSink:

@@ -54,7 +54,7 @@ class Pipe:
         end_s = self.now + seconds
         while self.now < end_s:
             while supply and self.lane.has_room():
-                self.lane.send(cut(bytes(supply)))
+                self.lane.send(cut(bytes(supply), self.lane.piece_bytes))
             self.now += 0.001
             while self.way and self.way[0][0] <= self.now:
                 _, since_s, framed = self.way.popleft()
@@ -75,6 +75,7 @@ def test_a_link_is_kept_busy_and_its_queue_short(bytes_per_s: float, trip_s: flo
     pipe.delivered, pipe.delays_s = 0, []
     pipe.run(2.0, supply=MIB)
     assert pipe.delivered > 0.8 * 2.0 * bytes_per_s
+    assert (pipe.lane.piece_bytes > PIECE_BYTES) == (bytes_per_s * (2 * trip_s + DELAY_S) > MIB)
     piece_s = PIECE_BYTES / bytes_per_s
     assert max(pipe.delays_s) < 2 * trip_s + 2.5 * DELAY_S + 2 * piece_s, "a heartbeat would wait for so long"
 
