@@ -29,7 +29,7 @@ def of_record(key: bytes, value: bytes, created: int, modified: int, version: in
 
     It is a square: sums of bare checksums may be equal where two keys have exchanged parts of their values.
     """
-    checksum = crc32(value, crc32(_NUMBERS(created, modified, version, lease), crc32(key)))
+    checksum = crc32(value, crc32(key + _NUMBERS(created, modified, version, lease)))
     return checksum * checksum
 
 

@@ -1,8 +1,8 @@
 """The gate of the log: what has passed it can be applied by every member, and nothing else is ever proposed (P35).
 
 A member ends where it cannot apply what was chosen, and ends again at each start; so one command that nobody can read
-would end the whole cluster for good. `Proposals` therefore takes entries, and only the two functions here make them:
-`admit` for what clients send, whoever has passed it on, and `admit_own` for what a node proposes by itself. Both read a
+would end the whole cluster for good. `Proposals` therefore takes entries, and only the functions here make them:
+`admit` for what clients send, whoever has passed it on, and `admit_own` for what a node proposes by itself. All read a
 command with the decoder of those who will apply it, `read`.
 
 Members may be of different versions. What not all of them know waits on the leader until they do (`features_needed`).
@@ -11,6 +11,7 @@ Members may be of different versions. What not all of them know waits on the lea
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import reduce
 from operator import or_
@@ -20,7 +21,7 @@ from msgspec import defstruct
 from msgspec.msgpack import Decoder
 
 from paxoskv.kv import rights
-from paxoskv.kv.commands import CAS, ON_BEHALF, UnknownCommand, decode_batch
+from paxoskv.kv.commands import CAS, ON_BEHALF, PUT, UnknownCommand, decode_batch
 from paxoskv.kv.limits import ITEMS_MAX, KvLimits
 from paxoskv.kv.operations import BadCommand, CommandTooLarge
 from paxoskv.kv.schema import (
@@ -74,6 +75,7 @@ COMMANDS: Final = {op: _with_header(kind) for op, kind in KINDS.items() if getat
 """The classes of decoded commands, by number."""
 
 _decode = Decoder(reduce(or_, COMMANDS.values())).decode
+_decode_put = Decoder(COMMANDS[PUT]).decode
 
 
 # Into the log
@@ -102,6 +104,12 @@ def admit(
         _check_user(user)
         encoded, command.user = pack((ON_BEHALF, 0, 0, 0, user, encoded)), user  # type: ignore[misc]
     return Entry((encoded, command))
+
+
+def admit_puts(encoded: Sequence[bytes], limits: KvLimits) -> list[Command] | None:
+    """Let short puts of no user through, all at once. Return None if any command needs `admit`."""
+    is_short = max(map(len, encoded)) <= limits.key_bytes_max <= limits.value_bytes_max
+    return _decode_puts(encoded) if is_short else None
 
 
 def admit_own(encoded: bytes) -> Entry:
@@ -189,9 +197,18 @@ def read(slot: int, value: bytes) -> Decoded:
             f"slot {slot} takes a newer version, which understands {', '.join(unknown)}: upgrade this node"
         )
     try:
-        return Decoded(elapsed_ms, list(map(decode_command, commands)), features)
+        return Decoded(elapsed_ms, _decode_puts(commands) or list(map(decode_command, commands)), features)
     except BadCommand as error:
         raise UnknownCommand(f"slot {slot} holds a command that this version cannot apply: {error}") from error
+
+
+def _decode_puts(encoded: Sequence[bytes]) -> list[Command] | None:
+    """Return what `decode_command` would for each, if all are valid puts. Most batches hold nothing else."""
+    try:
+        puts = [put for put in map(_decode_put, encoded) if put.acked < put.seq]
+    except ValueError:
+        return None
+    return puts if len(puts) == len(encoded) else None
 
 
 def decode_command(encoded: bytes, is_within: bool = False) -> Command:

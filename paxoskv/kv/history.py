@@ -175,6 +175,15 @@ class History:
             if self._graves:
                 self._graves.pop(key, None)
 
+    def add_each(self, events: list[Any]) -> None:
+        """Remember the same of many revisions. events: the three arguments of `add` for each, in one flat list."""
+        keys = events[::3]
+        self._fresh += events
+        self._tail.bytes += sum(map(len, keys)) + sum(map(len, filter(None, events[2::3])))
+        if self._graves:
+            for key in filter(self._graves.__contains__, keys):
+                self._graves.pop(key)
+
     def add_all(
         self, revision: int, priors: Sequence[tuple[bytes, bytes | None]], present: Callable[[bytes], bytes | None]
     ) -> None:

@@ -62,6 +62,8 @@ from paxoskv.untrusted import shown
 MARK_SLOTS = 256
 """The digest of every so many-th slot is kept for a while, to be compared with those of others (P49)."""
 MARKS_MAX = 64
+BULK_MIN = 3
+"""Fewer puts are executed sooner one by one."""
 
 SESSION, LEASE = Rights.SESSION, Rights.LEASE
 _COUNTED = ("applied_slot", "batch_slot", "has_resumed", "now_ms")
@@ -313,7 +315,8 @@ class Machine:
         if self._leases.are_due(self.now_ms):
             self._end_leases(commands)
         self._store.expire(self.now_ms, self._limits.expiry_keys_max)
-        replies = [self._execute(command) for command in commands]
+        replies = self._put_leading(commands) if len(commands) >= BULK_MIN and not self.rights.is_enforced else []
+        replies += map(self._execute, commands[len(replies) :])
         if value:
             self.batch_slot = slot
         self._store.history.settle()
@@ -333,6 +336,12 @@ class Machine:
         self._leases.expire(self.now_ms)
 
     # Exactly once
+
+    def _put_leading(self, commands: list[Any]) -> list[Reply]:
+        """Execute the plain new puts that a batch begins with, as `_execute` would, but in half the time."""
+        replies = self._sessions.accept_puts(commands, self.now_ms, self._store.revision, self.applied_slot)
+        self._store.put_all(commands[: len(replies)])
+        return replies
 
     def _execute(self, command: Command) -> Reply:
         """Execute a command, unless it is a copy: a write with a known number gets its first reply again (P25)."""

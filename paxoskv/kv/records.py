@@ -37,6 +37,8 @@ _HEADER = Struct("<5Q")
 HEADER_BYTES: Final = _HEADER.size
 _numbers = Struct("<8x4Q").unpack_from
 
+_pack_header = _HEADER.pack
+
 header: Final = _HEADER.unpack_from
 """Returns (digest, created, modified, version, lease) of a packed record. A write needs not read the value then."""
 
@@ -53,7 +55,7 @@ def has_expired(lease: int) -> bool:
 
 def pack(digest: int, created: int, modified: int, version: int, lease: int, value: bytes) -> bytes:
     """Return a record as the store keeps it."""
-    return _HEADER.pack(digest, created, modified, version, lease) + value
+    return _pack_header(digest, created, modified, version, lease) + value
 
 
 def unpack(packed: bytes) -> Record:

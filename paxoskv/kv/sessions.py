@@ -8,7 +8,8 @@ from typing import Any
 
 from paxoskv.kv.kept_replies import KeptReply, identity, opened
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.replies import BARE_ITEMS, Reply
+from paxoskv.kv.operations import PUT
+from paxoskv.kv.replies import APPLIED, BARE_ITEMS, Reply
 
 SESSION_BYTES_MAX = 60 << 20
 """Of replies that stand in their session in a snapshot; a version that knows no other place for them reads 64 MiB."""
@@ -127,6 +128,36 @@ class Sessions:
         return (
             len(session.replies) < limits.session_replies_max and session.reply_bytes < limits.session_reply_bytes_max
         )
+
+    def accept_puts(self, commands: Iterable[Any], now_ms: int, revision: int, slot: int) -> list[Reply]:
+        """Keep and return the replies of the leading commands that are new puts without a lease.
+
+        Such a put cannot fail, and makes the next revision. The caller executes exactly these. The session of the
+        first other command may have been touched and acknowledged, which its execution does anyway.
+        """
+        replies: list[Reply] = []
+        session_id, replies_max = 0, self._limits.session_replies_max
+        for put in commands:
+            if put.op != PUT or put.lease:
+                break
+            if put.session != session_id:
+                session_id = put.session
+                found = self.touch(session_id, now_ms)
+                if found is None or found.reply_bytes:
+                    break
+                session, kept = found, found.replies
+            seq, acked = put.seq, put.acked
+            if acked - session.acked == 1:
+                kept.pop(acked, None)
+                session.acked = acked
+            else:
+                session.acknowledge(acked)
+            if seq <= session.acked or seq in kept or len(kept) >= replies_max:
+                break
+            revision += 1
+            kept[seq] = reply = (APPLIED, revision, slot)
+            replies.append(reply)
+        return replies
 
     def held(self, is_old: bool) -> HeldSessions:
         """Return all sessions as they are now, the idlest first. is_old: see `HeldSessions`."""

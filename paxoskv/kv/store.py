@@ -10,7 +10,18 @@ from sortedcontainers import SortedList
 from paxoskv.kv.digest import MASK, of_record
 from paxoskv.kv.history import History
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import DEADLINE, Record, expired, header, is_deadline, lend, pack, unpack
+from paxoskv.kv.records import (
+    DEADLINE,
+    HEADER_BYTES,
+    Record,
+    expired,
+    header,
+    is_deadline,
+    lend,
+    pack,
+    unpack,
+)
+from paxoskv.kv.schema import Put
 
 EXPIRY_KEYS_MAX = 1024
 """That expire by themselves in one slot: some milliseconds of work, so that writes get between them."""
@@ -128,6 +139,36 @@ class Store:
         prior = self.write(key, value, 0)
         self.revision += 1
         self.history.add(key, self._packed[key], prior)
+
+    def put_all(self, puts: Iterable[Put]) -> None:
+        """Do what `put` does for each of these, and update the totals once."""
+        records, walk, revision = self._packed, self._walk, self.revision
+        events: list[bytes | None] = []
+        digests = grown_bytes = 0
+        for put in puts:
+            key, value = put.key, put.value
+            revision += 1
+            prior = records.get(key)
+            if walk is not None:
+                walk.keep(key, prior)
+            if prior is None:
+                replaced, created, version = 0, revision, 1
+                self._order.add(key)
+                grown_bytes += len(key) + HEADER_BYTES + len(value)
+            else:
+                replaced, created, _, version, lease = header(prior)
+                version += 1
+                grown_bytes += HEADER_BYTES + len(value) - len(prior)
+                if lease:
+                    self._move(key, lease, 0)
+            digest = of_record(key, value, created, revision, version, 0)
+            digests += digest - replaced
+            records[key] = packed = pack(digest, created, revision, version, 0, value)
+            events += (key, packed, prior)
+        self.revision = revision
+        self.contents = (self.contents + digests) & MASK
+        self.size_bytes += grown_bytes
+        self.history.add_each(events)
 
     def delete(self, key: bytes) -> bool:
         """Remove `key`: one revision if it was there, else nothing. Return whether it was."""

@@ -50,6 +50,7 @@ class Shape:
 
 
 GETS = Shape(Annotated[int, Meta(ge=protocol.GET, le=protocol.GET)], _Request, _Number, bytes)
+WRITES = Shape(Annotated[int, Meta(ge=protocol.WRITE, le=protocol.WRITE)], _Request, bytes)
 GET_ANSWERS = Shape(_Request, _Zero, _Ballot, _Number, _Number, _Record | None)
 PUT_ANSWERS = Shape(_Request, _Zero, _Ballot, tuple[_Zero, _Number, _Number])
 RANGE_ANSWERS = Shape(_Request, _Zero, _Ballot, _Number, _Number, _Page, _Number, bytes | None)

@@ -5,8 +5,9 @@ that was queued during a commit into the next transaction. It decides nothing ab
 
 Where to start reading: `server` (what begins and ends in which order), `engine` (how the core's effects are carried
 out) and `service` (what serves clients, and who of it hears what). Then the way of a request: `clients`, `requests`,
-and for a write `proposals`, `commit_delay` and `log_time` or `forwards`, for a read `reads` and `read_gates`; `answers`
-knows who waits, `logins` who that is, and `audit` tells who did what. The HTTP port asks through a `local_connection`.
+`bundles` (many at once), and for a write `proposals`, `commit_delay` and `log_time` or `forwards`, for a read `reads`
+and `read_gates`; `answers` knows who waits, `logins` who that is, and `audit` tells who did what. The HTTP port asks
+through a `local_connection`.
 
 A watch: `watches` (who is told when), `watch_groups` (what, and from where in the history) and `watch_index` (who
 watches a key). Other nodes: `mesh`, `inbound` and `redial` (connections), `peer_events` (who hears what they bring),

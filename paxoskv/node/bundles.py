@@ -31,12 +31,55 @@ class BundleSink(Sink, Protocol):
         """Return the waiter for a request of a bundle that is answered by itself after all."""
 
 
-class Gets(Struct):
+class _Bundle(Struct, eq=False):
+    """A sink that stands between the requests of a bundle and their connection."""
+
+    connection: BundleSink
+
+    @property
+    def is_writable(self) -> bool:
+        return self.connection.is_writable
+
+    def hold(self, work: Callable[[], object]) -> None:
+        self.connection.hold(work)
+
+    def flush(self) -> None:
+        self.connection.flush()
+
+
+class Puts(_Bundle):
+    """Collects the replies to puts, so that they are encoded in one call. last: the number of the last request.
+
+    The puts may end up in different slots. `Proposals` flushes a sink after each slot, so no reply waits for the next.
+    """
+
+    last: int
+    answers: list[tuple[Any, ...]]
+
+    def answer(self, *answer: Any) -> None:
+        """Take the number of a request, a status, and the other fields."""
+        if answer[1] != protocol.OK:
+            self.connection.answer(*answer)
+            return
+        self.answers.append(answer)
+        if answer[0] == self.last:  # before any flush, so that all bundles of the connection share one write
+            self._pass_on()
+
+    def flush(self) -> None:
+        if self.answers:
+            self._pass_on()
+        self.connection.flush()
+
+    def _pass_on(self) -> None:
+        answers, self.answers = self.answers, []
+        self.connection.answer_all(protocol.WRITE, answers)
+
+
+class Gets(_Bundle):
     """Linearizable gets that wait for their confirmation as one read. It is the sink of that read."""
 
     reads: Reads
     machine: Machine
-    connection: BundleSink
     user: str | None
     numbers: Sequence[int]
     keys: Sequence[bytes]
@@ -64,19 +107,7 @@ class Gets(Struct):
             serve = partial(self.reads.serve_get, key, protocol.LINEARIZABLE, self.user)
             self.connection.waiter(protocol.GET, number).serve(serve)
 
-    # Sink
-
-    @property
-    def is_writable(self) -> bool:
-        return self.connection.is_writable
-
-    def hold(self, work: Callable[[], object]) -> None:
-        self.connection.hold(work)
-
     def answer(self, number: int, *fields: Any) -> None:
         """The read has failed, and so has every get."""
         for each in self.numbers:
             self.connection.waiter(protocol.GET, each).fail(*fields)
-
-    def flush(self) -> None:
-        self.connection.flush()

@@ -61,6 +61,8 @@ class ClientStream(FrameStream):
     def on_payload(self, payload: bytes) -> Act | None:
         if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
             return self._on_alike(gets, self._clients.requests.understand_gets)
+        if self._bundled_bytes and (writes := shapes.WRITES.read(payload)):
+            return self._on_alike(writes, self._clients.requests.understand_writes)
         fields = protocol.decode(payload, protocol.REQUEST_ITEMS_MAX)
         if not self._welcomed:
             self._on_hello(fields)

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from itertools import repeat
+from operator import itemgetter
 
 from paxoskv.histogram import Histogram
 from paxoskv.kv.commands import CLOSE_SESSION, encode_batch
@@ -144,6 +146,20 @@ class Proposals:
         if not self._flush_is_due:
             self._flush_soon()
 
+    def submit_puts(self, commands: Sequence[bytes], puts: list[Command], waiters: Iterable[Waiter]) -> None:
+        """Take what `gate.admit_puts` has let through, as `submit` would take each."""
+        size = sum(map(len, commands))
+        is_refusing = self.closing or self.full_disks is not None or self.bytes_in_flight + size > self._bytes_max
+        if is_refusing or size >= LARGE_BYTES:
+            for command, put, waiter in zip(commands, puts, waiters, strict=True):
+                self.submit(Entry((command, put)), waiter)
+            return
+        self.bytes_in_flight += size
+        self._queue_bytes += size
+        self._queue += zip(commands, puts, waiters, repeat(self._clock()))
+        if not self._flush_is_due:
+            self._flush_soon()
+
     def _is_understood(self, fields: Command, waiter: Waiter) -> bool:
         """Whether all members could apply a command; if not, its client hears what to do (P35)."""
         for feature in sorted(features_needed(fields)):
@@ -279,7 +295,7 @@ class Proposals:
         if slot == self._opening:
             replies = replies[1:]
         assert len(commands) == len(replies), f"slot {slot}: {len(commands)} commands, {len(replies)} replies"
-        ballot, ok = self._ballot, protocol.OK
+        ballot, ok = tuple(self._ballot or ()), protocol.OK  # a plain tuple is encoded sooner
         sinks: dict[Sink, None] = {}
         for (command, _, waiter, _), reply in zip(commands, replies, strict=True):
             self.bytes_in_flight -= len(command)
@@ -374,9 +390,9 @@ class Proposals:
     def _propose(self, commands: list[Submitted]) -> None:
         own = self._own_commands()
         elapsed_ms = self._advance_ms()
-        fields = [*[fields for _, fields in own], *[fields for _, fields, *_ in commands]]
+        fields = list(map(itemgetter(1), (*own, *commands)))
         features = _features_of(fields) if FEATURES else ()
-        encoded = [*[command for command, _ in own], *[command for command, *_ in commands]]
+        encoded = list(map(itemgetter(0), (*own, *commands)))
         value, decoded = encode_batch(elapsed_ms, encoded, features), Decoded(elapsed_ms, fields, features)
         slot = self._engine.replica.next_slot
         if own:

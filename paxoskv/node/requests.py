@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from functools import partial
+from itertools import repeat
 from typing import Any
 
 from paxoskv.kv.commands import KEEP_ALIVE, BadCommand, CommandTooLarge, keep_alive
-from paxoskv.kv.gate import Entry, admit
+from paxoskv.kv.gate import Entry, admit, admit_puts
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import DEADLINE
@@ -22,7 +23,7 @@ from paxoskv.net.shapes import Messages
 from paxoskv.net.stream import Act
 from paxoskv.node import audit
 from paxoskv.node.answers import Waiter
-from paxoskv.node.bundles import BundleSink, Gets
+from paxoskv.node.bundles import BundleSink, Gets, Puts
 from paxoskv.node.engine import Engine
 from paxoskv.node.forwards import Forwards
 from paxoskv.node.proposals import Proposals
@@ -67,6 +68,7 @@ class Requests:
         self._status = status
         self._reads = reads
         self._forwarded: OrderedDict[int, None] = OrderedDict()
+        self._audits_writes = False
         watching = WatchRequests(engine, watches, reads, limits)
         self._handlers: dict[int, Handler] = {
             protocol.WRITE: self._write,
@@ -97,6 +99,7 @@ class Requests:
     def audit_writes(self) -> None:
         """Have a line in the audit log for every write of a client."""
         self._handlers[protocol.WRITE] = self._write_audited
+        self._audits_writes = True
 
     def understand(self, request: Request, connection: Subscriber) -> Act | None:
         """Return what to do about a request `[kind, number, ...]`; a wrong one gets its answer, the connection goes on.
@@ -118,7 +121,19 @@ class Requests:
             return None
         if not all(keys) or max(map(len, keys)) > self._limits.key_bytes_max:
             return None
-        return Gets(self._reads, self._engine.machine, connection, connection.user, numbers, keys).submit
+        return Gets(connection, self._reads, self._engine.machine, connection.user, numbers, keys).submit
+
+    def understand_writes(self, writes: Messages, connection: BundleSink) -> Act | None:
+        """Return how to propose plain puts together, or None if each write has to be understood by itself."""
+        is_attributed = connection.user is not None and self._engine.machine.rights.changes > 0
+        if is_attributed or self._audits_writes or not self._engine.takes_writes:
+            return None
+        _, numbers, commands = zip(*writes, strict=True)
+        puts = admit_puts(commands, self._limits)
+        if puts is None:
+            return None
+        waiters = map(Waiter, repeat(Puts(connection, numbers[-1], [])), numbers)
+        return partial(self._proposals.submit_puts, commands, puts, waiters)
 
     def _understand_few(
         self, may: Callable[[Waiter], bool], handler: Handler, request: Request, waiter: Waiter, connection: Subscriber

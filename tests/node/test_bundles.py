@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from paxoskv import connect
+from paxoskv.kv import commands, gate
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.net.stream import BUNDLED_BYTES
@@ -97,3 +98,64 @@ async def test_gets_are_answered_and_counted_together_as_they_are_one_by_one(por
     between = port.clients.answered
     assert await answers_to(client, *gets) == alone
     assert port.clients.answered - between == between - before
+
+
+async def puts_of(client, *values):
+    """Return requests that put these values, in a new session."""
+    ((*_, (*_, session)),) = await answers_to(client, (protocol.WRITE, 9, commands.open_session()))
+    return [(protocol.WRITE, n, commands.put(session, n, 0, b"k", value)) for n, value in enumerate(values, 1)]
+
+
+async def test_a_bundle_of_puts_is_executed_once_and_leaves_nothing_in_flight(port, client):
+    puts = await puts_of(client, b"a", b"b", b"c")
+    first = await answers_to(client, *puts)
+    assert [reply[:2] for *_, reply in first] == [(0, 1), (0, 2), (0, 3)]
+    assert [await answers_to(client, *puts) for _ in range(3)] == [first] * 3
+    assert (port.clients.served[protocol.WRITE], port.service.bytes_in_flight) == (13, 0)
+
+
+@pytest.mark.parametrize(
+    ("command", "status"),
+    [
+        (commands.put(1, 2, 2, b"k", b""), protocol.BAD_REQUEST),
+        (commands.put(1, 2, 0, b"", b""), protocol.BAD_REQUEST),
+        (commands.put(1, 2, 0, bytes(65), b""), protocol.TOO_LARGE),
+        (protocol.encode(99, 1, 2, 0, b"k", b"", 0), protocol.BAD_REQUEST),
+        (commands.extend(), protocol.BAD_REQUEST),
+    ],
+    ids=["acked", "empty key", "long key", "unknown", "for leaders"],
+)
+async def test_a_bad_command_in_a_bundle_is_refused_alone(client, command, status):
+    answers = await answers_to(client, *await puts_of(client, b"a"), (protocol.WRITE, 2, command))
+    assert [answer[1] for answer in answers] == [protocol.OK, status]
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "statuses"),
+    [
+        ("closing", True, [protocol.SHUTTING_DOWN] * 2),
+        ("full_disks", "full", [protocol.DISK_FULL] * 2),
+        ("_bytes_max", 20, [protocol.OK, protocol.OVERLOADED]),
+    ],
+)
+async def test_a_node_that_takes_no_more_refuses_puts_in_a_bundle(port, client, name, value, statuses):
+    puts = await puts_of(client, b"a", b"b")
+    setattr(port.service.proposals, name, value)
+    assert [answer[1] for answer in await answers_to(client, *puts)] == statuses
+
+
+async def test_puts_in_a_bundle_are_audited(port, client, caplog):
+    puts = await puts_of(client, b"a", b"b")
+    port.service.requests.audit_writes()
+    with caplog.at_level("INFO"):
+        await answers_to(client, *puts)
+    assert caplog.messages.count("audit") == 2
+
+
+async def test_puts_in_a_bundle_enter_the_log_under_the_name_of_their_user(port, client, monkeypatch):
+    puts, proposed, propose = await puts_of(client, b"a", b"b"), [], port.lab.engine.propose
+    (stream,) = port.clients._streams
+    stream.user, port.lab.engine.machine.rights.changes = "ana", 1
+    monkeypatch.setattr(port.lab.engine, "propose", lambda value, _: proposed.append(value) or propose(value))
+    await answers_to(client, *puts)
+    assert [command.user for command in gate.read(1, proposed[0]).commands] == ["ana", "ana"]
