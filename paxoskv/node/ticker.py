@@ -75,7 +75,8 @@ class Ticker:
         self._watchdog.measure()
         now = engine.clock()
         if now - self._due_s > STALL_S:
-            engine.replica.on_stall(now - self._set_s, now)  # it may have begun right after the timer was set
+            # The stall may have begun during the sleep. A slightly late tick must not count the whole sleep, though.
+            engine.replica.on_stall(min(now - self._set_s, 2 * (now - self._due_s)), now)
         engine.on_timer()
         self._service.on_timer()
         idle_s = engine.idle_s()
