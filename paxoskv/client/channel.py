@@ -229,7 +229,11 @@ class Channel:
     def _send_or_wait(self, request: Request) -> None:
         connection = self.connection
         if connection is not None and self._has_room(connection):
-            self._send(request, connection)
+            if not self._in_flight and not self._is_owed(connection):
+                connection.heard_s = self._loop.time()
+            self._in_flight += 1
+            request.in_flight = True
+            connection.send(request.payload)
             return
         self._watch_caller(request)
         if request.is_urgent:
@@ -255,20 +259,13 @@ class Channel:
         if self._waiting:
             self._pump()
 
-    def _send(self, request: Request, connection: Connection) -> None:
-        if not self._in_flight and not self._is_owed(connection):
-            connection.heard_s = self._loop.time()
-        self._in_flight += 1
-        request.in_flight = True
-        connection.send(request.payload)
-
     def _pump(self) -> None:
         """Send what waits, as far as the connection and the limit allow."""
         connection = self.connection
         while self._waiting and connection is not None and self._has_room(connection):
             request = self._waiting.popleft()
             if not request.outcome.done():
-                self._send(request, connection)
+                self._send_or_wait(request)
 
     def _take_back(self) -> None:
         """Queue again, first, whatever is in flight; what nobody waits for any more is dropped."""

@@ -234,6 +234,7 @@ REQUEST_ITEMS_MAX = 16
 BUNDLE_MAX = REQUEST_ITEMS_MAX
 """Messages in one bundle. A longer one would save little more, and would need a looser limit on arrays."""
 BUNDLE_HEADS = {count: pack((0,) * count)[:-count] for count in range(1, BUNDLE_MAX + 1)}
+_BUNDLE_STARTS = {head + bytes([_FIXARRAY | fields]) for head in BUNDLE_HEADS.values() for fields in range(16)}
 
 
 class ProtocolError(ValueError):
@@ -259,6 +260,11 @@ def complete(first: int, part: bytes, items_in_part: int, *more: Any) -> bytes:
 def bundle(messages: list[bytes]) -> bytes:
     """Return one payload for 1 to BUNDLE_MAX encoded messages."""
     return messages[0] if len(messages) == 1 else BUNDLE_HEADS[len(messages)] + b"".join(messages)
+
+
+def is_bundle(payload: bytes) -> bool:
+    """Whether a payload begins like a bundle of up to BUNDLE_MAX messages. No message has more than 15 fields."""
+    return payload[:2] in _BUNDLE_STARTS or payload[:4] in _BUNDLE_STARTS
 
 
 def prefix_end(prefix: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""Decoding and checking the commonest messages of the client protocol in one call.
+"""Decoding and checking the commonest messages in one call.
 
 Under load, most frames hold only plain gets, or only writes, or only their answers. Any other payload has none of these
 shapes. It goes through `protocol.decode` and the checks of its kind, which also say what is wrong with it.
@@ -49,8 +49,22 @@ class Shape:
             return ()
 
 
-GETS = Shape(Annotated[int, Meta(ge=protocol.GET, le=protocol.GET)], _Request, _Number, bytes)
-WRITES = Shape(Annotated[int, Meta(ge=protocol.WRITE, le=protocol.WRITE)], _Request, bytes)
+def _exactly(number: int) -> Any:
+    return Annotated[int, Meta(ge=number, le=number)]
+
+
+def command_shape(tag: int) -> Shape:
+    """Return the shape of `[tag, number, command]`."""
+    return Shape(_exactly(tag), _Request, bytes)
+
+
+def put_answer_shape(*tag: int) -> Shape:
+    """Return the shape of the answer to a plain put. Between peers it begins with a tag."""
+    return Shape(*map(_exactly, tag), _Request, _Zero, _Ballot, tuple[_Zero, _Number, _Number])
+
+
+GETS = Shape(_exactly(protocol.GET), _Request, _Number, bytes)
+WRITES = command_shape(protocol.WRITE)
 GET_ANSWERS = Shape(_Request, _Zero, _Ballot, _Number, _Number, _Record | None)
-PUT_ANSWERS = Shape(_Request, _Zero, _Ballot, tuple[_Zero, _Number, _Number])
+PUT_ANSWERS = put_answer_shape()
 RANGE_ANSWERS = Shape(_Request, _Zero, _Ballot, _Number, _Number, _Page, _Number, bytes | None)

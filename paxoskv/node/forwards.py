@@ -9,8 +9,17 @@ from typing import Any
 
 from msgspec import Struct
 
-from paxoskv.net import protocol
+from paxoskv.net import protocol, shapes
+from paxoskv.net.link import PeerLink
 from paxoskv.node.answers import Waiter
+from paxoskv.packing import pack
+
+FORWARD = 20
+"""The tag of `[FORWARD, number, command]`."""
+FORWARDED = 21
+"""The tag of `[FORWARDED, number, status, ...]`, with the fields of the answer to a client."""
+FORWARDS = shapes.command_shape(FORWARD)
+PUT_ANSWERS = shapes.put_answer_shape(FORWARDED)
 
 Send = Callable[[int, int, bytes], bool]
 
@@ -87,3 +96,21 @@ class Forwards:
             entry = self._open.pop(number)
             self.bytes_in_flight -= entry.size_bytes
             entry.waiter.unknown("the leader was lost before it answered: retry with the same number")
+
+
+class PeerSink:
+    """Sends the leader's answers back to the follower that forwarded the writes."""
+
+    is_writable = True
+
+    def __init__(self, link: PeerLink) -> None:
+        self._link = link
+
+    def hold(self, work: Callable[[], object]) -> None:
+        work()
+
+    def answer(self, *answer: Any) -> None:
+        self._link.send(pack((FORWARDED, *answer)))
+
+    def flush(self) -> None:
+        self._link.flush()

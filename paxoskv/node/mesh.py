@@ -23,11 +23,13 @@ from paxoskv.net.peering import (
     Request,
 )
 from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.shapes import Messages
 from paxoskv.net.stream import Act, act_on_all
 from paxoskv.node import newcomers
-from paxoskv.node.answers import Sink, Waiter
+from paxoskv.node.answers import Waiter
 from paxoskv.node.digests import DIGEST_CHARS, FEATURE
 from paxoskv.node.disk_room import FEATURE as FULL_FEATURE
+from paxoskv.node.forwards import FORWARD as FORWARD, FORWARDED as FORWARDED, FORWARDS, PUT_ANSWERS, PeerSink
 from paxoskv.node.handshake import Handshake
 from paxoskv.node.inbound import Inbound
 from paxoskv.node.life_signs import LifeSigns
@@ -44,8 +46,6 @@ from paxoskv.untrusted import shown
 
 log = logging.getLogger(__name__)
 
-FORWARD = 20
-FORWARDED = 21
 IDLE = 25
 STATE = 26
 STATE_PART = 27
@@ -79,7 +79,7 @@ class Mesh:
         self._links: dict[NodeId, PeerLink] = {}
         self._inbound: dict[NodeId, Inbound] = {}
         self._strangers: dict[Inbound, None] = {}
-        self._sinks: dict[NodeId, Sink] = {}
+        self._sinks: dict[NodeId, PeerSink] = {}
         self._last: tuple[Message | None, int, tuple[bytes, ...]] = (None, 0, ())
         self._queue_bytes_max = 0
         self._life_signs = LifeSigns()
@@ -115,7 +115,7 @@ class Mesh:
             hello, queue_bytes_max = self._hello_to(peer), self._queue_bytes_max
             link = PeerLink(peer, address, hello, self, queue_bytes_max, self.names, self.dialler)
             self._links[peer] = link
-            self._sinks[peer] = _PeerSink(link)
+            self._sinks[peer] = PeerSink(link)
             if peer in self._inbound:
                 self._inbound[peer].traffic = link.traffic
             self._supervisor.spawn(link.run(), f"link to node {peer}")
@@ -326,11 +326,9 @@ class Mesh:
         """
         if codec.is_message(payload):  # as nearly always
             return self._hear(peer, payload)
+        if protocol.is_bundle(payload):
+            return self._understand_bundle(peer, payload)
         fields = protocol.decode(payload)
-        if type(fields[0]) is tuple:
-            if len(fields) > protocol.BUNDLE_MAX or not all(map(checks.items, fields)):
-                raise ProtocolError(f"a bundle has at most {protocol.BUNDLE_MAX} messages, and none is empty")
-            return partial(act_on_all, [self._understand(peer, message) for message in fields])
         if fields[0] == PIECE:
             _, whole, offset, size, part = checks.items(fields, 5)
             complete = pieces.add(checks.number(whole), checks.number(offset), checks.number(size), checks.blob(part))
@@ -342,6 +340,22 @@ class Mesh:
             _, position = checks.items(fields, 2)
             return partial(self._on_marked, peer, checks.number(position))
         return self._understand(peer, fields)
+
+    def _understand_bundle(self, peer: int, payload: bytes) -> Act:
+        """Return what to do about a bundle: most hold only forwarded puts, or only their answers."""
+        if answers := PUT_ANSWERS.read(payload):
+            return partial(self._on_answers, peer, answers)
+        writes = FORWARDS.read(payload)
+        if writes and peer in self._sinks and (act := self._events.on_forward_all(writes, self._sinks[peer])):
+            return act
+        messages = writes or protocol.decode(payload)
+        if not all(map(checks.items, messages)):
+            raise ProtocolError("a message in a bundle is empty")
+        return partial(act_on_all, [self._understand(peer, message) for message in messages])
+
+    def _on_answers(self, peer: int, answers: Messages) -> None:
+        for answer in answers:
+            self._events.on_forwarded(peer, answer[1], answer[2:])
 
     def _understand_whole(self, peer: int, payload: bytes) -> Act | None:
         """Return what to do about a message that came in pieces."""
@@ -459,21 +473,3 @@ def _marks(raw: Any) -> dict[Slot, str]:
     if len(pairs) > MARKS_MAX or any(len(checks.text(mark)) != DIGEST_CHARS for _, mark in pairs):
         raise ProtocolError(f"more than {MARKS_MAX} digests, or one that does not have {DIGEST_CHARS} characters")
     return {checks.number(slot): mark for slot, mark in pairs}
-
-
-class _PeerSink:
-    """Where the answers to a follower's forwarded writes go; they are small."""
-
-    is_writable = True
-
-    def __init__(self, link: PeerLink) -> None:
-        self._link = link
-
-    def hold(self, work: Callable[[], object]) -> None:
-        work()
-
-    def answer(self, number: int, *fields: Any) -> None:
-        self._link.send(pack((FORWARDED, number, *fields)))
-
-    def flush(self) -> None:
-        self._link.flush()

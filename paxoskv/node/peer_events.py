@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Set
 from typing import Any, NamedTuple
 
+from paxoskv.net.shapes import Messages
 from paxoskv.net.stream import Act
-from paxoskv.node.answers import Waiter
+from paxoskv.node.answers import Sink, Waiter
 from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.paxos.messages import Message
 
@@ -25,6 +26,7 @@ class PeerEvents(NamedTuple):
 
     on_message:     a core message; raises Implausible, if no correct peer would send it.
     on_forward:     a follower passes a client's write on: returns what to do about it, once it is validated.
+    on_forward_all: the same for a bundle of writes; returns None if each has to go through on_forward.
     on_forwarded:   (peer, number, fields): the leader answers a write that we passed on.
     on_arriving:    a piece of something large has come: the whole of it is on its way.
     on_room:        the links may carry more values.
@@ -44,6 +46,7 @@ class PeerEvents(NamedTuple):
 
     on_message: Callable[[NodeId, Message], None]
     on_forward: Callable[[bytes, Waiter], Act | None]
+    on_forward_all: Callable[[Messages, Sink], Act | None]
     on_forwarded: Callable[[NodeId, int, tuple[Any, ...]], None]
     on_arriving: Callable[[], None]
     on_room: Callable[[], None]

@@ -295,7 +295,7 @@ class Proposals:
         if slot == self._opening:
             replies = replies[1:]
         assert len(commands) == len(replies), f"slot {slot}: {len(commands)} commands, {len(replies)} replies"
-        ballot, ok = tuple(self._ballot or ()), protocol.OK  # a plain tuple is encoded sooner
+        ballot, ok = self._ballot, protocol.OK
         sinks: dict[Sink, None] = {}
         for (command, _, waiter, _), reply in zip(commands, replies, strict=True):
             self.bytes_in_flight -= len(command)

@@ -22,7 +22,7 @@ from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Messages
 from paxoskv.net.stream import Act
 from paxoskv.node import audit
-from paxoskv.node.answers import Waiter
+from paxoskv.node.answers import Sink, Waiter
 from paxoskv.node.bundles import BundleSink, Gets, Puts
 from paxoskv.node.engine import Engine
 from paxoskv.node.forwards import Forwards
@@ -166,13 +166,27 @@ class Requests:
         """
         if waiter.number in self._forwarded:
             return None
-        self._forwarded[waiter.number] = None
-        if len(self._forwarded) > FORWARDED_MAX:
-            self._forwarded.popitem(last=False)  # a plain dict would scan past all deleted entries each time
+        self._remember((waiter.number,))
         if self._engine.takes_writes:
             return self.write(command, waiter, is_forwarded=True)
         waiter.unavailable("the node that was taken for the leader does not lead")
         return None
+
+    def write_all_forwarded(self, writes: Messages, sink: Sink) -> Act | None:
+        """Return how to propose forwarded plain puts together, or None if each needs `write_forwarded`."""
+        _, numbers, commands = zip(*writes, strict=True)
+        are_new = self._forwarded.keys().isdisjoint(numbers) and len(set(numbers)) == len(numbers)
+        puts = admit_puts(commands, self._limits) if are_new and self._engine.takes_writes else None
+        if puts is None:
+            return None
+        self._remember(numbers)
+        return partial(self._proposals.submit_puts, commands, puts, map(Waiter, repeat(sink), numbers))
+
+    def _remember(self, numbers: tuple[int, ...]) -> None:
+        for one in numbers:
+            self._forwarded[one] = None
+            if len(self._forwarded) > FORWARDED_MAX:
+                self._forwarded.popitem(last=False)  # a plain dict would scan past all deleted entries each time
 
     def _route(self, entry: Entry, waiter: Waiter) -> None:
         command, fields = entry

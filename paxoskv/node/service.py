@@ -162,6 +162,7 @@ class Service:
         return PeerEvents(
             on_message=self._on_message,
             on_forward=self.requests.write_forwarded,
+            on_forward_all=self.requests.write_all_forwarded,
             on_forwarded=self.forwards.on_answer,
             on_arriving=self._engine.on_arriving,
             on_room=self.proposals.on_room,

@@ -127,6 +127,8 @@ def peer_payloads(rng: Random, ballot: Ballot = BALLOT, slot: Slot = 1) -> list[
         forward,
         answer,
         (forward, answer, forward),
+        (answer, answer),
+        tuple((FORWARD, rng.getrandbits(62), commands.put(1, seq, 0, b"k", b"v")) for seq in (1, 2, 3)),
         (PIECE, 7, 0, len(bulk), bulk),
         (PIECE, 8, 0, len(bulk), bulk[:cut]),
         (PIECE, 8, cut, len(bulk), bulk[cut:]),
@@ -162,7 +164,8 @@ def requests(rng: Random) -> list[Tree]:
         (protocol.CANCEL, number, number % 8 + 1),
         (protocol.SYNC, number, mode),
     ]
-    return [*single, *bundles(rng, single)]
+    gets = tuple((protocol.GET, number + more, protocol.LINEARIZABLE, key) for more in range(3))
+    return [*single, *bundles(rng, single), gets, (writes[0],) * 3]
 
 
 def bundles(rng: Random, messages: list[Tree]) -> list[Tree]:

@@ -337,7 +337,7 @@ async def test_an_unforeseen_error_while_an_answer_is_read_costs_the_connection_
     async with client.connect(node.endpoint) as kv:
         await kv.get("k")
         monkeypatch.setattr("paxoskv.client.connection.protocol.decode", stumble)
-        await kv.get("k")
+        await kv.delete("k")
     assert not errors
     assert node.accepted == 2
     assert [record.levelname for record in caplog.records if record.exc_info] == ["ERROR"]

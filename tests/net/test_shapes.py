@@ -9,7 +9,7 @@ from paxoskv.net.checks import blob, number
 CASES = [
     (shapes.WRITES, (protocol.WRITE, 300, b"command"), lambda request: (blob(request[2]),)),
     (shapes.GETS, (protocol.GET, 300, 0, b"key"), lambda request: (number(request[2]), blob(request[3]))),
-    (shapes.GET_ANSWERS, (300, 0, (1, 2), 2**62, 4, (b"v", 5, 6, 7, 0)), answers.get_answer),
+    (shapes.GET_ANSWERS, (300, 0, (1, 2), 2**62, 4, (b"v", 5, 6, 7, 0)), lambda answer: answers.get_answer(answer)[:4]),
     (shapes.PUT_ANSWERS, (300, 0, (1, 2), (0, 2**62, 4)), answers.write_answer),
 ]
 

@@ -119,6 +119,9 @@ class Node:
         self.heard.append(("forward", command))
         waiter.sink.answer(waiter.number, protocol.OK, "done")
 
+    def on_forward_all(self, writes, sink):
+        self.heard.append(("forwards", writes))
+
     def on_forwarded(self, peer: int, number: int, fields: tuple[Any, ...]) -> None:
         self.heard.append(("forwarded", peer, number, *fields))
 
@@ -490,6 +493,10 @@ async def test_forwards_and_answers_are_bundled_only_for_a_peer_that_announced_i
     await eventually(lambda: peer.got)
     wire.send(*forwards)
     await eventually(lambda: peer.got == ([forwards, answers] if is_announced else [*forwards, *answers]))
+    assert ("forwards", forwards) in node.heard
+    applied = [(number, protocol.OK, (1, 2), (0, number, 9)) for number in range(1, protocol.BUNDLE_MAX + 1)]
+    wire.send(*[(FORWARDED, *answer) for answer in applied])
+    await eventually(lambda: node.heard[-len(applied) :] == [("forwarded", 2, *answer) for answer in applied])
 
 
 async def test_short_forwards_stop_when_the_leader_does_not_read(node, peer):

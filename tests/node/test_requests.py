@@ -12,6 +12,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import KEYS_ONLY
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
+from paxoskv.node.forwards import FORWARD
 from paxoskv.node.reads import PAGE_KEYS_MAX
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from tests.node.lab import OPEN, Answers, Lab, do, serve
@@ -103,6 +104,18 @@ def test_the_leader_proposes_what_was_passed_on_and_checks_it_again() -> None:
     do(desk.requests.write_forwarded(b"garbage", desk.answers.waiter(2)))
     desk.lab.settle()
     assert desk.answers.statuses == {1: protocol.OK, 2: protocol.BAD_REQUEST}
+
+
+def test_forwarded_puts_are_proposed_together_only_by_a_leader_and_only_once():
+    desk = Desk()
+    session = desk.ask(W, OPEN)[2][3]
+    writes = [(FORWARD, 10 + seq, commands.put(session, seq, 0, b"k", b"v")) for seq in (1, 2, 3)]
+    assert Desk(nodes=3, leader=2).requests.write_all_forwarded(writes, desk.answers) is None
+    do(desk.requests.write_all_forwarded(writes[:2], desk.answers))
+    desk.lab.settle()
+    assert [desk.answers.got[number][2][:2] for number in (11, 12)] == [(0, 1), (0, 2)]
+    assert desk.requests.write_all_forwarded(writes[1:], desk.answers) is None
+    assert desk.requests.write_all_forwarded([writes[2]] * 2, desk.answers) is None
 
 
 def test_a_stale_read_asks_nobody() -> None:

@@ -63,8 +63,8 @@ class KeyCalls(Calls):
         when they fail nothing changes and the result says so. previous: return the entry before.
         Raises: LeaseNotFound, TooManyLeaseKeys.
         """
-        name, content = self._prefix + to_key(key), to_bytes("value", value)
-        attached, expiry = attachment(lease, ttl_s)
+        name, content = self._prefix + to_key(key), value if type(value) is bytes else to_bytes("value", value)
+        attached, expiry = (0, 0) if lease is None and ttl_s is None else attachment(lease, ttl_s)
         if not (expiry or keep_lease or if_absent or if_present or previous or self._guards or attached > NUMBER_MAX):
             deadline_s, writer = self._wire.now_s() + self._timeout_s, self._wire.writer
             ballot, reply = await writer.write(
