@@ -8,7 +8,10 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
+from tests.cli.conftest import call as call
+from tests.cluster.clusters import Cluster
 from tests.cluster.prey import Prey, prey_in
+from tests.support import PortLease
 
 HERE = Path(__file__).parent
 
@@ -25,3 +28,19 @@ async def prey(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Prey]:
     """A cluster that the tests of a module attack one after the other."""
     async with prey_in(tmp_path_factory.mktemp("prey")) as prey:
         yield prey
+
+
+@pytest.fixture
+async def unharmed(prey: Prey) -> AsyncIterator[None]:
+    """Check after the test that the attacked cluster is intact."""
+    before = prey.look()
+    yield
+    await prey.check(before)
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path, ports: PortLease) -> AsyncIterator[Cluster]:
+    """Three running nodes with a leader."""
+    async with Cluster(tmp_path, ports) as cluster:
+        yield cluster
+        print(*(node.tail() for node in cluster), sep="\n")  # noqa: T201 - pytest shows it if the test has failed

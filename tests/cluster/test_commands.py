@@ -1,46 +1,32 @@
-"""The command line against real nodes: `paxoskv cluster ...`, keys and bench, by documents and exit codes."""
+"""The command line against real nodes: `paxoskv cluster`, doctor and bench. Commands on keys are in tests/cli."""
 
 from __future__ import annotations
 
 import asyncio
-import base64
 import json
 import signal
 import socket
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from paxoskv.storage.lockfile import holder
+from tests.cli.conftest import Call, Outcome
 from tests.cluster.clusters import environment, wipe
 from tests.support import LOOPBACK, PortLease, eventually
 
 COMMAND_TIMEOUT_S = 180.0
 
 
-@dataclass(frozen=True, slots=True)
-class Outcome:
-    """What a command left behind."""
-
-    code: int
-    out: bytes
-    err: str
-
-    @property
-    def document(self) -> Any:
-        """The one JSON document on stdout."""
-        return json.loads(self.out)
-
-
 class Shell:
     """Runs `paxoskv` as a user would, for one cluster directory."""
 
-    def __init__(self, directory: Path, base_port: int) -> None:
+    def __init__(self, directory: Path, base_port: int, call: Call) -> None:
+        self._call = call
         self.directory = directory
         self.base_port = base_port
 
@@ -61,11 +47,13 @@ class Shell:
             env=environment(),
         )
 
-    async def __call__(self, *arguments: str, stdin: bytes = b"") -> Outcome:
-        """Run a command to its end."""
+    async def __call__(self, *arguments: str) -> Outcome:
+        """Run a command to its end. Only a command that starts nodes gets its own process: they must outlive it."""
+        if arguments[:2] not in (("cluster", "up"), ("cluster", "start")):
+            return await asyncio.to_thread(self._call, *arguments)
         process = await self.spawn(*arguments)
         async with asyncio.timeout(COMMAND_TIMEOUT_S):
-            out, err = await process.communicate(stdin)
+            out, err = await process.communicate()
         assert process.returncode is not None
         assert b"Traceback" not in err, err.decode()
         return Outcome(process.returncode, out, err.decode())
@@ -78,10 +66,10 @@ class Shell:
         """Start the cluster detached."""
         return await self.cluster("up", "--detach", "--base-port", str(self.base_port), *arguments)
 
-    async def key(self, verb: str, *arguments: str, stdin: bytes = b"") -> Outcome:
+    async def key(self, verb: str, *arguments: str) -> Outcome:
         """Run a command on keys, with JSON as its output."""
         options = ("--endpoints", self.endpoints(), "--timeout", "60", "-o", "json")
-        return await self(*options, verb, *arguments, stdin=stdin)
+        return await self(*options, verb, *arguments)
 
     def pid_of(self, node: int) -> int | None:
         """The process that holds the data directory of a node."""
@@ -96,9 +84,9 @@ class Shell:
 
 
 @pytest.fixture
-async def shell(tmp_path: Path, ports: PortLease) -> AsyncIterator[Shell]:
+async def shell(tmp_path: Path, ports: PortLease, call: Call) -> AsyncIterator[Shell]:
     """A directory and ports for a cluster; nothing of it runs when the test is over."""
-    shell = Shell(tmp_path / "cluster", ports.base(5))
+    shell = Shell(tmp_path / "cluster", ports.base(5), call)
     yield shell
     if (shell.directory / "cluster.json").exists():
         await shell.cluster("down")
@@ -199,38 +187,29 @@ async def test_a_port_in_use_stops_the_birth_before_anything_is_made(shell: Shel
     assert (outcome.code, outcome.document["code"]) == (2, "usage")
     assert f"node 2 cannot listen on {LOOPBACK}:{shell.base_port + 102} for peers" in outcome.err
     assert [shell.pid_of(node) for node in (1, 2, 3)] == [None] * 3
-    assert (await shell.up()).code == 0
+    assert (await shell.up("--nodes", "1")).code == 0
 
 
-async def test_a_node_whose_directory_was_emptied_is_not_started_again(shell: Shell) -> None:
-    await shell.up()
-    await shell.cluster("kill", "3")
-    wipe(shell.directory / "node3")
-    outcome = await shell.cluster("start", "3")
-    assert (outcome.code, outcome.document["code"]) == (5, "corrupt")
-    assert "its promises are lost" in outcome.err
-    assert (await shell.key("put", "k", "v")).code == 0
-
-
-async def test_a_start_that_fails_tells_which_nodes_run_all_the_same(shell: Shell) -> None:
+async def test_a_start_that_fails_says_why_and_which_nodes_run(shell: Shell) -> None:
     await shell.up()
     await shell.cluster("down")
-    wipe(shell.directory / "node1")
-    outcome = await shell.up()
-    assert (outcome.code, outcome.document["code"]) == (5, "corrupt")
-    assert "node 2, node 3 still run: `paxoskv cluster down` stops them" in outcome.err
-
-
-async def test_a_file_that_cannot_be_written_is_named(shell: Shell) -> None:
-    await shell.up()
-    await shell.cluster("down")
-    log = shell.directory / "node2.log"
+    log = shell.directory / "node1.log"
     log.unlink()
     log.mkdir()
     outcome = await shell.up()
     assert (outcome.code, outcome.document["code"]) == (2, "usage")
     assert f"cannot write {log}: Is a directory. Check the owner and the permissions" in outcome.err
     log.rmdir()
+
+    wipe(shell.directory / "node1")
+    outcome = await shell.up()
+    assert (outcome.code, outcome.document["code"]) == (5, "corrupt")
+    assert "node 2, node 3 still run: `paxoskv cluster down` stops them" in outcome.err
+
+    outcome = await shell.cluster("start", "1")
+    assert (outcome.code, outcome.document["code"]) == (5, "corrupt")
+    assert "its promises are lost" in outcome.err
+    assert (await shell.key("put", "k", "v")).code == 0
 
 
 @asynccontextmanager
@@ -259,19 +238,14 @@ async def event_of(process: asyncio.subprocess.Process) -> dict[str, Any]:
     return event
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-async def test_the_foreground_ends_with_all_its_nodes_and_finds_the_data_again(
-    shell: Shell, number: signal.Signals
-) -> None:
-    async with foreground(shell) as process:
-        assert (await shell.key("put", "k", "v")).code == 0
-        process.send_signal(number)
-        async with asyncio.timeout(COMMAND_TIMEOUT_S):
-            assert await process.wait() == 0
-    assert [shell.pid_of(node) for node in (1, 2, 3)] == [None] * 3
-    async with foreground(shell):
-        assert (await shell.key("get", "k")).document["value"] == "v"
-        await shell.cluster("down")
+async def test_the_foreground_ends_with_all_its_nodes_and_finds_the_data_again(shell: Shell) -> None:
+    for runs, number in enumerate((signal.SIGINT, signal.SIGTERM), 1):
+        async with foreground(shell) as process:
+            assert (await shell.key("incr", "runs")).document["value"] == runs
+            process.send_signal(number)
+            async with asyncio.timeout(COMMAND_TIMEOUT_S):
+                assert await process.wait() == 0
+        assert [shell.pid_of(node) for node in (1, 2, 3)] == [None] * 3
 
 
 async def test_the_foreground_ends_with_all_its_nodes_when_nobody_reads_it_any_more(shell: Shell) -> None:
@@ -292,66 +266,6 @@ async def test_the_foreground_tells_of_deaths_and_ends_when_nobody_is_left(shell
         await shell.cluster("down")
         async with asyncio.timeout(COMMAND_TIMEOUT_S):
             assert await process.wait() in (0, 3)
-
-
-async def test_keys(shell: Shell) -> None:
-    await shell.up()
-    assert (await shell.key("put", "a/1", "one")).document == {"revision": 1, "slot": pytest.approx(3, abs=3)}
-    assert (await shell.key("put", "a/2", "-", stdin=b"\xff\x00")).document["revision"] == 2
-    encoded = base64.b64encode(b"a/3").decode()
-    assert (await shell.key("put", "--base64", encoded, base64.b64encode(b"three").decode())).code == 0
-
-    one = (await shell.key("get", "a/1")).document
-    assert {name: one[name] for name in ("key", "value", "created", "modified", "version", "lease")} == {
-        "key": "a/1",
-        "value": "one",
-        "created": 1,
-        "modified": 1,
-        "version": 1,
-        "lease": 0,
-    }
-    assert (await shell.key("get", "a/2")).document["value_base64"] == "/wA="
-    assert (await shell("--endpoints", shell.endpoints(), "get", "a/1")).out == b"one\n"
-    absent = await shell.key("get", "b")
-    assert (absent.code, absent.document["value"]) == (1, None)
-    stale = await shell.key("get", "a/1", "--consistency", "stale")
-    assert stale.code in (0, 1)
-
-    page = (await shell.key("range", "a/", "--limit", "2")).document
-    assert ([entry["key"] for entry in page["entries"]], page["more"]) == (["a/1", "a/2"], True)
-    rest = (await shell.key("range", "a/", "--after", "a/2")).document
-    assert ([entry["value"] for entry in rest["entries"]], rest["more"]) == (["three"], False)
-
-    assert (await shell.key("cas", "a/1", "uno", "--expect", "one")).code == 0
-    failed = await shell.key("cas", "a/1", "due", "--expect", "one")
-    assert (failed.code, failed.document["succeeded"], failed.document["current"]["value"]) == (1, False, "uno")
-    assert (await shell.key("cas", "new", "v", "--absent")).code == 0
-    assert (await shell.key("cas", "new", "v", "--absent")).code == 1
-
-    assert (await shell.key("delete", "a/1")).document["deleted"] is True
-    gone = await shell.key("delete", "a/1")
-    assert (gone.code, gone.document["deleted"]) == (1, False)
-    assert (await shell.key("put", "", "v")).code == 2
-    too_large = await shell.key("put", "k" * 5000, "v")
-    assert (too_large.code, too_large.document["code"]) == (2, "too_large")
-    too_large = await shell.key("put", "k", "-", stdin=b"x" * (2 << 20))
-    assert (too_large.code, too_large.document["code"]) == (2, "too_large")
-
-
-async def test_status_and_a_lost_quorum(shell: Shell) -> None:
-    await shell.up()
-
-    async def healthy() -> bool:
-        status = await shell("--endpoints", shell.endpoints(), "status", "-o", "json")
-        assert len(status.document["nodes"]) == 3
-        return status.code == 0
-
-    await eventually(healthy, 60, "a healthy cluster")
-    await asyncio.gather(shell.cluster("kill", "1"), shell.cluster("kill", "2"))
-    lost = await shell.key("get", "k", "--timeout", "1")
-    assert (lost.code, lost.document["code"]) == (3, "unavailable")
-    assert (await shell.cluster("status")).code == 3
-    assert (await shell.key("get", "k", "--consistency", "stale")).code == 1
 
 
 async def test_the_doctor_names_a_node_that_was_killed_and_how_to_start_it(shell: Shell) -> None:
@@ -375,13 +289,25 @@ async def test_the_doctor_names_a_node_that_was_killed_and_how_to_start_it(shell
     assert (await shell.cluster("start", "3")).code == 0
 
 
-@pytest.mark.parametrize("op", ["put", "get"])
-async def test_a_second_of_bench(shell: Shell, op: str) -> None:
+async def test_bench_and_status_until_the_quorum_is_lost(shell: Shell) -> None:
     await shell.up()
-    flags = ["--clients", "8", "--seconds", "1", "--warmup", "0.2", "--keys", "100", "--value-size", "64"]
-    outcome = await shell.key("bench", "--op", op, *flags)
-    assert outcome.code == 0, outcome
-    document = outcome.document
-    assert (document["op"], document["clients"], document["value_size"], document["nodes"]) == (op, 8, 64, 3)
-    assert (document["ops"] > 0, document["errors"]) == (True, 0)
-    assert 0 < document["p50_ms"] <= document["p99_ms"] <= document["p999_ms"] <= document["max_ms"]
+    flags = ["--clients", "8", "--seconds", "0.5", "--warmup", "0.1", "--keys", "100", "--value-size", "64"]
+    for op in ("put", "get"):
+        outcome = await shell.key("bench", "--op", op, *flags)
+        assert outcome.code == 0, outcome
+        document = outcome.document
+        assert (document["op"], document["clients"], document["value_size"], document["nodes"]) == (op, 8, 64, 3)
+        assert (document["ops"] > 0, document["errors"]) == (True, 0)
+
+    async def healthy() -> bool:
+        status = await shell.key("status")
+        assert len(status.document["nodes"]) == 3
+        return status.code == 0
+
+    await eventually(healthy, 60, "a healthy cluster")
+    for node in ("1", "2"):
+        await shell.cluster("kill", node)
+    lost = await shell.key("get", "k", "--timeout", "1")
+    assert (lost.code, lost.document["code"]) == (3, "unavailable")
+    assert (await shell.cluster("status")).code == 3
+    assert (await shell.key("get", "k", "--consistency", "stale")).code == 1

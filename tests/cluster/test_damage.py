@@ -17,41 +17,39 @@ QUARANTINED = 5
 CHANGES = 200
 
 
-async def test_damaged_and_lost_votes_are_repaired_from_the_peers(tmp_path: Path, ports: PortLease) -> None:
+async def test_damaged_and_lost_votes_are_repaired_from_the_peers(cluster: Cluster) -> None:
     """Under load; afterwards the state is the same everywhere, and so are the records."""
-    async with Cluster(tmp_path, ports) as cluster:
-        async with Workload(cluster) as load:
-            await load.progress(CHANGES)
-            victim = (await cluster.followers())[0]
-            assert await victim.stop() == 0
-            hurt(victim.directory, "UPDATE votes SET value = zeroblob(length(value)) WHERE slot IN (2, 20, 21)")
-            hurt(victim.directory, "UPDATE votes SET round = round + 1 WHERE slot = 30")
-            hurt(victim.directory, "DELETE FROM votes WHERE slot BETWEEN 40 AND 44")
-            victim.start()
-            await load.progress(CHANGES)
-            await victim.speaks("records of the journal are damaged")
-            status = await eventually(lambda: repaired(victim), 30, "a repaired node")
-            assert status["repaired_rows"] == 9
-        await check(cluster, load.account)
+    async with Workload(cluster) as load:
+        await load.progress(CHANGES)
+        victim = (await cluster.followers())[0]
         assert await victim.stop() == 0
+        hurt(victim.directory, "UPDATE votes SET value = zeroblob(length(value)) WHERE slot IN (2, 20, 21)")
+        hurt(victim.directory, "UPDATE votes SET round = round + 1 WHERE slot = 30")
+        hurt(victim.directory, "DELETE FROM votes WHERE slot BETWEEN 40 AND 44")
         victim.start()
-        await victim.serves()
-        assert "damaged" not in victim.said()
+        await load.progress(CHANGES)
+        await victim.speaks("records of the journal are damaged")
+        status = await eventually(lambda: repaired(victim), 30, "a repaired node")
+        assert status["repaired_rows"] == 9
+    await check(cluster, load.account)
+    assert await victim.stop() == 0
+    victim.start()
+    await victim.serves()
+    assert "damaged" not in victim.said()
 
 
-async def test_damage_at_every_node_is_repaired_as_long_as_one_has_the_record(tmp_path: Path, ports: PortLease) -> None:
+async def test_damage_at_every_node_is_repaired_as_long_as_one_has_the_record(cluster: Cluster) -> None:
     """All start at once; each lost other slots."""
-    async with Cluster(tmp_path, ports) as cluster:
-        async with Workload(cluster) as load:
-            await load.progress(CHANGES)
-        for node in cluster:
-            assert await node.stop() == 0
-            slots = range(node.number + 1, 60, 3)
-            hurt(node.directory, f"UPDATE votes SET value = x'00' WHERE slot IN {tuple(slots)}")
-        cluster.start()
-        for node in cluster:
-            await eventually(partial(repaired, node), 60, f"repair of node {node.number}")
-        await check(cluster, load.account)
+    async with Workload(cluster) as load:
+        await load.progress(CHANGES)
+    for node in cluster:
+        assert await node.stop() == 0
+        slots = range(node.number + 1, 60, 3)
+        hurt(node.directory, f"UPDATE votes SET value = x'00' WHERE slot IN {tuple(slots)}")
+    cluster.start()
+    for node in cluster:
+        await eventually(partial(repaired, node), 60, f"repair of node {node.number}")
+    await check(cluster, load.account)
 
 
 async def test_a_node_alone_with_a_damaged_vote_is_refused(tmp_path: Path, ports: PortLease) -> None:
@@ -73,17 +71,16 @@ async def test_a_node_alone_with_a_damaged_vote_is_refused(tmp_path: Path, ports
 @pytest.mark.parametrize(
     "which", ["meta SET checksum = checksum + 1 WHERE name = 'promise'", "peers SET node = node + 5"]
 )
-async def test_a_damaged_promise_or_peer_is_refused(tmp_path: Path, ports: PortLease, which: str) -> None:
+async def test_a_damaged_promise_or_peer_is_refused(cluster: Cluster, which: str) -> None:
     """What it promised, and whom it may believe, nobody else can tell."""
-    async with Cluster(tmp_path, ports) as cluster:
-        node = (await cluster.followers())[0]
-        assert await node.stop() == 0
-        hurt(node.directory, f"UPDATE {which}")
-        node.start()
-        assert await node.ended() == QUARANTINED
-        assert "replace" in node.said()
-        async with cluster.connect() as kv:
-            await kv.put(b"k", b"v")
+    node = (await cluster.followers())[0]
+    assert await node.stop() == 0
+    hurt(node.directory, f"UPDATE {which}")
+    node.start()
+    assert await node.ended() == QUARANTINED
+    assert "replace" in node.said()
+    async with cluster.connect() as kv:
+        await kv.put(b"k", b"v")
 
 
 async def test_damage_under_a_running_node_is_found_and_repaired(tmp_path: Path, ports: PortLease) -> None:

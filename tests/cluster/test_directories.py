@@ -25,16 +25,15 @@ def node(tmp_path: Path, ports: PortLease) -> Iterator[Node]:
     node.clean_up()
 
 
-async def test_the_second_process_on_a_directory_is_refused(tmp_path: Path, ports: PortLease) -> None:
+async def test_the_second_process_on_a_directory_is_refused(cluster: Cluster, ports: PortLease) -> None:
     """The first one does not even notice."""
-    async with Cluster(tmp_path, ports) as cluster:
-        first, second = cluster[1], _twin(cluster[1], ports)
-        second.start()
-        assert await second.ended() == NOT_YET
-        assert f"is in use by process {first.running.pid}" in second.said()
-        async with cluster.connect() as kv:
-            await kv.put("k", "v")
-        await cluster.agreement()
+    first, second = cluster[1], _twin(cluster[1], ports)
+    second.start()
+    assert await second.ended() == NOT_YET
+    assert f"is in use by process {first.running.pid}" in second.said()
+    async with cluster.connect() as kv:
+        await kv.put("k", "v")
+    await cluster.agreement()
 
 
 @pytest.mark.parametrize("whose", ["clients", "peers"])
@@ -49,23 +48,10 @@ async def test_a_port_in_use_is_named(node: Node, whose: str) -> None:
     assert await node.stop() == 0
 
 
-async def test_a_wiped_directory_is_refused_with_the_remedy(tmp_path: Path, ports: PortLease) -> None:
-    """Its promises are gone, so it must not vote; the others go on without it."""
-    async with Cluster(tmp_path, ports) as cluster, cluster.connect() as kv:
-        await kv.put("k", "v")
-        victim = cluster[1]
-        victim.kill()
-        wipe(victim.directory)
-        victim.start()
-        assert await victim.ended() == NOT_YET, "its disk may not be mounted yet"
-        assert "its promises are lost and it must be replaced by a new node" in victim.said()
-        await kv.put("k", "w")
-
-
 @pytest.mark.parametrize("name", ["journal.db", "journal.db-wal", ""], ids=["journal", "log", "all"])
-async def test_a_node_whose_files_are_removed_while_it_runs_ends(name: str, tmp_path: Path, ports: PortLease) -> None:
+async def test_a_node_whose_files_are_removed_while_it_runs_ends(name: str, cluster: Cluster) -> None:
     """It could write its votes for ever, to no disk (P3)."""
-    async with Cluster(tmp_path, ports) as cluster, cluster.connect() as kv:
+    async with cluster.connect() as kv:
         await kv.put("k", "v")
         victim = await cluster.leader()
         if name:
@@ -78,15 +64,16 @@ async def test_a_node_whose_files_are_removed_while_it_runs_ends(name: str, tmp_
         await kv.put("k", "w")
 
 
-async def test_a_node_that_was_emptied_and_bootstrapped_again_is_known_by_its_incarnation(
-    tmp_path: Path, ports: PortLease
-) -> None:
+async def test_a_node_that_was_emptied_and_bootstrapped_again_is_known_by_its_incarnation(cluster: Cluster) -> None:
     """It looks like a founding member, with the right list and --bootstrap; its peers remember its former life (P3)."""
-    async with Cluster(tmp_path, ports) as cluster, cluster.connect() as kv:
+    async with cluster.connect() as kv:
         await kv.put("k", "v")
         victim = cluster[1]
         victim.kill()
         wipe(victim.directory)
+        victim.start()
+        assert await victim.ended() == NOT_YET, "its disk may not be mounted yet"
+        assert "its promises are lost and it must be replaced by a new node" in victim.said()
         victim.start("--bootstrap")
         assert await victim.ended() == QUARANTINED
         assert "in another incarnation" in victim.said()
@@ -96,30 +83,28 @@ async def test_a_node_that_was_emptied_and_bootstrapped_again_is_known_by_its_in
         assert all(node.runs for node in cluster if node is not victim)
 
 
-async def test_a_whole_cluster_remembers_incarnations_across_its_restart(tmp_path: Path, ports: PortLease) -> None:
+async def test_a_whole_cluster_remembers_incarnations_across_its_restart(cluster: Cluster) -> None:
     """The memory of a node's life is durable, not a matter of who happens to run."""
-    async with Cluster(tmp_path, ports) as cluster:
-        cluster.kill()
-        wipe(cluster[3].directory)
-        cluster[3].start("--bootstrap")
-        await cluster[3].serves()
-        cluster.start(1, 2)
-        assert await cluster[3].ended() == QUARANTINED
-        assert (await cluster.leader([1, 2])).number in (1, 2)
+    cluster.kill()
+    wipe(cluster[3].directory)
+    cluster[3].start("--bootstrap")
+    await cluster[3].serves()
+    cluster.start(1, 2)
+    assert await cluster[3].ended() == QUARANTINED
+    assert (await cluster.leader([1, 2])).number in (1, 2)
 
 
-async def test_directories_of_two_nodes_that_were_swapped_are_refused(tmp_path: Path, ports: PortLease) -> None:
-    async with Cluster(tmp_path, ports) as cluster:
-        one, two = cluster[1], cluster[2]
-        cluster.kill(1, 2)
-        _swap(one.directory, two.directory)
-        cluster.start(1, 2)
-        assert (await one.ended(), await two.ended()) == (QUARANTINED, QUARANTINED)
-        assert "belongs to node 2" in one.said()
-        assert "not to node 1" in one.said()
-        _swap(one.directory, two.directory)
-        cluster.start(1, 2)
-        await cluster.agreement()
+async def test_directories_of_two_nodes_that_were_swapped_are_refused(cluster: Cluster) -> None:
+    one, two = cluster[1], cluster[2]
+    cluster.kill(1, 2)
+    _swap(one.directory, two.directory)
+    cluster.start(1, 2)
+    assert (await one.ended(), await two.ended()) == (QUARANTINED, QUARANTINED)
+    assert "belongs to node 2" in one.said()
+    assert "not to node 1" in one.said()
+    _swap(one.directory, two.directory)
+    cluster.start(1, 2)
+    await cluster.agreement()
 
 
 async def test_the_directory_of_another_cluster_is_refused(node: Node) -> None:
@@ -132,19 +117,18 @@ async def test_the_directory_of_another_cluster_is_refused(node: Node) -> None:
     assert "the cluster list it was founded with" in node.said()
 
 
-async def test_a_node_of_another_cluster_finds_no_friends(tmp_path: Path, ports: PortLease) -> None:
+async def test_a_node_of_another_cluster_finds_no_friends(cluster: Cluster) -> None:
     """Same addresses, other token: refused by name on both sides, and nobody is harmed (H10)."""
-    async with Cluster(tmp_path, ports) as cluster:
-        stranger = cluster[3]
-        stranger.kill()
-        wipe(stranger.directory)
-        stranger.start("--bootstrap", "--cluster-token", "another")
-        await stranger.serves()
-        await stranger.speaks("check --cluster and its token")
-        assert (await stranger.status())["leader"] == 0
-        async with cluster.connect() as kv:
-            await kv.put("k", "v")
-        assert await stranger.stop() == 0
+    stranger = cluster[3]
+    stranger.kill()
+    wipe(stranger.directory)
+    stranger.start("--bootstrap", "--cluster-token", "another")
+    await stranger.serves()
+    await stranger.speaks("check --cluster and its token")
+    assert (await stranger.status())["leader"] == 0
+    async with cluster.connect() as kv:
+        await kv.put("k", "v")
+    assert await stranger.stop() == 0
 
 
 @pytest.mark.parametrize("born", [False, True], ids=["new", "born"])

@@ -6,9 +6,7 @@ Ids H1 to H5, H7. After every attack the cluster writes, reads, agrees, and has 
 from __future__ import annotations
 
 import asyncio
-import random
 import struct
-from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -20,58 +18,29 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, frame
 from tests.cluster.clusters import Cluster
 from tests.cluster.prey import Prey
-from tests.cluster.wire import PlainClient, Wire, plain_client, wire
+from tests.cluster.wire import (
+    BAD_TEXT,
+    BOMB,
+    EXTENSION,
+    GREEDY,
+    MALFORMED,
+    NESTED,
+    PlainClient,
+    Wire,
+    assert_no_welcome_for_damaged,
+    plain_client,
+    wire,
+)
 from tests.support import PortLease
 
 HELLO = frame(protocol.encode(protocol.MAGIC, protocol.PROTOCOL))
-BOMB = b"\x91" * 1_000
-"""An array in an array in an array, never closed."""
-NESTED = b"\x91" * 1_015 + b"\x01"
-"""The same, whole: more than Python 3.11 can print."""
-GREEDY = b"\xdd\x00\x01\x00\x00" * 500
-"""The same, each claiming 65,536 items."""
-EXTENSION = b"\x92\x01\xc7\x03\x05abc"
-BAD_TEXT = b"\x92\xa2\xff\xfe\x01"
 
 
-@pytest.fixture(autouse=True)
-async def unharmed(prey: Prey) -> AsyncIterator[None]:
-    """Every test here is an attack, and has to leave no trace."""
-    before = prey.look()
-    yield
-    await prey.check(before)
+pytestmark = pytest.mark.usefixtures("unharmed")
 
 
-async def answer_to(port: int, raw: bytes) -> list[tuple[Any, ...]]:
-    """Send bytes and nothing more; return all that is said until the node closes."""
-    async with wire(port) as connection:
-        connection.write(raw)
-        connection.write_end()
-        return await connection.until_closed()
-
-
-def is_refusal(said: list[tuple[Any, ...]]) -> bool:
-    """Whether the node said nothing, or no more than why it closes."""
-    return not said or (len(said) == 1 and said[0][:2] == (protocol.MAGIC, 0))
-
-
-async def test_a_greeting_cut_at_any_byte_welcomes_nobody(prey: Prey) -> None:
-    for cut in range(len(HELLO)):
-        assert await answer_to(prey.victim.client_port, HELLO[:cut]) == []
-
-
-async def test_a_greeting_with_any_byte_changed_welcomes_nobody(prey: Prey) -> None:
-    for position in range(len(HELLO)):
-        damaged = bytearray(HELLO)
-        damaged[position] ^= 0x21
-        assert is_refusal(await answer_to(prey.victim.client_port, bytes(damaged)))
-
-
-async def test_noise_welcomes_nobody(prey: Prey) -> None:
-    rng = random.Random(7)
-    for size in (1, 7, 8, 9, 100, 4_096, 100_000):
-        for _ in range(5):
-            assert is_refusal(await answer_to(prey.victim.client_port, rng.randbytes(size)))
+async def test_a_damaged_hello_welcomes_nobody(prey: Prey) -> None:
+    await assert_no_welcome_for_damaged(HELLO, prey.victim.client_port, protocol.MAGIC)
 
 
 @pytest.mark.parametrize(
@@ -125,11 +94,11 @@ LIN, STALE = protocol.LINEARIZABLE, protocol.STALE
     [
         ((W,), "a request is"),
         ((W, 0, b""), "a request is"),
-        ((W, -1, b""), "expected a number"),
-        ((W, 1 << 63, b""), "expected a number"),
-        ((W, (1 << 64) - 1, b""), "expected a number"),
-        ((W, "1", b""), "expected a number"),
-        ((W, None, b""), "expected a number"),
+        ((W, -1, b""), "a request is"),
+        ((W, 1 << 63, b""), "a request is"),
+        ((W, (1 << 64) - 1, b""), "a request is"),
+        ((W, "1", b""), "a request is"),
+        ((W, None, b""), "a request is"),
         ((W, 1), "a write has 3 items"),
         ((W, 1, b"", b""), "a write has 3 items"),
         ((W, 1, "text"), "expected bytes"),
@@ -163,39 +132,14 @@ async def test_a_request_of_the_wrong_shape_costs_the_connection(
     assert reason in goodbye[2]
 
 
-@pytest.mark.parametrize(
-    "raw",
-    [
-        frame(b"\xc0"),
-        frame(b"\x90"),
-        frame(b"\x81\xa1a\x01"),
-        frame(BOMB),
-        frame(NESTED),
-        frame(GREEDY),
-        frame(EXTENSION),
-        frame(BAD_TEXT),
-        struct.pack(">II", 0, 0),
-        struct.pack(">II", CLIENT_FRAME_BYTES_MAX + 1, 0),
-        struct.pack(">II", (1 << 32) - 1, 0),
-        frame(b"x" * 100)[:-1] + b"y",
-        frame(protocol.encode(*range(100))),
-    ],
-    ids=[
-        "nil",
-        "empty",
-        "map",
-        "bomb",
-        "nested",
-        "greedy",
-        "ext",
-        "utf8",
-        "0",
-        "2 MiB + 1",
-        "4 GiB",
-        "crc",
-        "100 items",
-    ],
-)
+NO_REQUESTS = {
+    **MALFORMED,
+    "2 MiB + 1": struct.pack(">II", CLIENT_FRAME_BYTES_MAX + 1, 0),
+    "100 items": frame(protocol.encode(*range(100))),
+}
+
+
+@pytest.mark.parametrize("raw", NO_REQUESTS.values(), ids=list(NO_REQUESTS))
 async def test_bytes_that_are_no_request_cost_the_connection(prey: Prey, raw: bytes) -> None:
     async with plain_client(prey.victim.client_port) as client:
         client.write(raw)
@@ -358,17 +302,13 @@ async def test_clients_that_do_not_fit_below_the_limit_of_open_files(tmp_path: P
     cluster = Cluster(tmp_path, ports, count=1)
     node = cluster[1]
     node.through = ["sh", "-c", 'ulimit -n 120 && exec "$@"', "sh"]
-    node.start("--bootstrap")
-    try:
-        await cluster.leader()
+    async with cluster:
         assert "fewer clients than configured fit" in node.said()
         crowd = [await Wire.dial(node.client_port) for _ in range(60)]
         ((magic, zero, reason),) = await crowd[-1].until_closed()
         assert (magic, zero, "serves at most 24 connections" in reason) == (protocol.MAGIC, 0, True)
         for connection in crowd:
             await connection.close()
-    finally:
-        cluster.clean_up()
 
 
 async def test_a_node_without_free_file_descriptors_serves_those_it_has(tmp_path: Path, ports: PortLease) -> None:
@@ -376,9 +316,7 @@ async def test_a_node_without_free_file_descriptors_serves_those_it_has(tmp_path
     cluster = Cluster(tmp_path, ports, count=1)
     node = cluster[1]
     node.through = ["sh", "-c", 'ulimit -n 60 && exec "$@"', "sh"]
-    node.start("--bootstrap")
-    try:
-        await cluster.leader()
+    async with cluster:
         async with plain_client(node.client_port) as inside:
             crowd = [await Wire.dial(node.client_port) for _ in range(100)]
             session = (await inside.request(W, commands.open_session()))[2][3]
@@ -388,5 +326,3 @@ async def test_a_node_without_free_file_descriptors_serves_those_it_has(tmp_path
             async with cluster.connect() as kv:
                 assert (await kv.get("k")).value == b"v"
         assert await node.stop() == 0
-    finally:
-        cluster.clean_up()

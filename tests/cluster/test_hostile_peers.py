@@ -5,9 +5,8 @@ Two of three members are real and serve all the while; the test plays the third 
 
 from __future__ import annotations
 
-import random
 import struct
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -34,7 +33,7 @@ from paxoskv.paxos.messages import (
     Rejected,
 )
 from tests.cluster.prey import MEMBER, Prey
-from tests.cluster.wire import wire
+from tests.cluster.wire import BAD_TEXT, BOMB, EXTENSION, GREEDY, MALFORMED, NESTED, assert_no_welcome_for_damaged, wire
 from tests.support import eventually
 
 PROMISE = 6
@@ -42,8 +41,6 @@ ROUND_MAX = (1 << 63) - 1
 FAR_SLOT = (1 << 63) - 1
 VALUE = commands.encode_batch(0, [])
 FORWARD, FORWARDED = 20, 21
-NESTED = b"\x91" * 1_015 + b"\x01"
-"""Whole, and more than Python 3.11 can print."""
 
 
 def hello(*fields: Any) -> bytes:
@@ -51,49 +48,14 @@ def hello(*fields: Any) -> bytes:
     return frame(protocol.encode(PEER_MAGIC, PEER_PROTOCOL, *fields))
 
 
-@pytest.fixture(autouse=True)
-async def unharmed(prey: Prey) -> AsyncIterator[None]:
-    """Every test here is an attack, and has to leave no trace."""
-    before = prey.look()
-    yield
-    await prey.check(before)
-
-
-def is_refusal(said: list[tuple[Any, ...]]) -> bool:
-    """Whether the node said nothing, or no more than why it closes."""
-    return not said or (len(said) == 1 and said[0][:2] == (PEER_MAGIC, 0))
-
-
-async def answer_to(port: int, raw: bytes) -> list[tuple[Any, ...]]:
-    """Send bytes and nothing more; return all that is said until the node closes."""
-    async with wire(port) as connection:
-        connection.write(raw)
-        connection.write_end()
-        return await connection.until_closed()
+pytestmark = pytest.mark.usefixtures("unharmed")
 
 
 # Before the welcome
 
 
-async def test_a_hello_cut_at_any_byte_welcomes_nobody(prey: Prey) -> None:
-    hello = frame(prey.hello().encode())
-    for cut in range(len(hello)):
-        assert await answer_to(prey.victim.peer_port, hello[:cut]) == []
-
-
-async def test_a_hello_with_any_byte_changed_welcomes_nobody(prey: Prey) -> None:
-    hello = frame(prey.hello().encode())
-    for position in range(len(hello)):
-        damaged = bytearray(hello)
-        damaged[position] ^= 0x21
-        assert is_refusal(await answer_to(prey.victim.peer_port, bytes(damaged)))
-
-
-async def test_noise_welcomes_nobody(prey: Prey) -> None:
-    rng = random.Random(7)
-    for size in (1, 7, 8, 9, 100, 4_096, 100_000):
-        for _ in range(5):
-            assert is_refusal(await answer_to(prey.victim.peer_port, rng.randbytes(size)))
+async def test_a_damaged_hello_welcomes_nobody(prey: Prey) -> None:
+    await assert_no_welcome_for_damaged(frame(prey.hello().encode()), prey.victim.peer_port, PEER_MAGIC)
 
 
 @pytest.mark.parametrize(
@@ -104,11 +66,11 @@ async def test_noise_welcomes_nobody(prey: Prey) -> None:
         (struct.pack(">II", 1 << 31, 0), "frame length 2147483648"),
         (struct.pack(">II", (1 << 32) - 1, 0), "frame length 4294967295"),
         (frame(b"\xc0"), "non-empty array"),
-        (frame(b"\x91" * 1_000), "not a msgpack array"),
+        (frame(BOMB), "not a msgpack array"),
         (frame(NESTED), "arrays are nested in one another"),
-        (frame(b"\xdd\x00\x01\x00\x00" * 500), "not a msgpack array"),
-        (frame(b"\x92\x01\xc7\x03\x05abc"), "not a msgpack array"),
-        (frame(b"\x92\xa2\xff\xfe\x01"), "not a msgpack array"),
+        (frame(GREEDY), "not a msgpack array"),
+        (frame(EXTENSION), "not a msgpack array"),
+        (frame(BAD_TEXT), "not a msgpack array"),
         (frame(protocol.encode(protocol.MAGIC, protocol.PROTOCOL)), "this is the port for peers"),
         (frame(protocol.encode(PEER_MAGIC)), "this is the port for peers"),
         (hello(), "expected an array"),
@@ -231,39 +193,14 @@ async def test_a_message_of_the_wrong_shape_costs_the_connection(prey: Prey, ite
     assert [answer[:2] for answer in said] == [(PEER_MAGIC, 0)]
 
 
-@pytest.mark.parametrize(
-    "raw",
-    [
-        frame(b"\xc0"),
-        frame(b"\x90"),
-        frame(b"\x81\xa1a\x01"),
-        frame(b"\x91" * 1_000),
-        frame(NESTED),
-        frame(b"\xdd\x00\x01\x00\x00" * 500),
-        frame(b"\x92\x01\xc7\x03\x05abc"),
-        frame(b"\x92\xa2\xff\xfe\x01"),
-        struct.pack(">II", 0, 0),
-        struct.pack(">II", PEER_FRAME_BYTES_MAX + 1, 0),
-        struct.pack(">II", (1 << 32) - 1, 0),
-        frame(b"x" * 100)[:-1] + b"y",
-        hello("c", 3, "life", "h:1", 1, [], 1, []),
-    ],
-    ids=[
-        "nil",
-        "empty",
-        "map",
-        "bomb",
-        "nested",
-        "greedy",
-        "ext",
-        "utf8",
-        "0",
-        "4 MiB + 1",
-        "4 GiB",
-        "crc",
-        "second hello",
-    ],
-)
+NO_MESSAGES = {
+    **MALFORMED,
+    "4 MiB + 1": struct.pack(">II", PEER_FRAME_BYTES_MAX + 1, 0),
+    "second hello": hello("c", 3, "life", "h:1", 1, [], 1, []),
+}
+
+
+@pytest.mark.parametrize("raw", NO_MESSAGES.values(), ids=list(NO_MESSAGES))
 async def test_bytes_that_are_no_message_cost_the_connection(prey: Prey, raw: bytes) -> None:
     async with prey.member() as member:
         member.write(raw)

@@ -6,7 +6,6 @@ Ids H3, H5, H16, H17. After every attack the cluster writes, reads, agrees, and 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -30,12 +29,7 @@ BOMB = b"\x93\x90\x91\x94\x06\x90" * 10_000
 """A transaction in a transaction in a transaction, never closed."""
 
 
-@pytest.fixture(autouse=True)
-async def unharmed(prey: Prey) -> AsyncIterator[None]:
-    """Every test here is an attack, and has to leave no trace."""
-    before = prey.look()
-    yield
-    await prey.check(before)
+pytestmark = pytest.mark.usefixtures("unharmed")
 
 
 def txn(body: bytes) -> bytes:

@@ -42,30 +42,28 @@ async def test_the_leader_is_killed(tmp_path: Path, ports: PortLease, count: int
 
 
 @pytest.mark.long
-async def test_a_follower_is_killed(tmp_path: Path, ports: PortLease) -> None:
+async def test_a_follower_is_killed(cluster: Cluster) -> None:
     """The others do not even hold an election."""
-    async with Cluster(tmp_path, ports) as cluster:
-        async with Workload(cluster) as load:
-            await load.progress(WARM)
-            follower = (await cluster.followers())[0]
-            follower.kill()
-            await load.progress(WARM)
-            follower.start()
-            await follower.serves()
-            await load.progress(WARM)
-        await check(cluster, load.account)
+    async with Workload(cluster) as load:
+        await load.progress(WARM)
+        follower = (await cluster.followers())[0]
+        follower.kill()
+        await load.progress(WARM)
+        follower.start()
+        await follower.serves()
+        await load.progress(WARM)
+    await check(cluster, load.account)
 
 
-async def test_all_nodes_are_killed_at_once(tmp_path: Path, ports: PortLease) -> None:
+async def test_all_nodes_are_killed_at_once(cluster: Cluster) -> None:
     """What a quorum had acknowledged was on its disks (P1)."""
-    async with Cluster(tmp_path, ports) as cluster:
-        async with Workload(cluster) as load:
-            await load.progress(WARM)
-            cluster.kill()
-            cluster.start()
-            await cluster.all_serve()
-            await load.progress(WARM)
-        await check(cluster, load.account)
+    async with Workload(cluster) as load:
+        await load.progress(WARM)
+        cluster.kill()
+        cluster.start()
+        await cluster.all_serve()
+        await load.progress(WARM)
+    await check(cluster, load.account)
 
 
 @pytest.mark.long
@@ -97,43 +95,41 @@ async def test_a_node_that_was_away_for_thousands_of_slots_catches_up_and_counts
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2])
-async def test_a_storm_of_kills(tmp_path: Path, ports: PortLease, seed: int) -> None:
+async def test_a_storm_of_kills(cluster: Cluster, seed: int) -> None:
     """Any nodes, one or all, also while they are starting: safety needs no luck (R4)."""
     rng = Random(seed)
-    async with Cluster(tmp_path, ports) as cluster:
-        async with Workload(cluster) as load:
-            await load.progress(WARM)
-            for _ in range(KILLS):
-                victims = rng.sample(list(cluster.nodes), k=rng.choice([1, 1, 1, 2, 3]))
-                cluster.kill(*victims)
-                if sum(node.runs for node in cluster) >= cluster.majority:
-                    await load.progress(STEP)
-                cluster.start(*victims)
-                if rng.random() < 0.6:
-                    await load.progress(STEP)
-            await cluster.all_serve()
-            await load.progress(STEP)
-        await check(cluster, load.account)
+    async with Workload(cluster) as load:
+        await load.progress(WARM)
+        for _ in range(KILLS):
+            victims = rng.sample(list(cluster.nodes), k=rng.choice([1, 1, 1, 2, 3]))
+            cluster.kill(*victims)
+            if sum(node.runs for node in cluster) >= cluster.majority:
+                await load.progress(STEP)
+            cluster.start(*victims)
+            if rng.random() < 0.6:
+                await load.progress(STEP)
+        await cluster.all_serve()
+        await load.progress(STEP)
+    await check(cluster, load.account)
 
 
 @pytest.mark.long
-async def test_orderly_ends_and_crashes_leave_the_same_data(tmp_path: Path, ports: PortLease) -> None:
+async def test_orderly_ends_and_crashes_leave_the_same_data(cluster: Cluster) -> None:
     """The state is what the journal holds: no restart, of whatever kind, changes the digest of what was applied."""
-    async with Cluster(tmp_path, ports) as cluster:
-        async with Workload(cluster) as load:
-            await load.progress(WARM)
-        for end in ("kill", "stop"):
-            slot, _ = await cluster.agreement()
-            before = {entry.key: entry async for entry in _everything(cluster)}
-            if end == "kill":
-                cluster.kill()
-            else:
-                assert [await node.stop() for node in cluster] == [0, 0, 0]
-            cluster.start()
-            await cluster.all_serve()
-            assert {entry.key: entry async for entry in _everything(cluster)} == before
-            assert (await cluster.agreement())[0] > slot
-        await check(cluster, load.account)
+    async with Workload(cluster) as load:
+        await load.progress(WARM)
+    for end in ("kill", "stop"):
+        slot, _ = await cluster.agreement()
+        before = {entry.key: entry async for entry in _everything(cluster)}
+        if end == "kill":
+            cluster.kill()
+        else:
+            assert [await node.stop() for node in cluster] == [0, 0, 0]
+        cluster.start()
+        await cluster.all_serve()
+        assert {entry.key: entry async for entry in _everything(cluster)} == before
+        assert (await cluster.agreement())[0] > slot
+    await check(cluster, load.account)
 
 
 async def _everything(cluster: Cluster) -> AsyncIterator[paxoskv.Entry]:

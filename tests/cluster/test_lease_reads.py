@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
-
-from paxoskv.errors import BadRequest
 from paxoskv.net import protocol
 from paxoskv.node.exits import QUARANTINED
 from tests.cluster.clusters import Cluster, Node
@@ -49,12 +46,6 @@ async def test_a_leader_that_slept_answers_nothing_old_under_its_lease(tmp_path:
             for number in asked:
                 status, *rest = await client.answer(number)
                 assert status == protocol.UNAVAILABLE or rest[3][0] == b"new", rest
-
-
-async def test_where_no_leases_are_granted_the_client_is_told_what_it_takes(tmp_path: Path, ports: PortLease) -> None:
-    async with Cluster(tmp_path, ports, count=1) as cluster, cluster.connect() as kv:
-        with pytest.raises(BadRequest, match="--lease-reads"):
-            await kv.get("k", consistency="lease")
 
 
 async def test_leases_are_agreed_on_once(tmp_path: Path, ports: PortLease) -> None:

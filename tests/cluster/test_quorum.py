@@ -22,42 +22,39 @@ LATE_S = 30.0
 """How late a timeout may come on a machine that has other things to do."""
 
 
-async def test_the_last_node_refuses_and_serves_again_when_another_returns(tmp_path: Path, ports: PortLease) -> None:
-    async with Cluster(tmp_path, ports) as cluster:
-        async with cluster.connect() as kv:
-            await kv.put("k", "v")
-        await cluster.agreement()
-        last, *dead = cluster
-        cluster.kill(*(node.number for node in dead))
-        await _knows_no_leader(last)
-        async with cluster.connect(TIMEOUT_S) as kv:
-            await _ends_unavailable(kv.get("k"))
-            await _ends_unavailable(kv.range(""))
-            await _ends_unavailable(kv.put("x", "1"))
-            await _ends_unavailable(kv.cas("k", "w", expect="v"))
-            assert (await kv.get("k", consistency="stale")).value == b"v"
-        dead[0].start()
-        async with cluster.connect() as kv:
-            assert (await kv.get("k")).value == b"v"
-            assert (await kv.get("x")).entry is None
-            await kv.put("x", "2")
-        cluster.start()
-        await cluster.agreement()
+async def test_the_last_node_refuses_and_serves_again_when_another_returns(cluster: Cluster) -> None:
+    async with cluster.connect() as kv:
+        await kv.put("k", "v")
+    await cluster.agreement()
+    last, *dead = cluster
+    cluster.kill(*(node.number for node in dead))
+    await _knows_no_leader(last)
+    async with cluster.connect(TIMEOUT_S) as kv:
+        calls = kv.get("k"), kv.range(""), kv.put("x", "1"), kv.cas("k", "w", expect="v")
+        await asyncio.gather(*map(_ends_unavailable, calls))
+        assert (await kv.get("k", consistency="stale")).value == b"v"
+    async with plain_client(last.client_port) as client:
+        *_, age_ms = await client.done(protocol.GET, protocol.STALE, b"k")
+        assert 0 <= age_ms < 60_000
+    dead[0].start()
+    async with cluster.connect() as kv:
+        assert (await kv.get("k")).value == b"v"
+        assert (await kv.get("x")).entry is None
+        await kv.put("x", "2")
+    cluster.start()
+    await cluster.agreement()
 
 
-async def test_a_write_that_lost_its_quorum_is_unknown_and_a_retry_gets_the_first_reply(
-    tmp_path: Path, ports: PortLease
-) -> None:
+async def test_a_write_that_lost_its_quorum_is_unknown_and_a_retry_gets_the_first_reply(cluster: Cluster) -> None:
     """The leader has voted for it, and nobody else has: it may still be chosen later (P25)."""
-    async with Cluster(tmp_path, ports) as cluster:
-        put = await eventually(lambda: _lose_the_quorum(cluster), 120, "a write that lost its quorum")
-        first = await _retry(cluster[1].client_port, put)
-        assert {await _retry(node.client_port, put) for node in cluster} == {first}
-        async with cluster.connect() as kv:
-            entry = (await kv.get("k")).entry
-            assert entry is not None
-            assert (entry.value, entry.version, entry.modified) == (b"v", 1, first[1])
-        await cluster.agreement()
+    put = await eventually(lambda: _lose_the_quorum(cluster), 120, "a write that lost its quorum")
+    first = await _retry(cluster[1].client_port, put)
+    assert {await _retry(node.client_port, put) for node in cluster} == {first}
+    async with cluster.connect() as kv:
+        entry = (await kv.get("k")).entry
+        assert entry is not None
+        assert (entry.value, entry.version, entry.modified) == (b"v", 1, first[1])
+    await cluster.agreement()
 
 
 async def _lose_the_quorum(cluster: Cluster) -> bytes | None:
@@ -78,20 +75,19 @@ async def _lose_the_quorum(cluster: Cluster) -> bytes | None:
     return put if status == protocol.OUTCOME_UNKNOWN else None
 
 
-async def test_clients_under_a_lost_quorum_are_told_the_truth(tmp_path: Path, ports: PortLease) -> None:
+async def test_clients_under_a_lost_quorum_are_told_the_truth(cluster: Cluster) -> None:
     """What was called unavailable never happens, what was called unknown happens once or never."""
-    async with Cluster(tmp_path, ports) as cluster:
-        async with Workload(cluster) as load:
-            account = load.account
-            await load.progress(200)
-            followers = await cluster.followers()
-            for node in followers:
-                node.pause()
-            await eventually(lambda: len(account.refused) >= 3, 120, "refusals")
-            for node in followers:
-                node.resume()
-            await load.progress(200)
-        await check(cluster, account)
+    async with Workload(cluster) as load:
+        account = load.account
+        await load.progress(200)
+        followers = await cluster.followers()
+        for node in followers:
+            node.pause()
+        await eventually(lambda: len(account.refused) >= 3, 120, "refusals")
+        for node in followers:
+            node.resume()
+        await load.progress(200)
+    await check(cluster, account)
 
 
 @pytest.mark.long
@@ -134,13 +130,7 @@ async def test_a_small_phase_2_quorum_writes_on_with_two_of_five(tmp_path: Path,
 async def _retry(client_port: int, command: bytes) -> tuple[int, ...]:
     """Send the very same write at a node until it has an outcome; return its reply."""
     async with plain_client(client_port) as client:
-        while True:
-            status, *rest = await client.request(protocol.WRITE, command)
-            if status == protocol.OK:
-                reply: tuple[int, ...] = rest[1]
-                return reply
-            assert status in (protocol.UNAVAILABLE, protocol.OUTCOME_UNKNOWN), rest
-            await asyncio.sleep(rest[1] / 1000)
+        return (await client.done(protocol.WRITE, command))[1]
 
 
 async def _knows_no_leader(*nodes: Node) -> None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any
 
 import pytest
@@ -61,43 +62,51 @@ async def kill_leader(cluster: testing.AsyncCluster) -> None:
     await cluster.leader()
 
 
-@pytest.mark.parametrize("kind", HOLDINGS)
-async def test_what_is_held_survives_the_leader(cluster: testing.AsyncCluster, kind: str) -> None:
-    async with cluster.client(timeout_s=PATIENCE_S) as kv, Holder(cluster.endpoints, kind, kind, LONG_S) as holder:
-        assert await holder.hears() == "held"
-        waiting = asyncio.ensure_future(HOLDINGS[kind](kv).acquire())
+@asynccontextmanager
+async def holders(cluster: testing.AsyncCluster, ttl_s: float) -> AsyncIterator[dict[str, Holder]]:
+    """One program for each kind of holding. They suffer a fault together, so that a test waits for it only once."""
+    async with AsyncExitStack() as stack:
+        started = {}
+        for kind in HOLDINGS:
+            started[kind] = await stack.enter_async_context(Holder(cluster.endpoints, kind, kind, ttl_s))
+            assert await started[kind].hears() == "held"
+        yield started
+
+
+async def test_what_is_held_survives_the_leader(cluster: testing.AsyncCluster) -> None:
+    async with cluster.client(timeout_s=PATIENCE_S) as kv, holders(cluster, LONG_S) as started:
+        waiting = {kind: asyncio.ensure_future(make(kv).acquire()) for kind, make in HOLDINGS.items()}
         await kill_leader(cluster)
-        assert await holder.asked("write", "after") == "done"
-        assert await holder.asked("state") == "held"
-        assert not waiting.done()
-        assert await holder.asked("leave") == "left"
-        await asyncio.wait_for(waiting, PATIENCE_S)
-        assert (await kv.get(KEY)).value == b"after"
+        for kind, holder in started.items():
+            assert await holder.asked("write", kind) == "done"
+            assert await holder.asked("state") == "held", kind
+            assert not waiting[kind].done()
+            assert await holder.asked("leave") == "left", kind
+            await asyncio.wait_for(waiting[kind], PATIENCE_S)
+            assert (await kv.get(KEY)).value == kind.encode()
 
 
-@pytest.mark.parametrize("kind", HOLDINGS)
-async def test_who_stands_still_for_too_long_has_lost_it_and_is_refused(
-    cluster: testing.AsyncCluster, kind: str
-) -> None:
-    async with cluster.client(timeout_s=PATIENCE_S) as kv, Holder(cluster.endpoints, kind, kind, SHORT_S) as holder:
-        assert await holder.hears() == "held"
-        assert await holder.asked("write", "before") == "done"
-        holder.pause()
-        async with HOLDINGS[kind](kv) as held:
-            await kv.guarded(held.guard).put(KEY, "ours")
-            holder.resume()
-            assert await holder.asked("write", "late") == "refused"
-            assert await holder.asked("state") == "lost"
-            assert await holder.asked("leave") == "lost"
-        assert (await kv.get(KEY)).value == b"ours"
+async def test_a_holder_that_is_paused_for_too_long_is_refused(cluster: testing.AsyncCluster) -> None:
+    async with cluster.client(timeout_s=PATIENCE_S) as kv, holders(cluster, SHORT_S) as started:
+        for kind, holder in started.items():
+            assert await holder.asked("write", "before") == "done", kind
+            holder.pause()
+        for kind, holder in started.items():
+            async with HOLDINGS[kind](kv) as held:
+                await kv.guarded(held.guard).put(KEY, kind)
+                holder.resume()
+                assert await holder.asked("write", "late") == "refused", kind
+                assert await holder.asked("state") == "lost", kind
+                assert await holder.asked("leave") == "lost", kind
+            assert (await kv.get(KEY)).value == kind.encode()
 
 
-@pytest.mark.parametrize("kind", HOLDINGS)
-async def test_the_dead_hold_nothing(cluster: testing.AsyncCluster, kind: str) -> None:
-    async with cluster.client(timeout_s=PATIENCE_S) as kv, Holder(cluster.endpoints, kind, kind, SHORT_S) as holder:
-        assert await holder.hears() == "held"
-        holder.kill()
-        await asyncio.wait_for(HOLDINGS[kind](kv).acquire(), PATIENCE_S)
+async def test_the_dead_hold_nothing(cluster: testing.AsyncCluster) -> None:
+    async with cluster.client(timeout_s=PATIENCE_S) as kv, holders(cluster, SHORT_S) as started:
+        for holder in started.values():
+            holder.kill()
+        for make in HOLDINGS.values():
+            await asyncio.wait_for(make(kv).acquire(), PATIENCE_S)
 
 
 async def test_who_waits_outlives_a_quorum_that_is_lost_for_longer_than_its_lease(

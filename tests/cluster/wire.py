@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import random
+import struct
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Self
@@ -13,6 +15,29 @@ from tests.support import LOOPBACK
 
 ANSWER_TIMEOUT_S = 60.0
 _READ_BYTES = 1 << 16
+
+BOMB = b"\x91" * 1_000
+"""An array in an array in an array, never closed."""
+NESTED = b"\x91" * 1_015 + b"\x01"
+"""The same, whole: more than Python 3.11 can print."""
+GREEDY = b"\xdd\x00\x01\x00\x00" * 500
+"""The same, each claiming 65,536 items."""
+EXTENSION = b"\x92\x01\xc7\x03\x05abc"
+BAD_TEXT = b"\x92\xa2\xff\xfe\x01"
+MALFORMED = {
+    "nil": frame(b"\xc0"),
+    "empty": frame(b"\x90"),
+    "map": frame(b"\x81\xa1a\x01"),
+    "bomb": frame(BOMB),
+    "nested": frame(NESTED),
+    "greedy": frame(GREEDY),
+    "ext": frame(EXTENSION),
+    "utf8": frame(BAD_TEXT),
+    "0": struct.pack(">II", 0, 0),
+    "4 GiB": struct.pack(">II", (1 << 32) - 1, 0),
+    "crc": frame(b"x" * 100)[:-1] + b"y",
+}
+"""Frames that no port accepts."""
 
 
 class Wire:
@@ -114,6 +139,15 @@ class PlainClient(Wire):
         """Send a request; return (status, ...) of its answer."""
         return await self.answer(self.ask(kind, *fields))
 
+    async def done(self, kind: int, *fields: Any) -> tuple[Any, ...]:
+        """Repeat a request until it succeeds; return what follows the status. A repeated write is the same write."""
+        while True:
+            status, *rest = await self.request(kind, *fields)
+            if status == protocol.OK:
+                return tuple(rest)
+            assert status == protocol.UNAVAILABLE or (kind, status) == (protocol.WRITE, protocol.OUTCOME_UNKNOWN), rest
+            await asyncio.sleep(rest[1] / 1000)
+
 
 @asynccontextmanager
 async def wire(port: int) -> AsyncIterator[Wire]:
@@ -134,3 +168,22 @@ async def plain_client(port: int) -> AsyncIterator[PlainClient]:
         yield client
     finally:
         await client.close()
+
+
+async def answer_to(port: int, raw: bytes) -> list[tuple[Any, ...]]:
+    """Send bytes and nothing more; return all that is said until the node closes."""
+    async with wire(port) as connection:
+        connection.write(raw)
+        connection.write_end()
+        return await connection.until_closed()
+
+
+async def assert_no_welcome_for_damaged(hello: bytes, port: int, magic: str) -> None:
+    """Send a hello cut at each byte, with each byte changed, and noise. The node may only say why it closes."""
+    for cut in range(len(hello)):
+        assert await answer_to(port, hello[:cut]) == []
+    rng = random.Random(7)
+    changed = [hello[:at] + bytes([hello[at] ^ 0x21]) + hello[at + 1 :] for at in range(len(hello))]
+    noise = [rng.randbytes(size) for size in (1, 7, 8, 9, 100, 4_096, 100_000) for _ in range(5)]
+    for raw in changed + noise:
+        assert [said[:2] for said in await answer_to(port, raw)] in ([], [(magic, 0)])

@@ -11,6 +11,9 @@ import pytest
 ROOT = Path(__file__).parents[2]
 PLUGIN = "paxoskv.pytest_plugin"
 PATIENCE_S = 120.0
+UNUSED = ("-p", "no:hypothesispytest", "-p", "no:anyio")
+"""Plugins that only make each run slower."""
+
 INI = """
 [pytest]
 asyncio_mode = auto
@@ -51,7 +54,7 @@ class Project:
 
     def command(self, *arguments: str) -> list[str]:
         """Return the command that runs the tests; without the plugins of this repository's own run."""
-        return [sys.executable, "-m", "pytest", "-p", PLUGIN, "-p", "no:cacheprovider", "-v", *arguments]
+        return [sys.executable, "-m", "pytest", "-p", PLUGIN, "-p", "no:cacheprovider", *UNUSED, "-v", *arguments]
 
     def run(self, *arguments: str) -> pytest.RunResult:
         """Run the tests."""
