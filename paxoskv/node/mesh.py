@@ -26,7 +26,7 @@ from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Messages
 from paxoskv.net.stream import Act, act_on_all
 from paxoskv.node import newcomers
-from paxoskv.node.answers import Waiter
+from paxoskv.node.answers import Sink, Waiter
 from paxoskv.node.digests import DIGEST_CHARS, FEATURE
 from paxoskv.node.disk_room import FEATURE as FULL_FEATURE
 from paxoskv.node.forwards import FORWARD as FORWARD, FORWARDED as FORWARDED, FORWARDS, PUT_ANSWERS, PeerSink
@@ -79,7 +79,7 @@ class Mesh:
         self._links: dict[NodeId, PeerLink] = {}
         self._inbound: dict[NodeId, Inbound] = {}
         self._strangers: dict[Inbound, None] = {}
-        self._sinks: dict[NodeId, PeerSink] = {}
+        self._sinks: dict[NodeId, Sink] = {}
         self._last: tuple[Message | None, int, tuple[bytes, ...]] = (None, 0, ())
         self._queue_bytes_max = 0
         self._life_signs = LifeSigns()
