@@ -37,8 +37,9 @@ class Ticking(Lab):
         self.elect()
         self.replicas = {node: seat.engine.replica for node, seat in self.seats.items()}
         self.services = {node: CountingService() for node in self.seats}
+        self.watchdogs = {node: Watchdog(clock=self.clock) for node in self.seats}
         self.tickers = {
-            node: Ticker(seat.engine, self.services[node], Watchdog(clock=self.clock), self.call_later, TICK_S)
+            node: Ticker(seat.engine, self.services[node], self.watchdogs[node], self.call_later, TICK_S)
             for node, seat in self.seats.items()
         }
         for node in restless:
@@ -144,14 +145,17 @@ def test_a_silent_leader_is_replaced_as_soon_as_among_nodes_that_never_sleep(pha
 
 
 @pytest.mark.parametrize("phase_s", PHASES_S)
-def test_the_leader_stays_when_the_machine_stalls(phase_s):
+@pytest.mark.parametrize("has_request", [False, True])
+def test_the_leader_stays_when_the_machine_stalls(phase_s, has_request):
     lab = Ticking(phase_s)
     ballot = lab.engine.ballot
     for stall_s in (0.7, 0.45, 1.5):
         lab.now_s += stall_s
-        lab.engine.read(7)  # a request may come before the overdue tick
+        if has_request:  # it comes before the overdue tick
+            lab.engine.read(7)
         lab.run(0.5)
         assert {replica.ballot for replica in lab.replicas.values()} == {ballot}
+    assert lab.watchdogs[1].stalls == 3
 
 
 def test_jobs_run_once_in_their_period_and_nothing_runs_after_the_stop():
