@@ -63,7 +63,7 @@ def test_the_model_and_the_machine_answer_every_command_alike(seed: int) -> None
     for slot, value in enumerate(random_log(seed), start=1):
         assert model.apply(slot, value) == machine.apply(slot, value)
         assert (model.revision, model.keys) == (machine.revision, machine.keys)
-        assert list(model.leases.alive) == [view.lease for view in machine.list_leases(0, 100)]
+        assert sorted(model.leases.alive) == [view.lease for view in machine.list_leases(0, 100)]
     events = [(revision, model.past.events_of(revision, EVERYTHING)) for revision in range(1, model.revision + 1)]
     told = [change for change in events if change[1] and change[0] > machine.compacted_revision]
     assert list(machine.events(machine.compacted_revision + 1, model.revision)) == told
