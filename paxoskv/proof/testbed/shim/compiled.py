@@ -20,6 +20,9 @@ TIMEOUT_S = 300.0
 _ENDS_OF_A_PATH = ":;$"
 """The dynamic linker reads these as more than themselves, and knows no way to quote them."""
 
+_compiled: dict[str, bytes] = {}
+"""The library by compiler. A test run starts many clusters, and compiles it once."""
+
 _PROBE_STEP_S = 1e6
 
 _PROBE = """
@@ -75,11 +78,16 @@ def _compile(library: Path) -> str | None:
     compiler = next(filter(None, map(shutil.which, COMPILERS)), None)
     if compiler is None:
         return "needs a C compiler (cc), and none is installed"
+    if compiler in _compiled:
+        library.unlink(missing_ok=True)  # a process may have the old file mapped
+        library.write_bytes(_compiled[compiler])
+        return None
     source = files("paxoskv.proof.testbed.shim").joinpath("shim.c").read_text()
     command = [compiler, "-O2", "-shared", "-fPIC", "-x", "c", "-o", str(library), "-", "-ldl"]
     done = subprocess.run(command, input=source, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     if done.returncode:
         return f"shim.c does not compile here: {(done.stderr.strip().splitlines() or ['no reason given'])[0]:.200}"
+    _compiled[compiler] = library.read_bytes()
     return None
 
 
