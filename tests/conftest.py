@@ -14,6 +14,7 @@ from contextlib import suppress
 import pytest
 from hypothesis import HealthCheck, settings
 
+from paxoskv.garbage import collect_seldom
 from tests.support import POLL_S, PortLease, processes_with
 
 SESSION_VARIABLE = "PYTEST_SESSION_MARK"
@@ -40,6 +41,7 @@ gc.disable()  # thousands of tests are there to stay: to look at them again and 
 def pytest_collection_finish() -> None:
     """Look for garbage from now on, and only in what tests make."""
     gc.freeze()
+    collect_seldom()
     gc.enable()
 
 

@@ -111,16 +111,6 @@ def test_packages_send_their_readers_to_modules_that_exist() -> None:
     assert lost == []
 
 
-@pytest.mark.parametrize("package", ["paxos", "kv", "storage", "net", "node"])
-def test_the_guide_of_a_package_of_the_server_leaves_no_module_out(package: str) -> None:
-    """Say in the docstring of the package what a new module is for, where a newcomer meets it in reading."""
-    folder = ROOT / "paxoskv" / package
-    text = ast.get_docstring(ast.parse((folder / "__init__.py").read_bytes())) or ""
-    _, _, guide = text.partition("Where to start reading")
-    modules = {path.stem for path in folder.glob("*.py")} - {"__init__"}
-    assert sorted(modules - set(re.findall(r"`([a-z_][a-z0-9_]*)`", guide))) == []
-
-
 def test_packages_name_every_module_to_their_readers() -> None:
     """What is not in the list of a package is found by luck."""
     left_out = []

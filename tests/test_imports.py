@@ -12,34 +12,6 @@ import pytest
 
 SOURCES = Path(__file__).parents[1] / "paxoskv"
 
-EVERYTHING_BELOW_CLI = {
-    "",
-    "textfiles",
-    "backup",
-    "histogram",
-    "garbage",
-    "version",
-    "interpreter",
-    "checker",
-    "simulator",
-    "verifier",
-    "launcher",
-    "testbed",
-    "testing",
-    "errors",
-    "untrusted",
-    "packing",
-    "client",
-    "sync",
-    "web",
-    "grpc",
-    "etcd",
-    "node",
-    "net",
-    "storage",
-    "kv",
-    "paxos",
-}
 JUDGING = {"checker", "report"}
 MAY_IMPORT = {
     "textfiles": set(),
@@ -72,13 +44,13 @@ MAY_IMPORT = {
     "testing": {"", "client", "errors", "node", "sync", "launcher", "testbed"},
     "pytest_plugin": {"", "testing"},
     "": {"client", "errors", "sync", "testing", "version"},  # paxoskv/__init__.py itself
-    "cli": EVERYTHING_BELOW_CLI,
     "__main__": {"cli", "garbage"},
 }
 """Package -> packages of ours that it may import, itself aside. A new package needs a line, and so a decision.
 
 Those in `proof/` are named without it.
 """
+MAY_IMPORT["cli"] = MAY_IMPORT.keys() - {"proof", "pytest_plugin", "__main__"}
 
 PURE_STDLIB = {
     "__future__",
@@ -176,9 +148,9 @@ def test_there_are_modules_to_look_at() -> None:
     assert {"paxos", "net"} <= {package_of(path) for path in modules()}
 
 
-@pytest.mark.parametrize("path", modules(), ids=lambda path: str(path.relative_to(SOURCES)))
-def test_imports_run_downward_only(path: Path) -> None:
-    assert list(layer_violations(package_of(path), ast.parse(path.read_bytes()))) == []
+def test_imports_run_downward_only() -> None:
+    found = {path: layer_violations(package_of(path), ast.parse(path.read_bytes())) for path in modules()}
+    assert [f"{path.relative_to(SOURCES)}: {one}" for path, violations in found.items() for one in violations] == []
 
 
 @pytest.mark.parametrize(

@@ -48,6 +48,7 @@ def started_unsafely(path: Path) -> list[str]:
 def test_all_processes_of_ours_are_started_like_this() -> None:
     """With `module_command`, which is the one to decide it, or with a flag."""
     paths = [path for path in sorted(SOURCES.rglob("*.py")) if path.name != "interpreter.py"]
+    paths = [path for path in paths if b"executable" in path.read_bytes()]
     assert [place for path in paths for place in started_unsafely(path)] == []
 
 

@@ -46,7 +46,14 @@ def test_the_loop_stops_at_the_first_failure_and_names_the_run(tmp_path: Path) -
         "    count.write_text((count.read_text() if count.exists() else '') + 'x')\n"
         "    assert count.read_text() != 'xxx'\n"
     )
-    loop = [str(ROOT / "scripts" / "loop_tests.sh"), "5", str(test), "-p", "no:cacheprovider"]
+    loop = [
+        str(ROOT / "scripts" / "loop_tests.sh"),
+        "5",
+        str(test),
+        "-p",
+        "no:cacheprovider",
+        "--disable-plugin-autoload",
+    ]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_XDIST")}
     result = subprocess.run(loop, capture_output=True, text=True, timeout=100, env=environment)
     assert result.returncode == 1

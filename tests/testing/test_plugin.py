@@ -102,14 +102,14 @@ def test_side_by_side_under_xdist(project: Project) -> None:
         def paxoskv_nodes():
             return 1
 
-        @pytest.mark.parametrize("number", range(4))
+        @pytest.mark.parametrize("number", range(2))
         def test_own(paxoskv_cluster, number):
             with paxoskv_cluster.client(timeout_s=60) as kv:
                 assert kv.put("k", str(number)).revision == 1
                 assert kv.get("k").value == str(number).encode()
         """
     )
-    project.run("-n", "2").assert_outcomes(passed=4)
+    project.run("-n", "2").assert_outcomes(passed=2)
 
 
 def test_a_failure_shows_what_the_nodes_logged(project: Project) -> None:

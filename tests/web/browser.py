@@ -27,6 +27,11 @@ FLAGS = (
     "--disable-component-update",
     "--disable-sync",
     "--disable-dev-shm-usage",  # a container has little of it
+    "--disable-extensions",
+    "--no-startup-window",
+    # Each tab would start renderers for the address bar and a spare one, which triples its processor time.
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,InitialWebUI,WebUIReloadButton,PreloadTopChromeWebUI,"
+    "SpareRendererForSitePerProcess",
     "--remote-debugging-port=0",
     *(["--no-sandbox"] if os.getuid() == 0 else []),
 )
