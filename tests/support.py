@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TypeVar, overload
+from typing import TypeVar
 
 from paxoskv.launcher.ports import why_taken
 
@@ -20,17 +20,11 @@ T = TypeVar("T")
 LOOPBACK = "127.0.0.1"
 PORT_MIN = 10_000
 """Below it live well-known services; the ports we choose end where the kernel's own choices begin."""
-POLL_S = 0.005
+POLL_S, SLOW_POLL_S = 0.005, 0.02
+EAGER_S = 0.2
+"""After this time a condition is polled slowly: many conditions connect to nodes, which costs processor time."""
 LOOK_S_MAX = 1.0
 """What one look at a condition costs of the patience at most: a machine may stand still in between."""
-
-
-@overload
-async def eventually(condition: Callable[[], Awaitable[T | None]], within_s: float = 10.0, what: str = "") -> T: ...
-
-
-@overload
-async def eventually(condition: Callable[[], T | None], within_s: float = 10.0, what: str = "") -> T: ...
 
 
 async def eventually(
@@ -52,7 +46,17 @@ async def eventually(
         looked_s = now_s
         if left_s < 0:
             raise AssertionError(f"not within {within_s} s: {what or repr(condition)}; last value: {value!r}")
-        await asyncio.sleep(POLL_S)
+        await asyncio.sleep(POLL_S if within_s - left_s < EAGER_S else SLOW_POLL_S)
+
+
+class Clock:
+    """A clock that a test moves by hand."""
+
+    def __init__(self) -> None:
+        self.now_s = 1000.0
+
+    def __call__(self) -> float:
+        return self.now_s
 
 
 class PortLease:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,6 +17,7 @@ from paxoskv.backup.rights import packed, unpacked
 from paxoskv.kv import commands, operations, replies, rights
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import VOTER, Member
+from paxoskv.kv.queries import Query
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.snapshot import (
     END,
@@ -34,13 +33,14 @@ from paxoskv.kv.snapshot import (
     Reading,
 )
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.server import recover, serve
+from paxoskv.node.server import recover
 from paxoskv.storage.checkpoints import NEWEST, Checkpoints
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal
 from tests.backup.making import machine_of, sent, write
 from tests.kv.driver import Driver
+from tests.nodes import Running, running
 from tests.support import LOOPBACK, PortLease, eventually
 
 FOUNDERS = {1: "127.0.0.1:7399", 2: "127.0.0.1:7398"}
@@ -71,7 +71,7 @@ async def test_all_founders_begin_with_the_same_state(tmp_path: Path, seed: int)
     backup = write(tmp_path / "backup", sent(old))
     first, second = [await founded(backup, founder(tmp_path / str(node), node)) for node in (1, 2)]
     assert first.digest() == second.digest()
-    assert first.range(b"", b"", 999, False, 1 << 20) == old.range(b"", b"", 999, False, 1 << 20)
+    assert first.query(Query(b"", b"")).records == old.query(Query(b"", b"")).records
     assert first.list_leases(0, 99) == old.list_leases(0, 99)
     assert (first.revision, first.applied_slot, first.now_ms) == (old.revision + GAP, old.applied_slot, old.now_ms)
     assert first.sessions == 0
@@ -203,26 +203,6 @@ def test_a_directory_is_filled_whole_or_not_at_all(tmp_path: Path) -> None:
 # With a node
 
 
-@asynccontextmanager
-async def serving(config: NodeConfig) -> AsyncIterator[None]:
-    """The node runs, and leads."""
-    stop = asyncio.Event()
-    node = asyncio.create_task(serve(config, stop))
-
-    async def leads() -> bool:
-        try:
-            return bool((await paxoskv.node_status(config.listen_client))["role"] == "leader")
-        except paxoskv.Unavailable:
-            return False
-
-    await eventually(leads, 20, "a leader")
-    try:
-        yield
-    finally:
-        stop.set()
-        await node
-
-
 async def test_a_cluster_lives_on_and_its_old_clients_are_refused(tmp_path: Path, ports: PortLease) -> None:
     """P34: their sessions, and what they remember, belong to another cluster."""
     client, peer = (f"{LOOPBACK}:{port}" for port in ports.take(2))
@@ -231,7 +211,7 @@ async def test_a_cluster_lives_on_and_its_old_clients_are_refused(tmp_path: Path
     )
     new = replace(old, directory=tmp_path / "new", cluster_token="new", bootstrap=False)
     path, seen = tmp_path / "backup", []
-    async with serving(old):
+    async with running(old):
         kv = await paxoskv.connect(client, timeout_s=30).open()
         lease = await kv.grant(60)
         await kv.put(b"\x00\xff", b"\xff", lease=lease.lease)
@@ -243,7 +223,7 @@ async def test_a_cluster_lives_on_and_its_old_clients_are_refused(tmp_path: Path
         with pytest.raises(FileExistsError):
             await kv.backup(path)
     await found_node(open_backup(path), new.directory, new.cluster_id, 1, new.kv_limits)
-    async with serving(new):
+    async with running(new):
         with pytest.raises(
             paxoskv.ProtocolMismatch, match=f"belongs to cluster {new.cluster_id}, not {old.cluster_id}"
         ):
@@ -279,8 +259,7 @@ async def test_an_odd_founder_takes_no_part_and_nothing_acknowledged_is_lost(
     for config, backup in zip(configs, (monday, monday, later), strict=True):
         if not config.bootstrap:
             await found_node(backup, config.directory, config.cluster_id, config.node, config.kv_limits)
-    stops = [asyncio.Event() for _ in configs]
-    nodes = [asyncio.create_task(serve(config, stop)) for config, stop in zip(configs, stops, strict=True)]
+    nodes = [Running(config) for config in configs]
     try:
         async with paxoskv.connect(places[:2], timeout_s=30) as kv:
             await kv.put("new", "acknowledged")
@@ -305,13 +284,9 @@ async def test_an_odd_founder_takes_no_part_and_nothing_acknowledged_is_lost(
                 return True
 
         await eventually(is_silent, 20, "it tells nobody of its state")
-        stops[0].set()
-        await nodes[0]
-        stops[0].clear()
-        nodes[0] = asyncio.create_task(serve(configs[0], stops[0]))
+        await nodes[0].end()
+        nodes[0].start()
         async with paxoskv.connect(places[:2], timeout_s=30) as kv:
             assert (await kv.get("new")).value == b"acknowledged"
     finally:
-        for stop in stops:
-            stop.set()
-        await asyncio.gather(*nodes)
+        await asyncio.gather(*(node.end() for node in nodes))

@@ -24,21 +24,11 @@ from paxoskv.kv import replies
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, FakeStore, apply_and_drop, drop, hold, refuse, reply
-from tests.support import eventually
+from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
 LONG_S = 600.0
 """A lease of such a length is not due for renewal during a test."""
-
-
-class Clock:
-    """A clock that a test moves by hand."""
-
-    def __init__(self) -> None:
-        self.now_s = 1000.0
-
-    def __call__(self) -> float:
-        return self.now_s
 
 
 @pytest.fixture

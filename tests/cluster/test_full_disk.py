@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import errno
-import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import suppress
-from io import FileIO
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -14,6 +11,7 @@ import pytest
 from paxoskv import Client, DiskFull, OutcomeUnknown, Unavailable
 from tests.cluster.clusters import Cluster, Node
 from tests.cluster.workload import Workload, check
+from tests.disks import empty, fill, mounted
 from tests.support import PortLease, eventually
 
 DISK_BYTES = 64 << 20
@@ -27,22 +25,8 @@ Mount = Callable[[Path], None]
 @pytest.fixture
 def small_disk() -> Iterator[Mount]:
     """Mount a file system of `DISK_BYTES` at a path; all are gone at the end. Skips where that is not permitted."""
-    mounted: list[Path] = []
-
-    def mount(path: Path) -> None:
-        path.mkdir(parents=True)
-        command = ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", str(path)]
-        try:
-            done = subprocess.run(command, capture_output=True, text=True, check=False)
-        except FileNotFoundError:
-            pytest.skip("there is no mount command, so no disk that could be full")
-        if done.returncode != 0:
-            pytest.skip(f"mounting a small disk needs root: {done.stderr.strip()}")
-        mounted.append(path)
-
-    yield mount
-    for path in mounted:
-        subprocess.run(["umount", str(path)], check=True)
+    with ExitStack() as stack:
+        yield lambda path: stack.enter_context(mounted(path, DISK_BYTES))
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
@@ -56,12 +40,12 @@ async def test_a_full_disk_stops_one_node_for_as_long_as_it_is_full(
         async with Workload(cluster, value_bytes=VALUE_BYTES) as load:
             await load.progress(WARM)
             victim = await cluster.leader() if role == "leader" else (await cluster.followers())[0]
-            fill(victim)
+            fill(victim.directory)
             await eventually(lambda: says_full(victim), 60, "a node that says that its disk is full")
             await cluster.leader(node.number for node in cluster if node is not victim)
             await load.progress(WARM)
             assert await says_full(victim)
-            empty(victim)
+            empty(victim.directory)
             await eventually(lambda: is_healthy(victim), 30, "a node that has recovered")
         await check(cluster, load.account)
 
@@ -76,7 +60,7 @@ async def test_a_node_may_crash_and_start_again_on_a_full_disk(
     async with cluster:
         async with Workload(cluster, value_bytes=VALUE_BYTES) as load:
             await load.progress(WARM)
-            fill(victim)
+            fill(victim.directory)
             await eventually(lambda: says_full(victim), 60, "a node that says that its disk is full")
             victim.kill()
             victim.start()
@@ -85,7 +69,7 @@ async def test_a_node_may_crash_and_start_again_on_a_full_disk(
             await eventually(lambda: says_full(victim), 30, "the same after its restart")
             assert await victim.stop() == 0
             victim.start()
-            empty(victim)
+            empty(victim.directory)
         await check(cluster, load.account)
 
 
@@ -95,15 +79,16 @@ async def test_a_write_that_no_disk_has_room_for_is_refused_by_name(
     """Typed, and surely not applied; what was there stays readable, and writing goes on when there is space."""
     cluster = Cluster(tmp_path, ports, count=1)
     small_disk(cluster[1].directory)
-    async with cluster, cluster.connect(timeout_s=5.0) as kv:
+    async with cluster, cluster.connect() as kv:
+        impatient = kv.with_timeout(1.5)
         await kv.put(b"k", b"before")
-        fill(cluster[1])
+        fill(cluster[1].directory)
         with suppress(Unavailable, OutcomeUnknown):
             while True:
-                await kv.put(b"big", bytes(VALUE_BYTES))
+                await impatient.put(b"big", bytes(VALUE_BYTES))
         await eventually(lambda: says_full(cluster[1]), 30, "a node that says that its disk is full")
-        await eventually(lambda: is_refused(kv), 60, "a refusal that names the disk")
-        empty(cluster[1])
+        await eventually(lambda: is_refused(impatient), 60, "a refusal that names the disk")
+        empty(cluster[1].directory)
         await eventually(lambda: is_healthy(cluster[1]), 30, "a node that has recovered")
         await kv.put(b"k", b"after")
         assert (await kv.get(b"k")).value == b"after"
@@ -130,32 +115,3 @@ async def says_full(node: Node) -> bool:
 async def is_healthy(node: Node) -> bool:
     """Whether the node says that all is well."""
     return bool((await node.status())["healthy"])
-
-
-def fill(node: Node) -> None:
-    """Leave no free byte on the disk of a node."""
-    with ballast(node).open("wb", buffering=0) as file:
-        for size in (1 << 16, 1 << 12, 1):
-            while _write(file, b"x" * size):
-                continue
-
-
-def _write(file: FileIO, data: bytes) -> bool:
-    """Whether there was room for at least a part of `data`."""
-    try:
-        file.write(data)
-    except OSError as error:
-        if error.errno != errno.ENOSPC:
-            raise
-        return False
-    return True
-
-
-def empty(node: Node) -> None:
-    """Make room again."""
-    ballast(node).unlink()
-
-
-def ballast(node: Node) -> Path:
-    """The file that fills the disk of a node."""
-    return node.directory / "ballast"

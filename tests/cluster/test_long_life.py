@@ -6,11 +6,8 @@ that decide how much is written between two checkpoints.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import pytest
 import pytest_asyncio
@@ -18,52 +15,25 @@ import pytest_asyncio
 import paxoskv
 from paxoskv.node import checkpointer
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.server import serve
 from paxoskv.paxos import log
 from paxoskv.storage.checkpoints import NEWEST, OLDER
+from tests.nodes import Running
 from tests.support import LOOPBACK, PortLease, eventually
 
 PATIENCE_S = 60.0
 
 
-class Member:
-    """One node, running or not."""
-
-    def __init__(self, config: NodeConfig) -> None:
-        self.config = config
-        self._stop = asyncio.Event()
-        self._task: asyncio.Task[None] | None = None
-
-    def start(self) -> None:
-        self._stop.clear()
-        self._task = asyncio.create_task(serve(self.config, self._stop))
-
-    async def stop(self) -> None:
-        """Shut it down, if it runs. Raises: NodeFailure, if it had failed."""
-        self._stop.set()
-        task, self._task = self._task, None
-        if task is not None:
-            await task
-
-    async def status(self) -> dict[str, Any]:
-        """What it says of itself, nothing while it does not serve."""
-        assert self._task is None or not self._task.done(), self._task
-        with suppress(paxoskv.PaxoskvError):
-            return await paxoskv.node_status(self.config.listen_client)
-        return {}
-
-
 @pytest_asyncio.fixture
 async def members(
     tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[dict[int, Member]]:
+) -> AsyncIterator[dict[int, Running]]:
     """Three nodes that write a checkpoint every 20 kB, and remember four slots beside it."""
     monkeypatch.setattr(checkpointer, "GROWTH_BYTES_MIN", 20_000)
     monkeypatch.setattr(checkpointer, "LOOK_S", 0.02)
     monkeypatch.setattr(log, "TAIL_SLOTS", 4)
     cluster = {node: f"{LOOPBACK}:{port}" for node, port in enumerate(ports.take(3), 1)}
     members = {
-        node: Member(
+        node: Running(
             NodeConfig(
                 node=node,
                 directory=tmp_path / str(node),
@@ -76,14 +46,12 @@ async def members(
         )
         for node, port in enumerate(ports.take(3), 1)
     }
-    for member in members.values():
-        member.start()
     yield members
     for member in members.values():
-        await member.stop()
+        await member.end()
 
 
-async def write_until_trimmed(kv: paxoskv.Client, member: Member, slot: int) -> None:
+async def write_until_trimmed(kv: paxoskv.Client, member: Running, slot: int) -> None:
     """Write until a node has forgotten the votes up to `slot`."""
 
     async def is_trimmed() -> bool:
@@ -93,7 +61,7 @@ async def write_until_trimmed(kv: paxoskv.Client, member: Member, slot: int) -> 
     await eventually(is_trimmed, PATIENCE_S, f"a journal that begins after slot {slot}")
 
 
-async def level(members: dict[int, Member]) -> None:
+async def level(members: dict[int, Running]) -> None:
     """Wait until all have applied the same slots, and demand the same state of them."""
 
     async def seen() -> set[tuple[int, str]] | None:
@@ -106,7 +74,7 @@ async def level(members: dict[int, Member]) -> None:
 
 
 async def test_a_node_that_was_away_and_one_with_a_damaged_state_come_back(
-    members: dict[int, Member], caplog: pytest.LogCaptureFixture
+    members: dict[int, Running], caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", logger="paxoskv")
     endpoints = ",".join(member.config.listen_client for member in members.values())
@@ -115,7 +83,7 @@ async def test_a_node_that_was_away_and_one_with_a_damaged_state_come_back(
             await kv.put(f"early/{number}", b"%d" % number)
         away = members[3]
         last_slot = (await members[1].status())["commit_slot"]
-        await away.stop()
+        await away.end()
         await kv.delete("early/0")
         for node in (1, 2):
             await write_until_trimmed(kv, members[node], last_slot + 4)
@@ -124,7 +92,7 @@ async def test_a_node_that_was_away_and_one_with_a_damaged_state_come_back(
         await eventually(lambda: "goes on from the state of a peer" in caplog.messages, PATIENCE_S, "its word of that")
 
         hurt = members[1]
-        await hurt.stop()
+        await hurt.end()
         newest = hurt.config.directory / NEWEST
         assert (hurt.config.directory / OLDER).exists()
         content = bytearray(newest.read_bytes())

@@ -16,7 +16,7 @@ from paxoskv.errors import BadRequest
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.node import member_changes
 from paxoskv.node.membership import Known, Wish, plan
-from tests.node.test_server import config_in, running
+from tests.nodes import config_in, running
 from tests.support import PortLease
 
 

@@ -16,8 +16,8 @@ from paxoskv.client import users
 from paxoskv.kv import rights
 from paxoskv.net import passwords
 from paxoskv.node import logins
-from tests.node.test_server import config_in, running
 from tests.node.test_users import Place
+from tests.nodes import config_in, running
 from tests.support import PortLease
 
 

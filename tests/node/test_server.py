@@ -8,8 +8,7 @@ import os
 import signal
 import socket
 import sqlite3
-from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -26,68 +25,14 @@ from paxoskv.node.config import NodeConfig
 from paxoskv.node.exits import BUG, NOT_YET, OK, USAGE, NodeFailure
 from paxoskv.node.ports import cannot_listen
 from paxoskv.node.process import run
-from paxoskv.node.server import serve
 from tests.cluster.wire import plain_client, wire
+from tests.nodes import Running, config_in, failure_of, running
 from tests.support import LOOPBACK, PortLease, eventually
-
-
-def config_in(directory: Path, ports: PortLease, members: int = 1) -> NodeConfig:
-    """Return the configuration of node 1; further members exist on the list only."""
-    client, *peers = ports.take(1 + members)
-    cluster = {number: f"{LOOPBACK}:{port}" for number, port in enumerate(peers, 1)}
-    return NodeConfig(
-        node=1,
-        directory=directory / "data",
-        cluster=cluster,
-        listen_client=f"{LOOPBACK}:{client}",
-        bootstrap=True,
-    )
 
 
 def port_of(config: NodeConfig) -> int:
     """The client port."""
     return int(config.listen_client.rpartition(":")[2])
-
-
-class Running:
-    """A node that runs as a task. stop: set to end it."""
-
-    def __init__(self, config: NodeConfig) -> None:
-        self.config = config
-        self.stop = asyncio.Event()
-        self.task = asyncio.create_task(serve(config, self.stop))
-
-    async def answers(self) -> bool:
-        """Whether it answers clients."""
-        assert not self.task.done(), self.task
-        try:
-            return bool((await paxoskv.node_status(self.config.listen_client))["role"] == "leader")
-        except Unavailable:
-            return False
-
-    async def end(self) -> None:
-        """Stop it as SIGTERM would. Raises: NodeFailure."""
-        self.stop.set()
-        async with asyncio.timeout(20):
-            await self.task
-
-
-@asynccontextmanager
-async def running(config: NodeConfig) -> AsyncIterator[Running]:
-    """A node of a cluster of one that leads itself, stopped at the end."""
-    node = Running(config)
-    await eventually(node.answers, 20, "a node that leads itself")
-    yield node
-    if not node.task.done():
-        await node.end()
-
-
-async def failure_of(config: NodeConfig) -> NodeFailure:
-    """Start a node that must end by itself; return its reason."""
-    with pytest.raises(NodeFailure) as caught:
-        async with asyncio.timeout(20):
-            await serve(config, asyncio.Event())
-    return caught.value
 
 
 async def test_a_node_alone_is_a_cluster_and_keeps_its_data(tmp_path: Path, ports: PortLease) -> None:
@@ -169,11 +114,11 @@ async def test_a_dead_task_ends_the_node_with_its_reason(
 ) -> None:
     """P38: better no node than half a node."""
     config = config_in(tmp_path, ports)
-    async with running(config) as node:
-        monkeypatch.setattr("paxoskv.node.proposals.Proposals.on_timer", lambda self: 1 // 0)
-        with pytest.raises(NodeFailure) as caught:
-            async with asyncio.timeout(20):
-                await node.task
+    node = Running(config)
+    await eventually(node.leads, 20, "a node that leads")
+    monkeypatch.setattr("paxoskv.node.proposals.Proposals.on_timer", lambda self: 1 // 0)
+    with pytest.raises(NodeFailure) as caught:
+        await asyncio.wait_for(node.task, 20)
     assert (caught.value.code, "ZeroDivisionError" in str(caught.value)) == (BUG, True)
     monkeypatch.undo()
     async with running(config):

@@ -16,11 +16,10 @@ from paxoskv import errors, tls_context
 from paxoskv.net.frames import FrameReader, frame
 from paxoskv.net.peering import Hello, Refused, decode_hello
 from paxoskv.node.exits import NOT_YET, USAGE
-from paxoskv.node.server import serve
 from paxoskv.web import http_port
 from tests.certificates import Certificates, issuing_authority
-from tests.node.test_server import config_in, failure_of, running
-from tests.support import LOOPBACK, PortLease, eventually
+from tests.nodes import Running, config_in, failure_of, running
+from tests.support import LOOPBACK, PortLease
 
 
 @pytest.fixture(scope="module")
@@ -34,26 +33,9 @@ def config(tmp_path: Path, ports: PortLease, certificates: Certificates):
     return replace(config_in(tmp_path, ports), **certificates.settings(1))
 
 
-class Ready:
-    """A node that serves under TLS, in the test's loop."""
-
-    def __init__(self, config, doors=()) -> None:
-        self.config, self.doors, self.stop = config, doors, asyncio.Event()
-
-    async def __aenter__(self):
-        loaded = asyncio.Event()
-        self.task = asyncio.create_task(serve(self.config, self.stop, loaded.set, self.doors))
-        await eventually(lambda: loaded.is_set() or self.task.done(), 20, "a node that has loaded")
-        return self
-
-    async def __aexit__(self, *_):
-        self.stop.set()
-        await self.task
-
-
 async def test_a_client_with_a_certificate_writes_and_reads(config, certificates: Certificates) -> None:
     context = certificates.client()
-    async with Ready(config), paxoskv.connect(config.listen_client, timeout_s=20, ssl=context) as kv:
+    async with Running(config), paxoskv.connect(config.listen_client, timeout_s=20, ssl=context) as kv:
         await kv.put("k", b"v" * 500_000)
         assert (await kv.get("k")).value == b"v" * 500_000
         assert (await kv.status(config.listen_client))["node"] == 1
@@ -72,7 +54,7 @@ async def test_whoever_does_not_get_in_hears_why_at_once(config, certificates: C
         (errors.CertificateRefused, certificates.client(foreign=True), LOOPBACK, "does not know"),
         (errors.CertificateRefused, certificates.client("client-late"), LOOPBACK, "has expired"),
     )
-    async with Ready(config):
+    async with Running(config):
         for kind, context, host, words in cases:
             begun_s = asyncio.get_running_loop().time()
             with pytest.raises(kind, match=words) as caught:
@@ -131,7 +113,7 @@ async def introduce(config, context: ssl.SSLContext | None) -> Hello:
 
 async def test_a_peer_is_who_its_certificate_says(tmp_path: Path, ports: PortLease, certificates: Certificates) -> None:
     config = replace(config_in(tmp_path, ports, members=2), **certificates.settings(1))
-    async with Ready(config):
+    async with Running(config):
         assert (await introduce(config, certificates.client("node-2"))).node == 1
         with pytest.raises(Refused, match=r"node 2 has to name node-2\.test, and this one names node-3\.test"):
             await introduce(config, certificates.client("node-3"))
@@ -158,7 +140,7 @@ async def test_an_issuing_authority_alone_is_enough(
     http = f"{LOOPBACK}:{ports.take(1)[0]}"
     config = replace(config_in(tmp_path, ports), listen_http=http, **settings)
     ana = tls_context(nodes / "ca.pem", clients / "client-ana.pem", clients / "client-ana.key")
-    async with Ready(config, [http_port]):
+    async with Running(config, [http_port]):
         async with paxoskv.connect(config.listen_client, timeout_s=20, ssl=ana) as kv:
             await kv.put("k", "v")
         with pytest.raises(Refused, match="not a member"):  # so its certificate was accepted

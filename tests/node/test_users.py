@@ -21,7 +21,7 @@ from paxoskv.kv.rights import READ, WRITE
 from paxoskv.net import passwords, protocol
 from paxoskv.net.passwords import VERIFIER_BYTES
 from paxoskv.node import logins, membership
-from tests.node.test_server import config_in, running
+from tests.nodes import config_in, running
 from tests.support import PortLease, eventually
 
 

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import shutil
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -16,14 +13,15 @@ import paxoskv
 from paxoskv.kv.machine import Machine
 from paxoskv.node import checkpointer
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.server import recover, serve
+from paxoskv.node.server import recover
 from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal
 from tests.cluster.wire import plain_client
+from tests.nodes import running
 from tests.released.contents import contents, retry
 from tests.released.write import MEMBERS
-from tests.support import LOOPBACK, PortLease, eventually
+from tests.support import LOOPBACK, PortLease
 
 HERE = Path(__file__).parent
 
@@ -62,28 +60,6 @@ async def recovered(config: NodeConfig) -> Machine:
         await journal.close()
 
 
-@asynccontextmanager
-async def serving(config: NodeConfig) -> AsyncIterator[None]:
-    """The node runs, and leads."""
-    stop = asyncio.Event()
-    node = asyncio.create_task(serve(config, stop))
-    try:
-        await eventually(lambda: status(config, "role", "leader"), 20, "a leader")
-        yield
-    finally:
-        stop.set()
-        await node
-
-
-async def status(config: NodeConfig, name: str, wanted: Any = None) -> Any:
-    """One field of the status; if a value is wanted, whether it has that."""
-    try:
-        value = (await paxoskv.node_status(config.listen_client))[name]
-    except paxoskv.Unavailable:
-        return None
-    return value if wanted is None else value == wanted
-
-
 async def test_the_state_is_the_same(config: NodeConfig, released: dict[str, Any]) -> None:
     found = contents(await recovered(config))
     del released["replies"]
@@ -98,11 +74,11 @@ async def test_it_lives_on_with_checkpoints_and_still_knows_its_replies(
     monkeypatch.setattr(checkpointer, "LOOK_S", 0.01)
     port = int(config.listen_client.rpartition(":")[2])
     for _ in range(2):
-        async with serving(config), plain_client(port) as client:
+        async with running(config) as node, plain_client(port) as client:
             for write, reply in released["replies"]:
                 assert await retry(client, bytes.fromhex(write)) == reply
             async with paxoskv.connect(config.listen_client) as kv:
-                while await status(config, "compacted_slot") <= released["applied_slot"]:
+                while (await node.status())["compacted_slot"] <= released["applied_slot"]:
                     await kv.put("new", b"x" * 1_000)
     machine = await recovered(config)
     kept = {key: record for key, record in contents(machine)["keys"].items() if key != b"new".hex()}

@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-import subprocess
 import zlib
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
-from io import FileIO
 from pathlib import Path
 
 import pytest
@@ -23,6 +21,7 @@ from paxoskv.storage.files import BALLAST_NAME, Ballast, guard
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.precheck import JOURNAL_NAME
 from paxoskv.storage.writer import JournalWriter
+from tests.disks import empty, fill, mounted
 from tests.storage.journals import B1, CLUSTER, NODE, Disk, Reports, opened, sqlite_error, vote
 from tests.support import eventually
 
@@ -33,18 +32,8 @@ FULL = (13, "SQLITE_FULL")
 
 @pytest.fixture
 def small_disk(tmp_path: Path) -> Iterator[Path]:
-    """A directory on a file system of `DISK_BYTES`. Skips where mounting one is not permitted."""
-    path = tmp_path / "disk"
-    path.mkdir()
-    command = ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", str(path)]
-    try:
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-    except FileNotFoundError:
-        pytest.skip("not run: there is no mount command, so no disk that could be full")
-    if done.returncode != 0:
-        pytest.skip(f"not run: mounting a small disk needs root: {done.stderr.strip()}")
-    yield path
-    subprocess.run(["umount", str(path)], check=True)
+    with mounted(tmp_path / "disk", DISK_BYTES):
+        yield tmp_path / "disk"
 
 
 @pytest.fixture
@@ -65,25 +54,6 @@ async def writing(directory: Path, reports: Reports) -> AsyncIterator[JournalWri
     finally:
         await writer.close()
         await task
-
-
-def fill(directory: Path) -> None:
-    """Leave no free byte."""
-    with (directory / "hog").open("wb", buffering=0) as stream:
-        for size in (1 << 16, 1 << 12, 1):
-            while _took(stream, size):
-                continue
-
-
-def _took(stream: FileIO, size_bytes: int) -> bool:
-    """Whether there was room for at least a part of so many bytes."""
-    try:
-        stream.write(b"x" * size_bytes)
-    except OSError as error:
-        if error.errno != errno.ENOSPC:
-            raise
-        return False
-    return True
 
 
 async def test_a_reserve_takes_its_space_once_and_gives_it_up(tmp_path: Path) -> None:
@@ -163,7 +133,7 @@ async def test_promises_are_recorded_on_a_full_disk(small_disk: Path) -> None:
             await eventually(partial(is_written, reports, 7 + round_))
         assert writer.stalled
         assert None not in reports.full
-        (small_disk / "hog").unlink()
+        empty(small_disk)
         await eventually(lambda: writer.stalled is None)
         assert reports.full[-1] is None
         assert (small_disk / BALLAST_NAME).exists()
@@ -184,7 +154,7 @@ async def test_a_start_on_a_full_disk_uses_the_reserve_and_says_so(small_disk: P
         writer.submit(1, [SavePromise(B1)])
         await eventually(lambda: reports.tickets == [1])
         assert (small_disk / "journal.open").exists(), "from the first write on, the log is missed if it is gone"
-        (small_disk / "hog").unlink()
+        empty(small_disk)
         await eventually(lambda: reports.full[-1:] == [None])
     async with opened(small_disk) as journal:
         assert journal.recovered.promised == B1

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -12,22 +11,14 @@ from ssl import SSLContext
 import aiohttp
 
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.server import serve
 from paxoskv.web import http_port
+from tests import nodes
 from tests.support import LOOPBACK, PortLease, eventually
 
 
 def config_in(directory: Path, ports: PortLease, members: int = 1) -> NodeConfig:
     """Return the configuration of node 1; further members exist on the list only."""
-    client, http, *peers = ports.take(2 + members)
-    return NodeConfig(
-        node=1,
-        directory=directory / "data",
-        cluster={number: f"{LOOPBACK}:{port}" for number, port in enumerate(peers, 1)},
-        listen_client=f"{LOOPBACK}:{client}",
-        listen_http=f"{LOOPBACK}:{http}",
-        bootstrap=True,
-    )
+    return replace(nodes.config_in(directory, ports, members), listen_http=f"{LOOPBACK}:{ports.take(1)[0]}")
 
 
 class Visitor:
@@ -49,18 +40,16 @@ class Visitor:
 @asynccontextmanager
 async def running(config: NodeConfig, is_ready: bool = True, ssl: SSLContext | None = None) -> AsyncIterator[Visitor]:
     """A node that runs until the end of the block. is_ready: whether it ever will be. ssl: how to ask it."""
-    stop = asyncio.Event()
-    node = asyncio.create_task(serve(config, stop, doors=[http_port]))
     connector = None if ssl is None else aiohttp.TCPConnector(ssl=ssl)
     scheme = "http" if ssl is None else "https"
-    try:
+    async with nodes.Running(config, [http_port]) as node:
         jar = aiohttp.CookieJar(unsafe=True)  # an address is a host too
         url = f"{scheme}://{config.http_address}"
         async with aiohttp.ClientSession(url, connector=connector, cookie_jar=jar) as session:
             visitor = Visitor(session)
 
             async def answers() -> bool:
-                assert not node.done(), node
+                assert not node.task.done(), node.task
                 try:
                     return await visitor.is_ready() if is_ready else (await visitor.get("/status"))[0] == 200
                 except aiohttp.ClientConnectionError:
@@ -68,10 +57,6 @@ async def running(config: NodeConfig, is_ready: bool = True, ssl: SSLContext | N
 
             await eventually(answers, 20, "a node that answers")
             yield visitor
-    finally:
-        stop.set()
-        async with asyncio.timeout(20):
-            await node
 
 
 def on_its_default_port(config: NodeConfig) -> NodeConfig:

@@ -18,6 +18,7 @@ from paxoskv.client.survey import ask
 from paxoskv.node.exits import NodeFailure
 from paxoskv.node.server import serve
 from paxoskv.web import http1, http_port, server, switch
+from tests import nodes
 from tests.certificates import Certificates
 from tests.support import PortLease, eventually
 from tests.web.nodes import Visitor, config_in, on_its_default_port, running
@@ -218,17 +219,8 @@ async def test_a_default_port_that_is_taken_costs_a_warning(
     [port] = ports.take(1)
     monkeypatch.setattr("paxoskv.node.config.HTTP_PORT_BASE", port - config.node)
     with socket.create_server(("127.0.0.1", port)), caplog.at_level(logging.WARNING):
-        stop = asyncio.Event()
-        node = asyncio.create_task(serve(config, stop, doors=[http_port]))
-
-        async def leads() -> bool:
-            assert not node.done(), node
-            return (await ask([config.listen_client], 5)).leader == 1
-
-        await eventually(leads, 20)
-        assert (await ask([config.listen_client], 5)).rows[0].get("http") is None
-        stop.set()
-        await node
+        async with nodes.running(config, [http_port]) as node:
+            assert (await node.status()).get("http") is None
     assert "no HTTP port" in caplog.text
 
 

@@ -8,24 +8,8 @@ import pytest
 
 from paxoskv import client
 from paxoskv.sync.thread import LoopThread
-from tests.client.fake import FakeNode, fake_cluster
-
-
-class StoppedClock:
-    """A clock that a test moves by hand."""
-
-    def __init__(self) -> None:
-        self.now_s = 1000.0
-
-    def __call__(self) -> float:
-        return self.now_s
-
-
-@pytest.fixture
-async def node() -> AsyncIterator[FakeNode]:
-    """One running fake node."""
-    async with fake_cluster() as nodes:
-        yield nodes[0]
+from tests.client.fake import FakeNode
+from tests.support import Clock
 
 
 @pytest.fixture
@@ -53,9 +37,9 @@ async def other(node: FakeNode) -> AsyncIterator[client.Client]:
 
 
 @pytest.fixture
-async def frozen(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[client.Client, StoppedClock]]:
+async def frozen(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[client.Client, Clock]]:
     """A client whose program stands still: by its clock no time passes, so it renews nothing and notices nothing."""
-    clock = StoppedClock()
+    clock = Clock()
     with monkeypatch.context() as patch:
         patch.setattr("paxoskv.client.client.boot_s", clock)
         async with client.connect(node.endpoint) as kv:

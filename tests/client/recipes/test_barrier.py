@@ -11,8 +11,7 @@ from paxoskv import client
 from paxoskv.client import Barrier
 from paxoskv.errors import BadRequest, LeaseLost
 from tests.client.fake import FakeNode, hold
-from tests.client.recipes.conftest import StoppedClock
-from tests.support import eventually
+from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
 LIMIT_S = 0.5
@@ -77,9 +76,7 @@ async def test_whoever_comes_too_late_is_in_the_next_round(node: FakeNode, kv: c
     await asyncio.gather(late.leave(), later.leave())
 
 
-async def test_who_has_died_has_left(
-    node: FakeNode, frozen: tuple[client.Client, StoppedClock], other: client.Client
-) -> None:
+async def test_who_has_died_has_left(node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client) -> None:
     stopped, clock = frozen
     dead, alive = Barrier(stopped, "name", 2, ttl_s=10.0), Barrier(other, "name", 2, ttl_s=600.0)
     await asyncio.gather(dead.enter(), alive.enter())
@@ -93,7 +90,7 @@ async def test_who_has_died_has_left(
 
 
 async def test_a_round_of_the_dead_does_not_stop_the_next_one(
-    node: FakeNode, frozen: tuple[client.Client, StoppedClock], other: client.Client
+    node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
 ) -> None:
     stopped, _ = frozen
     dead = [Barrier(stopped, "name", 2, ttl_s=10.0) for _ in range(2)]

@@ -13,8 +13,7 @@ from paxoskv.client import Election
 from paxoskv.errors import LeaseLost
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode
-from tests.client.recipes.conftest import StoppedClock
-from tests.support import eventually
+from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
 TTL_S = 10.0
@@ -48,7 +47,7 @@ async def test_one_leads_and_everybody_sees_who(node: FakeNode, kv: client.Clien
 
 
 async def test_a_leader_that_stands_still_for_too_long_is_replaced_and_proclaims_nothing(
-    node: FakeNode, frozen: tuple[client.Client, StoppedClock], other: client.Client
+    node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
 ) -> None:
     stopped, _ = frozen
     old, new = Election(stopped, "name", value="old", ttl_s=TTL_S), Election(other, "name", value="new", ttl_s=TTL_S)

@@ -12,8 +12,7 @@ from paxoskv.errors import NotANumber, Unavailable
 from paxoskv.kv import replies
 from paxoskv.net import protocol
 from tests.client.fake import Action, FakeNode, refuse, reply
-from tests.client.recipes.conftest import StoppedClock
-from tests.support import eventually
+from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
 TURNS_UNTIL_ENTERED = 20
@@ -192,7 +191,7 @@ async def test_a_service_that_is_cancelled_while_it_is_being_listed_is_not_liste
 
 @pytest.mark.parametrize("wrong", [refuse(protocol.UNAVAILABLE), reply(replies.TOO_MANY_LEASES)])
 async def test_a_service_that_lost_its_lease_is_listed_again(
-    node: FakeNode, frozen: tuple[client.Client, StoppedClock], other: client.Client, wrong: Action
+    node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client, wrong: Action
 ) -> None:
     """As soon as there is a node to ask, and room for a lease."""
     stopped, clock = frozen

@@ -15,15 +15,14 @@ from paxoskv.client.results import Entry
 from paxoskv.errors import BadRequest, GuardFailed, LeaseLost, OutcomeUnknown, Unavailable
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, apply_and_drop, drop, hold, refuse
-from tests.client.recipes.conftest import StoppedClock
-from tests.support import eventually
+from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
 TTL_S = 10.0
 LIMIT_S = 0.5
 """Long enough to get a place in line: a lease that is being granted when the time is over ends by itself, later."""
 
-Frozen = tuple[client.Client, StoppedClock]
+Frozen = tuple[client.Client, Clock]
 KINDS: list[Callable[[client.Store], Holding]] = [
     lambda kv: Lock(kv, "name", ttl_s=TTL_S),
     lambda kv: RWLock(kv, "name", ttl_s=TTL_S).write(),

@@ -15,8 +15,7 @@ from paxoskv.client import Election, PeriodicJob
 from paxoskv.client.recipes import terms
 from paxoskv.kv import replies
 from tests.client.fake import FakeNode, reply
-from tests.client.recipes.conftest import StoppedClock
-from tests.support import eventually
+from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
 
@@ -166,7 +165,7 @@ async def test_leading_ends_with_the_client_also_in_the_pause_after_a_failure(
 
 def test_pauses_grow_while_the_work_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(terms, "FIRST_S", 1.0)
-    clock = StoppedClock()
+    clock = Clock()
     monkeypatch.setattr(terms.time, "monotonic", clock)
     one = terms.Terms("it", lambda: False)
 

@@ -14,7 +14,7 @@ from paxoskv.client.recipes.partitioner import share_of
 from paxoskv.errors import BadRequest, GuardFailed, NotHeld
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, apply_and_drop, refuse
-from tests.client.recipes.conftest import StoppedClock
+from tests.support import Clock
 
 PATIENCE_S = 30.0
 TTL_S = 10.0
@@ -75,7 +75,7 @@ async def test_a_share_can_be_guarded(kv: client.Client, other: client.Client) -
 
 
 async def test_the_parts_of_a_dead_member_go_to_the_others(
-    node: FakeNode, frozen: tuple[client.Client, StoppedClock], other: client.Client
+    node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
 ) -> None:
     """And when it was not dead but stood still, it is told, and gets another share."""
     stopped, clock = frozen

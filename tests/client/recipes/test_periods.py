@@ -14,17 +14,16 @@ from paxoskv.client.recipes import periods
 from paxoskv.errors import BadRequest, LeaseLost
 from paxoskv.kv import replies
 from tests.client.fake import FakeConnection, FakeNode, Request, apply_and_drop, reply
-from tests.client.recipes.conftest import StoppedClock
-from tests.support import eventually
+from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
 HOUR_S = 3600.0
 
 
 @pytest.fixture
-def clock(monkeypatch: pytest.MonkeyPatch) -> StoppedClock:
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     """The clock of this host, ten minutes after the beginning of an hour."""
-    clock = StoppedClock()
+    clock = Clock()
     clock.now_s = 1000 * HOUR_S + 600
     monkeypatch.setattr(periods.time, "time", clock)
     return clock
@@ -41,7 +40,7 @@ class Work:
 
 
 async def test_a_job_is_done_once_in_a_period_by_whoever_comes_first(
-    kv: client.Client, other: client.Client, clock: StoppedClock
+    kv: client.Client, other: client.Client, clock: Clock
 ) -> None:
     work, jobs = Work(), [PeriodicJob(one, "name", HOUR_S) for one in (kv, other, kv, other)]
     assert sum(await asyncio.gather(*(job.run(work) for job in jobs))) == work.times == 1
@@ -85,7 +84,7 @@ async def test_a_job_that_is_lost_is_not_called_done(kv: client.Client, other: c
 
 
 async def test_who_stood_still_does_not_repeat_what_was_done_since(
-    node: FakeNode, kv: client.Client, other: client.Client, clock: StoppedClock
+    node: FakeNode, kv: client.Client, other: client.Client, clock: Clock
 ) -> None:
     late, work = PeriodicJob(kv, "name", HOUR_S), Work()
     async with PeriodicJob(other, "name", HOUR_S) as job:
@@ -114,7 +113,7 @@ def test_threads_do_a_job_once(free_node: FakeNode) -> None:
 
 
 async def test_no_more_than_the_limit_may_come_in_a_period(
-    node: FakeNode, kv: client.Client, other: client.Client, clock: StoppedClock
+    node: FakeNode, kv: client.Client, other: client.Client, clock: Clock
 ) -> None:
     one, two = RateLimiter(kv, "name", 5, HOUR_S), RateLimiter(other, "name", 5, HOUR_S)
     assert await RateLimiter(kv, "another", 1, HOUR_S).hit()
@@ -131,9 +130,7 @@ async def test_no_more_than_the_limit_may_come_in_a_period(
     assert (await one.hit("ana")).allowed, "a lease that has ended is replaced"
 
 
-async def test_who_stood_still_counts_in_the_present_period(
-    node: FakeNode, kv: client.Client, clock: StoppedClock
-) -> None:
+async def test_who_stood_still_counts_in_the_present_period(node: FakeNode, kv: client.Client, clock: Clock) -> None:
     limiter = RateLimiter(kv, "name", 1, HOUR_S)
 
     def stand_still(connection: FakeConnection, request: Request) -> None:

@@ -14,8 +14,7 @@ from paxoskv.errors import GuardFailed, LeaseLost, NoAnswer, OutcomeUnknown
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from tests.client.fake import Action, FakeNode, FakeStore, apply_and_drop, drop, hold, refuse
-from tests.client.recipes.conftest import StoppedClock
-from tests.support import eventually
+from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
 LIMIT_S = 0.5
@@ -176,7 +175,7 @@ async def test_a_block_that_fails_gives_the_value_back(kv: client.Client) -> Non
 
 
 async def test_the_value_of_a_dead_claimant_is_given_to_another(
-    node: FakeNode, frozen: tuple[client.Client, StoppedClock], other: client.Client
+    node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
 ) -> None:
     stopped, _ = frozen
     await Queue(other, "name").put("1")
@@ -333,7 +332,7 @@ async def test_an_item_whose_end_is_unknown_is_out_or_given_back(node: FakeNode,
 
 
 async def test_nothing_is_done_for_an_item_whose_claim_is_lost(
-    node: FakeNode, frozen: tuple[client.Client, StoppedClock], other: client.Client
+    node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
 ) -> None:
     stopped, _ = frozen
     await Queue(other, "name").put("1")

@@ -15,8 +15,7 @@ from paxoskv.client.recipes.locks import Holding
 from paxoskv.errors import BadRequest, LeaseLost, NoAnswer, NotHeld, Unavailable
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, apply_and_drop, drop, hold, refuse
-from tests.client.recipes.conftest import StoppedClock
-from tests.support import eventually
+from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
 TTL_S = 10.0
@@ -206,7 +205,7 @@ class TestWithoutAQuorum:
 @pytest.mark.parametrize("name", ["grant", "put", "range", "keep_alive"])
 async def test_a_waiter_stands_in_line_again_through_whatever_goes_wrong(
     node: FakeNode,
-    frozen: tuple[client.Client, StoppedClock],
+    frozen: tuple[client.Client, Clock],
     other: client.Client,
     name: str,
     wrong: Callable[..., None],
@@ -229,7 +228,7 @@ async def test_a_waiter_stands_in_line_again_through_whatever_goes_wrong(
 
 
 async def test_a_waiter_keeps_its_place_if_no_time_has_passed_for_the_store(
-    node: FakeNode, frozen: tuple[client.Client, StoppedClock], other: client.Client
+    node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
 ) -> None:
     """Without a quorum log time stands still: what a client gave up is still there afterwards, in front of others."""
     stopped, clock = frozen
@@ -247,7 +246,7 @@ async def test_a_waiter_keeps_its_place_if_no_time_has_passed_for_the_store(
 
 
 async def test_a_party_that_was_cut_off_before_the_round_is_in_it_all_the_same(
-    node: FakeNode, frozen: tuple[client.Client, StoppedClock], other: client.Client
+    node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
 ) -> None:
     stopped, clock = frozen
     entering = asyncio.ensure_future(Barrier(stopped, "name", 2, ttl_s=TTL_S).enter())
@@ -261,7 +260,7 @@ async def test_a_party_that_was_cut_off_before_the_round_is_in_it_all_the_same(
 
 
 async def test_a_party_without_which_the_others_went_on_is_told(
-    node: FakeNode, frozen: tuple[client.Client, StoppedClock], other: client.Client
+    node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
 ) -> None:
     """It was counted, and fell out before it knew: the next round may never come."""
     stopped, clock = frozen
@@ -330,7 +329,7 @@ async def test_a_cancelled_waiter_leaves_nothing_wherever_it_stood(
 @pytest.mark.parametrize("is_gone", [True, False], ids=["place gone", "place still there"])
 async def test_a_waiter_cancelled_on_its_way_back_leaves_nothing(
     node: FakeNode,
-    frozen: tuple[client.Client, StoppedClock],
+    frozen: tuple[client.Client, Clock],
     other: client.Client,
     monkeypatch: pytest.MonkeyPatch,
     is_gone: bool,
