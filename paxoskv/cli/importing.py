@@ -19,6 +19,7 @@ from paxoskv.cli.asking import perform
 from paxoskv.cli.entries import BadLine, Line, WrongFile, read_entries
 from paxoskv.cli.failures import DONE, NOT_MET, USAGE, Failure
 from paxoskv.cli.foreign import MARKS
+from paxoskv.cli.from_etcd.command import EtcdOptions, import_from_etcd
 from paxoskv.cli.options import ClientOptions, client_options, shown, standard_input
 from paxoskv.cli.output import print_document, say_not_met
 from paxoskv.cli.progress import ProgressLine
@@ -37,6 +38,7 @@ BATCHES_MAX = 8
 
 KEPT_SHOWN = 3
 
+_PEM = click.Path(exists=True, dir_okay=False)
 _LOST = {"lost_lease": "a lease or a time to live", "lost_flags": "flags in Consul"}
 """Counted beside what became of the keys: what they had, and cannot have here."""
 
@@ -52,7 +54,7 @@ class Rules(NamedTuple):
 
 
 @click.command("import")
-@click.argument("path", metavar="FILE", type=click.Path(allow_dash=True))
+@click.argument("path", metavar="[FILE]", type=click.Path(allow_dash=True), required=False)
 @click.option("--overwrite", is_flag=True, help="Replace what keys hold that exist (they stay as they are).")
 @click.option("--skip-leased", is_flag=True, help="Leave out keys that had a lease, or would have expired.")
 @click.option("--strip-prefix", default="", metavar="TEXT", help="Take TEXT away, with which every key begins.")
@@ -64,16 +66,24 @@ class Rules(NamedTuple):
     help="Whose file it is, where that is not clear: `consul kv export`, `etcdctl -w json`, or ours.",
 )
 @click.option("--from-line", type=click.IntRange(min=1), default=1, metavar="N", help="Leave out the lines before N.")
+@click.option("--from-etcd", metavar="HOST:PORT,...", help="Copy a running etcd instead, and follow it until Ctrl-C.")
+@click.option("--once", is_flag=True, help="With --from-etcd: stop after the copy.")
+@click.option("--delete", is_flag=True, help="With --from-etcd: delete the keys that etcd does not have.")
+@click.option("--etcd-ca", type=_PEM, help="The authority of etcd's certificates.")
+@click.option("--etcd-cert", type=_PEM, help="Our certificate for etcd.")
+@click.option("--etcd-key", type=_PEM, help="The key of that certificate.")
+@click.option("--etcd-user", metavar="NAME", help="The user in etcd. The password is in ETCDCTL_PASSWORD.")
 @client_options()
 def import_command(
     client: ClientOptions,
-    path: str,
+    path: str | None,
     overwrite: bool,
     skip_leased: bool,
     strip_prefix: str,
     prefix: str,
     format: str | None,
     from_line: int,
+    **etcd: Any,
 ) -> int:
     """Write the keys in FILE, or in standard input for -, as `export` and `range -o json` print them.
 
@@ -86,8 +96,21 @@ def import_command(
     \b
       paxoskv import monday.jsonl
       paxoskv export a/ | paxoskv import - --strip-prefix a/ --prefix b/
+      paxoskv import --from-etcd 10.0.0.1:2379,10.0.0.2:2379
     """
+    if (path is None) == (etcd["from_etcd"] is None):
+        raise click.UsageError("Give either FILE or --from-etcd.")
+    if path is None:
+        if skip_leased or strip_prefix or format or from_line > 1:
+            raise click.UsageError("--skip-leased, --strip-prefix, --format and --from-line need a FILE.")
+        return import_from_etcd(client, EtcdOptions(**etcd), os.fsencode(prefix), overwrite)
+    if any(etcd.values()):
+        raise click.UsageError("--once, --delete and the --etcd options need --from-etcd.")
     rules = Rules(overwrite, skip_leased, os.fsencode(strip_prefix), os.fsencode(prefix), from_line)
+    return _import_file(client, path, format, rules)
+
+
+def _import_file(client: ClientOptions, path: str, format: str | None, rules: Rules) -> int:
     progress = ProgressLine()
     with ExitStack() as stack:
         file = _opened(path, stack)
@@ -95,7 +118,7 @@ def import_command(
 
         async def run(kv: Store) -> None:
             nonlocal work
-            work = _Import(kv, overwrite, progress)
+            work = _Import(kv, rules.overwrite, progress)
             await work.run(_batches(_chosen(read_entries(file, format), rules)))
 
         try:

@@ -21,3 +21,8 @@ class ProgressLine:
     def end(self) -> None:
         """Leave an empty line."""
         self.show("")
+
+    def tell(self, text: str) -> None:
+        """Print a line that stays, also where stderr is no terminal."""
+        self.end()
+        click.echo(f"paxoskv: {text}", err=True)

@@ -1,0 +1,245 @@
+"""`import --from-etcd`, from a paxoskv cluster and, where it is installed, from a real etcd."""
+
+import asyncio
+import json
+import os
+import shutil
+import signal
+import ssl
+import sys
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import replace
+from random import Random
+from subprocess import PIPE, Popen
+
+import pytest
+
+import paxoskv
+from paxoskv.etcd import messages as m, methods
+from paxoskv.grpc.protobuf import MASK_64
+from paxoskv.grpc.status import RpcError
+from scripts.bench_etcd import etcd_cluster, find_leader, stop
+from tests.certificates import Certificates
+from tests.cluster.clusters import Cluster
+from tests.etcd.conftest import Etcd, dial
+from tests.support import eventually
+from tests.web.nodes import config_in, running
+
+pytestmark = pytest.mark.cluster
+REAL = pytest.param("etcd", marks=pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed"))
+
+
+@pytest.fixture(params=["paxoskv", REAL])
+async def start_etcd(request, tmp_path_factory, ports):
+    """Starts the source. Returns a client of its last member, with the `addresses` and `pids` of all."""
+
+    async def start(count=1):
+        directory = tmp_path_factory.mktemp("source")
+        if request.param == "etcd":
+            processes, http = stack.enter_context(etcd_cluster(count, directory, ports.take(2 * count)))
+            await find_leader(http, directory)
+        else:
+            cluster, http = Cluster(directory, ports, count), ports.take(count)
+            for node, port in zip(cluster, http, strict=True):
+                node.flags += ["--listen-http", f"127.0.0.1:{port}"]
+            await stack.enter_async_context(cluster)
+            processes = [node.process for node in cluster]
+        etcd = Etcd(await stack.enter_async_context(await dial(f"127.0.0.1:{http[-1]}")))
+        etcd.addresses = ",".join(f"http://127.0.0.1:{port}" for port in http)
+        etcd.pids = [process.pid for process in processes]
+        stack.callback(lambda: [os.kill(pid, signal.SIGCONT) for pid in etcd.pids])
+        return etcd
+
+    async with AsyncExitStack() as stack:
+        yield start
+
+
+@pytest.fixture
+async def target(tmp_path, ports):
+    config = config_in(tmp_path, ports)
+    async with running(config):
+        yield config
+
+
+@pytest.fixture
+async def kv(target):
+    async with paxoskv.connect(target.listen_client, timeout_s=30) as client:
+        yield client
+
+
+@asynccontextmanager
+async def importing(source, endpoints, *flags):
+    line = ["-m", "paxoskv", "import", "--from-etcd", source, "--endpoints", endpoints, "-o", "json", *flags]
+    process = await asyncio.create_subprocess_exec(sys.executable, *line, stdout=PIPE, stderr=PIPE)
+    try:
+        async with asyncio.timeout(100):
+            yield process
+    finally:
+        if process.returncode is None:
+            process.kill()
+        await process.communicate()
+
+
+async def result_of(process, code=0):
+    out, err = await process.communicate()
+    assert process.returncode == code, err
+    return json.loads(out)
+
+
+async def copy(source, target, *flags, code=0):
+    async with importing(source, target.listen_client, "--once", *flags) as process:
+        return await result_of(process, code)
+
+
+async def assert_equal(etcd, kv):
+    """The same keys, values and leases, and the same order of creation."""
+    theirs = sorted((await etcd(methods.RANGE, b"\0", b"\0")).kvs, key=lambda one: one.create_revision)
+    ours = sorted([entry async for entry in kv.scan("")], key=lambda entry: entry.created)
+    assert [(e.key, e.value, e.lease) for e in ours] == [(e.key, e.value, e.lease & MASK_64) for e in theirs]
+    assert await leases_of(kv) == {lease.ID & MASK_64 for lease in (await etcd(methods.LEASES)).leases}
+
+
+async def leases_of(kv):
+    return {lease.id async for lease in kv.leases()}
+
+
+async def test_a_copy_and_what_running_it_again_does(start_etcd, target, kv):
+    etcd = await start_etcd()
+    assert (await copy(etcd.addresses, target))["keys"] == 0
+    leases = [0, await etcd.grant(), await etcd.grant(lease=-5)]
+    await etcd.grant(lease=77)
+    await asyncio.gather(*(etcd.put(Random(n).randbytes(4), b"v" * n, lease=leases[n % 3]) for n in range(300)))
+    for key in (b"z", b"y", b"\0", b"x"):
+        await etcd.put(key, bytes(1_500_000) if key == b"x" else b"")
+    expected = {"etcd_revision": 305, "keys": 304, "leases": 3, "writes": 304, "foreign_keys": 0}
+    assert await copy(etcd.addresses, target) == expected
+    await assert_equal(etcd, kv)
+    async with await dial(target.http_address) as channel:
+        assert (await Etcd(channel)(methods.KEEP_ALIVE, -5)).TTL == 600
+    assert await copy(etcd.addresses, target) == expected | {"writes": 0}
+
+    await kv.delete("y")
+    await kv.put("z", "newer")
+    before = await kv.put("ours", "")
+    assert (await copy(etcd.addresses, target, code=1))["code"] == "keys_differ"
+    assert (await kv.sync()).revision == before.revision
+    assert (await copy(etcd.addresses, target, "--overwrite"))["foreign_keys"] == 1
+    await copy(etcd.addresses, target, "--delete")
+    await assert_equal(etcd, kv)
+
+
+async def test_changes_and_leases_are_followed(start_etcd, target, kv):
+    etcd, view = await start_etcd(), kv.scoped("etcd/")
+    await kv.put("outside", "")
+    await etcd.put(b"held", lease=await etcd.grant(lease=5))
+    async with importing(etcd.addresses, target.listen_client, "--prefix", "etcd/", "--delete") as process:
+        await process.stderr.readuntil(b"following")
+        await kv.revoke(5)
+        await etcd.put(b"held too", lease=5)
+        await process.stderr.readuntil(b"following")
+
+        await etcd.put(b"short", lease=await etcd.grant(3, 6))
+        first = await eventually(lambda: view.get("short"))
+        await etcd.put(b"hourglass", lease=await etcd.grant(4))
+        await eventually(lambda: view.get("hourglass"))
+        while await view.get("hourglass"):
+            await etcd(methods.KEEP_ALIVE, 6)
+            await asyncio.sleep(0.2)
+        assert (await view.get("short")).entry == first.entry
+
+        process.send_signal(signal.SIGSTOP)
+        await etcd(methods.REVOKE, 6)
+        await etcd.grant(lease=7)
+        await asyncio.gather(*(etcd.put(b"%d" % number, lease=7) for number in range(200)))
+        await etcd(methods.TXN, success=[m.RequestOp(None, m.PutRequest(key)) for key in (b"0", b"1", b"held")])
+        for lease in (5, 7):
+            await etcd(methods.REVOKE, lease)
+        process.send_signal(signal.SIGINT)
+        process.send_signal(signal.SIGCONT)
+        assert (await result_of(process))["keys"] == 3
+    await assert_equal(etcd, view)
+    assert len({(entry.modified, entry.version) async for entry in view.scan("")}) == 1
+    assert await kv.get("outside")
+
+
+async def test_a_silent_member_a_compaction_and_the_loss_of_our_leader(start_etcd, tmp_path, ports):
+    etcd, rng = await start_etcd(3), Random(1)
+
+    async def write(count):
+        keys = [b"%d" % rng.randrange(50) for _ in range(count)]
+        with suppress(RpcError, TimeoutError):  # the source may be electing a leader
+            writes = (
+                etcd.put(k, rng.randbytes(4)) if rng.random() < 0.7 else etcd(methods.DELETE_RANGE, k) for k in keys
+            )
+            return await asyncio.wait_for(asyncio.gather(*writes), 2)
+
+    await write(50)
+    async with Cluster(tmp_path, ports, 3) as cluster, cluster.connect() as kv:
+        await kv.put("ours", "")
+        async with importing(etcd.addresses, cluster.endpoints, "--timeout", "2") as process:
+            await process.stderr.readuntil(b"following")
+            for pid in (process.pid, etcd.pids[0]):
+                os.kill(pid, signal.SIGSTOP)
+            await eventually(lambda: write(50), 60)
+            await etcd(methods.COMPACT, await etcd.put(b"last"))
+            process.send_signal(signal.SIGCONT)
+            await process.stderr.readuntil(b"compacted")
+            await process.stderr.readuntil(b"following")
+            leader = await cluster.leader()
+            await write(500)
+            leader.kill()
+            await eventually(lambda: write(50), 60)
+            process.send_signal(signal.SIGTERM)
+            assert (await result_of(process))["foreign_keys"] == 1
+        assert await kv.delete("ours")
+        await assert_equal(etcd, kv)
+
+
+async def test_an_import_that_cannot_catch_up_fails(start_etcd, target):
+    etcd = await start_etcd()
+    await etcd.put(b"a")
+    async with importing(etcd.addresses, target.listen_client, "--timeout", "1") as process:
+        await process.stderr.readuntil(b"following")
+        os.kill(etcd.pids[0], signal.SIGSTOP)
+        process.send_signal(signal.SIGINT)
+        assert "not complete" in (await result_of(process, 3))["error"]
+
+
+async def test_a_cluster_does_not_import_itself_nor_from_a_port_without_etcd(target, ports):
+    assert "same cluster" in (await copy(target.http_address, target, code=2))["error"]
+    for address in (target.listen_client, f"127.0.0.1:{ports.take(1)[0]}"):
+        assert address in (await copy(address, target, code=3))["error"]
+
+
+@pytest.mark.parametrize("kind", ["paxoskv", REAL])
+async def test_tls_and_a_password(kind, target, tmp_path_factory, ports, monkeypatch):
+    directory = tmp_path_factory.mktemp("source")
+    files = Certificates(directory)
+    ca, node, own = files.good / "ca.pem", files.pair("node-1"), files.pair("client-ana")
+    config = replace(config_in(directory, ports), **files.settings(1))
+    url, context = f"https://{config.http_address}", ssl.create_default_context(cafile=ca)
+    context.load_cert_chain(*own.values())
+
+    async def dialled():
+        with suppress(OSError):
+            return await dial(config.http_address, context)
+
+    async with AsyncExitStack() as stack:
+        if kind == "paxoskv":
+            await stack.enter_async_context(running(config, ssl=files.client()))
+        else:
+            peer = f"http://{config.cluster[1]}"
+            line = ["etcd", "--listen-client-urls", url, "--advertise-client-urls", url, "--trusted-ca-file", ca]
+            line += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster"]
+            line += [f"default={peer}", "--cert-file", node["cert"], "--key-file", node["key"]]
+            stack.callback(stop, await asyncio.to_thread(Popen, line, cwd=directory))
+        etcd = Etcd(await stack.enter_async_context(await eventually(dialled, 30)))
+        await etcd.put(b"secret")
+        await etcd(methods.USER_ADD, "root", "open sesame", m.UserAddOptions())
+        await etcd(methods.USER_GRANT, "root", "root")
+        await etcd(methods.AUTH_ENABLE)
+        tls = ["--etcd-ca", ca, "--etcd-cert", own["cert"], "--etcd-key", own["key"]]
+        assert "certificate" in (await copy(url, target, code=3))["error"]
+        assert "--etcd-user" in (await copy(url, target, *tls, code=77))["error"]
+        monkeypatch.setenv("ETCDCTL_PASSWORD", "open sesame")
+        assert (await copy(url, target, *tls, "--etcd-user", "root"))["keys"] == 1
