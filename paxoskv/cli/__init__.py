@@ -17,8 +17,8 @@ there is not), `options`, `access`, `asking`, `output`, `failures` and `signals`
 `child` and `supervise` (locks around a command), `shell` and `prompt`, `status`, `transfer`, `member` and `newcomers`,
 `looking` (at all nodes), `doctor`, `top`, `sysdump`, `users` and `roles`, `remembering` (who has logged in), `cluster`
 and `local` (nodes on this machine), `node`, `certs` and `authority`, `backup`, `restore` and `recover`, `exporting` and
-`importing` with `entries`, `foreign`, `drafts` and `progress`, `inspect`, `bench` with `load` and `tally`, `simulate`,
-`verify`, `exhaustive` and `check` (the proof), `docs`.
+`importing` with `entries`, `foreign`, `from_etcd`, `drafts` and `progress`, `inspect`, `bench` with `load` and `tally`,
+`simulate`, `verify`, `exhaustive` and `check` (the proof), `docs`.
 """
 
 from __future__ import annotations
