@@ -18,8 +18,8 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from scripts.fuzz import samples
 from scripts.fuzz.noise import Noise, packed
+from scripts.fuzz.pipe import Pipe
 from scripts.fuzz.target import REFUSED, TAKEN, Finding, Tally, Target, shown
-from scripts.fuzz.victim import Pipe
 
 DEADLINE_S = 60.0
 OPERATIONS = 20

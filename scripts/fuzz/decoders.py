@@ -50,7 +50,7 @@ _HELLOS = samples.hellos()
 # Frames
 
 
-async def _frames(noise: Noise, inputs: int, tally: Tally) -> None:
+def _frames(noise: Noise, inputs: int, tally: Tally) -> None:
     """A stream of sound frames, changed and cut anywhere: no payload comes out that did not go in, none is hoarded."""
     for _ in range(inputs):
         payloads = [noise.rng.randbytes(noise.rng.choice((1, 9, 100))) for _ in range(noise.rng.randrange(1, 4))]

@@ -74,7 +74,8 @@ def run_job(job: Job) -> Outcome:
         noise = Noise(Random(f"{job.seed}/{job.target}/{batch}"))
         try:
             with mock.patch.object(FrameStream, "_on_unforeseen", _raise):
-                asyncio.run(target.run(noise, target.inputs, outcome.tally))
+                if (coroutine := target.run(noise, target.inputs, outcome.tally)) is not None:
+                    asyncio.run(coroutine)
         except Exception as error:  # noqa: BLE001 (whatever escapes is what we look for)
             message = f"{type(error).__name__}: {error}"
             outcome.flaws.append(Flaw(job.target, batch, message, "".join(traceback.format_exception(error))))

@@ -36,7 +36,8 @@ from scripts.fuzz.noise import Tree
 CLUSTER, NODE, PEER = "f1e1d", 1, 2
 BALLOT = Ballot(3, PEER)
 SEQ = 9
-INCARNATIONS = {node: Life(life, SEQ) for node, life in ((1, "11aa"), (2, "22bb"), (3, "33cc"))}
+INCARNATIONS = {node: Life(f"incarnation-{node}-1", 1) for node in (1, 2, 3)}
+"""As the simulator names them."""
 
 
 def command_list(rng: Random) -> list[bytes]:
@@ -207,11 +208,11 @@ def answers(rng: Random, number: int = 1) -> list[Tree]:
     return [*single, *bundles(rng, single[2:])]
 
 
-def hellos(to_node: int = NODE, seq: int = SEQ) -> list[Tree]:
+def hellos(to_node: int = NODE, seq: int = SEQ, cluster: str = CLUSTER) -> list[Tree]:
     """Return the hello of node 2, which is at transaction `seq`, and a refusal, as arrays."""
     incarnation = INCARNATIONS[PEER].incarnation
     founding = peering.Began(1, "0" * 16, is_first=False)
-    hello = peering.Hello(CLUSTER, PEER, incarnation, "127.0.0.1:7302", to_node, INCARNATIONS, seq, founding=founding)
+    hello = peering.Hello(cluster, PEER, incarnation, "127.0.0.1:7302", to_node, INCARNATIONS, seq, founding=founding)
     return [protocol.decode(hello.encode()), protocol.decode(peering.encode_refusal("who are you", hello.life))]
 
 

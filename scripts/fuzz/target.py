@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
-from typing import Any, NoReturn
 
 from scripts.fuzz.noise import Noise
 
@@ -39,7 +38,7 @@ class Tally:
         self.outcomes.update(other.outcomes)
 
 
-Batch = Callable[[Noise, int, Tally], Coroutine[Any, Any, None]]
+Batch = Callable[[Noise, int, Tally], Coroutine[None, None, None] | None]
 """Feeds so many inputs made by the noise and counts them. Raises: Finding, or whatever escaped."""
 
 
@@ -55,7 +54,7 @@ class Target:
 def decoder(make: Callable[[Noise], object], take: Callable[..., object], *refusals: type[Exception]) -> Batch:
     """Return a batch that gives what `make` makes to `take`, which may raise `refusals` and nothing else."""
 
-    async def run(noise: Noise, inputs: int, tally: Tally) -> None:
+    def run(noise: Noise, inputs: int, tally: Tally) -> None:
         for _ in range(inputs):
             made = make(noise)
             try:
@@ -73,11 +72,7 @@ def decoder(make: Callable[[Noise], object], take: Callable[..., object], *refus
 def demand(condition: bool, what: str, made: object) -> None:
     """Raises: Finding unless `condition` holds."""
     if not condition:
-        _find(what, made)
-
-
-def _find(what: str, made: object) -> NoReturn:
-    raise Finding(f"{what}, out of {shown(made)}")
+        raise Finding(f"{what}, out of {shown(made)}")
 
 
 def shown(made: object) -> str:

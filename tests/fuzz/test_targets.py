@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import subprocess
 import sys
@@ -84,13 +83,13 @@ def test_an_error_that_escapes_is_found(
 
 
 def test_a_node_that_serves_nobody_afterwards_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("scripts.fuzz.town.PATIENCE_TICKS", 30)
+    monkeypatch.setattr("scripts.fuzz.nodes.PATIENCE_S", 2.0)
     monkeypatch.setattr("paxoskv.node.proposals.Proposals.submit", lambda self, *submitted: None)
     outcome = run_job(Job("client-port", seed=1, first=0, count=1))
     assert ["no client was served" in flaw.message for flaw in outcome.flaws] == [True]
 
 
-async def test_a_decoder_may_raise_what_it_documents_and_nothing_else() -> None:
+def test_a_decoder_may_raise_what_it_documents_and_nothing_else() -> None:
     def take(number: int) -> None:
         if number == 2:
             raise ProtocolError("two")
@@ -100,7 +99,7 @@ async def test_a_decoder_may_raise_what_it_documents_and_nothing_else() -> None:
     numbers = iter((1, 2, 3))
     run, tally = decoder(lambda noise: next(numbers), take, ProtocolError), Tally()
     with pytest.raises(Exception, match="ValueError: three, out of 3"):
-        await run(Noise(Random(1)), 3, tally)
+        run(Noise(Random(1)), 3, tally)
     assert dict(tally.outcomes) == {TAKEN: 1, REFUSED: 1}
 
 
@@ -116,7 +115,7 @@ def test_jobs_share_the_inputs_among_all_targets() -> None:
 
 
 def test_outcomes_of_several_jobs_are_added_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run(noise: Noise, inputs: int, tally: Tally) -> None:
+    def run(noise: Noise, inputs: int, tally: Tally) -> None:
         for _ in range(inputs):
             tally.count(TAKEN)
         if noise.rng.random() < 0.5:
@@ -137,8 +136,3 @@ def test_the_command_prints_one_document(tmp_path: Path) -> None:
     assert document["inputs"] == 2000
     assert document["flaws"] == []
     assert set(document["targets"]) == {"frames", "hellos"}
-
-
-def test_batches_run_inside_a_loop_of_their_own() -> None:
-    with pytest.raises(RuntimeError):
-        asyncio.get_running_loop()

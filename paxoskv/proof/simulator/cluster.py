@@ -68,6 +68,12 @@ class Cluster:
         for node in self.nodes.values():
             node.start()
 
+    def close(self) -> None:
+        """End every process and close every disk."""
+        for node in (*self.nodes.values(), *self.gone):
+            node.kill()
+            node.disk.close()
+
     # The operator
 
     def start_again(self, node: SimulatedNode) -> None:

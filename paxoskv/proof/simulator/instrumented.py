@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from random import Random
-from typing import Any, Protocol
+from typing import Any
 
 from paxoskv.kv.gate import Decoded
 from paxoskv.kv.limits import KvLimits
@@ -17,8 +17,8 @@ from paxoskv.paxos.messages import Message
 from paxoskv.paxos.replica import Replica, Settings
 
 
-class Watcher(Protocol):
-    """Sees everything that enters and leaves a core; must change nothing."""
+class Watcher:
+    """Sees everything that enters and leaves a core, and must change nothing. This base class ignores it all."""
 
     def on_message(self, replica: Replica, sender: NodeId, message: Message) -> None:
         """A message is about to be handled."""

@@ -154,6 +154,7 @@ class SimulatedNode:
         stop = asyncio.Event()
         server = Node(config, journal, checkpoints, replica, machine, supervisor, loop.time, loop.time, self.told)
         server.parts.mesh.dialler = SimulatedDialler
+        server.status.gauges["journal_bytes"] = lambda: 0  # there is no file
         await server.start(_socket(config.listen_client), _socket(config.listen_peer))
         self.replica, self.machine, self.server, self._stop = replica, machine, server, stop
         await supervisor.wait(stop)

@@ -26,6 +26,7 @@ from paxoskv.proof.simulator.client import Habits, Program
 from paxoskv.proof.simulator.cluster import PEER_PORT, Cluster
 from paxoskv.proof.simulator.ending import Ending
 from paxoskv.proof.simulator.faults import CATALOGUE
+from paxoskv.proof.simulator.instrumented import Watcher
 from paxoskv.proof.simulator.judge import Judge
 from paxoskv.proof.simulator.links import Mood
 from paxoskv.proof.simulator.marks import Marks
@@ -115,53 +116,6 @@ def run_plan(
     return run.result(violation, time.perf_counter() - began_s)
 
 
-class _Watcher:
-    """Shows everything to the oracle and to those who look for marks."""
-
-    def __init__(
-        self,
-        world: World,
-        oracle: Oracle,
-        sightings: Sightings,
-        leases: LeaseWatch,
-        reign: Reign,
-        chronicle: Chronicle | None,
-    ) -> None:
-        self._world = world
-        self._chronicle = chronicle
-        self._leases = leases
-        self._reign = reign
-        self.on_lease_asked = leases.on_lease_asked
-        self.on_state = oracle.on_state
-        self._oracle = oracle
-        self._sightings = sightings
-        self._notes: dict[NodeId, Note] = {}
-
-    def on_message(self, replica: Replica, sender: NodeId, message: Message) -> None:
-        if self._world.telling and sender != replica.node and _is_news(replica, message):
-            self._world.tell(f"{sender} -> {replica.node}  {in_words(message)}")
-        if self._chronicle is not None:
-            self._chronicle.on_message(replica, sender, message)
-        self._sightings.on_message(replica, sender, message)
-        self._oracle.on_message(replica, sender, message)
-
-    def on_step(self, replica: Replica, out: Effects, now: float) -> None:
-        for note in out.notes:
-            if self._world.telling and note != self._notes.get(replica.node):  # some are repeated at every tick
-                self._notes[replica.node] = note
-                self._world.tell(f"  node {replica.node}: {'; '.join(filter(None, note))}")
-        if self._chronicle is not None:
-            self._chronicle.on_step(replica, out)
-        self._oracle.on_step(replica, out)
-        self._sightings.on_step(replica, out, now)
-        self._leases.on_step(replica)
-        self._reign.on_step(replica, out)
-
-    def on_applied(self, node: NodeId, slot: Slot, value: Value, replies: list[Reply], machine: Machine) -> None:
-        self._oracle.on_applied(node, slot, value, replies, machine)
-        self._sightings.on_applied(replies)
-
-
 def _is_news(replica: Replica, message: Message) -> bool:
     """Whether a message belongs into a story: most heartbeats say what everybody knows."""
     if isinstance(message, Heartbeat):
@@ -169,8 +123,8 @@ def _is_news(replica: Replica, message: Message) -> bool:
     return not isinstance(message, HeartbeatAck) or message.promised > message.ballot > NO_BALLOT
 
 
-class Run:
-    """The parts of one run, put together."""
+class Run(Watcher):
+    """The parts of one run. It passes what the cores do to the oracle and to the other observers."""
 
     def __init__(self, plan: Plan, world: World, chronicle: Chronicle | None = None) -> None:
         self._chronicle = chronicle
@@ -183,9 +137,10 @@ class Run:
         self._model = Model(configs[0].kv_limits)
         self._oracle = Oracle(world, configs[0].quorums, self._model)
         self._sightings = Sightings(self.marks, configs[0], self._oracle)
-        leases = LeaseWatch(world, self.marks)
-        watcher = _Watcher(world, self._oracle, self._sightings, leases, Reign(world, plan), chronicle)
-        self._cluster = cluster = Cluster(world, network, configs, watcher, self.marks, plan.turn_s)
+        self._leases = leases = LeaseWatch(world, self.marks)
+        self._reign = Reign(world, plan)
+        self._notes: dict[NodeId, Note] = {}
+        self._cluster = cluster = Cluster(world, network, configs, self, self.marks, plan.turn_s)
         leases.cluster = cluster
         leases.let_drift(world.rng("clocks"))
         self._oracle.disks = cluster.disks
@@ -248,9 +203,7 @@ class Run:
             self._users.end()
         for program in self._programs:
             program.kill()
-        for node in (*self._cluster.nodes.values(), *self._cluster.gone):
-            node.kill()
-            node.disk.close()
+        self._cluster.close()
 
     def result(self, violation: Violation | None, wall_s: float) -> Result:
         """Return the figures of the run."""
@@ -281,6 +234,36 @@ class Run:
             fault.inject(self._scene, Random(event.seed))
 
         return inject
+
+    def on_message(self, replica: Replica, sender: NodeId, message: Message) -> None:
+        if self._world.telling and sender != replica.node and _is_news(replica, message):
+            self._world.tell(f"{sender} -> {replica.node}  {in_words(message)}")
+        if self._chronicle is not None:
+            self._chronicle.on_message(replica, sender, message)
+        self._sightings.on_message(replica, sender, message)
+        self._oracle.on_message(replica, sender, message)
+
+    def on_step(self, replica: Replica, out: Effects, now: float) -> None:
+        for note in out.notes:
+            if self._world.telling and note != self._notes.get(replica.node):  # some are repeated at every tick
+                self._notes[replica.node] = note
+                self._world.tell(f"  node {replica.node}: {'; '.join(filter(None, note))}")
+        if self._chronicle is not None:
+            self._chronicle.on_step(replica, out)
+        self._oracle.on_step(replica, out)
+        self._sightings.on_step(replica, out, now)
+        self._leases.on_step(replica)
+        self._reign.on_step(replica, out)
+
+    def on_applied(self, node: NodeId, slot: Slot, value: Value, replies: list[Reply], machine: Machine) -> None:
+        self._oracle.on_applied(node, slot, value, replies, machine)
+        self._sightings.on_applied(replies)
+
+    def on_state(self, node: NodeId, machine: Machine) -> None:
+        self._oracle.on_state(node, machine)
+
+    def on_lease_asked(self, replica: Replica, holds: bool) -> None:
+        self._leases.on_lease_asked(replica, holds)
 
     def _on_recovered(self, node: SimulatedNode, journal: Journal) -> None:
         """A node has read its journal."""

@@ -72,5 +72,5 @@ class Visitor:
         except aiohttp.ClientError:
             answer = "cut off"
         self._books.answers[answer] += 1
-        if verb not in ("take", "work"):
+        if verb not in ("take", "handle"):
             self._books.written["bookings" if not verb else kind][order] = written
