@@ -26,6 +26,7 @@ def overview(survey: Survey, node: int) -> dict[str, Any]:
         "failure_tolerance_max": survey.failure_tolerance_max,
         "problems": [problem._asdict() for problem in found],
         "members": [_member(row, survey, found) for row in survey.rows],
+        "reasons": next((row.get("reasons", []) for row in survey.rows if row["node"] == node), []),
     }
 
 

@@ -134,6 +134,8 @@ async def test_without_a_leader_the_keys_are_shown_with_a_word_about_it(stage: S
             await tab.click("#views a", "Overview")
             await tab.sees("The cluster takes no writes", "#verdict")
             assert "may stop" not in await tab.run("document.querySelector('#main').innerText"), "it stands already"
+            await tab.click("#reasons summary")
+            await tab.sees("no attempt to lead: no quorum is in touch", "#reasons")
         finally:
             stage.cluster[2].resume()
         await stage.cluster.leader()

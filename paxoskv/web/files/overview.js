@@ -29,7 +29,18 @@ export function showOverview() {
     h("h2", {}, "The last minutes"),
     elsewhere(data),
     h("div", { id: "charts", class: "charts" }, curves(data.recent)),
+    h(
+      "details",
+      { id: "reasons" },
+      h("summary", {}, "Why this node refused or waited"),
+      data.reasons.length ? h("ul", {}, data.reasons.map(reasonRow)) : h("p", {}, "It has refused nothing."),
+    ),
   ];
+}
+
+function reasonRow({ reason, about, ago_s, count: times }) {
+  const when = ` (${count(times)}×, last ${duration(ago_s)} ago)`;
+  return h("li", { key: reason }, h("b", {}, reason), about && `: ${about}`, h("span", { class: "quiet" }, when));
 }
 
 function survives({ failure_tolerance: count }) {
