@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -12,9 +11,10 @@ import pytest
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.effects import SaveVote
 from paxoskv.proof.verifier.exhaustive.crash import Files, read_files
-from paxoskv.proof.verifier.exhaustive.flip import Flip, Trier, task_line
+from paxoskv.proof.verifier.exhaustive.flip import Batch, Flip, Found
 from paxoskv.proof.verifier.exhaustive.flips import sample_of
 from paxoskv.proof.verifier.exhaustive.opening import Memory, Outcome, compare, difference, open_files
+from paxoskv.proof.workers import WorkerDied, in_workers
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.journal import Journal
@@ -76,18 +76,13 @@ async def test_an_opened_directory_tells_every_vote(files: Files, tmp_path: Path
     assert memory == await opened(tmp_path / "again", files)
 
 
-async def test_every_flip_of_a_stride_is_harmless_repaired_or_refused(files: Files, tmp_path: Path) -> None:
+def test_every_flip_of_a_stride_is_harmless_repaired_or_refused(files: Files, tmp_path: Path) -> None:
     """A short form of `verify --exhaustive bytes`, over a journal without peers."""
-    before = await opened(tmp_path / "opened", files)
-    outcomes = set()
-    for name, content in files.items():
-        for offset in range(0, len(content), 2503):
-            flip = Flip("killed", name, offset)
-            after = await open_files(tmp_path / "flipped", flip.apply(files), "c", 1)
-            outcome = compare(before, after)
-            assert outcome.is_right, f"{flip}: {outcome} {after}"
-            outcomes.add(outcome)
-    assert {Outcome.HARMLESS, Outcome.REFUSED} <= outcomes
+    flips = [Flip("killed", name, offset) for name in files for offset in range(0, len(files[name]), 2503)]
+    [found] = in_workers(Batch.__module__, [Batch(str(tmp_path), "c", 1, files, flips)], list[Found], jobs=1)
+    assert [one.flip for one in found] == flips
+    assert [one for one in found if not one.outcome.is_right] == []
+    assert {Outcome.HARMLESS, Outcome.REFUSED} <= {one.outcome for one in found}
 
 
 async def test_a_journal_that_hides_a_lost_vote_would_be_seen(
@@ -130,19 +125,11 @@ def test_the_sample_holds_every_outcome_in_every_file() -> None:
     assert Outcome.SILENT not in {outcome for _, outcome in sample}
 
 
-async def test_a_trier_gives_every_flip_its_outcome(files: Files, tmp_path: Path) -> None:
-    trier = Trier(json.loads(task_line(tmp_path, "c", 1, {"killed": files})))
-    flips = [Flip("killed", name, offset) for name in files for offset in range(0, len(files[name]), 2000)]
-    found = await trier.try_all(flips)
-    assert len(found) == len(flips) > 10
-    assert {Outcome(one.outcome).is_right for one in found} == {True}
-    assert {one.why for one in found} == {""}
-
-
-async def test_a_trier_knows_what_it_was_given(files: Files, tmp_path: Path) -> None:
-    trier = Trier(json.loads(task_line(tmp_path, "another cluster", 1, {"killed": files})))
-    with pytest.raises(RuntimeError, match="is not opened undamaged"):
-        await trier.try_all([Flip("killed", "journal.db", 0)])
+def test_a_worker_that_fails_is_reported(files, tmp_path, capfd):
+    batch = Batch(str(tmp_path), "another cluster", 1, files, [Flip("killed", "journal.db", 0)])
+    with pytest.raises(WorkerDied, match=r"journal\.db .* ended with code 1"):
+        list(in_workers(Batch.__module__, [batch], list[Found], jobs=1))
+    assert "even without damage" in capfd.readouterr().err
 
 
 def test_a_difference_is_told_in_words() -> None:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
@@ -74,16 +73,6 @@ class Result:
     def passed(self) -> bool:
         """Whether nothing went wrong."""
         return not self.violation
-
-    def to_json(self) -> str:
-        """Return the result on one line, for another process."""
-        return json.dumps({item.name: getattr(self, item.name) for item in fields(self)})
-
-    @classmethod
-    def from_json(cls, line: str) -> Result:
-        """Return the result on a line of `to_json`."""
-        values = json.loads(line)
-        return cls(**{**values, "faults": Counter(values["faults"]), "marks": Counter(values["marks"])})
 
 
 def run_seed(

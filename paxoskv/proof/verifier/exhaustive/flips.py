@@ -9,23 +9,22 @@ the same and what had been written is there.
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from paxoskv import PaxoskvError, connect
-from paxoskv.interpreter import module_command
 from paxoskv.node.exits import QUARANTINED
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.shim.compiled import Shim
 from paxoskv.proof.verifier.exhaustive.crash import Files, read_files, write_files as put_files
-from paxoskv.proof.verifier.exhaustive.flip import LINE_BYTES_MAX, Flip, Found, task_line
+from paxoskv.proof.verifier.exhaustive.flip import Batch, Flip, Found
 from paxoskv.proof.verifier.exhaustive.opening import Outcome
 from paxoskv.proof.verifier.run import CannotRun, agree
+from paxoskv.proof.workers import in_workers
 
 VICTIM = 1
 WRITES = 8
@@ -130,31 +129,24 @@ class FlipRun:
 
     # Flips without a node
 
-    def _flips(self) -> Iterator[Flip]:
+    def _batches(self) -> Iterator[Batch]:
+        cluster_id = self._cluster.config(VICTIM).cluster_id
         for how, files in self._left.items():
-            for name, content in sorted(files.items()):
-                yield from (Flip(how, name, offset) for offset in range(0, len(content), self._every))
+            flips = [Flip(how, name, at) for name in sorted(files) for at in range(0, len(files[name]), self._every)]
+            for at in range(0, len(flips), BATCH):
+                yield Batch(str(self._root), cluster_id, VICTIM, files, flips[at : at + BATCH])
 
     async def _flip_all(self) -> list[tuple[Flip, Outcome]]:
         """Try every flip, by as many processes as there are cores."""
-        flips = list(self._flips())
         self.tally.bytes_in_all = sum(len(content) for files in self._left.values() for content in files.values())
-        batches = iter([flips[at : at + BATCH] for at in range(0, len(flips), BATCH)])
         found: list[tuple[Flip, Outcome]] = []
-        task = task_line(self._root, self._cluster.config(VICTIM).cluster_id, VICTIM, self._left)
-
-        async def work() -> None:
-            async with _trier(task) as trier:
-                for batch in batches:
-                    for flip, answer in zip(batch, await _ask(trier, batch), strict=True):
-                        outcome = Outcome(answer.outcome)
-                        self._count(flip, outcome, answer.why)
-                        found.append((flip, outcome))
-                    self._on_progress(self.tally)
-
-        async with asyncio.TaskGroup() as group:
-            for _ in range(os.cpu_count() or 1):
-                group.create_task(work())
+        with closing(in_workers(Batch.__module__, self._batches(), list[Found], os.cpu_count() or 1)) as results:
+            for result in results:  # blocks the loop, but no node runs now
+                for flip, outcome, why in result:
+                    self._count(flip, outcome, why)
+                    found.append((flip, outcome))
+                self._on_progress(self.tally)
+                await asyncio.sleep(0)  # a signal cancels the run here
         return sorted(found, key=lambda pair: pair[0])
 
     def _count(self, flip: Flip, outcome: Outcome, why: str) -> None:
@@ -221,33 +213,3 @@ def sample_of(found: Sequence[tuple[Flip, Outcome]]) -> Iterator[tuple[Flip, Out
         if outcome.is_right:
             count = min(REAL_STARTS_PER_KIND, len(flips))
             yield from ((flips[place * len(flips) // count], outcome) for place in range(count))
-
-
-@asynccontextmanager
-async def _trier(task: bytes) -> AsyncIterator[asyncio.subprocess.Process]:
-    """A process that tries flips (`flip`); it does not outlive the block."""
-    process = await asyncio.create_subprocess_exec(
-        *module_command("paxoskv.proof.verifier.exhaustive.flip"),
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.PIPE,
-        limit=LINE_BYTES_MAX,
-    )
-    assert process.stdin is not None, "the process is started with a pipe"
-    process.stdin.write(task)
-    try:
-        yield process
-    finally:
-        with suppress(ProcessLookupError):
-            process.kill()
-        await process.wait()
-
-
-async def _ask(process: asyncio.subprocess.Process, batch: Sequence[Flip]) -> list[Found]:
-    """Have a batch tried. Raises: RuntimeError if the process is gone; its words are on standard error."""
-    assert process.stdin is not None, "the process is started with a pipe"
-    assert process.stdout is not None, "the process is started with a pipe"
-    process.stdin.write(json.dumps(batch).encode() + b"\n")
-    line = await process.stdout.readline()
-    if not line:
-        raise RuntimeError(f"a process that tries flips ended with exit code {await process.wait()}")
-    return [Found(*fields) for fields in json.loads(line)]
