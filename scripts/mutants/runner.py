@@ -117,6 +117,6 @@ def _passes(place: Workplace, finding: Finding, limits: Limits) -> bool:
 def _survives_to(place: Workplace, seed: int, limits: Limits) -> bool:
     """Whether nothing is wrong up to `seed` in the place as it is."""
     again = place.seeds_to_kill(seed, limits.seeds_s)
-    if again is not None and again.failed is not None:
+    if again.failed is not None:
         raise BrokenRun(f"without the mutant seed {again.failed} fails as well: {again.message}")
     return True

@@ -107,8 +107,8 @@ class Workplace:
             return Finding("::".join(hung[-1]), f"hung for {HANGS_S:g} s")
         raise BrokenRun(f"pytest ended with {code}:\n{output[-2000:]}")
 
-    def seeds_to_kill(self, count: int, timeout_s: float) -> Seeds | None:
-        """Live through seeds 1..count in the simulated world; None if there is none here. Raises: BrokenRun."""
+    def seeds_to_kill(self, count: int, timeout_s: float) -> Seeds:
+        """Live through seeds 1..count in the simulated world. Raises: BrokenRun."""
         code, output = self.run(["-m", "scripts.mutants.seeds", str(count)], timeout_s)
         lines = output.splitlines()
         tried = sum(line.startswith("seed ") for line in lines)
@@ -119,8 +119,6 @@ class Workplace:
             return Seeds(None, tried, "")
         if code == 1 and verdict.startswith("killed "):
             return Seeds(tried, tried, verdict.removeprefix("killed "))
-        if code == FOUND_NOTHING:
-            return None
         raise BrokenRun(f"the simulated world ended with {code}:\n{output[-2000:]}")
 
     def run(self, arguments: Sequence[str], timeout_s: float) -> tuple[int | None, str]:

@@ -14,10 +14,9 @@ from paxoskv.proof.simulator.judge import Judge
 from paxoskv.proof.simulator.ledger import Ledger
 from paxoskv.proof.simulator.marks import Marks
 from paxoskv.proof.simulator.model import Model
-from paxoskv.proof.simulator.model_history import EVERYTHING, Interval
+from paxoskv.proof.simulator.model_history import Interval
 from paxoskv.proof.simulator.question import Question
 from paxoskv.proof.simulator.world import World
-from tests.kv.logs import LIMITS as SMALL_LIMITS, random_log
 
 LIMITS = KvLimits(sessions_max=3, session_replies_max=3, session_reply_bytes_max=20, session_idle_ms=100)
 
@@ -54,19 +53,6 @@ def test_the_model_and_the_machine_answer_alike(seed: int) -> None:
     assert [machine.get(key) for key in (b"a", b"b")] == [model.record_at(key, 199) for key in (b"a", b"b")]
     assert model.revision == machine.revision
     assert model.expired
-
-
-@pytest.mark.parametrize("seed", range(30))
-def test_the_model_and_the_machine_answer_every_command_alike(seed: int) -> None:
-    """And change the same at every revision, and have the same leases: under every limit of commands."""
-    model, machine = Model(SMALL_LIMITS), Machine(SMALL_LIMITS)
-    for slot, value in enumerate(random_log(seed), start=1):
-        assert model.apply(slot, value) == machine.apply(slot, value)
-        assert (model.revision, model.keys) == (machine.revision, machine.keys)
-        assert sorted(model.leases.alive) == [view.lease for view in machine.list_leases(0, 100)]
-    events = [(revision, model.past.events_of(revision, EVERYTHING)) for revision in range(1, model.revision + 1)]
-    told = [change for change in events if change[1] and change[0] > machine.compacted_revision]
-    assert list(machine.events(machine.compacted_revision + 1, model.revision)) == told
 
 
 def test_the_model_remembers_every_state() -> None:

@@ -11,11 +11,17 @@ import pytest
 
 from paxoskv.paxos.lease import Hold, LeaderLease, LeaseTerms
 from paxoskv.paxos.replica import Replica
-from paxoskv.proof.simulator import CATALOGUE, Plan, draw, run_plan, swarm
+from paxoskv.proof.simulator import CATALOGUE, draw, run_plan, swarm
+from paxoskv.proof.simulator.plan import FaultEvent
 from paxoskv.proof.simulator.read_leases import BEYOND_BOUNDS, LeaseWatch, with_leases
 from paxoskv.proof.simulator.run import Result
 
 SEEDS = range(1, 201)
+
+
+@pytest.fixture(autouse=True)
+def shortest_usual_lives(monkeypatch):
+    monkeypatch.setattr(swarm, "SAFETY_S", (4.0,))
 
 
 def lives(kinds: tuple[str, ...]) -> Iterator[Result]:
@@ -23,7 +29,8 @@ def lives(kinds: tuple[str, ...]) -> Iterator[Result]:
     for seed in SEEDS:
         plan = draw(seed, kinds=kinds)
         leased = with_leases(replace(plan, events=()), Random(seed))
-        yield run_plan(replace(leased, events=plan.events))
+        first = FaultEvent(1.5, kinds[0], seed)  # many plans have no fault at a time when there is a leader
+        yield run_plan(replace(leased, events=(first, *plan.events)))
 
 
 def first_failure(kinds: tuple[str, ...]) -> Result:
@@ -34,8 +41,7 @@ def first_failure(kinds: tuple[str, ...]) -> Result:
 
 
 @pytest.mark.parametrize("seed", range(1, 9))
-def test_within_the_bound_every_read_is_linearizable(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(swarm, "SAFETY_S", (4.0,))
+def test_within_the_bound_every_read_is_linearizable(seed: int) -> None:
     result = run_plan(with_leases(draw(seed), Random(seed)))
     assert result.passed, result.violation
 
@@ -57,11 +63,6 @@ def test_lives_of_another_process_have_leases_too() -> None:
 
 def test_a_fault_that_is_asked_for_by_name_happens() -> None:
     assert not any(draw(seed, kinds=BEYOND_BOUNDS).settings.get("lease_reads") for seed in range(1, 101))
-
-
-def test_such_a_life_can_be_written_down() -> None:
-    plan = next(plan for plan in map(draw, SEEDS) if plan.settings.get("lease_reads"))
-    assert Plan.from_json(plan.to_json()) == plan
 
 
 @pytest.mark.long

@@ -21,13 +21,6 @@ def named(*voters: int) -> list[tuple[int, int, str, str]]:
     return [(node, VOTER, "a:1", "") for node in voters]
 
 
-@pytest.mark.parametrize("seed", [3, 6])
-def test_a_life_with_changes_passes(seed: int) -> None:
-    result = run_plan(draw(seed, kinds=(MEMBERS,)))
-    assert result.passed, result.violation
-    assert result.marks["members changed"] > 1
-
-
 def test_a_share_of_all_seeds_has_each_kind_of_changes() -> None:
     plans = [draw(seed) for seed in range(1, 301)]
     for kind in MADE:
@@ -37,6 +30,7 @@ def test_a_share_of_all_seeds_has_each_kind_of_changes() -> None:
 @pytest.mark.parametrize(
     ("kind", "marks"),
     [
+        (MEMBERS, {"members changed", "leads on among others", "promises of other members awaited"}),
         (
             RIVALS,
             {

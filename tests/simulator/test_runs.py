@@ -3,26 +3,23 @@
 from __future__ import annotations
 
 import os
+import re
 import sqlite3
 import subprocess
 import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds, swarm
+from paxoskv import paxos
+from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds
 
 HASHES = """
 from paxoskv.proof.simulator import run_seed, swarm
 swarm.SAFETY_S = (1.0,)
 print([run_seed(seed).trace_hash for seed in (3, 4, 5)])
 """
-
-
-@pytest.fixture
-def short_lives(monkeypatch: pytest.MonkeyPatch) -> None:
-    """For what has nothing to do with how much happens in a life."""
-    monkeypatch.setattr(swarm, "SAFETY_S", (1.0,))
 
 
 def test_nothing_is_broken_by_any_fault_and_faults_happen() -> None:
@@ -35,6 +32,7 @@ def test_nothing_is_broken_by_any_fault_and_faults_happen() -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 3, 4])
+@pytest.mark.usefixtures("short_lives")
 def test_without_faults_nothing_is_lost_or_unknown(seed: int) -> None:
     result = run_seed(seed, kinds=())
     assert result.passed, result.violation
@@ -43,8 +41,8 @@ def test_without_faults_nothing_is_lost_or_unknown(seed: int) -> None:
 
 
 @pytest.mark.usefixtures("short_lives")
-def test_a_seed_always_lives_the_same_life() -> None:
-    first, second = run_seed(11), run_seed(11)
+def test_a_seed_always_lives_the_same_life_also_from_a_file() -> None:
+    first, second = run_seed(11), run_plan(Plan.from_json(draw(11).to_json()))
     assert first.trace_hash == second.trace_hash
     assert (first.events, first.messages, first.marks) == (second.events, second.messages, second.marks)
     assert first.trace_hash != run_seed(12).trace_hash
@@ -110,14 +108,19 @@ def test_faults_made_for_elections_bring_what_is_rare(kind: str, marks: set[str]
     raise AssertionError(f"never seen: {marks - seen}")
 
 
-@pytest.mark.usefixtures("short_lives")
-def test_a_plan_survives_being_written_down() -> None:
-    plan = draw(5)
-    assert Plan.from_json(plan.to_json()) == plan
-    assert run_plan(Plan.from_json(plan.to_json())).trace_hash == run_seed(5).trace_hash
-
-
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"format": 1}', '{"format": 99, "events": []}'])
 def test_what_is_no_plan_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r".+"):
         Plan.from_json(text)
+
+
+def test_the_story_shows_the_notes_of_the_cores(short_lives):
+    lines = []
+    assert run_seed(1, kinds=(), story=lambda now, line: lines.append(line)).marks["late consent"]
+    assert any("late consent; of node" in line for line in lines)
+
+
+def test_every_note_of_the_core_is_a_mark():
+    """Otherwise the first run that meets the note would fail, however rare that is."""
+    sources = "".join(path.read_text() for path in Path(paxos.__file__).parent.glob("*.py"))
+    assert set() < set(re.findall(r'out\.note\(\s*"([^"]+)"', sources)) <= MARKS.keys()

@@ -47,9 +47,9 @@ def without_saving_votes(patch: pytest.MonkeyPatch) -> None:
 def without_waiting_for_the_disk(patch: pytest.MonkeyPatch) -> None:
     carry_out = Engine._carry_out
 
-    def hasty(self: Engine, out: Any) -> None:
+    def hasty(self: Engine, out: Any, *more: Any, **options: Any) -> None:
         out.send_now, out.send_synced = [*out.send_now, *out.send_synced], []
-        carry_out(self, out)
+        carry_out(self, out, *more, **options)
 
     patch.setattr(Engine, "_carry_out", hasty)
 
@@ -136,21 +136,12 @@ def test_a_broken_rule_is_seen(name: str, monkeypatch: pytest.MonkeyPatch) -> No
     assert first_failure(bug.kinds).rule in bug.rules
 
 
-def test_a_plan_that_no_configuration_allows_is_no_smaller_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A short election timeout allows short heartbeats only: neither can be left out without the other."""
-    without_saving_votes(monkeypatch)
-    plan = draw(2, kinds=())
-    plan = replace(plan, settings={"election_timeout_s": 0.2, "heartbeat_s": 0.05, "election_jitter_s": 0.1})
-    shrinker = Shrinker(plan, run_plan(plan), runs_max=20)
-    smallest = shrinker.shrink()
-    assert shrinker.result.rule == "I2"
-    assert run_plan(smallest).rule == "I2"
-
-
 def test_a_failing_plan_shrinks_to_what_it_needs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Votes that are not saved need no fault at all to be seen."""
     without_saving_votes(monkeypatch)
     plan = draw(2, kinds=("kill", "pause"))
+    # The shrinker has to skip the invalid plan that keeps this heartbeat and drops the long timeout.
+    plan = replace(plan, knobs={}, programs=1, settings={"election_timeout_s": 0.8, "heartbeat_s": 0.2, "window": 2})
     assert plan.events
     shrinker = Shrinker(plan, run_plan(plan), runs_max=60)
     smallest = shrinker.shrink()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -108,6 +109,9 @@ def test_the_text_of_a_failure_says_what_is_wrong() -> None:
     assert "ok   0 acknowledged writes lost" in text  # the key was read as 1.2 in the end
     assert "surprise: node 2 said" in text
     assert "the history is not linearizable" in text
+    text = text_of(seen, replace(judge_run(seen), lost_writes=("key: gone",)), figures_of(seen), HISTORY, PAGE)
+    assert "BAD  1 acknowledged writes lost" in text
+    assert "lost: key: gone" in text
 
 
 def test_the_page_shows_every_fault_and_every_node() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import json
 import os
 import shutil
@@ -11,19 +10,18 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
 import pytest
 
-from paxoskv import Client, PutResult, connect
+from paxoskv import PutResult, connect
 from paxoskv.cli import verify
 from paxoskv.cli.app import run as run_command
 from paxoskv.proof.checker import judge, read_history
 from paxoskv.proof.verifier.faults import FAULTS
 from paxoskv.proof.verifier.run import CannotRun, Options, Run
-from paxoskv.proof.verifier.verdict import judge_run
 from tests.support import processes_with
 
 pytestmark = pytest.mark.cluster
@@ -87,33 +85,16 @@ class Liar:
         return PutResult(seen.revision, seen.slot, seen.ballot)
 
 
-async def test_a_cluster_that_lies_is_found_out(tmp_path: Path) -> None:
-    """Acknowledged and not written: the judge has to see it, else no verdict of it is worth anything."""
-    options = Options(tmp_path, 3, 3.0, 4, SEED, [FAULTS["delay"]], {})
-
-    def lying(endpoints: Any, timeout_s: float) -> Client:
-        liar: Any = Liar(endpoints, timeout_s)
-        return liar  # type: ignore[no-any-return]
-
-    evidence = await Run(options, io.StringIO(), lying).evidence()
-    verdict = judge_run(evidence)
-    assert verdict.linearizable is False
-    assert not verdict.passed
-
-
-def test_a_run_that_failed_says_so_and_keeps_everything(
-    call: Call, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The evidence is sound; the judge is made to find a lost write in it."""
-    monkeypatch.setattr(
-        "paxoskv.cli.verify.judge_run", lambda evidence: replace(judge_run(evidence), lost_writes=("key: gone",))
-    )
+def test_a_cluster_that_lies_fails_the_run_and_everything_is_kept(call, tmp_path, monkeypatch):
+    """Puts are acknowledged and not written. A verdict is worthless unless the judge sees that."""
+    monkeypatch.setattr(verify, "Run", partial(Run, make_client=Liar))
     directory = tmp_path / "kept"
-    code, out, _ = call("--seconds", "1", "--clients", "1", "--faults", "delay", "--dir", str(directory))
+    code, out, _ = call(
+        "--seconds", "3", "--clients", "4", "--faults", "delay", "--seed", str(SEED), "--dir", str(directory)
+    )
     assert code == 1
     assert out.startswith("verify: FAILED")
-    assert "BAD  1 acknowledged writes lost" in out
-    assert "lost: key: gone" in out
+    assert "the history is not linearizable" in (directory / "report.html").read_text()
     assert {"report.html", "history.jsonl", "node1", "node1.log", "node1.toml"} <= set(os.listdir(directory))
 
 
