@@ -12,10 +12,11 @@ import pytest
 
 SOURCES = Path(__file__).parents[1] / "paxoskv"
 
-JUDGING = {"checker", "report"}
+JUDGING = {"checker", "report", "workers"}
 MAY_IMPORT = {
     "textfiles": set(),
     "report": set(),
+    "workers": {"garbage", "interpreter"},
     "checker": {"report", "textfiles"},  # nothing else: a judge that shares code with the accused is none
     "untrusted": set(),  # how to read what others send: as pure as the core, and below everybody who does
     "packing": set(),  # how everything is encoded, by all of them alike
@@ -35,7 +36,7 @@ MAY_IMPORT = {
     "sync": {"client", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"},
     "web": {"etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "storage", "untrusted"},
-    "simulator": JUDGING | {"garbage", "interpreter", "client", "errors", "node", "net", "storage", "kv", "paxos"},
+    "simulator": JUDGING | {"client", "errors", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
     "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "storage", "kv"},
     "verifier": JUDGING
