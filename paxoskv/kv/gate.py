@@ -10,7 +10,6 @@ Members may be of different versions. What not all of them know waits on the lea
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import reduce
@@ -239,7 +238,11 @@ def _complaint(encoded: bytes, error: Exception) -> str:
     if isinstance(error.__cause__, BadCommand):
         return str(error.__cause__)
     problem, _, path = str(error).partition(" - at `$")
-    places, kinds, what = [int(place) for place in re.findall(r"\d+", path)], COMMANDS, "command"
+    places, kinds, what = (
+        [int(place) for place in path.strip("[]`").split("][") if place.isdigit()],
+        COMMANDS,
+        "command",
+    )
     with suppress(ValueError, TypeError, LookupError):  # so malformed that no field has a name
         part = unpack(encoded, ITEMS_MAX)
         while places != [0]:

@@ -6,8 +6,7 @@ So it can be tried what becomes of members that do not know an operation yet (P3
 this has it; to import this module changes nothing.
 """
 
-from __future__ import annotations
-
+# Annotations are evaluated at once: when the decoder reads them, another module is `__main__`.
 import runpy
 from typing import Final
 
