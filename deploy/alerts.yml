@@ -1,5 +1,5 @@
-# Alarms for Prometheus: name this file under rule_files. The job that scrapes the nodes of a cluster is called paxoskv.
-# A node listens for it on loopback only, unless listen_http says otherwise: listen_http = "10.0.0.1:7501".
+# Prometheus alerting rules. List this file under rule_files, and name the scrape job paxoskv.
+# By default a node serves metrics only on loopback. To change that, set for example listen_http = "10.0.0.1:7501".
 #
 #   scrape_configs:
 #     - job_name: paxoskv
@@ -7,8 +7,7 @@
 #       tls_config: {ca_file: /etc/prometheus/paxoskv-ca.pem}
 #       static_configs: [{targets: ["10.0.0.1:7501", "10.0.0.2:7502", "10.0.0.3:7503"]}]
 #
-# ca_file is the authority of the nodes, ca.pem; no certificate is needed. Nodes without TLS are scraped without the lines
-# scheme and tls_config.
+# ca_file is the nodes' ca.pem. No client certificate is needed. For nodes without TLS, omit scheme and tls_config.
 
 groups:
   - name: paxoskv

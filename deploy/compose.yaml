@@ -1,15 +1,15 @@
-# Three nodes on one machine, to try paxoskv in containers. It protects from no broken machine: they share this one.
+# Three nodes on one machine, to try paxoskv in containers. This setup does not survive the loss of that machine.
 #
 #   podman build -t localhost/paxoskv -f deploy/Containerfile .
 #   PAXOSKV_BOOTSTRAP=true podman compose -f deploy/compose.yaml up -d      the first time
-#   podman compose -f deploy/compose.yaml up -d                             every other time
+#   podman compose -f deploy/compose.yaml up -d                             afterward
 #   paxoskv put greeting hello                                              from the host
 #
-# The nodes speak plain text among themselves, in a network of their own, and are reached from this machine alone. One
-# whose volume was lost comes back by itself, as a new member with a new number.
+# The nodes communicate without TLS on a private network, and are reachable only from this machine. A node that loses
+# its volume rejoins automatically, as a new member with a new number.
 
 x-node: &node
-  image: localhost/paxoskv    # never looked for in a public registry
+  image: localhost/paxoskv    # never pulled from a public registry
   pull_policy: never
   restart: on-failure
   stop_grace_period: 30s

@@ -1,25 +1,25 @@
-# Three nodes on three machines of Kubernetes, with TLS. Inside the namespace clients connect to paxoskv-0.paxoskv:7300.
+# Three nodes with TLS on three Kubernetes machines. Clients in the same namespace connect to paxoskv-0.paxoskv:7300.
 #
-# The image, from a checkout; then bring it to the machines, or to your registry and name that below:
+# Build the image from a checkout. Copy it to the machines, or push it to your registry and change the name below:
 #   podman build -t localhost/paxoskv -f deploy/Containerfile .
 #
-# Certificates, made where only you can read them; ca.key stays there. One serves for all nodes:
+# Create the certificates in a private directory, and keep ca.key there. All nodes share one certificate:
 #   paxoskv certs init --name paxoskv
 #   paxoskv certs node any --host paxoskv-0.paxoskv --host paxoskv-1.paxoskv --host paxoskv-2.paxoskv
 #   paxoskv certs client admin
 #   kubectl create secret generic paxoskv-certs \
 #     --from-file=certs/ca.pem --from-file=certs/node-any.pem --from-file=certs/node-any.key
 #
-# The first start, once in the life of the cluster:
+# Bootstrap the cluster, once only:
 #   kubectl create configmap paxoskv-founding --from-literal=PAXOSKV_BOOTSTRAP=true
 #   kubectl apply -f kubernetes.yaml && kubectl rollout status statefulset/paxoskv
 #   kubectl delete configmap paxoskv-founding
-# Do not keep it: nodes whose volumes were lost would found a second cluster instead of coming back to this one.
+# Be sure to delete the config map. Otherwise nodes that lose their volumes create a second cluster instead of rejoining.
 #
-# A lost volume heals by itself: the node comes back with an empty one, as a new member with a new number, as long as a
-# majority of the others lives. To give a node a new volume on purpose, one node at a time:
+# A node that loses its volume rejoins automatically as a new member with a new number, provided that a majority is
+# still running. To replace a volume on purpose, one node at a time:
 #   kubectl delete pvc/data-paxoskv-1 pod/paxoskv-1
-# Do the same if a volume appears again whose node was replaced meanwhile: the log of the pod says that it was removed.
+# Do the same if an old volume reappears after its node was replaced. The pod then logs that it was removed.
 
 apiVersion: v1
 kind: Service
@@ -51,9 +51,9 @@ metadata:
   name: paxoskv
 spec:
   serviceName: paxoskv
-  # The number of nodes is that of the list in PAXOSKV_CLUSTER: more replicas are no members.
+  # This must match PAXOSKV_CLUSTER. Additional replicas do not become members.
   replicas: 3
-  # All at once: a single node is not ready before another one answers.
+  # Start all pods at once, because no node is ready without a quorum.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: paxoskv}
@@ -73,7 +73,7 @@ spec:
                 matchLabels: {app: paxoskv}
       containers:
         - name: node
-          # "localhost" is never looked for in a public registry.
+          # The prefix "localhost" prevents pulling from a public registry.
           image: localhost/paxoskv:latest
           imagePullPolicy: IfNotPresent
           command: [sh, -c]
@@ -96,7 +96,7 @@ spec:
             - {name: client, containerPort: 7300}
             - {name: peer, containerPort: 7400}
             - {name: http, containerPort: 7500}
-          # A node may load its state for a while, or wait until the others take it in, and is alive all the time.
+          # /livez also succeeds while a node loads its state or waits to join.
           livenessProbe:
             httpGet: {path: /livez, port: http, scheme: HTTPS}
             periodSeconds: 10

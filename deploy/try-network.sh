@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
-# Tries a deployment as it is meant to be, on one Linux machine: three nodes in network namespaces of their own, with
-# certificates between them and for clients, and with users. Then the leader's cable is pulled, a node dies and is
-# replaced, and a backup becomes a new cluster.
+# Tests a production-like deployment on one Linux machine: three nodes in separate network namespaces, with TLS and
+# users. It then disconnects the leader, replaces a dead node, and restores a backup into a new cluster.
 #
 #   sudo env "PATH=$PATH" deploy/try-network.sh          paxoskv has to be installed with its extra "certs"
 #
-# It needs root, for the namespaces. Everything is in a directory for temporary files and in namespaces that it makes
-# itself, and goes at the end; the network of the machine is not touched.
+# It needs root to create the namespaces. It uses only those and a temporary directory, and removes them at the end.
+# It does not change the machine's own network.
 set -euo pipefail
 
 fail() { echo "try-network: $1" >&2; exit "${2:-2}"; }
@@ -40,13 +39,13 @@ namespace() {
     ip -n "$1" link set lo up
 }
 
-# A switch in the middle, where clients are too, and a cable to each node.
+# A bridge in the clients' namespace, with a link to each node.
 namespace "$hub"
 ip -n "$hub" link add switch type bridge
 ip -n "$hub" address add 10.77.0.254/24 dev switch
 ip -n "$hub" link set switch up
 cluster="" endpoints=""
-for node in 1 2 3 4; do  # the fourth takes the place of one that dies
+for node in 1 2 3 4; do  # the fourth replaces one that dies
     namespace "$name-$node"
     ip -n "$hub" link add "port$node" type veth peer name eth0 netns "$name-$node"
     ip -n "$hub" link set "port$node" master switch up

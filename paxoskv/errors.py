@@ -1,19 +1,19 @@
-"""What can go wrong for a caller, typed by what the caller must do about it.
+"""The client's exceptions, classified by how the caller should react.
 
     BadRequest       the request is wrong: correct it; trying again will not help
     TooLarge         the same, because a limit is exceeded
-    Unavailable      surely not applied: try again later
+    Unavailable      not applied: try again later
     DiskFull         the same, because a node that should lead has no space left: make room there
-    NoAnswer         the same, found when a time limit of yours was over: it is a TimeoutError, too
-    Overloaded       surely not applied: try again after `retry_after_s`
-    OutcomeUnknown   perhaps applied: find out by reading before the next step
-    Refused          what the store holds does not allow it, and nothing was applied: look at the kind
-    Compacted        the history does not reach back so far: begin anew from the present
-    LeaseLost        what was held under a lease is held no more: stop what relied on it
+    NoAnswer         the same, because no node answered during a timed wait; also a TimeoutError
+    Overloaded       not applied: try again after `retry_after_s`
+    OutcomeUnknown   possibly applied: read the keys before you continue
+    Refused          not applied, because the current state does not allow it: see the subclass
+    Compacted        that part of the history was discarded: start from the current revision
+    LeaseLost        a lease or lock is no longer held: stop the work that depends on it
     GuardFailed      the same, found by the store when it refused a guarded write
-    NotHeld          the same, since it was not got yet, or was given back: a RuntimeError, too
-    ProtocolMismatch what listens at the endpoint is no node of ours: correct the endpoint
-    TlsError         the same, because no secure connection came about: look at the kind, and correct certificates
+    NotHeld          the same, because it was never acquired or was released; also a RuntimeError
+    ProtocolMismatch the endpoint is not a node of this cluster: correct the endpoint
+    TlsError         the same, because the TLS handshake failed: see the subclass, and correct the certificates
     LoginFailed      no user has this name and password: correct them, or log in again
     WrongLoop        the client belongs to another event loop: use `paxoskv.sync`, or connect in this one
     InternalError    a bug in paxoskv: report it
@@ -31,10 +31,9 @@ class PaxoskvError(Exception):
     """Base of all errors below."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Arrive in another process as it was, whatever the constructor asks for.
+        """Pickle the error without calling its constructor.
 
-        By default Python would call that again with the message alone, and where this fails a process pool waits for
-        its result for ever.
+        By default, unpickling calls the constructor with only the message. If that fails, a process pool hangs.
         """
         return type(self).__new__, (type(self), *self.args), self.__dict__
 
@@ -48,7 +47,7 @@ class TooLarge(BadRequest):
 
 
 class Unavailable(PaxoskvError):
-    """No node could serve the request in time: no leader, no quorum, or no node reachable. Surely not applied."""
+    """No node could serve the request in time: no leader, no quorum, or no node reachable. Nothing was applied."""
 
 
 class DiskFull(Unavailable):
@@ -56,16 +55,16 @@ class DiskFull(Unavailable):
 
 
 class NoAnswer(Unavailable, TimeoutError):
-    """Nobody could say until the end of a time limit whether it was our turn: no node answered, or none had a quorum.
+    """A timed wait, such as for a lock, ended because no node answered or had a quorum.
 
-    A TimeoutError that is no NoAnswer says that others were there before us for so long.
+    Any other TimeoutError from such a wait means that other clients were ahead in the queue.
     """
 
 
 class Overloaded(PaxoskvError):
-    """The cluster had too much to do for as long as the caller was ready to wait. Surely not applied.
+    """The cluster stayed overloaded until the timeout. Nothing was applied.
 
-    retry_after_s: the node's advice, in seconds.
+    retry_after_s: the delay that the node recommends, in seconds.
     """
 
     def __init__(self, message: str, retry_after_s: float) -> None:
@@ -74,7 +73,7 @@ class Overloaded(PaxoskvError):
 
 
 class OutcomeUnknown(PaxoskvError):
-    """The write left for a node and no final answer came: it was applied once, or never was, or it still will be.
+    """The write was sent but got no final reply. It may have been applied, or may still be.
 
     The client has retried under the same session and sequence number until the deadline, so it is applied at most
     once (P25). Calling the method again would be a new write.
@@ -82,14 +81,14 @@ class OutcomeUnknown(PaxoskvError):
 
 
 class SessionExpired(OutcomeUnknown):
-    """The same, because the client was silent for so long that the store forgot its session meanwhile (P25)."""
+    """The outcome is unknown because the client was idle so long that its session expired (P25)."""
 
 
 class Refused(PaxoskvError):
-    """The request is well-formed, but what the store holds does not allow it; nothing was applied.
+    """The request is valid, but the current state does not allow it. Nothing was applied.
 
-    operation: in a transaction the one that was refused, counted from 0 in the order of execution, nested ones and
-    what contains them included; -1 if it was the compares. None outside a transaction.
+    operation: the index of the refused operation in a transaction, in execution order from 0. Nested transactions and
+    their operations both count. It is -1 for the comparisons, and None outside a transaction.
     """
 
     def __init__(self, message: str, operation: int | None = None) -> None:
@@ -98,7 +97,7 @@ class Refused(PaxoskvError):
 
 
 class LeaseNotFound(Refused):
-    """There is no such lease: it expired, was revoked, or never was. Grant another one."""
+    """The lease expired, was revoked, or never existed. Grant another one."""
 
 
 class LeaseExists(Refused):
@@ -110,19 +109,19 @@ class TooManyLeases(Refused):
 
 
 class TooManyLeaseKeys(Refused):
-    """The lease holds as many keys as one may: attach further ones to another lease."""
+    """The lease has the maximum number of keys. Attach further keys to another lease."""
 
 
 class NotANumber(Refused):
-    """The value to be incremented is not the decimal text of a signed number of 64 bits."""
+    """The value to increment is not a signed 64-bit integer in decimal."""
 
 
 class NumberOverflow(Refused):
-    """The sum does not fit in a signed number of 64 bits."""
+    """The sum does not fit in a signed 64-bit integer."""
 
 
 class PermissionDenied(Refused):
-    """No role of the user allows that, or nobody has logged in. An administrator can allow it."""
+    """None of the user's roles allows the request, or the client has not logged in."""
 
 
 class FutureRevision(Refused):
@@ -130,7 +129,7 @@ class FutureRevision(Refused):
 
 
 class Compacted(PaxoskvError):
-    """The history of the store does not reach back so far.
+    """The requested revision is no longer in the history.
 
     revision: the oldest one that can still be read; a watch may begin after it.
     """
@@ -141,7 +140,7 @@ class Compacted(PaxoskvError):
 
 
 class LeaseLost(PaxoskvError):
-    """A lease ran out, or may have: what was held under it, a lock for instance, may be somebody else's by now."""
+    """A lease has expired or may have. Another client may now hold the lock or other resource that it protected."""
 
 
 class GuardFailed(LeaseLost):
@@ -149,7 +148,7 @@ class GuardFailed(LeaseLost):
 
 
 class NotHeld(LeaseLost, RuntimeError):
-    """It is not held: it was never acquired, somebody else is still before us, or it was released."""
+    """The lock is not held: it was never acquired, is still being waited for, or was released."""
 
 
 class ProtocolMismatch(PaxoskvError):
@@ -157,40 +156,40 @@ class ProtocolMismatch(PaxoskvError):
 
 
 class TlsError(ProtocolMismatch):
-    """No secure connection came about, and nothing was sent."""
+    """The TLS handshake failed, and no request was sent."""
 
 
 class LoginFailed(PaxoskvError):
-    """The nodes know no such user, or the password is another one, or a token has ended."""
+    """The user is unknown, the password is wrong, or the token has expired."""
 
 
 class TlsRequired(TlsError):
-    """The node speaks TLS only, and the client was not told to: connect with `ssl`."""
+    """The node requires TLS. Connect with `ssl`."""
 
 
 class TlsNotOffered(TlsError):
-    """The node speaks plain text, and the client was told to use TLS."""
+    """The client is configured for TLS, but the node is not."""
 
 
 class CertificateExpired(TlsError):
-    """The node's certificate has ended, or has not begun; or the clock of this machine is wrong."""
+    """The node's certificate has expired or is not valid yet, or this machine's clock is wrong."""
 
 
 class UnknownAuthority(TlsError):
-    """The node's certificate comes from an authority that the client was not told to believe."""
+    """The node's certificate was issued by a CA that the client does not trust."""
 
 
 class WrongHostName(TlsError):
-    """The node's certificate is for other names and addresses than the endpoint's."""
+    """The node's certificate does not list the endpoint's host."""
 
 
 class CertificateRefused(TlsError):
-    """The node does not accept the client's certificate, or misses one."""
+    """The client's certificate is missing, or the node does not accept it."""
 
 
 class WrongLoop(PaxoskvError, RuntimeError):
-    """A client was used in another event loop than the one it was entered in; nothing was sent."""
+    """The client was used outside the event loop that opened it. Nothing was sent."""
 
 
 class InternalError(PaxoskvError):
-    """A node answered what a correct client and a correct node never make together: a bug, please report it."""
+    """A node sent a reply that should be impossible. This is a bug; please report it."""

@@ -20,7 +20,7 @@ def _plain(value: object) -> object:
     for kind in _PLAIN:
         if isinstance(value, kind):
             return kind(value)
-    raise TypeError(f"{type(value).__name__} is no data that can be encoded")
+    raise TypeError(f"{type(value).__name__} cannot be encoded")
 
 
 pack: Final[Callable[[Any], bytes]] = Encoder(enc_hook=_plain).encode

@@ -1,8 +1,8 @@
-"""Text files as people save them: with a byte-order mark, in UTF-16, with the line ends of any system.
+"""Converts text files to UTF-8, whatever their byte-order mark, Unicode encoding or line endings.
 
-What the product reads as text comes through here and leaves as UTF-8 without a mark. A file says by its mark how it is
-encoded, or by the zero bytes that only UTF-16 and UTF-32 have among its first four; all else has to be UTF-8. Code
-pages leave no trace, so a file in one is refused: a guess would change the text in silence.
+All text input passes through here. The encoding is detected from the byte-order mark, or from the zero bytes that only
+UTF-16 and UTF-32 have among the first four. Anything else must be UTF-8. Legacy code pages cannot be detected and are
+rejected, because a wrong guess would silently change the text.
 """
 
 from __future__ import annotations
@@ -68,15 +68,15 @@ def check_quotes(word: str) -> None:
     """Refuse a word outside quotes that begins with a typographic one. Raises: ValueError."""
     if word and word[0] in TYPOGRAPHIC_QUOTES:
         raise ValueError(
-            f'{word:.60} begins with a typographic quote, which quotes nothing: write " instead of {word[0]}, or put '
-            'the word in "" if this belongs to it'
+            f'{word:.60} begins with a typographic quote: write " instead of {word[0]}, or put the word in "" if'
+            " the character is part of it"
         )
 
 
 def quotes_hint(text: str) -> str:
     """Return what to add when `text` cannot be parsed and holds typographic quotes; else nothing."""
     found = next((char for char in text if char in TYPOGRAPHIC_QUOTES), None)
-    return "" if found is None else f'; it has typographic quotes ({found}), which quote nothing: write " for them'
+    return "" if found is None else f'; it has typographic quotes ({found}): replace them with "'
 
 
 def _decoded(data: bytes, encoding: str) -> str:
@@ -84,7 +84,10 @@ def _decoded(data: bytes, encoding: str) -> str:
         return data.decode(encoding)
     except UnicodeDecodeError as error:
         line = data[: error.start].decode(encoding, errors="replace").count("\n") + 1
-        problem = f"the file begins as {encoding.upper()}, and this is none ({error.reason}): is it cut off or damaged?"
+        problem = (
+            f"the file starts as {encoding.upper()} but is invalid here ({error.reason}): it may be truncated or"
+            " damaged"
+        )
         raise NotText(problem, line) from None
 
 
@@ -96,5 +99,5 @@ def _check(text: bytes, line: int = 1) -> None:
         byte = text[error.start : error.start + 1]
         meant = byte.decode("cp1252", errors="ignore")
         guess = f" ({meant!r} in Windows-1252)" if meant else ""
-        problem = f"the byte 0x{byte.hex()}{guess} is no UTF-8: save the file as UTF-8"
+        problem = f"the byte 0x{byte.hex()}{guess} is not valid UTF-8: save the file as UTF-8"
         raise NotText(problem, line + text.count(b"\n", 0, error.start)) from None

@@ -82,7 +82,7 @@ def _complaint(error: Exception) -> str:
     if isinstance(error, msgpack.exceptions.StackError | RecursionError):
         return _TOO_DEEP
     if isinstance(error, msgpack.exceptions.OutOfData):
-        return "it ends before all that its headers claim"
+        return "it is shorter than its headers claim"
     return str(error)
 
 

@@ -45,5 +45,5 @@ def test_a_value_of_a_kind_of_its_own_is_what_it_stands_for(value: object) -> No
 
 
 def test_what_is_no_data_is_refused() -> None:
-    with pytest.raises(TypeError, match="object is no data"):
+    with pytest.raises(TypeError, match="object cannot be encoded"):
         pack([object()])

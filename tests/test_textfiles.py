@@ -34,9 +34,12 @@ def test_lines_of_an_old_mac_are_lines() -> None:
 @pytest.mark.parametrize(
     ("data", "complaint"),
     [
-        (b"a\nb\nput k \x93x\x94\n", "line 3: the byte 0x93 ('“' in Windows-1252) is no UTF-8: save the file as UTF-8"),
-        (b"a\n\x81\n", "line 2: the byte 0x81 is no UTF-8: save the file as UTF-8"),
-        ("a\nb\n".encode("utf-16") + b"x", "line 3: the file begins as UTF-16, and this is none (truncated data)"),
+        (
+            b"a\nb\nput k \x93x\x94\n",
+            "line 3: the byte 0x93 ('“' in Windows-1252) is not valid UTF-8: save the file as UTF-8",
+        ),
+        (b"a\n\x81\n", "line 2: the byte 0x81 is not valid UTF-8: save the file as UTF-8"),
+        ("a\nb\n".encode("utf-16") + b"x", "line 3: the file starts as UTF-16 but is invalid here (truncated data)"),
     ],
 )
 def test_what_is_no_text_is_named_with_its_line(data: bytes, complaint: str) -> None:

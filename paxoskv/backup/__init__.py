@@ -1,13 +1,13 @@
-"""Backups: the whole state of a cluster in one SQLite file, and new clusters from it.
+"""Backups: a cluster's whole state in one SQLite file, and restoring a cluster from it.
 
     keys      key, value, created, modified, version, lease; `readable` shows the same as text
     leases    lease, ttl_ms, remaining_ms
     facts     where it comes from, how far it reaches, digests, users and roles (`rights`); each with its meaning
     last line a checksum of every byte before it
 
-A backup is written from what a node sends, piece by piece (`draft`), and has its name only when it is whole, verified
-and durable. Whoever reads one (`reader`) takes nothing in it on trust. `schema` has the tables, `seal` the last line.
-`founding` makes a new cluster of one.
+`draft` writes a backup from the pieces that a node sends, and names the file only when it is complete, verified and
+durable. `reader` reads and validates one. `schema` defines the tables, and `seal` the checksum line. `founding` creates
+a new cluster from a backup.
 
-Sessions of clients are not in it: a cluster that is made of a backup must not answer for what happened after it.
+Client sessions are not included, because a restored cluster cannot know the outcome of later writes.
 """

@@ -1,4 +1,4 @@
-"""Writes a backup: whole, verified and durable under its name, or not at all."""
+"""Writes a backup. The file gets its final name only when it is complete, verified and synced."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from paxoskv.storage.pieces import PiecesDamaged, Unframer
 SUFFIX = ".part"
 
 LARGE_BYTES_MAX = 1 << 30
-"""Of a piece that a node of an older version sends, which put all replies that one client had not confirmed in one."""
+"""Size limit for a piece from an older node, which sends all of a client's cached replies in one piece."""
 
 _BEGIN = (
     "PRAGMA locking_mode = EXCLUSIVE",
@@ -66,9 +66,9 @@ class Draft:
         self._connection: sqlite3.Connection | None = None
 
     def begin(self) -> None:
-        """Make the file. What a process that was killed has left of another one goes.
+        """Create the file, replacing any draft that a killed process left.
 
-        Raises: FileExistsError, also if another process is at it; OSError.
+        Raises: FileExistsError, also if another process is writing it; OSError.
         """
         self._check_name()
         self._lock = _locked(self._draft)
@@ -77,7 +77,7 @@ class Draft:
                 connection.execute(statement)
 
     def give_up(self) -> None:
-        """Have whatever goes on, in its thread, end soon; from any thread."""
+        """Ask the running call to stop soon. This may be called from any thread."""
         self._is_given_up = True
 
     def take(self, data: bytes) -> None:
@@ -153,9 +153,9 @@ class Draft:
     def _check_name(self) -> None:
         """Raises: OSError, if nothing may be written there."""
         if self._path.is_dir():
-            raise IsADirectoryError(EISDIR, "it is a directory: name a file in it", str(self._path))
+            raise IsADirectoryError(EISDIR, "it is a directory: give a file name", str(self._path))
         if self._path.exists() and not (self._overwrite and self._path.is_file()):
-            raise FileExistsError(EEXIST, "there is a file of that name", str(self._path))
+            raise FileExistsError(EEXIST, "the file already exists", str(self._path))
 
     def _add(self, table: str, rows: Sequence[tuple[Any, ...]]) -> None:
         with self._writing() as connection:
@@ -205,7 +205,7 @@ class Draft:
 
 @contextmanager
 def _understood() -> Iterator[None]:
-    """Take whatever is wrong with a state for what it is."""
+    """Translate decoding errors into StateDamaged."""
     try:
         with translated():
             yield

@@ -1,9 +1,9 @@
-"""Makes the founders of a new cluster from a backup: what each of them finds in its directory at its first start.
+"""Creates the data directories of a new cluster from a backup.
 
-The new cluster has an identity of its own, so no member and no client of the old one fits (P34). Nothing that anybody
-may have seen after the backup is used again: revisions, and the numbers of leases and sessions, go on GAP above those
-in the backup, so a fencing token still only grows (P27, P28). No session is taken over: a write that is repeated from
-before finds none, and is told that its outcome is unknown (P25). Leases go on with the time that they had left.
+The new cluster has its own identity, so it refuses members and clients of the old one (P34). Revisions, lease numbers
+and session numbers continue GAP above those in the backup. No number issued after the backup is reused, and fencing
+tokens keep increasing (P27, P28). Sessions are not restored, so the retry of an earlier write gets an unknown outcome
+(P25). Leases keep their remaining time.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ async def _pieces(backup: Backup, limits: KvLimits, rights: Rights, cluster: str
     digests = backup.contents, backup.leases_digest
     head: dict[str, Any] = {"cluster": cluster}
     head |= founding_head(limits, facts.slot, facts.log_time_ms, counted, *digests, rights)
-    # an older version would keep for ever what expires, and lock users out
+    # An older version would never expire these keys, and would lock users out.
     used = {EXPIRING: backup.has_expiring, ETCD: backup.has_newer_leases}
     head["features"] = sorted(features(rights).union(filter(used.get, used)))
     small = [(LEASES, backup.held_leases()), (RIGHTS, rights.held())]
@@ -85,7 +85,9 @@ def whole_or_nothing(directory: Path, command: str) -> Iterator[None]:
     if existed:
         check_finished(directory)
         if (found := next(directory.iterdir(), None)) is not None:
-            raise NotEmpty(f"{directory} is not empty: there is {found.name}. Name another directory, or remove it")
+            raise NotEmpty(
+                f"{directory} is not empty: it contains {found.name}. Choose another directory, or remove this one"
+            )
     make_directory(directory)
     try:
         mark_unfinished(directory, command)

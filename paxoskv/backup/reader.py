@@ -1,4 +1,4 @@
-"""Reads a backup, and trusts nothing in it: not its bytes, not its tables, not the types in them."""
+"""Reads a backup, and validates its bytes, tables and column types."""
 
 from __future__ import annotations
 
@@ -52,7 +52,9 @@ class Backup:
             self.has_expiring = self.has_expiring or any(is_deadline(one[4]) for one in headers)
         self.contents &= digest.MASK
         if (keys, len(self.leases)) != (self.facts.keys, self.facts.leases):
-            raise damaged(path, f"it has {keys} keys and {len(self.leases)} leases, and names other numbers")
+            raise damaged(
+                path, f"it has {keys} keys and {len(self.leases)} leases, which does not match its recorded counts"
+            )
 
     def held_leases(self) -> list[tuple[int, ...]]:
         """Return each lease as a snapshot holds it."""
@@ -79,7 +81,7 @@ class Backup:
         with self._query("SELECT key, value, created, modified, version, lease FROM keys") as rows:
             for key, value, *numbers, signed in rows:
                 if type(key) is not bytes or type(value) is not bytes or not key:
-                    raise ValueError("a key or a value is none")
+                    raise ValueError("a key or a value is invalid")
                 (created, modified, version), lease = map(_number, numbers), _lease(signed)
                 of_record = digest.of_record(key, value, created, modified, version, lease)
                 portion += (key, pack(of_record, created, modified, version, lease, value))
@@ -116,7 +118,7 @@ def open_backup(path: Path, look: Callable[[], None] = lambda: None) -> Backup:
     backup = Backup(path, look)
     found = _digest(backup)
     if found != backup.facts.digest:
-        raise damaged(path, f"its digest is {backup.facts.digest}, that of its contents {found}")
+        raise damaged(path, f"its recorded digest is {backup.facts.digest}, but its contents have the digest {found}")
     return backup
 
 
@@ -134,5 +136,5 @@ def _lease(signed: Any) -> int:
 
 def _number(one: Any, least: int = 0) -> int:
     if type(one) is not int or not least <= one <= _NUMBER_MAX:
-        raise ValueError("what should be a number is none")
+        raise ValueError("a number is invalid")
     return one

@@ -1,7 +1,7 @@
-"""Users and roles in a backup, as bytes.
+"""Encodes users and roles for a backup.
 
-Whoever reads a backup can log in nowhere: of passwords it has what they are checked with, and of the secret that signs
-tokens a digest, of which each new cluster makes a secret of its own.
+A backup does not let its reader log in. It contains only hashes of the passwords, and a digest of the secret that signs
+tokens. Each restored cluster derives its own secret from that digest.
 """
 
 from __future__ import annotations
@@ -34,6 +34,6 @@ def unpacked(data: object) -> Rights:
             check_held(items)
             rights.take(items)
         except (ValueError, TypeError, msgpack.UnpackException) as error:
-            raise ValueError(f"users and roles are none: {error}") from None
+            raise ValueError(f"users and roles are invalid: {error}") from None
         rights.taken()
     return rights

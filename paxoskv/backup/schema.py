@@ -1,4 +1,4 @@
-"""The tables of a backup, for people with an SQLite shell as much as for us. A change here is a new FORMAT."""
+"""The tables of a backup, designed to be readable in an SQLite shell. Any change needs a new FORMAT."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 FORMAT = 1
 NEWER_FORMAT = 2
-"""Of a backup with what the first versions do not know: they would keep for ever what expires, and lock users out."""
+"""The format of a backup that older versions must refuse, because they would keep expiring keys or lock users out."""
 APPLICATION_ID = int.from_bytes(b"pxkv", "big")
 """By this SQLite files tell whose they are (`PRAGMA application_id`)."""
 
@@ -30,28 +30,28 @@ READABLE = (
 STATEMENTS = (FACTS, KEYS, LEASES, READABLE)
 
 _MEANINGS = {
-    "written_by": "the version that has written this file",
-    "taken_at": "when it was asked for, by the clock of whoever did",
+    "written_by": "version that wrote this file",
+    "taken_at": "time of the backup, by the client's clock",
     "cluster": "identity of the cluster",
-    "node": "the node that has told its state",
-    "revision": "of the last change in here; every earlier one is in here too",
-    "slot": "the last one of the log that was applied",
-    "ballot_round": "no leader up to there had a ballot of a higher round",
-    "log_time_ms": "by which leases run out",
+    "node": "node that supplied the state",
+    "revision": "revision of the last change in this file",
+    "slot": "last applied log slot",
+    "ballot_round": "highest ballot round of any leader up to that slot",
+    "log_time_ms": "log time, which determines lease expiry",
     "keys": "rows in the table keys",
     "leases": "rows in the table leases",
     "leases_granted": "number of the newest lease",
-    "sessions_opened": "number of the newest session of a client",
-    "member_changes": "slots of the last changes of members, if there were any",
-    "log_digest": "digest of all that was applied",
+    "sessions_opened": "number of the newest client session",
+    "member_changes": "slots of the latest membership changes, if any",
+    "log_digest": "digest of the applied log",
     "digest": "digest of the state, as `paxoskv status` shows it at that slot",
-    "users": "how many there are, with their roles in the row `rights`",
+    "users": "number of users; the row `rights` has their roles",
     "shared_leases": "numbers of the leases that have no owner",
 }
 
 RIGHTS = "rights"
 """The fact that has users and roles: not a table, since versions before it take a file with another one for damaged."""
-RIGHTS_MEANING = "users and roles, as `paxoskv restore` takes them; of passwords only what they are checked with"
+RIGHTS_MEANING = "users, roles and password hashes, encoded for `paxoskv restore`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class Facts:
         for field in fields(cls):
             value = rows.get(field.name, None if field.default is MISSING else field.default)
             if type(value).__name__ != field.type or (type(value) is int and value < 0):
-                raise ValueError(f"the fact {field.name} is missing, or is none")
+                raise ValueError(f"the fact {field.name} is missing or invalid")
             found[field.name] = value
         int(found["log_digest"], 16)
         [int(slot) for slot in found["member_changes"].split()]

@@ -57,14 +57,14 @@ def check_seal(path: Path, look: Callable[[], None]) -> None:
     is_ours = (magic, application) == (_SQLITE, APPLICATION_ID)
     if is_ours and version > NEWER_FORMAT:
         raise NotABackup(
-            f"{path} has format {version}, this version reads {NEWER_FORMAT}: use the one that has written it"
+            f"{path} has format {version}, this version reads {NEWER_FORMAT}: use the version that wrote it"
         )
     if line is None and not is_ours:
-        raise NotABackup(f"{path} is no backup of paxoskv: name a file that `paxoskv backup` has written")
+        raise NotABackup(f"{path} is not a paxoskv backup: use a file written by `paxoskv backup`")
     if line is None:
-        raise damaged(path, "it is cut off, or was changed since it was written")
+        raise damaged(path, "it was truncated or modified")
     if int(line[1]) != FORMAT or _checksum(path, size - SEAL_BYTES, look) != line[2]:
-        raise damaged(path, "its checksum is not that of its contents")
+        raise damaged(path, "its checksum does not match its contents")
 
 
 def damaged(path: Path, what: str) -> BackupDamaged:

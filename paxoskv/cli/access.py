@@ -1,4 +1,4 @@
-"""How commands get past the door of a node: with which certificates. Every client may look here: it loads little."""
+"""The certificates and login that a command connects with. Every client command imports this, so it loads little."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ import click
 from paxoskv.errors import LoginFailed
 
 VARIABLES = {"ca": "PAXOSKV_CA", "cert": "PAXOSKV_CERT", "key": "PAXOSKV_KEY", "user": "PAXOSKV_USER"}
-"""What the environment calls them."""
+"""The environment variable for each field of `Access`."""
 PASSWORD_VARIABLE = "PAXOSKV_PASSWORD"
-"""The one place for a password: command lines are seen by everybody on a machine."""
+"""There is no password flag, because all users of a machine can see command lines."""
 
 
 class Access(NamedTuple):
@@ -35,24 +35,24 @@ class Access(NamedTuple):
             return self.tls()
         password = self.token or os.environ.get(PASSWORD_VARIABLE)
         if not password:
-            raise LoginFailed(f"{self.user} has to log in: `paxoskv login`, or a password in {PASSWORD_VARIABLE}")
+            raise LoginFailed(f"{self.user} must log in: run `paxoskv login`, or set {PASSWORD_VARIABLE}")
         return {**self.tls(), "user": self.user, "password": password}
 
     def tls(self) -> dict[str, Any]:
-        """Return what `node_status` takes, whom nobody asks who it is. Raises: BadRequest, UsageError."""
+        """Return the arguments for `node_status`, which needs no login. Raises: BadRequest, UsageError."""
         if self.ca is None and (self.cert or self.key):
-            raise click.UsageError("--cert and --key need --ca: the authority that certifies the nodes.")
+            raise click.UsageError("--cert and --key need --ca, the CA that issued the nodes' certificates.")
         return {"ssl": None if self.ca is None else _context(self.ca, self.cert, self.key)}
 
     def variables(self) -> dict[str, str]:
-        """Return the environment in which a command of ours gets in as we do."""
+        """Return environment variables that give a child `paxoskv` the same access."""
         given = {VARIABLES[name]: value for name, value in self._named().items()}
         return given | ({PASSWORD_VARIABLE: self.token} if self.token else {})
 
     def flags(self) -> list[str]:
-        """Return the same as options of a command line, which finds what `paxoskv login` has left by itself.
+        """Return command-line options that give a command the same access. It finds a saved token by itself.
 
-        It would prefer a password in the environment for a user who is named: then only who has logged in is meant.
+        With --user it would prefer a password in the environment to that token, so --user is omitted in that case.
         """
         named = self._named()
         if self.token and os.environ.get(PASSWORD_VARIABLE):
@@ -66,6 +66,6 @@ class Access(NamedTuple):
 @cache
 def _context(ca: str, cert: str | None, key: str | None) -> SSLContext:
     """Return the context for some files: it reads them again when they change."""
-    from paxoskv.client import tls_context  # a node that is started needs none of it
+    from paxoskv.client import tls_context  # imported late, so that nodes start faster
 
     return tls_context(ca, cert, key)

@@ -1,4 +1,4 @@
-"""How a command runs its work: with one client that connects, asks and leaves, or in a loop that takes signals."""
+"""Runs a command's coroutine: with a connected client, or in an event loop that handles signals."""
 
 from __future__ import annotations
 

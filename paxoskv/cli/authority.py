@@ -1,6 +1,6 @@
-"""A small authority for one cluster, in a directory: it makes certificates for nodes and clients, and renews them.
+"""A small certificate authority (CA) in a directory. It issues and renews the certificates of one cluster.
 
-    ca.pem, ca.key                 the authority; its key is needed to make certificates, and by no node
+    ca.pem, ca.key                 the CA; its key is needed only to issue certificates
     node-2.pem, node-2.key         of a node
     client-ana.pem, client-ana.key of a client
 
@@ -31,7 +31,7 @@ AUTHORITY = "ca"
 _CLUSTER = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
 _CLIENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@-]{0,47}")
 _EARLIER = timedelta(hours=1)
-"""Certificates begin so long ago, for machines whose clocks are behind."""
+"""Certificates are backdated by this much, for machines whose clocks are behind."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,14 +54,16 @@ class Authority:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._certificate = _read(directory / f"{AUTHORITY}.pem", f"`paxoskv certs init --dir {directory}` makes one")
+        self._certificate = _read(
+            directory / f"{AUTHORITY}.pem", f"create a CA with `paxoskv certs init --dir {directory}`"
+        )
         self._key = _read_key(directory / f"{AUTHORITY}.key")
 
     @classmethod
     def found(cls, directory: Path, cluster: str, days: int) -> Authority:
         """Make an authority for a cluster, and its directory if need be. Raises: Failure."""
         if not _CLUSTER.fullmatch(cluster):
-            raise _wrong(f"{cluster!r} cannot name a cluster: use up to 40 small letters, digits and dashes")
+            raise _wrong(f"{cluster!r} is not a valid cluster name: use up to 40 lowercase letters, digits and dashes")
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _subject(f"{cluster} authority", cluster)
         builder = (
@@ -96,7 +98,7 @@ class Authority:
     def client(self, name: str, days: int) -> Certificate:
         """Make the certificate of a client. Raises: Failure."""
         if not _CLIENT.fullmatch(name):
-            raise _wrong(f"{name!r} cannot name a client: use up to 48 letters, digits and _ . @ -")
+            raise _wrong(f"{name!r} is not a valid client name: use up to 48 letters, digits and _ . @ -")
         return self._certify(f"client-{name}", name, [ExtendedKeyUsageOID.CLIENT_AUTH], days)
 
     def renew(self, name: str, days: int) -> Certificate:
@@ -106,7 +108,7 @@ class Authority:
         try:
             old.verify_directly_issued_by(self._certificate)
         except (ValueError, TypeError, InvalidSignature):
-            raise _wrong(f"{file} was not made by the authority in {self._directory}: nothing was renewed") from None
+            raise _wrong(f"{file} was not issued by the CA in {self._directory}: nothing was renewed") from None
         builder = _valid(x509.CertificateBuilder(), days, None if name == AUTHORITY else self._certificate)
         builder = builder.subject_name(old.subject).issuer_name(old.issuer).public_key(old.public_key())
         for extension in old.extensions:
@@ -144,7 +146,7 @@ class Authority:
 
 def look(file: Path) -> Certificate:
     """Return what the certificate in a file says. Raises: Failure."""
-    certificate = _read(file, "name a certificate in PEM")
+    certificate = _read(file, "give the path of a PEM certificate")
     try:
         alternatives = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         names = [str(name.value) for name in alternatives]
@@ -157,7 +159,7 @@ def certificates_in(directory: Path) -> list[Certificate]:
     """Return what is in a directory, the authority first. Raises: Failure."""
     files = sorted(directory.glob("*.pem"), key=lambda file: (file.stem != AUTHORITY, file.stem))
     if not files:
-        raise _wrong(f"there is no certificate in {directory}: `paxoskv certs init` makes an authority")
+        raise _wrong(f"there is no certificate in {directory}: create a CA with `paxoskv certs init`")
     return [look(file) for file in files]
 
 
@@ -169,7 +171,7 @@ def _valid(
     end = now + timedelta(days=days)
     if issuer is not None:
         if issuer.not_valid_after_utc <= now:
-            raise _wrong("the authority itself has expired: `paxoskv certs renew ca`, then give ca.pem to everybody")
+            raise _wrong("the CA has expired: run `paxoskv certs renew ca`, then copy ca.pem to all nodes and clients")
         end = min(end, issuer.not_valid_after_utc)
     return builder.serial_number(x509.random_serial_number()).not_valid_before(now - _EARLIER).not_valid_after(end)
 
@@ -202,7 +204,7 @@ def _general_name(host: str) -> x509.GeneralName:
     try:
         return x509.DNSName(host.encode("idna").decode())
     except UnicodeError:
-        raise _wrong(f"{host!r} is neither the name nor the address of a host") from None
+        raise _wrong(f"{host!r} is not a host name or an IP address") from None
 
 
 def _write_pair(stem: Path, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
@@ -229,8 +231,8 @@ def _write_pair(stem: Path, certificate: x509.Certificate, key: ec.EllipticCurve
             raise
         if isinstance(error, FileExistsError):
             raise _wrong(
-                f"{error.filename} exists, and nothing is overwritten: `paxoskv certs renew {stem.name}` makes it last "
-                "longer; for a new key remove both files first"
+                f"{error.filename} exists and was not overwritten. Extend it with `paxoskv certs renew {stem.name}`,"
+                " or remove both files first to get a new key"
             ) from None
         raise _wrong(f"cannot write {error.filename or stem}: {error.strerror or error}") from None
 
@@ -243,18 +245,18 @@ def _read(file: Path, remedy: str) -> x509.Certificate:
     except OSError as error:
         raise _wrong(f"cannot read {file}: {error.strerror or error}") from None
     except ValueError:
-        raise _wrong(f"{file} holds no certificate in PEM") from None
+        raise _wrong(f"{file} contains no PEM certificate") from None
 
 
 def _read_key(file: Path) -> ec.EllipticCurvePrivateKey:
     try:
         key = serialization.load_pem_private_key(file.read_bytes(), None)
     except OSError as error:
-        raise _wrong(f"cannot read {file}, without which no certificate is made: {error.strerror or error}") from None
+        raise _wrong(f"cannot read {file}, which is needed to issue certificates: {error.strerror or error}") from None
     except (ValueError, TypeError):
         key = None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise _wrong(f"{file} holds no key that `paxoskv certs init` has made")
+        raise _wrong(f"{file} is not a key created by `paxoskv certs init`")
     return key
 
 

@@ -1,4 +1,4 @@
-"""`backup`: the whole state of a cluster in one file, while it goes on."""
+"""`backup`: save the state of a running cluster in one file."""
 
 from __future__ import annotations
 
@@ -27,21 +27,21 @@ from paxoskv.storage.errors import StorageError
 
 @click.command("backup")
 @click.argument("path", metavar="FILE", type=FileName(takes_stream=True))
-@click.option("--overwrite", is_flag=True, help="Replace FILE if it exists, in one step and at the end.")
+@click.option("--overwrite", is_flag=True, help="If FILE exists, replace it atomically when the backup is complete.")
 @click.option(
     "--consistency",
     type=click.Choice(["linearizable", "stale"]),
     default="linearizable",
-    help="stale: what a node has, also without a quorum (linearizable).",
+    help="stale backs up one node's state, even without a quorum (default: linearizable).",
 )
 @client_options()
 def backup_command(
     client: ClientOptions, path: Path, overwrite: bool, consistency: Literal["linearizable", "stale"]
 ) -> int:
-    """Write all keys and leases, as they are at one revision, to FILE, an SQLite database.
+    """Save all keys and leases at one revision to FILE, an SQLite database.
 
-    It comes from one of the --endpoints, from the leader only if no other node can. FILE appears when it is whole and
-    verified. `paxoskv restore` makes a new cluster of it. A FILE of - is standard output.
+    The backup is taken from one of the --endpoints, preferably a follower. FILE appears once it is complete and
+    verified. Use - for standard output. `paxoskv restore` creates a new cluster from a backup.
 
     \b
       paxoskv backup monday.db
@@ -58,11 +58,11 @@ def backup_command(
     try:
         with written_to(path, client.as_json) as file:
             made = run_loop(connected(client, lambda kv: copy(kv, file)))
-    except PaxoskvError:  # some are errors of the system, too
+    except PaxoskvError:  # some of these are also OSErrors
         raise
     except FileExistsError as error:
         raise Failure(
-            USAGE, "exists", f"{error.filename}: {error.strerror}. Choose another name, or --overwrite"
+            USAGE, "exists", f"{error.filename}: {error.strerror}. Choose another name, or use --overwrite"
         ) from None
     except OSError as error:
         raise Failure(
@@ -80,7 +80,7 @@ def backup_command(
 
 def _how_far(come: int, size: int) -> str:
     """Say how many bytes have come, of how many."""
-    what = f"{come >> 20:,} of {size >> 20:,} MiB" if come < size else "all is here, and is verified"
+    what = f"{come >> 20:,} of {size >> 20:,} MiB" if come < size else "verifying"
     return f"backup: {what}"
 
 

@@ -1,4 +1,4 @@
-"""`certs`: a small authority, and certificates for the nodes and clients of a cluster."""
+"""`certs`: create a CA, and certificates for the nodes and clients of a cluster."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ _directory_option = click.option(
     "directory",
     type=click.Path(file_okay=False, path_type=Path),
     default=Path("certs"),
-    help="Directory of the authority and its certificates (certs).",
+    help="Directory of the CA and its certificates (default: certs).",
 )
 
 
 def _days_option(default: int) -> Callable[[Callable[..., int]], Callable[..., int]]:
     kind = click.IntRange(1, DAYS_MAX)
-    return click.option("--days", type=kind, default=default, help=f"For how long it is valid ({default}).")
+    return click.option("--days", type=kind, default=default, help=f"Validity in days (default: {default}).")
 
 
 AUTHORITY_DAYS = 3650
@@ -50,8 +50,8 @@ def load_authority() -> ModuleType:
         raise Failure(
             USAGE,
             "usage",
-            "making certificates takes the package cryptography: pip install 'paxoskv[certs]'. Nodes and clients do "
-            "without it, and take certificates that were made elsewhere",
+            "creating certificates needs the cryptography package: pip install 'paxoskv[certs]'. Nodes and clients do"
+            " not need it, and accept certificates from other tools",
         ) from None
     return authority
 
@@ -66,58 +66,64 @@ class NodeNumber(click.IntRange):
         return ANY if value == ANY else super().convert(value, param, ctx)
 
 
-@click.group("certs", cls=HelpfulGroup, short_help="Make certificates for a cluster.")
+@click.group("certs", cls=HelpfulGroup, short_help="Manage TLS certificates.")
 def certs_command() -> None:
-    """Make a small authority, and certificates for the nodes and clients of one cluster."""
+    """Create a certificate authority (CA), and certificates for the nodes and clients of one cluster."""
 
 
-@certs_command.command("init", short_help="Make the authority.")
-@click.option("--name", default="paxoskv", metavar="CLUSTER", help="What the certificates call the cluster (paxoskv).")
+@certs_command.command("init", short_help="Create the CA.")
+@click.option("--name", default="paxoskv", metavar="CLUSTER", help="Cluster name in certificates (default: paxoskv).")
 @_days_option(AUTHORITY_DAYS)
 @_directory_option
 @output_option
 def init_command(name: str, days: int, directory: Path, as_json: bool) -> int:
-    """Make the authority: ca.pem, which everybody may see, and ca.key, which stays on this machine."""
+    """Create the CA. Its certificate ca.pem is public. Keep its key ca.key on this machine."""
     authority = load_authority()
     authority.Authority.found(directory, name, days)
     return _tell([authority.look(directory / "ca.pem")], as_json)
 
 
-@certs_command.command("node", short_help="Make the certificate of a node.")
+@certs_command.command("node", short_help="Create a node certificate.")
 @click.argument("node", type=NodeNumber(), metavar="NODE|any")
 @click.option(
-    "--host", "hosts", multiple=True, required=True, metavar="HOST", help="Where clients reach it; may be repeated."
+    "--host",
+    "hosts",
+    multiple=True,
+    required=True,
+    metavar="HOST",
+    help="Name or address that clients use. May be repeated.",
 )
 @_days_option(DAYS)
 @_directory_option
 @output_option
 def node_command(node: int | str, hosts: tuple[str, ...], days: int, directory: Path, as_json: bool) -> int:
-    """Make the certificate of NODE: node-N.pem and node-N.key.
+    """Create the certificate of NODE: node-N.pem and node-N.key.
 
-    With `any` it serves for every node, as where nodes that lost their disk come back with new numbers (--rejoin).
+    `any` creates one certificate for all nodes. Use it with --rejoin, which gives a node a new number.
     """
     return _tell([load_authority().Authority(directory).node(node, hosts, days)], as_json)
 
 
-@certs_command.command("client", short_help="Make the certificate of a client.")
+@certs_command.command("client", short_help="Create a client certificate.")
 @click.argument("name")
 @_days_option(DAYS)
 @_directory_option
 @output_option
 def client_command(name: str, days: int, directory: Path, as_json: bool) -> int:
-    """Make the certificate of the client NAME: client-NAME.pem and client-NAME.key."""
+    """Create the certificate of the client NAME: client-NAME.pem and client-NAME.key."""
     return _tell([load_authority().Authority(directory).client(name, days)], as_json)
 
 
-@certs_command.command("renew", short_help="Make certificates last longer.")
+@certs_command.command("renew", short_help="Renew certificates.")
 @click.argument("names", nargs=-1, metavar="[NAME]...")
-@click.option("--days", type=click.IntRange(1, DAYS_MAX), default=None, help="For how long (365; ca: 3650).")
+@click.option("--days", type=click.IntRange(1, DAYS_MAX), default=None, help="Validity (default: 365; ca: 3650).")
 @_directory_option
 @output_option
 def renew_command(names: tuple[str, ...], days: int | None, directory: Path, as_json: bool) -> int:
-    """Replace certificates by new ones with the same keys and names: node-1, client-ana, ca; without NAME all but ca.
+    """Renew certificates, keeping their keys and names.
 
-    Nodes take up a renewed file by themselves.
+    NAME is, for example, node-1, client-ana or ca. The default is all except ca. Nodes load renewed files
+    automatically.
     """
     authority = load_authority()
     if not names:
@@ -127,12 +133,12 @@ def renew_command(names: tuple[str, ...], days: int | None, directory: Path, as_
     return _tell([issuer.renew(name, days or usual.get(name, DAYS)) for name in names], as_json)
 
 
-@certs_command.command("show", short_help="Show certificates, and when they end.")
+@certs_command.command("show", short_help="Show certificates and their expiry.")
 @click.argument("files", nargs=-1, type=click.Path(dir_okay=False, path_type=Path), metavar="[FILE]...")
 @_directory_option
 @output_option
 def show_command(files: tuple[Path, ...], directory: Path, as_json: bool) -> int:
-    """Show what is in FILEs, or in --dir: names, and for how many days it is valid."""
+    """Show the names and expiry of the certificates in the FILEs, or in --dir."""
     authority = load_authority()
     return _tell([authority.look(file) for file in files] or authority.certificates_in(directory), as_json)
 

@@ -1,4 +1,4 @@
-"""`check`: whether a recorded history is one that a correct store can produce."""
+"""`check`: test whether a recorded history is linearizable."""
 
 from __future__ import annotations
 
@@ -41,19 +41,19 @@ WORDS = {True: "linearizable", False: "not linearizable", None: "undecided"}
 
 @click.command("check")
 @click.argument("history")
-@click.option("--html", type=FileName(dir_okay=False), default=None, help="Write a page to this file.")
+@click.option("--html", type=FileName(dir_okay=False), default=None, help="Write an HTML report to this file.")
 @click.option(
     "--budget",
     type=click.IntRange(min=1),
     default=None,
     metavar="N",
-    help=f"Steps that the search of one key may take ({BUDGET_STEPS:,}, more for long histories).",
+    help=f"Maximum search steps per key (default: {BUDGET_STEPS:,}, more for long histories).",
 )
 @output_option
 def check_command(history: str, html: Path | None, budget: int | None, as_json: bool) -> int:
-    """Judge HISTORY: could one copy of the store, doing one thing at a time, have answered like this?
+    """Check that HISTORY is linearizable: that one store, running one operation at a time, could have produced it.
 
-    HISTORY is a file, or - for standard input, with one JSON object a line, in the order of their times:
+    HISTORY is a file, or - for standard input, with one JSON object per line, in time order:
 
     \b
     {"process": 0, "type": "invoke", "f": "put", "key": "a", "value": "1", "time": 10}
@@ -62,20 +62,20 @@ def check_command(history: str, html: Path | None, budget: int | None, as_json: 
     {"process": 1, "type": "ok", "f": "get", "key": "a", "value": "1", "time": 40}
 
     \b
-    type   invoke, then ok, fail (surely did not happen) or info (nobody knows)
+    type   invoke, then ok, fail (not applied) or info (outcome unknown)
     f      put, get, delete, cas (value: [expected, new]), append, incr
            or txn (see paxoskv.proof.checker.txns)
     time   nanoseconds of one clock
 
-    A process does one thing at a time, and goes on under a new number after info. Keys start absent; null is the
-    value of an absent key. A cas that fails has found another value than expected, unless the event has an "error".
+    A process runs one operation at a time, and uses a new number after info. Keys start absent; null is the
+    value of an absent key. A cas that fails found an unexpected value, unless the event has an "error".
     Events may carry the revision and the slot of the reply, which are then checked as well.
 
-    If no order explains the answers, the few operations that contradict each other are shown, and why; --html draws
-    them. If it runs out of steps, try a larger --budget.
+    If no order explains the answers, the conflicting operations are printed with an explanation. --html draws
+    them. If the search runs out of steps, try a larger --budget.
 
     \b
-    Exit codes:  0 linearizable    1 not, or wrong by the revisions
+    Exit codes:  0 linearizable    1 not linearizable, or inconsistent revisions
                  3 undecided       2 HISTORY cannot be used
     """
     operations = _read(history)
@@ -100,13 +100,13 @@ def _read(history: str) -> list[Operation]:
     try:
         return read_history(history)
     except HistoryError as error:
-        raise Failure(USAGE, "bad_history", f"{history} is no history: {error}") from None
+        raise Failure(USAGE, "bad_history", f"{history} is not a valid history: {error}") from None
     except OSError as error:
         raise Failure(USAGE, "unreadable", f"cannot read {history}: {error.strerror}") from None
 
 
 def _writable(path: Path | None) -> AbstractContextManager[TextIO | None]:
-    """Open the file of the page before the work begins: it would be done in vain if the file cannot be written."""
+    """Open the report file before the check, so that a bad path fails early."""
     if path is None:
         return nullcontext()
     try:
@@ -125,11 +125,11 @@ def _show_progress(done: int, keys: int) -> None:
 def _text(verdict: Verdict, wall_s: float) -> str:
     counted = f"{count_text(verdict.operations, 'operation')} on {count_text(len(verdict.keys), 'key')}"
     lines = [
-        f"{WORDS[verdict.linearizable]}: {counted}, {verdict.unknown:,} of unknown outcome, judged in {wall_s:.2f} s",
+        f"{WORDS[verdict.linearizable]}: {counted}, {verdict.unknown:,} of unknown outcome, checked in {wall_s:.2f} s",
         f"revisions: {verdict.revisions.status}, {verdict.revisions.checked:,} replies carry one",
     ]
     if not verdict.operations:
-        lines.append("The history is empty: nothing was judged.")
+        lines.append("The history is empty: nothing was checked.")
     undecided = [value_text(key.key) for key in verdict.keys if key.linearizable is None]
     if undecided:
         more = f" and {len(undecided) - 5} more" if len(undecided) > 5 else ""
@@ -147,7 +147,7 @@ def _contradiction(found: Counterexample) -> str:
     if len(found.operations) > ROWS_MAX:
         lines.append(f"and {len(found.operations) - ROWS_MAX:,} operations before these: see --html or -o json")
     if found.right_answers:
-        lines.append(f"A right answer would have been {answers_text(found.right_answers)}.")
+        lines.append(f"A correct answer would have been {answers_text(found.right_answers)}.")
     return "\n".join(lines)
 
 

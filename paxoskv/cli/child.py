@@ -1,6 +1,6 @@
-"""A command that runs while something is held: started, told when that is lost or we are asked to stop, waited for.
+"""Runs a command while a lock is held, and stops it when the lock is lost or a signal arrives.
 
-It runs under `supervise.py`, which ends it too when we cannot do that any more.
+The command runs under `supervise.py`, which stops it even if this process is killed or paused.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ NOT_EXECUTABLE = 126
 NOT_FOUND = 127
 
 _PAUSE_S_MIN = 0.01
-"""Between two messages on how long the lock is held, when that is no longer much."""
+"""Minimum interval between updates to the supervisor, when the lock is about to expire."""
 
 
 def check_command(name: str) -> None:
-    """Refuse a command that there is not, before anybody waits for a lock to run it. Raises: Failure."""
+    """Check that a command exists, before waiting for the lock. Raises: Failure."""
     is_there = os.path.exists(name) if os.sep in name else shutil.which(name, os.F_OK)
     if not is_there:
         raise _not_found(name)

@@ -1,4 +1,4 @@
-"""`docs`: the manual, also where there is only the wheel."""
+"""`docs`: print the manual, from a checkout or from the wheel."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Page(NamedTuple):
 def pages() -> dict[str, Page]:
     """Return the pages by their topics: the README, then those in its table."""
     root = _IN_WHEEL if _IN_WHEEL.is_dir() else _PACKAGE.parent
-    readme = Page(root / "README.md", "what paxoskv is, and the first two minutes with it")
+    readme = Page(root / "README.md", "overview and quick start")
     listed = re.findall(r"^\| \[.+?\]\((.+?)\) \| (.+) \|$", readme.path.read_text(encoding="utf-8"), re.MULTILINE)
     return {
         "readme": readme,
@@ -40,7 +40,7 @@ def pages() -> dict[str, Page]:
 @click.argument("topic", required=False)
 @output_option
 def docs_command(topic: str | None, as_json: bool) -> int:
-    """Print the page of the manual on TOPIC, or the list of topics.
+    """Print the manual page for TOPIC, or list the topics.
 
     \b
       paxoskv docs
@@ -53,7 +53,7 @@ def docs_command(topic: str | None, as_json: bool) -> int:
         _show_topics(manual, as_json)
         return DONE
     if topic.lower() not in manual:
-        raise click.UsageError(f"The manual has no page {topic!r}. There are: {', '.join(manual)}.")
+        raise click.UsageError(f"The manual has no page {topic!r}. Topics: {', '.join(manual)}.")
     text = manual[topic.lower()].path.read_bytes()
     if as_json:
         print_document({"topic": topic.lower(), "text": text.decode()})
@@ -66,4 +66,4 @@ def _show_topics(manual: dict[str, Page], as_json: bool) -> None:
     if as_json:
         print_document({"topics": [{"topic": topic, "summary": page.summary} for topic, page in manual.items()]})
     else:
-        click.echo(table([["TOPIC", "WHAT IS IN IT"], *([topic, page.summary] for topic, page in manual.items())]))
+        click.echo(table([["TOPIC", "CONTENTS"], *([topic, page.summary] for topic, page in manual.items())]))

@@ -1,4 +1,4 @@
-"""`doctor`: what is wrong with a cluster, in words, and what to do about it."""
+"""`doctor`: list the problems of a cluster and their remedies."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from paxoskv.client.survey import Survey
 @directory_option
 @client_options()
 def doctor_command(client: ClientOptions, directory: Path | None) -> int:
-    """Say what is wrong with the cluster, the worst first, and what to do about each.
+    """List the cluster's problems, the worst first, each with a remedy.
 
-    Exit code 0 if all is well, 1 if the cluster works with something to look at, 3 if it takes no writes or cannot be
-    asked.
+    The exit code is 0 if the cluster is healthy, 1 if it works with warnings, and 3 if it accepts no writes or is
+    unreachable.
     """
     picture = place(client, directory).look(client.timeout_s)
     found = advice.problems(picture)

@@ -1,4 +1,4 @@
-"""Files that appear under their name when they are whole; and - as a name, which stands for the standard streams."""
+"""Atomic output files, and - as the name of standard input or output."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STANDARD_STREAM = Path("-")
 
 
 class FileName(click.Path):
-    """The name of a file. takes_stream: whether - may stand for a standard stream, which it never is by accident."""
+    """A file name. takes_stream: whether - is allowed, meaning standard input or output."""
 
     def __init__(self, takes_stream: bool = False, dir_okay: bool = True) -> None:
         super().__init__(dir_okay=dir_okay, path_type=Path)
@@ -30,7 +30,7 @@ class FileName(click.Path):
     def convert(self, value: str | os.PathLike[str], param: click.Parameter | None, ctx: click.Context | None) -> Path:
         if os.fspath(value) == "-":
             if not self._takes_stream:
-                self.fail("- is no file here: standard output has the result. A file of that name is ./-", param, ctx)
+                self.fail("standard output is used for the result. For a file named -, write ./-", param, ctx)
             return STANDARD_STREAM
         path = Path(os.fsdecode(super().convert(value, param, ctx)))
         return path.absolute() if path == STANDARD_STREAM else path
@@ -43,8 +43,8 @@ def replaced(path: Path) -> Iterator[TextIO]:
     Raises: Failure, before anything is done, if there is no way to write it.
     """
     target = path.resolve()  # a link stays a link
-    if path.exists() and not path.is_file():  # `target` is a name of no file, where that is /dev/stdout in a pipe
-        raise Failure(USAGE, "unwritable", f"cannot write {path}: it is no regular file")
+    if path.exists() and not path.is_file():  # test `path`: /dev/stdout in a pipe resolves to no file
+        raise Failure(USAGE, "unwritable", f"cannot write {path}: it is not a regular file")
     draft = target.with_name(f".paxoskv-{os.getpid()}.new")
     try:
         if target.exists() and not os.access(target, os.W_OK):
@@ -58,7 +58,7 @@ def replaced(path: Path) -> Iterator[TextIO]:
             stream.flush()
             os.fsync(stream.fileno())
         draft.replace(target)
-    except PaxoskvError:  # some are errors of the system, too
+    except PaxoskvError:  # some of these are also OSErrors
         raise
     except OSError as error:
         raise Failure(USAGE, "unwritable", f"cannot write {path}: {error.strerror}") from None
@@ -73,11 +73,15 @@ def written_to(path: Path, as_json: bool) -> Iterator[Path]:
         yield path
         return
     if as_json:
-        raise Failure(USAGE, "usage", "a FILE of - takes standard output for itself: it does not go with -o json")
-    if sys.__stdout__ is None:  # ours takes anything then
-        raise Failure(USAGE, "usage", "standard output is closed, and a FILE of - would be lost: name a file")
+        raise Failure(USAGE, "usage", "a FILE of - cannot be combined with -o json: both use standard output")
+    if sys.__stdout__ is None:  # sys.stdout would discard the data
+        raise Failure(USAGE, "usage", "standard output is closed: give a file name instead of -")
     if sys.stdout.isatty():
-        raise Failure(USAGE, "usage", "a FILE of - is for a pipe, such as `| gzip > monday.gz`: name a file here")
+        raise Failure(
+            USAGE,
+            "usage",
+            "standard output is a terminal: give a file name, or use a pipe such as `| gzip > monday.gz`",
+        )
     with tempfile.TemporaryDirectory(prefix="paxoskv-") as folder:
         draft = Path(folder, "whole")
         yield draft
@@ -105,5 +109,5 @@ def read_from(path: Path) -> Iterator[Path]:
                 shutil.copyfileobj(standard_input().buffer, file)
         except OSError as error:
             problem = f"standard input cannot be copied into {folder}: {error.strerror or error}"
-            raise Failure(USAGE, "unwritable", f"{problem}. TMPDIR names another place") from None
+            raise Failure(USAGE, "unwritable", f"{problem}. Set TMPDIR to another directory") from None
         yield copy

@@ -1,4 +1,4 @@
-"""Keys and values in files: one JSON document a line, in the field names of `get -o json`, or what `range` prints."""
+"""Parses files of keys and values: JSON Lines with the fields of `get -o json`, or the output of `range -o json`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ LINE_BYTES_MAX = 256 << 20
 """A line is read as a whole. Those of an export have some MiB at most; `range -o json` prints everything in one."""
 
 _NOTHING = (None, 0, "0", "")
-"""Programs that edit such files make texts of numbers."""
+"""Tools that edit these files may turn numbers into strings."""
 
 
 class BadLine(BadRequest):
@@ -65,8 +65,8 @@ class _Bounded:
 
     def _checked(self, data: bytes) -> bytes:
         if len(data) > LINE_BYTES_MAX:
-            problem = f"from here on {LINE_BYTES_MAX >> 20} MiB and more would have to be read at once"
-            raise BadLine(self._number, f"{problem}: write one key a line, in UTF-8, as `paxoskv export` does")
+            problem = f"more than {LINE_BYTES_MAX >> 20} MiB would have to be read at once"
+            raise BadLine(self._number, f"{problem}: write one key per line, in UTF-8, as `paxoskv export` does")
         return data
 
 
@@ -102,7 +102,7 @@ def _documents(lines: Iterator[bytes]) -> Iterator[tuple[int, Any]]:
             depth = depth or _depth(line)
             next_try = 2 * number - begins + 1
             if len(text) > LINE_BYTES_MAX:
-                problem = f"a document of more than {LINE_BYTES_MAX >> 20} MiB begins here: write one key a line"
+                problem = f"a document of more than {LINE_BYTES_MAX >> 20} MiB begins here: write one key per line"
                 raise BadLine(begins, problem) from None
         else:
             yield begins, document
@@ -133,11 +133,11 @@ def _parsed(text: str, begins: int, is_whole: bool = False) -> Any:
         if error.pos >= len(text) and not is_whole:
             raise _Unfinished from None
         if error.lineno == 1:
-            raise BadLine(begins, f"this is no JSON document ({error}){quotes_hint(text)}") from None
+            raise BadLine(begins, f"invalid JSON ({error}){quotes_hint(text)}") from None
         problem = f"the document that begins in line {begins} cannot be read ({error.msg}){quotes_hint(text)}"
         raise BadLine(begins + error.lineno - 1, problem) from None
     except (RecursionError, ValueError) as error:
-        raise BadLine(begins, f"this is no JSON document ({error})") from None
+        raise BadLine(begins, f"invalid JSON ({error})") from None
 
 
 def _found(document: Any, number: int, format: str | None) -> Iterator[Line]:
@@ -160,15 +160,17 @@ def _entry(document: Any, number: int, which: str, format: str | None, has_value
     """
     if not isinstance(document, dict):
         hint = ": `redis-cli --json` prints values without their keys, see `paxoskv docs export`"
-        problem = f'{which}is no object with "key" and "value"{hint * isinstance(document, str)}: {shown(document)}'
+        problem = f'{which}is not an object with "key" and "value"{hint * isinstance(document, str)}: {shown(document)}'
         raise BadLine(number, problem)
     writers = [format] if format else foreign.formats_of(document)
     if len(writers) > 1:
-        raise BadLine(number, f"{which}has fields of {' and of '.join(writers)}: say with --format how it is meant")
+        raise BadLine(number, f"{which}has fields of {' and of '.join(writers)}: choose one with --format")
     writer = writers[0] if writers else foreign.OURS
     if writer == foreign.ETCD and not (format or has_values):
-        problem = "has no value, like all keys here: etcd leaves out empty ones, and `etcdctl get --keys-only` all"
-        raise BadLine(number, f"{which}{problem}. If they are empty, say --format etcd")
+        problem = (
+            "has no value, nor has any other key. etcd omits empty values, and `etcdctl get --keys-only` omits all"
+        )
+        raise BadLine(number, f"{which}{problem}. If the values are empty, use --format etcd")
     entry = foreign.in_our_words(document, writer)
     key, value = (_blob(entry, name, number, which) for name in ("key", "value"))
     if not key:
@@ -181,13 +183,13 @@ def _blob(document: Mapping[str, Any], name: str, number: int, which: str) -> by
     encoded = f"{name}_base64"
     given = [field for field in (name, encoded) if document.get(field) is not None]
     if len(given) != 1:
-        problem = f'has both "{name}" and "{encoded}"' if given else f'has no "{name}", and no "{encoded}" either'
+        problem = f'has both "{name}" and "{encoded}"' if given else f'has neither "{name}" nor "{encoded}"'
         if not given and name == "key" and all(isinstance(value, str) for value in document.values()):
-            problem += ": `jq 'to_entries[]'` makes entries of an object of names and values"
+            problem += ": convert an object of keys and values with `jq 'to_entries[]'`"
         raise BadLine(number, which + problem)
     content = document[given[0]]
     if not isinstance(content, str):
-        raise BadLine(number, f'{which}has a "{given[0]}" that is no text: {shown(content)}')
+        raise BadLine(number, f'{which}has a "{given[0]}" that is not a string: {shown(content)}')
     try:
         return content.encode() if given[0] == name else base64.b64decode(content, validate=True)
     except ValueError as error:  # half a character, or no base64

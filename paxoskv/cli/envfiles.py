@@ -1,4 +1,4 @@
-"""What files with variables leave in the environment: Windows line ends, quotes that nobody took away, a mark."""
+"""Detects stray characters from environment files: Windows line endings, quotes and byte-order marks."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ import click
 
 _PREFIX = "PAXOSKV_"
 _TOLD = (f"{_PREFIX}LOCK_", f"{_PREFIX}WATCH_")
-"""Variables that commands of ours set for others: in them are keys of users."""
+"""Variables that paxoskv sets for child commands. They contain arbitrary keys."""
 _MARK = "\ufeff"
 
 
 def check_variables(environ: Mapping[str, str]) -> None:
-    """Refuse a variable of ours whose value is hardly meant like this: a directory would be called `data\\r`.
+    """Reject a variable with stray characters, which would create a directory such as `data\\r`.
 
-    Where a node has run in such a directory, a warning is all: under corrected names it would miss its journal.
-    A password may be anything, so there only a warning tells of a line end. Raises: UsageError.
+    Only warn if a node already uses that directory, because it would not find its journal under the corrected name.
+    Also only warn for a password, which may contain anything. Raises: UsageError.
     """
     for name, value in environ.items():
         if name.endswith("PASSWORD") and name.startswith(_PREFIX) and value != value.rstrip("\r\n"):
-            _warn(f"the password in {name} ends with a line end, which belongs to it")
+            _warn(f"the password in {name} ends with a line break, which is treated as part of it")
     for problem in _problems(environ):
         if not _has_run(environ):
             raise click.UsageError(f"{problem} Correct the file.")
-        _warn(f"{problem} It counts as it stands, since a node has run so.")
+        _warn(f"{problem} It is used unchanged, because a node has already run with it.")
 
 
 def _problems(environ: Mapping[str, str]) -> Iterator[str]:
@@ -35,10 +35,10 @@ def _problems(environ: Mapping[str, str]) -> Iterator[str]:
         if not name.startswith(_PREFIX) or name.startswith(_TOLD) or name.endswith("PASSWORD"):
             continue
         if value != value.strip() and not _ignores_space(name):
-            what = "a carriage return, as in files with Windows line ends" if value.endswith("\r") else "white space"
+            what = "a carriage return, as in files with Windows line endings" if value.endswith("\r") else "white space"
             yield f"The value of {name} begins or ends with {what}: {value!r}."
         elif len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
-            yield f"The value of {name} stands in quotes, which Docker and others leave there: {value}."
+            yield f"The value of {name} is in quotes, which Docker and other tools do not remove: {value}."
 
 
 def _ignores_space(name: str) -> bool:

@@ -1,4 +1,4 @@
-"""`verify --exhaustive`: a kill at every sync, a flip of every byte; counts of what came of it."""
+"""`verify --exhaustive`: kill a node at every sync, or corrupt every byte, and count the outcomes."""
 
 from __future__ import annotations
 
@@ -60,10 +60,9 @@ def _syncs(root: Path, every: int) -> tuple[dict[str, Any], str]:
     unreached = f" ({tally.unreached} more were not reached)" if tally.unreached else ""
     ways = tally.restarts // max(1, tally.points)
     text = (
-        f"a node was killed at {tally.points} of the {tally.syncs} syncs of its life{unreached},\n"
-        f"and restarted after each in {ways} ways: with what was not synced kept, lost, or torn.\n"
-        f"{tally.acknowledged:,} acknowledged writes were looked for in {tally.restarts} restarts: "
-        f"{len(tally.violations)} violations"
+        f"a node was killed at {tally.points} of the {tally.syncs} syncs of its run{unreached},\nand restarted after"
+        f" each in {ways} ways: with unsynced data kept, lost, or torn.\n{tally.acknowledged:,} acknowledged writes"
+        f" were checked in {tally.restarts} restarts: {len(tally.violations)} violations"
     )
     return document, text
 

@@ -25,12 +25,12 @@ Write = Callable[[str], object]
 
 @click.command("export")
 @click.argument("prefix", default="")
-@click.option("--file", "path", type=FileName(takes_stream=True), default=None, help="Write to FILE, not to stdout.")
+@click.option("--file", "path", type=FileName(takes_stream=True), default=None, help="Write to FILE instead of stdout.")
 @client_options()
 def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int:
-    """Print the keys that begin with PREFIX, all if there is none: one JSON document a line, for `paxoskv import`.
+    """Print the keys that start with PREFIX, or all keys, as JSON Lines for `paxoskv import`.
 
-    All of them are as they were at one revision. With --file, FILE appears, or is replaced, when it is whole.
+    All keys are read at one revision. With --file, FILE is created or replaced only when the export is complete.
 
     \b
       paxoskv export config/ > config.jsonl
@@ -48,8 +48,8 @@ def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int
         raise Failure(
             NOT_MET,
             "compacted",
-            f"the export is not whole, its revision was forgotten meanwhile ({error}): try again, export fewer keys at "
-            "a time, or take a `paxoskv backup`, which nothing overtakes",
+            f"the export is incomplete because its revision was compacted ({error}). Try again, export fewer keys at a"
+            " time, or use `paxoskv backup`, which compaction does not affect",
         ) from None
     finally:
         progress.end()

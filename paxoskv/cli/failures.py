@@ -1,4 +1,4 @@
-"""How errors end: one line on stderr, with `-o json` one document on stdout, and an exit code."""
+"""Reports an error as a line on stderr, a JSON document on stdout with `-o json`, and an exit code."""
 
 from __future__ import annotations
 
@@ -93,10 +93,10 @@ def report(error: Exception, as_json: bool) -> int:
 
 
 def _report_lost(error: OutputLost) -> int:
-    """Say that only the output failed; a reader who left early does not want to hear even that."""
+    """Report that only the output failed. A closed pipe needs no message."""
     if error.is_unread:
         return UNREAD
-    click.echo(f"paxoskv: only the output cannot be written ({error}): the command was carried out up to it", err=True)
+    click.echo(f"paxoskv: cannot write the output ({error}); the command succeeded up to that point", err=True)
     return OUTPUT_LOST
 
 
@@ -123,4 +123,6 @@ def _as_argument(ctx: click.Context) -> str:
     """Say how what begins with a dash is given as a key or a value; nothing if the command takes none."""
     arguments = [piece for piece in ctx.command.collect_usage_pieces(ctx) if piece != ctx.command.options_metavar]
     takes_any = any(isinstance(parameter, click.Argument) for parameter in ctx.command.params)
-    return f" If it is no option, write -- before: {ctx.command_path} -- {' '.join(arguments)}." if takes_any else ""
+    return (
+        f" If it is not an option, put -- before it: {ctx.command_path} -- {' '.join(arguments)}." if takes_any else ""
+    )

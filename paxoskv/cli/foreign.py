@@ -1,4 +1,4 @@
-"""Files of other tools, which people bring along: their JSON is read, and what is no text is called by its name."""
+"""Converts JSON exports from other stores, and recognizes binary files that cannot be imported."""
 
 from __future__ import annotations
 
@@ -55,13 +55,13 @@ def name_of(beginning: bytes, command: str) -> str | None:
     """
     for magic, (program, unpack) in _PACKED.items():
         if beginning.startswith(magic):
-            return f"packed with {program}: `{unpack} FILE | paxoskv {command} -` reads it"
+            return f"compressed with {program}: use `{unpack} FILE | paxoskv {command} -`"
     for magic, name in _REDIS.items():
         if beginning.startswith(magic):
-            return f"{name} of Redis, which is not read: `paxoskv docs export` shows how keys leave Redis"
+            return f"{name} from Redis, which is not supported: see `paxoskv docs export`"
     at, magic = _BBOLT
     if beginning[at : at + len(magic)] == magic:
-        return "a snapshot of etcd, which is not read: `paxoskv docs export` shows how keys leave etcd"
+        return "an etcd snapshot, which is not supported: see `paxoskv docs export`"
     if beginning.startswith(_SQLITE) and command == "import":
-        return "a database, such as `paxoskv backup` writes: `paxoskv restore` makes a new cluster of that"
+        return "an SQLite database: if it is from `paxoskv backup`, use `paxoskv restore`"
     return None

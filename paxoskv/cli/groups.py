@@ -1,4 +1,4 @@
-"""Groups of commands that help those who know other stores: `set`, `ls` or a slip of the finger get a suggestion."""
+"""A command group that suggests the right command after a typo, or after another store's command such as `set`."""
 
 from __future__ import annotations
 

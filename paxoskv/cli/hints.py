@@ -1,4 +1,4 @@
-"""What people type first who know etcd, Redis, Consul or a shell, and what it is called here."""
+"""Maps commands and options of etcd, Redis, Consul and the shell to their paxoskv equivalents."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ COMMANDS = {
         **dict.fromkeys(("server", "serve", "run", "agent"), "node"),
         **dict.fromkeys(("start", "up"), "cluster up"),
         **dict.fromkeys(("stop", "down"), "cluster down"),
-        "exists": "get KEY, which has exit code 1 if there is none",
+        "exists": "get KEY, which exits with code 1 if the key does not exist",
         **dict.fromkeys(("expire", "pexpire"), "touch KEY SECONDS"),
         **dict.fromkeys(("setex", "psetex"), "put KEY VALUE --ttl SECONDS"),
         "setnx": "put KEY VALUE --if-absent",
@@ -43,11 +43,11 @@ COMMANDS = {
 }
 """Group -> what people type -> what they mean."""
 
-_MANY = "`paxoskv range PREFIX` prints the keys that begin with PREFIX, `--end` those of an interval"
-_TTL = "this is called --ttl, in seconds"
-_REVISION = "this is called --revision"
-_PREVIOUS = "this is called --previous"
-_PREFIX = "this is called --prefix"
+_MANY = "use `paxoskv range PREFIX` to list keys, with `--end` for an interval"
+_TTL = "use --ttl, in seconds"
+_REVISION = "use --revision"
+_PREVIOUS = "use --previous"
+_PREFIX = "use --prefix"
 _JSON = "`-o json` prints JSON"
 
 OPTIONS = {
@@ -59,24 +59,24 @@ OPTIONS = {
     },
     "put": {
         **dict.fromkeys(("--expire", "--expires", "--ex", "--px", "--timeout-s"), _TTL),
-        "--nx": "this is called --if-absent",
-        "--xx": "this is called --if-present",
+        "--nx": "use --if-absent",
+        "--xx": "use --if-present",
         **dict.fromkeys(("--prev-kv", "--get"), _PREVIOUS),
-        **dict.fromkeys(("--ignore-lease", "--keepttl"), "this is called --keep-lease"),
+        **dict.fromkeys(("--ignore-lease", "--keepttl"), "use --keep-lease"),
     },
     "delete": {"--prev-kv": _PREVIOUS, **dict.fromkeys(("--recurse", "--recursive", "-r"), _PREFIX)},
     "range": {
-        "--prefix": "the first argument is a prefix already: leave --prefix out",
+        "--prefix": "omit --prefix, because the first argument is already a prefix",
         "--rev": _REVISION,
-        "--count-only": "this is called --count",
+        "--count-only": "use --count",
         "--order": "--descending prints the last keys first",
     },
     "watch": {"--rev": _REVISION, "--prev-kv": _PREVIOUS, **dict.fromkeys(("--recurse", "-r"), _PREFIX)},
     "": {
         **dict.fromkeys(("--write-out", "-w", "--json", "--format"), _JSON),
-        **dict.fromkeys(("--endpoint", "--host", "--http-addr", "--server"), "nodes are named by --endpoints"),
-        **dict.fromkeys(("--cacert", "--ca-file"), "this is called --ca"),
-        **dict.fromkeys(("--password", "--token"), "a password is taken from PAXOSKV_PASSWORD, or by `paxoskv login`"),
+        **dict.fromkeys(("--endpoint", "--host", "--http-addr", "--server"), "use --endpoints"),
+        **dict.fromkeys(("--cacert", "--ca-file"), "use --ca"),
+        **dict.fromkeys(("--password", "--token"), "set PAXOSKV_PASSWORD, or run `paxoskv login`"),
     },
 }
 """Command, "" for any -> what people type -> what to do instead."""

@@ -1,4 +1,4 @@
-"""`lock` and `elect`: being the only one, while a command runs or until Ctrl-C."""
+"""`lock` and `elect`: hold a lock or leadership while a command runs, or until Ctrl-C."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _ttl_option = click.option(
     type=Seconds(0.5, 86_400),
     default=10.0,
     metavar="S",
-    help="Seconds without a sign of life after which it is taken from us (10).",
+    help="Seconds without a keepalive after which the lock or leadership expires (default: 10).",
 )
 _wait_option = click.option(
     "--wait",
@@ -37,11 +37,11 @@ _wait_option = click.option(
     type=Seconds(0, 1e9),
     default=None,
     metavar="S",
-    help="Wait for others for at most so many seconds, 0 for not at all, then exit code 1 (for ever).",
+    help="Exit with code 1 after waiting S seconds. 0 does not wait (default: no limit).",
 )
 
 _who_option = click.option(
-    "--who", is_flag=True, help="Print who has it and who waits, in their order; exit code 1 if nobody does."
+    "--who", is_flag=True, help="List the holder and the waiters in order. Exit code 1 if there are none."
 )
 
 
@@ -55,7 +55,7 @@ _who_option = click.option(
     type=Seconds(1, LONGEST_S),
     default=None,
     metavar="S",
-    help="Run CMD only if no host has done so in this period: 3600 for this hour, 86400 for this day (UTC).",
+    help="Run CMD once per period across all hosts: 3600 for each hour, 86400 for each day (UTC).",
 )
 @click.argument("name")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="CMD...")
@@ -69,34 +69,34 @@ def lock_command(
     who: bool,
     period_s: float | None,
 ) -> int:
-    """Run CMD while we hold the lock NAME, and leave with its exit code. Options stand before NAME.
+    """Run CMD while holding the lock NAME, and exit with its exit code. Put options before NAME.
 
-    Who waits gets the lock in the order of arrival. CMD finds in its environment:
+    Waiters get the lock in order of arrival. CMD gets these environment variables:
 
     \b
-      PAXOSKV_LOCK_TOKEN   a number that grows from holder to holder: let others refuse the smaller one
-      PAXOSKV_LOCK_KEY     the key that stands for the lock: created("KEY") = TOKEN in a txn makes the store refuse
-                           what a holder writes that has lost the lock
+      PAXOSKV_LOCK_TOKEN   a fencing token that increases with each holder
+      PAXOSKV_LOCK_KEY     the lock's key: compare created("KEY") = TOKEN in a txn, so that
+                           the write fails once the lock is lost
       PAXOSKV_LOCK_NAME, PAXOSKV_ENDPOINTS
 
-    The lock is released when CMD ends, also by Ctrl-C; SIGTERM is passed on to CMD. If the lock is lost, because no
-    node could be reached for so long or this machine stood still, CMD and all that it has started get SIGTERM, 10 s
-    later SIGKILL, and the exit code is 4. The same happens, before anybody else can get the lock, when this command is
-    killed or its terminal is closed.
+    The lock is released when CMD exits, including after Ctrl-C. SIGTERM is forwarded to CMD. The lock is lost if no
+    node is reachable, or this machine pauses, for longer than --ttl. CMD and its descendants then get SIGTERM, and
+    SIGKILL 10 s later, and the exit code is 4. If this command is killed or its terminal closes, they are stopped
+    before anyone else can get the lock.
 
-    With --once-per, cron may start this on every host. One runs CMD, the others wait for its end, and exit with 0. If
-    CMD fails or its host dies, the next one runs it.
+    With --once-per, cron can start this command on every host. One host runs CMD. The others wait for it to finish and
+    exit with code 0. If CMD fails or its host dies, the next host runs it.
 
     \b
       paxoskv lock images ./shrink.sh --all
-      paxoskv lock --wait 0 images ./shrink.sh             not if somebody else does: then exit code 1
+      paxoskv lock --wait 0 images ./shrink.sh             exit code 1 if the lock is taken
       paxoskv lock --once-per 86400 nightly ./backup.sh    once a day, whichever host comes first
       paxoskv lock --who images
     """
     words = _words(command)
     if who:
         if words:
-            raise click.UsageError("With --who nothing is run: leave CMD out.")
+            raise click.UsageError("--who does not run a command: omit CMD.")
         return perform(client, lambda kv: _show(_lock(kv, name, period_s), client.as_json))
     if not words:
         raise click.UsageError("Missing argument 'CMD...'.")
@@ -118,7 +118,7 @@ def _lock(kv: Client, name: str, period_s: float | None, **more: Any) -> Lock | 
 @_ttl_option
 @_wait_option
 @_who_option
-@click.option("--listen", is_flag=True, help="Do not stand: print the leader, and every new one, until Ctrl-C.")
+@click.option("--listen", is_flag=True, help="Only print the leader, and each new one, until Ctrl-C.")
 @click.argument("name")
 @click.argument("value", required=False)
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="[CMD...]")
@@ -132,10 +132,10 @@ def elect_command(
     listen: bool,
     **waiting: Any,
 ) -> int:
-    """Stand for the election NAME; once elected, print so and lead until Ctrl-C, or while CMD runs.
+    """Campaign in the election NAME. Once elected, lead until Ctrl-C or until CMD exits.
 
-    VALUE is what others see of the leader. CMD, after -- if it has options, is treated as by `paxoskv lock`. Exit
-    code 4 if the leadership is lost.
+    VALUE identifies the leader to observers. CMD is run as by `paxoskv lock`; put -- before it if it has options. The
+    exit code is 4 if leadership is lost.
 
     \b
       paxoskv elect scheduler host7:80
@@ -143,7 +143,7 @@ def elect_command(
       paxoskv elect --listen scheduler
     """
     if (who, listen, value is not None).count(True) != 1:
-        raise click.UsageError("Give the VALUE to stand with, or --listen, or --who.")
+        raise click.UsageError("Give exactly one of VALUE, --listen and --who.")
     if who:
         return perform(client, lambda kv: _show(Election(kv, os.fsencode(name)), client.as_json))
     if listen:
@@ -158,7 +158,7 @@ def _words(command: Sequence[str]) -> Sequence[str]:
     if command[:1] == ("--",):
         return command[1:]
     if command and command[0].startswith("-"):
-        raise click.UsageError(f"{command[0]!r} begins the command: options of ours stand before the NAME.")
+        raise click.UsageError(f"{command[0]!r} is not a command: put paxoskv's options before the NAME.")
     return command
 
 

@@ -1,4 +1,4 @@
-"""`import`: keys from JSON Lines, each once, however often it is tried."""
+"""`import`: write keys from JSON Lines. Repeating an import writes no key twice."""
 
 from __future__ import annotations
 
@@ -55,17 +55,17 @@ class Rules(NamedTuple):
 
 @click.command("import")
 @click.argument("path", metavar="[FILE]", type=click.Path(allow_dash=True), required=False)
-@click.option("--overwrite", is_flag=True, help="Replace what keys hold that exist (they stay as they are).")
-@click.option("--skip-leased", is_flag=True, help="Leave out keys that had a lease, or would have expired.")
-@click.option("--strip-prefix", default="", metavar="TEXT", help="Take TEXT away, with which every key begins.")
-@click.option("--prefix", default="", metavar="TEXT", help="Put TEXT before every key.")
+@click.option("--overwrite", is_flag=True, help="Replace the values of existing keys (default: keep them).")
+@click.option("--skip-leased", is_flag=True, help="Skip keys that had a lease or a TTL.")
+@click.option("--strip-prefix", default="", metavar="TEXT", help="Remove this prefix, which every key must have.")
+@click.option("--prefix", default="", metavar="TEXT", help="Add this prefix to every key.")
 @click.option(
     "--format",
     type=click.Choice(list(MARKS)),
     default=None,
-    help="Whose file it is, where that is not clear: `consul kv export`, `etcdctl -w json`, or ours.",
+    help="Source of the file: `consul kv export`, `etcdctl -w json` or paxoskv (default: detected).",
 )
-@click.option("--from-line", type=click.IntRange(min=1), default=1, metavar="N", help="Leave out the lines before N.")
+@click.option("--from-line", type=click.IntRange(min=1), default=1, metavar="N", help="Skip the lines before N.")
 @click.option("--from-etcd", metavar="HOST:PORT,...", help="Copy a running etcd instead, and follow it until Ctrl-C.")
 @click.option("--once", is_flag=True, help="With --from-etcd: stop after the copy.")
 @click.option("--delete", is_flag=True, help="With --from-etcd: delete the keys that etcd does not have.")
@@ -142,7 +142,7 @@ def _import_file(client: ClientOptions, path: str, format: str | None, rules: Ru
 def _opened(path: str, stack: ExitStack) -> BinaryIO:
     if path == "-":
         buffer = standard_input().buffer
-        # Python could not end while a thread waits for a line of its own reader
+        # Python cannot exit while a thread is blocked in sys.stdin's own reader.
         return io.BufferedReader(buffer.raw) if isinstance(buffer, io.BufferedReader) else buffer
     try:
         return stack.enter_context(open(path, "rb"))
@@ -163,11 +163,11 @@ def _tell(client: ClientOptions, work: _Import) -> int:
         click.echo(", ".join(words) or "no keys")
     for name, what in _LOST.items():
         if counts[name] and not client.as_json:
-            say_not_met(f"{count_text(counts[name], 'key')} had {what} before, and none now")
+            say_not_met(f"{count_text(counts[name], 'key')} had {what}, which could not be imported")
     if not counts["kept"]:
         return DONE
     some = ", ".join(map(shown, work.kept)) + ", ..." * (counts["kept"] > len(work.kept))
-    say_not_met(f"{count_text(counts['kept'], 'key')} with other values left as they are: {some}; see --overwrite")
+    say_not_met(f"{count_text(counts['kept'], 'key')} with different values left unchanged: {some}; see --overwrite")
     return NOT_MET
 
 
@@ -180,7 +180,7 @@ def _chosen(lines: Iterable[Line], rules: Rules) -> Iterator[Line]:
             raise BadLine(line.number, f"key {shown(line.key)} does not begin with {shown(rules.strip)}")
         key = rules.add + line.key[len(rules.strip) :]
         if not key:
-            raise BadLine(line.number, f"nothing is left of key {shown(line.key)}")
+            raise BadLine(line.number, f"key {shown(line.key)} is empty without its prefix")
         yield line._replace(key=key)
 
 
@@ -199,7 +199,7 @@ def _batches(lines: Iterable[Line]) -> Iterator[list[Line]]:
 
 
 async def _next(batches: Iterator[list[Line]]) -> list[Line] | None:
-    """Return the next lines, None at the end. Neither nodes nor Ctrl-C wait for whoever writes them slowly."""
+    """Return the next batch, or None at the end. A thread reads it, so slow input does not block the event loop."""
     come: Future[list[Line] | None] = Future()
 
     def read() -> None:
@@ -250,7 +250,10 @@ class _Import:
         line = min(self._open_lines, default=self._last_line)
         if line <= 1:
             return "The same command can be run again"
-        return f"All before line {line} is imported: the same command goes on, at once with --from-line {line}"
+        return (
+            f"Everything before line {line} is imported. Run the command again, with --from-line {line} to skip that"
+            " part"
+        )
 
     def _is_under_way(self, keys: set[bytes]) -> bool:
         """Whether an earlier line with one of these keys is not written yet: the last one counts."""

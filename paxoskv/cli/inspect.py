@@ -1,4 +1,4 @@
-"""`inspect`: what is in a data directory or in a backup, and whether it is sound; changes nothing."""
+"""`inspect`: describe and verify a data directory or a backup, without changing it."""
 
 from __future__ import annotations
 
@@ -35,15 +35,17 @@ _TRACES = (JOURNAL_NAME, WAL_NAME, MARK_NAME, NEWEST, OLDER)
     "--config",
     "file",
     type=click.Path(path_type=Path),
-    help="Configuration of the node, if it sets limits of sessions or leases (PATH.toml, if there is one).",
+    help="The node's configuration, needed if it sets session or lease limits (default: PATH.toml, if it exists).",
 )
 @output_option
 def inspect_command(path: Path, as_json: bool, file: Path | None) -> int:
-    """Show what is in the data directory of a node, or in a backup, and whether it is sound; exit code 5 if it is not.
-    A PATH of - is a backup on standard input.
+    """Describe and verify a data directory or a backup. The exit code is 5 if it is damaged.
 
     Every record and every checkpoint is verified, and nothing in the directory is changed. The journal is copied for it
     into the directory for temporary files (TMPDIR), and the whole state is in memory for a moment.
+
+    Every record and checkpoint is verified, and the directory is not changed. The journal is copied to the temporary
+    directory (TMPDIR), and the whole state is loaded into memory.
     """
     if path == STANDARD_STREAM or (path.exists() and not path.is_dir()):
         return _show_backup(path, as_json)
@@ -66,8 +68,8 @@ def check_directory(directory: Path) -> None:
     """Refuse what is no data directory. Raises: Failure."""
     logging.getLogger("paxoskv").addHandler(logging.NullHandler())  # what a start logs is told here in another form
     if not any((directory / name).exists() for name in _TRACES):
-        hint = f": name one of its nodes, such as {directory / 'node1'}" if (directory / FILE_NAME).exists() else ""
-        raise Failure(USAGE, "usage", f"{directory} is no data directory of a node{hint}")
+        hint = f": choose one of its nodes, such as {directory / 'node1'}" if (directory / FILE_NAME).exists() else ""
+        raise Failure(USAGE, "usage", f"{directory} is not a node's data directory{hint}")
 
 
 def configuration_of(path: Path, file: Path | None, node: int) -> NodeConfig | None:
@@ -92,7 +94,7 @@ def _show_backup(path: Path, as_json: bool) -> int:
     else:
         rows = [(name, str(value), meaning) for name, value, meaning in backup.facts.rows()]
         click.echo(table([("FACT", "VALUE", "MEANING"), *rows]))
-        click.echo(f"{path} is sound: `paxoskv restore` makes a new cluster of it")
+        click.echo(f"{path} is sound: `paxoskv restore` can create a cluster from it")
     return DONE
 
 
@@ -128,7 +130,7 @@ def _lines(found: Found) -> list[str]:
     """Return the same for people."""
     lines = [str(found.directory)]
     if found.identity is not None:
-        others = f", which has met {', '.join(map(str, found.peers))}" if found.peers else ""
+        others = f", with known peers {', '.join(map(str, found.peers))}" if found.peers else ""
         lines.append(f"  node {found.identity.node} of cluster {found.identity.cluster}{others}")
     if (machine := found.machine) is not None:
         counted = [count_text(machine.keys, "key"), count_text(machine.leases, "lease")]
@@ -136,7 +138,7 @@ def _lines(found: Found) -> list[str]:
         lines.append(f"  revision {machine.revision} at slot {machine.applied_slot}: {', '.join(counted)}")
     if (journal := found.journal) is not None:
         first, last = journal.compacted_slot + 1, journal.known_slot
-        slots = f"slots {first} to {last}" if first <= last else "nothing that the checkpoints have not"
+        slots = f"slots {first} to {last}" if first <= last else "no slots after the checkpoints"
         lines.append(f"  journal: {slots}, {_open(journal.open_votes)}, ballot {journal.promised} promised")
     for one in found.checkpoints:
         text = f"slot {one.slot}, revision {one.revision}, {count_text(one.keys, 'key')}"
@@ -144,7 +146,7 @@ def _lines(found: Found) -> list[str]:
     lines += [f"  {size:>14,} bytes  {name}" for name, size in found.files.items()]
     lines += [f"damaged: {problem}" for problem in found.problems]
     if found.unread is not None:
-        lines.append(f"not all was looked at: {found.unread}")
+        lines.append(f"not fully checked: {found.unread}")
     elif not found.problems:
         lines.append("sound: the node can start")
     return lines

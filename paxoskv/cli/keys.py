@@ -29,7 +29,7 @@ from paxoskv.client import CasResult, Client, Consistency, GetResult, PutResult
 from paxoskv.kv.operations import NUMBER_MAX
 
 _ttl = click.option(
-    "--ttl", "ttl_s", type=click.FloatRange(min=0, min_open=True), metavar="SECONDS", help="Delete KEY after so long."
+    "--ttl", "ttl_s", type=click.FloatRange(min=0, min_open=True), metavar="SECONDS", help="Time to live of KEY."
 )
 
 
@@ -40,10 +40,10 @@ _ttl = click.option(
     "--lease", type=click.IntRange(min=1), default=None, metavar="ID", help="Delete KEY when this lease ends."
 )
 @_ttl
-@click.option("--keep-lease", is_flag=True, help="Leave KEY attached to the lease that it has.")
-@click.option("--if-absent", is_flag=True, help="Only if KEY does not exist; else exit code 1.")
-@click.option("--if-present", is_flag=True, help="Only if KEY exists; else exit code 1.")
-@click.option("--previous", is_flag=True, help="Print what KEY held before.")
+@click.option("--keep-lease", is_flag=True, help="Keep KEY's current lease or TTL.")
+@click.option("--if-absent", is_flag=True, help="Write only if KEY does not exist, else exit with code 1.")
+@click.option("--if-present", is_flag=True, help="Write only if KEY exists, else exit with code 1.")
+@click.option("--previous", is_flag=True, help="Print the previous value.")
 @raw_option
 @base64_option
 @client_options()
@@ -60,15 +60,15 @@ def put_command(
     is_raw: bool,
     is_base64: bool,
 ) -> int:
-    """Set KEY to VALUE; a VALUE of - is read from standard input as it is.
+    """Set KEY to VALUE. If VALUE is -, the exact bytes of standard input are used.
 
     \b
       paxoskv put config/color blue
-      paxoskv put config/app.toml - < app.toml   get --raw gives back the exact bytes
-      paxoskv put balance -- -5                  after -- nothing is an option
-      paxoskv put session/7 ann --ttl 1800       gone after half an hour
-      paxoskv put host/7 up --lease 42           gone when the lease is
-      paxoskv put owner me --if-absent           who comes first
+      paxoskv put config/app.toml - < app.toml   get --raw returns the exact bytes
+      paxoskv put balance -- -5                  -- ends the options
+      paxoskv put session/7 ann --ttl 1800       expires after half an hour
+      paxoskv put host/7 up --lease 42           expires with the lease
+      paxoskv put owner me --if-absent           the first writer wins
       paxoskv put config/color red --previous    get and set in one step
     """
     if (lease is not None) + keep_lease + (ttl_s is not None) > 1:
@@ -99,8 +99,7 @@ def put_command(
     "--base64",
     "is_base64",
     is_flag=True,
-    help="Print the value as base64. A KEY that is no text can be given as base64 itself: its value is then printed "
-    "as it is.",
+    help="Print the value as base64. If KEY itself is given in base64, the value is printed unencoded.",
 )
 @read_options
 @client_options()
@@ -119,7 +118,7 @@ def get_command(
       paxoskv get config/color
       paxoskv get config/app.toml --raw > app.toml     the exact bytes, without a newline after them
       paxoskv get config/color -o json                 with revisions, version and lease
-      paxoskv get config/color --revision 17           what it held then
+      paxoskv get config/color --revision 17           the value at that revision
     """
     check_raw(is_raw, client.as_json)
     names = _names(key, is_base64, is_raw)
@@ -140,8 +139,8 @@ def get_command(
 def _names(key: str, is_base64: bool, is_raw: bool) -> list[bytes]:
     """Return the keys that `key` may mean, the likeliest first. Raises: UsageError.
 
-    Scripts rely on it that --base64 takes an encoded key; who types one as it is wants the value encoded. With --raw
-    there is nothing to encode but the key.
+    Existing scripts pass an encoded key with --base64. A user who passes a plain key wants the value encoded. With
+    --raw, only the key can be encoded.
     """
     if not is_base64 or is_raw:
         return [to_bytes(key, is_base64)]
@@ -163,9 +162,11 @@ async def _first(kv: Client, names: Sequence[bytes], options: Mapping[str, Any])
 @click.command("cas")
 @click.argument("key")
 @click.argument("new")
-@click.option("--expect", default=None, metavar="VALUE", help="If KEY holds this value.")
-@click.option("--absent", is_flag=True, help="If KEY does not exist.")
-@click.option("--revision", type=click.IntRange(min=1), default=None, help="If KEY was last modified at this revision.")
+@click.option("--expect", default=None, metavar="VALUE", help="Require that KEY has this value.")
+@click.option("--absent", is_flag=True, help="Require that KEY does not exist.")
+@click.option(
+    "--revision", type=click.IntRange(min=1), default=None, help="Require that KEY was last modified at this revision."
+)
 @_ttl
 @base64_option
 @client_options()
@@ -179,14 +180,14 @@ def cas_command(
     ttl_s: float | None,
     is_base64: bool,
 ) -> int:
-    """Set KEY to NEW if exactly one condition holds; exit code 1 if it does not, and nothing changed.
+    """Set KEY to NEW if a condition is true. Otherwise nothing changes and the exit code is 1.
 
-    NEW or the value of --expect, not both, may be - and is then read from standard input as it is.
+    Give exactly one condition. Either NEW or the value of --expect may be -, for standard input.
 
     \b
       paxoskv cas config/color green --expect blue
       paxoskv cas config/app.toml - --revision 17 < app.toml
-      paxoskv cas config/color green --revision 17     surest: values may come back, revisions never do
+      paxoskv cas config/color green --revision 17     safest: revisions are never reused
     """
     if (expect is not None) + absent + (revision is not None) != 1:
         raise click.UsageError("Give exactly one of --expect, --absent and --revision.")
@@ -214,7 +215,7 @@ def cas_command(
 @base64_option
 @client_options()
 def touch_command(client: ClientOptions, key: str, ttl_s: float, is_base64: bool) -> int:
-    """Let KEY expire in SECONDS from now, with 0 never; exit code 1 if it does not exist.
+    """Set KEY to expire in SECONDS, or never if SECONDS is 0. The exit code is 1 if KEY does not exist.
 
     \b
       paxoskv touch session/7 1800
@@ -236,13 +237,13 @@ def touch_command(client: ClientOptions, key: str, ttl_s: float, is_base64: bool
 @base64_option
 @client_options()
 def ttl_command(client: ClientOptions, key: str, is_base64: bool) -> int:
-    """Print in how many seconds KEY expires; exit code 1 if it does not expire by itself, or does not exist."""
+    """Print the seconds until KEY expires. The exit code is 1 if it has no TTL or does not exist."""
     name = to_bytes(key, is_base64)
     ttl_s = perform(client, lambda kv: kv.ttl(name))
     if client.as_json:
         print_document({**blob_field("key", name), "ttl_s": ttl_s})
     if ttl_s is None:
-        say_not_met(f"key {shown(name)} does not expire by itself, or does not exist")
+        say_not_met(f"key {shown(name)} has no TTL or does not exist")
         return NOT_MET
     if not client.as_json:
         click.echo(f"{ttl_s:.3f}")
@@ -255,9 +256,10 @@ def ttl_command(client: ClientOptions, key: str, is_base64: bool) -> int:
 @base64_option
 @client_options()
 def incr_command(client: ClientOptions, key: str, number: int, is_base64: bool) -> int:
-    """Add N (1) to the number that KEY holds in decimal, and print the sum; N may be negative.
+    """Add N (default: 1) to the decimal number in KEY, and print the sum. N may be negative.
 
-    An absent key counts as 0. Exit code 1, and nothing changed, if KEY holds no number or the sum needs over 64 bits.
+    A missing key counts as 0. If the value is not a number or the sum overflows 64 bits, nothing changes and the exit
+    code is 1.
 
     \b
       paxoskv incr visits
@@ -278,7 +280,7 @@ def incr_command(client: ClientOptions, key: str, number: int, is_base64: bool) 
 @base64_option
 @client_options()
 def append_command(client: ClientOptions, key: str, text: str, is_base64: bool) -> int:
-    """Add TEXT to the end of what KEY holds, and print the size in bytes; a TEXT of - is read from standard input.
+    """Append TEXT to the value of KEY, and print the new size in bytes. A TEXT of - is standard input.
 
     \b
       paxoskv append log/today "10:42 deployed;"

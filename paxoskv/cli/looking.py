@@ -1,4 +1,4 @@
-"""Looking at all nodes of a cluster: at the endpoints, or on this machine, where their processes are known too."""
+"""Queries the status of all nodes. For a local cluster it also checks their processes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def directory_option(command: Callable[..., int]) -> Callable[..., int]:
         "--dir",
         "directory",
         type=click.Path(file_okay=False, path_type=Path),
-        help="Directory of a cluster on this machine, to ask instead of --endpoints.",
+        help="Use the local cluster in this directory instead of --endpoints.",
     )(command)
 
 
@@ -60,7 +60,7 @@ def place(client: ClientOptions, directory: Path | None) -> Place:
 
 def _local(endpoints: list[str]) -> Layout | None:
     """Return the cluster in the default directory if it is the one that is asked."""
-    with suppress(Failure):  # a damaged file there is no matter of whoever asks other nodes
+    with suppress(Failure):  # a damaged file there must not affect commands for other clusters
         found = choices.read(choices.DEFAULT_DIRECTORY)
         if found is not None and found.endpoints == endpoints:
             return Layout(choices.DEFAULT_DIRECTORY, found)

@@ -1,4 +1,4 @@
-"""`member`: who belongs to the cluster, and how that changes while everything runs."""
+"""`member`: list and change the members of a running cluster."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ _wait_option = click.option(
     type=Seconds(0, 1e9),
     default=PATIENCE_S,
     metavar="S",
-    help=f"Seconds that the new node may take for any progress ({PATIENCE_S:g}).",
+    help=f"Give up if the new node makes no progress for S seconds (default: {PATIENCE_S:g}).",
 )
-_dry_run = click.option("--dry-run", is_flag=True, help="Say what would come of it, and change nothing.")
+_dry_run = click.option("--dry-run", is_flag=True, help="Show the result without changing anything.")
 
 
 class NamedAddress(click.ParamType[tuple[int, str]]):
@@ -47,50 +47,50 @@ class NamedAddress(click.ParamType[tuple[int, str]]):
         node, equals, address = value.rpartition("=")
         is_number = node.isascii() and node.isdigit() and 0 < len(node) < 10 and int(node) > 0
         if (equals or self._must_name) and not is_number:
-            self.fail(f"{value!r} does not begin with the number of a node: write it like 4=127.0.0.1:7404.")
+            self.fail(f"{value!r} does not start with a node number, as in 4=127.0.0.1:7404.")
         if split_address(address) is None:
-            self.fail(f"{address!r} is not HOST:PORT: write it like 127.0.0.1:7404, or [::1]:7404.")
+            self.fail(f"{address!r} is not HOST:PORT, as in 127.0.0.1:7404 or [::1]:7404.")
         return int(node or 0), address
 
 
-@click.group("member", cls=HelpfulGroup, short_help="Who belongs to the cluster, and how that changes.")
+@click.group("member", cls=HelpfulGroup, short_help="List and change the cluster's members.")
 def member_command() -> None:
-    """Show the members of the cluster, and change them while everything runs.
+    """List and change the members of a running cluster.
 
-    A new one is added by the address at which the other nodes reach it, and started with an empty directory:
-    `paxoskv node --join MEMBER --listen-peer ADDRESS --dir DIR`, where MEMBER is the same of any other node.
+    Add a new node by its peer address, and start it with an empty directory: `paxoskv node --join MEMBER --listen-peer
+    ADDRESS --dir DIR`. MEMBER is the peer address of any running member.
     """
 
 
 @member_command.command("list", short_help="Show all members.")
 @client_options()
 def list_command(client: ClientOptions) -> int:
-    """Show all members: voters decide, learners receive everything and serve reads."""
+    """Show all members. Voters form quorums. Learners only replicate data and serve reads."""
     return _print(client, perform(client, members.known))
 
 
 @member_command.command("add", short_help="Add a node.")
 @click.argument("address", type=NamedAddress(), metavar="[N=]HOST:PORT")
-@click.option("--learner", "is_learner", is_flag=True, help="Let it receive everything, and decide nothing.")
+@click.option("--learner", "is_learner", is_flag=True, help="Add a learner, which replicates data but does not vote.")
 @_wait_option
 @_dry_run
 @client_options()
 def add_command(
     client: ClientOptions, address: tuple[int, str], is_learner: bool, patience_s: float, dry_run: bool
 ) -> int:
-    """Add the node whose peers reach it at HOST:PORT. It decides as soon as it knows what was decided before.
+    """Add the node with the peer address HOST:PORT. It becomes a voter when it has caught up.
 
-    Its number is the next one, unless N says another; numbers are never used again.
+    It gets the next unused number unless you give N. Numbers are never reused.
     """
     return _run(client, dry_run, lambda kv: _bring_in(client, kv, address, 0, is_learner, patience_s, dry_run))
 
 
-@member_command.command("promote", short_help="Let a learner decide.")
+@member_command.command("promote", short_help="Make a learner a voter.")
 @click.argument("node", type=click.IntRange(min=1))
 @_dry_run
 @client_options()
 def promote_command(client: ClientOptions, node: int, dry_run: bool) -> int:
-    """Let the learner NODE decide like the others."""
+    """Make the learner NODE a voter."""
     return _run(client, dry_run, lambda kv: change(kv, dry_run, PROMOTE, node))
 
 
@@ -99,30 +99,30 @@ def promote_command(client: ClientOptions, node: int, dry_run: bool) -> int:
 @_dry_run
 @client_options()
 def remove_command(client: ClientOptions, node: int, dry_run: bool) -> int:
-    """Remove NODE, for good: its process ends when nobody needs it any more, and its directory is of no more use."""
+    """Remove NODE permanently. It exits when the cluster no longer needs it, and you can then delete its directory."""
     return _run(client, dry_run, lambda kv: change(kv, dry_run, REMOVE, node))
 
 
-@member_command.command("replace", short_help="Put a new node in the place of another.")
+@member_command.command("replace", short_help="Replace a node with a new one.")
 @click.argument("old", type=click.IntRange(min=1))
 @click.argument("address", type=NamedAddress(), metavar="[NEW=]HOST:PORT")
 @_wait_option
 @_dry_run
 @client_options()
 def replace_command(client: ClientOptions, old: int, address: tuple[int, str], patience_s: float, dry_run: bool) -> int:
-    """Put a new node at HOST:PORT in the place of OLD, in one step, as soon as it knows what was decided before.
+    """Add a node at HOST:PORT, which atomically replaces OLD when it has caught up.
 
-    OLD may be dead, or have lost its directory; then HOST:PORT may be its own address.
+    If OLD is dead or has lost its directory, the new node may use the same address.
     """
     return _run(client, dry_run, lambda kv: _bring_in(client, kv, address, old, False, patience_s, dry_run))
 
 
-@member_command.command("move", short_help="Give a node another address.")
+@member_command.command("move", short_help="Change a node's peer address.")
 @click.argument("address", type=NamedAddress(must_name=True), metavar="N=HOST:PORT")
 @_dry_run
 @client_options()
 def move_command(client: ClientOptions, address: tuple[int, str], dry_run: bool) -> int:
-    """Let the other nodes reach node N at HOST:PORT from now on."""
+    """Change the peer address of node N to HOST:PORT."""
     return _run(client, dry_run, lambda kv: change(kv, dry_run, MOVE, *address))
 
 
@@ -131,17 +131,17 @@ def move_command(client: ClientOptions, address: tuple[int, str], dry_run: bool)
 @_dry_run
 @client_options()
 def quorum_command(client: ClientOptions, votes: int, dry_run: bool) -> int:
-    """Let VOTES votes choose a value, 0 for a majority. The fewer they are, the more it takes to elect a leader."""
+    """Set the number of votes that choose a value, or 0 for a majority. Fewer votes need a larger election quorum."""
     return _run(client, dry_run, lambda kv: change(kv, dry_run, QUORUM, votes))
 
 
-@member_command.command("explain", short_help="Say what a node has refused lately, and why.")
+@member_command.command("explain", short_help="Show what a node refused recently, and why.")
 @click.argument("node", type=click.IntRange(min=1))
 @client_options()
 def explain_command(client: ClientOptions, node: int) -> int:
-    """Say why NODE did not vote, did not let another node lead, or did not lead itself: the latest case of each kind.
+    """Show why NODE did not vote, did not let another node lead, or did not become leader.
 
-    `paxoskv node --log-level debug` logs each case when it happens.
+    This lists the latest case of each kind. `paxoskv node --log-level debug` logs every case.
     """
     endpoints = [str(endpoint) for endpoint in parse_endpoints(client.endpoints)]
     rows = look(endpoints, client.timeout_s, client.access).rows
@@ -149,11 +149,11 @@ def explain_command(client: ClientOptions, node: int) -> int:
     if row is None:
         silent = [f"{row['endpoint']}: {row['error']}" for row in rows if row["node"] is None]
         if silent:
-            raise Unavailable(f"node {node} is not among those that answer; {'; '.join(silent)}")
+            raise Unavailable(f"node {node} did not answer; {'; '.join(silent)}")
         raise click.UsageError(f"No member has the number {node}. `paxoskv member list` shows all.")
     if "reasons" not in row:
-        what = "its version does not keep them" if row["healthy"] else row["error"]
-        raise Unavailable(f"node {node} does not tell its reasons: {what}")
+        what = "its version does not record them" if row["healthy"] else row["error"]
+        raise Unavailable(f"node {node} cannot report its reasons: {what}")
     if client.as_json:
         print_document({"node": node, "reasons": row["reasons"]})
     elif not row["reasons"]:
@@ -180,7 +180,7 @@ async def _bring_in(
     patience_s: float,
     dry_run: bool,
 ) -> Membership:
-    """Add a node, and let it decide once it is level. old: whose place it takes, 0 for nobody's."""
+    """Add a node, and promote it when it has caught up. old: the node that it replaces, or 0."""
     found = await members.change(kv, ADD, *address, old, dry_run)
     if dry_run or is_learner:
         return found
@@ -188,7 +188,7 @@ async def _bring_in(
     assert newcomer is not None, f"node {found.node} is no member though it was added"
     if newcomer.behind is None and not client.as_json:
         start = _how_to_start(found, newcomer)
-        click.echo(f"waiting for node {found.node}. If it does not run yet: {start}", err=True)
+        click.echo(f"waiting for node {found.node}. If it is not running yet: {start}", err=True)
     return await promote(kv, found.node, old, patience_s)
 
 

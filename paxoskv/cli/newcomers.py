@@ -1,4 +1,4 @@
-"""The steps of a change of members that take a while: a node becomes level, a change settles."""
+"""The slow steps of a membership change: waiting for a node to catch up, and for the change to take effect."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from paxoskv.client.members import PROMOTE, Membership
 from paxoskv.errors import Unavailable
 
 LEVEL_SLOTS = 64
-"""Who lacks no more than this is promoted."""
+"""A learner is promoted when it is at most this many slots behind."""
 
 PATIENCE_S = 60.0
 _POLL_S = 0.2
@@ -23,9 +23,9 @@ async def change(kv: Client, dry_run: bool, kind: int, node: int = 0, address: s
 
 
 async def promote(kv: Client, node: int, old: int, patience_s: float) -> Membership:
-    """Let a learner decide once it is level. old: whose place it takes, 0 for nobody's.
+    """Promote a learner when it has caught up. old: the node that it replaces, or 0.
 
-    patience_s: without any progress. Raises: Unavailable.
+    patience_s: how long to wait without progress. Raises: Unavailable.
     """
     await _wait_until_level(kv, node, patience_s)
     return await change(kv, False, PROMOTE, node, other=old)
@@ -40,13 +40,13 @@ async def _wait_until_level(kv: Client, node: int, patience_s: float) -> None:
             behind = None if one is None else one.behind
             if behind is not None and behind <= LEVEL_SLOTS:
                 return
-            line.show(f"waiting for node {node}: " + ("not there" if behind is None else f"{behind} slots to go"))
+            line.show(f"waiting for node {node}: " + ("not connected" if behind is None else f"{behind} slots to go"))
             if behind is not None and behind < least:
                 least, since_s = behind, clock()
             if clock() - since_s > patience_s:
                 raise Unavailable(
-                    f"node {node} is a learner, and not level after {patience_s:g} s: see whether it runs, and what it "
-                    "logs, and give the same command again"
+                    f"node {node} is a learner and has not caught up after {patience_s:g} s. Check that it is running,"
+                    " read its log, and repeat the command"
                 )
             await asyncio.sleep(_POLL_S)
     finally:

@@ -27,7 +27,7 @@ def _setting_options(command: Callable[..., int]) -> Callable[..., int]:
     """Add one option per setting, named after it. Their texts are parsed by the setting itself."""
     for name, setting in reversed(settings().items()):
         default = NodeConfig.__dataclass_fields__[name].default
-        known = "" if default in (MISSING, None, "", False) else f" ({default})"
+        known = "" if default in (MISSING, None, "", False) else f" (default: {default})"
         text = f"{setting.help[0].upper()}{setting.help[1:]}: {setting.expected()}{known}."
         if setting.kind is bool:
             option = click.option(setting.flag, setting.key, is_flag=True, help=text)
@@ -43,8 +43,8 @@ def _setting_options(command: Callable[..., int]) -> Callable[..., int]:
 def node_command(file: Path | None, **flags: str | bool | None) -> int:
     """Run one server until SIGTERM or Ctrl-C.
 
-    Every setting may be a flag, an environment variable (PAXOSKV_NODE, PAXOSKV_DIR, ...) or a key in the file
-    (node, dir, ...); the first of them counts.
+    Every setting can be a flag, an environment variable (PAXOSKV_NODE, PAXOSKV_DIR, ...) or a key in the file (node,
+    dir, ...). Flags override the environment, which overrides the file.
     """
     try:
         values = join(given(flags, os.environ, file), settings(), _tell, _waiting)
@@ -85,10 +85,10 @@ def _doors(config: NodeConfig) -> list[Door]:
 def _warning(config: NodeConfig) -> str:
     if config.tls is not None:
         return (
-            f"paxoskv: warning: insecure is set: whoever reaches {config.listen_client} can read and change all keys "
-            "if tls_client_auth is optional and permissions are not enforced"
+            f"paxoskv: warning: insecure is set: anyone who can reach {config.listen_client} can read and change all"
+            " keys if tls_client_auth is optional and permissions are not enforced"
         )
     return (
-        f"paxoskv: warning: node {config.node} listens on {config.listen_client} and {config.listen_peer} without TLS "
-        "or passwords, because insecure is set: whoever reaches these ports can read and change everything"
+        f"paxoskv: warning: node {config.node} listens on {config.listen_client} and {config.listen_peer} without TLS"
+        " or passwords, because insecure is set: anyone who can reach these ports can read and change everything"
     )

@@ -1,4 +1,4 @@
-"""What families of commands are given alike: options, and keys and values, which are bytes."""
+"""Options that several commands share, and the conversion of arguments to bytes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 class Seconds(click.FloatRange):
-    """A time in seconds within bounds; `nan`, which no bound keeps out, is none."""
+    """A bounded time in seconds. It also rejects `nan`, which passes every range check."""
 
     name = "number of seconds"
 
@@ -119,13 +119,13 @@ def _local_endpoints() -> str:
     try:
         cluster = choices.read(choices.DEFAULT_DIRECTORY)
     except Failure as error:
-        raise Failure(error.code, error.kind, f"{error}. With --endpoints it is not needed") from None
+        raise Failure(error.code, error.kind, f"{error}. Pass --endpoints to ignore this file") from None
     return LOCAL_ENDPOINTS if cluster is None else ",".join(cluster.endpoints)
 
 
 def _local_access(endpoints: str) -> Access:
     """Return how to get into the cluster in the default directory, if it is the one that is asked."""
-    with suppress(Failure):  # a damaged file there is no matter of whoever asks other nodes
+    with suppress(Failure):  # a damaged file there must not affect commands for other clusters
         cluster = choices.read(choices.DEFAULT_DIRECTORY)
         if cluster is not None and set(endpoints.split(",")) <= set(cluster.endpoints):
             return cluster.access(choices.DEFAULT_DIRECTORY)
@@ -138,13 +138,14 @@ def _add(command: Command, is_root: bool = False) -> Command:
             "--timeout",
             type=Seconds(TIMEOUT_S_MIN, TIMEOUT_S_MAX),
             metavar="S",
-            help="Seconds that connecting may take, and then each request (5; bench: 30).",
+            help="Timeout in seconds for connecting, and for each request (default: 5; bench: 30).",
         ),
         click.option(
             "--endpoints",
             envvar="PAXOSKV_ENDPOINTS" if is_root else None,
             metavar="HOST:PORT,...",
-            help="Client ports of nodes; PAXOSKV_ENDPOINTS (the cluster in ./.paxoskv, else 127.0.0.1:7301 to 7303).",
+            help="Client addresses of nodes (default: PAXOSKV_ENDPOINTS, else the cluster in ./.paxoskv, else"
+            " 127.0.0.1:7301 to 7303).",
         ),
         *(
             click.option(
@@ -155,10 +156,10 @@ def _add(command: Command, is_root: bool = False) -> Command:
                 help=text,
             )
             for name, field, text in (
-                ("user", "user", "Who logs in; PAXOSKV_USER, and the password in PAXOSKV_PASSWORD."),
-                ("key", "key_file", "Key of that certificate; PAXOSKV_KEY."),
-                ("cert", "cert", "Our own certificate for nodes with TLS; PAXOSKV_CERT."),
-                ("ca", "ca", "Authority of nodes with TLS; PAXOSKV_CA."),
+                ("user", "user", "User name (default: PAXOSKV_USER). The password is read from PAXOSKV_PASSWORD."),
+                ("key", "key_file", "Private key of the client certificate (default: PAXOSKV_KEY)."),
+                ("cert", "cert", "Client certificate for TLS (default: PAXOSKV_CERT)."),
+                ("ca", "ca", "CA certificate for verifying the nodes. Enables TLS (default: PAXOSKV_CA)."),
             )
         ),
         _output,
@@ -169,13 +170,13 @@ def _add(command: Command, is_root: bool = False) -> Command:
 
 
 def _output(command: Command) -> Command:
-    option = click.option("-o", "--output", type=click.Choice(["text", "json"]), help="Form of the output (text).")
+    option = click.option("-o", "--output", type=click.Choice(["text", "json"]), help="Output format (default: text).")
     return option(command)
 
 
 def read_options(command: Command) -> Command:
     """Add `--consistency`, `--revision` and `--min-revision`; they have the names of the client's arguments."""
-    from paxoskv.client import Consistency  # a node that is started needs none of it
+    from paxoskv.client import Consistency  # imported late, so that nodes start faster
 
     for option in (
         click.option(
@@ -183,17 +184,15 @@ def read_options(command: Command) -> Command:
             type=click.IntRange(min=0),
             default=None,
             metavar="R",
-            help="Ask one node only, but not before it has got this far: read your own writes anywhere.",
+            help="Read from one node alone, once it has reached revision R. Use this to read your own writes.",
         ),
-        click.option(
-            "--revision", type=click.IntRange(min=1), default=None, metavar="R", help="What was there at revision R."
-        ),
+        click.option("--revision", type=click.IntRange(min=1), default=None, metavar="R", help="Read at revision R."),
         click.option(
             "--consistency",
             type=click.Choice(get_args(Consistency)),
             default="linearizable",
-            help="linearizable sees every finished write; lease too, if clocks keep to their bound; stale asks one "
-            "node only (linearizable).",
+            help="linearizable (the default) sees every completed write. lease does too, if clock drift is within its"
+            " bound. stale reads from one node alone.",
         ),
     ):
         command = option(command)
@@ -216,15 +215,15 @@ def prefix_option(command: Command) -> Command:
 
 def end_option(command: Command) -> Command:
     """Add `--end`, also called `--range`."""
-    text = 'All keys from KEY up to END, that one excluded; "" has none above it.'
+    text = 'All keys from KEY up to but excluding END. "" means no upper bound.'
     return click.option("--end", "--range", "end", default=None, metavar="END", help=text)(command)
 
 
 base64_option = click.option(
-    "--base64", "is_base64", is_flag=True, help="Values on the command line are given as base64, and so are keys."
+    "--base64", "is_base64", is_flag=True, help="Keys and values on the command line are in base64."
 )
 
-raw_option = click.option("--raw", "is_raw", is_flag=True, help="Print the exact bytes: no newline after them.")
+raw_option = click.option("--raw", "is_raw", is_flag=True, help="Print the exact bytes, without a trailing newline.")
 
 
 def to_bytes(argument: str, is_base64: bool) -> bytes:
@@ -251,7 +250,7 @@ def read_input(what: str) -> bytes:
     """Return all of standard input, up to what a frame can hold. Raises: TooLarge, which says `what`; UsageError."""
     data = standard_input().buffer.read(CLIENT_FRAME_BYTES_MAX + 1)
     if len(data) > CLIENT_FRAME_BYTES_MAX:
-        raise TooLarge(f"{what} on standard input has more than {CLIENT_FRAME_BYTES_MAX} bytes: no frame can hold it")
+        raise TooLarge(f"{what} on standard input exceeds the request limit of {CLIENT_FRAME_BYTES_MAX} bytes")
     return data
 
 
@@ -265,7 +264,7 @@ def standard_input() -> TextIO:
 def check_raw(is_raw: bool, as_json: bool, has_value: bool = True) -> None:
     """Refuse --raw where no value is printed by itself. Raises: UsageError."""
     if is_raw and not has_value:
-        raise click.UsageError("--raw goes with --previous, and with one key.")
+        raise click.UsageError("--raw requires --previous and a single key.")
     if is_raw and as_json:
         raise click.UsageError("Give --raw or -o json, not both.")
 

@@ -1,7 +1,4 @@
-"""What commands print: bytes as they are for people, one JSON document for programs.
-
-At the end: what happens when standard output or standard error cannot be written.
-"""
+"""Text and JSON output, and the handling of write errors on standard output and standard error."""
 
 from __future__ import annotations
 
@@ -16,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TextIO
 
 import click
 
-if TYPE_CHECKING:  # a node that is started needs none of it
+if TYPE_CHECKING:  # not imported at run time, so that nodes start faster
     from paxoskv.client import Entry
 
 
@@ -113,7 +110,7 @@ class OutputLost(Exception):
 
 
 class _Output(io.FileIO):
-    """Fails with an error of its own, which nobody takes for one of the network or of another file."""
+    """Raises `OutputLost`, which cannot be mistaken for an error of the network or of another file."""
 
     def write(self, data: Any) -> int:
         try:
@@ -123,7 +120,7 @@ class _Output(io.FileIO):
 
 
 class _Messages(io.FileIO):
-    """Drops what it cannot write: there is no other place to say so, and the exit code has to stay the true one."""
+    """Ignores write errors: they cannot be reported anywhere, and must not change the exit code."""
 
     def write(self, data: Any) -> int:
         try:

@@ -62,5 +62,5 @@ def _history() -> History:
         path.touch(mode=_HISTORY_MODE)
         return FileHistory(path)
     except OSError as error:
-        click.echo(f"paxoskv: the history is not kept: {error}", err=True)
+        click.echo(f"paxoskv: cannot save the history: {error}", err=True)
         return InMemoryHistory()

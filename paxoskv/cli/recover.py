@@ -1,4 +1,4 @@
-"""`recover`: what one node has left, as a backup, when a quorum of its cluster is lost for good."""
+"""`recover`: create a backup from one node's data after a permanent loss of quorum."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ from paxoskv.storage.pieces import Framer, Head
 @click.option("--overwrite", is_flag=True, help="Replace FILE if it exists.")
 @output_option
 def recover_command(directory: Path, path: Path, as_json: bool, file: Path | None, overwrite: bool) -> int:
-    """Write all that a node has in its data directory DIR to the backup FILE, when a quorum is lost for good.
+    """Create the backup FILE from the data directory DIR, after a permanent loss of quorum.
 
-    `paxoskv restore FILE` then makes a new cluster, which refuses the members of the old one. Writes that only lost
-    nodes had are lost; those of which this node does not know whether they were chosen are kept, since they may have
-    been acknowledged. Of several survivors, take the one that `paxoskv inspect` shows at the highest slot.
+    `paxoskv restore FILE` then creates a new cluster, which refuses members of the old one. Writes that only the lost
+    nodes had cannot be recovered. Writes that may or may not have been chosen are kept, because they may have been
+    acknowledged. If several nodes survive, use the one for which `paxoskv inspect` shows the highest slot.
 
-    What is damaged and not needed is left out. Where something needed is damaged, FILE has all before it, and the exit
-    code is 5.
+    Damaged data is skipped if it is not needed. If it is needed, FILE contains everything before it and the exit code
+    is 5.
     """
     found = _rescued(directory, file)
     with interruptible(), explained(path), written_to(path, as_json) as whole:
@@ -53,15 +53,15 @@ def recover_command(directory: Path, path: Path, as_json: bool, file: Path | Non
         kept = ", ".join(map(str, found.kept)) or "none"
         lines = [
             f"revision {facts.revision}, {count_text(facts.keys, 'key')}",
-            f"surely chosen: slots up to {found.chosen_slot}; perhaps, and kept: {kept}",
-            *(f"damaged, and left out: {flaw}" for flaw in found.left_out),
-            f"missing: {found.missing}. {_MISSING}" if found.missing else "nothing that this node had is missing",
+            f"chosen: slots up to {found.chosen_slot}; possibly chosen and kept: {kept}",
+            *(f"damaged and skipped: {flaw}" for flaw in found.left_out),
+            f"missing: {found.missing}. {_MISSING}" if found.missing else "all of this node's data was recovered",
         ]
         tell_written(path, "\n".join(lines))
     return CORRUPT if found.missing else DONE
 
 
-_MISSING = "Writes in them may have been acknowledged: look first whether another survivor has them"
+_MISSING = "Writes in them may have been acknowledged: first check whether another survivor has them"
 
 
 def _rescued(directory: Path, file: Path | None) -> Rescued:

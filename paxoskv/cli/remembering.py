@@ -1,4 +1,4 @@
-"""What `paxoskv login` has left: one token for each cluster, by its endpoints, in a file that only its user reads."""
+"""Stores the tokens from `paxoskv login`, one per list of endpoints, in a file that only its owner can read."""
 
 from __future__ import annotations
 
@@ -43,9 +43,9 @@ def forget(endpoints: str) -> bool:
 
 
 def _kept_for(endpoints: str, known: Mapping[str, tuple[str, str]]) -> str:
-    """Return the endpoints of the login that counts: these, or else some that have all of these, in any order.
+    """Return the key of the saved login to use: these endpoints, or else a list that includes all of them.
 
-    Never fewer: a token goes only to nodes for which somebody has logged in.
+    A partial match is not enough: a token is sent only to nodes that the user logged in to.
     """
     asked = _each(endpoints)
     return endpoints if endpoints in known else next((kept for kept in known if asked <= _each(kept)), endpoints)
@@ -57,9 +57,9 @@ def _each(endpoints: str) -> set[str]:
 
 @contextmanager
 def _changed() -> Iterator[dict[str, tuple[str, str]]]:
-    """Give the tokens, and replace the file in one step by what they are after the block. Raises: OSError.
+    """Yield the tokens, and atomically save them after the block. Raises: OSError.
 
-    Others wait for that: of several who log in at once, nobody writes what he has read before the last one did.
+    A file lock keeps concurrent logins from overwriting each other.
     """
     file = _file()
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""`delete` and `compact`: taking away keys, and what they once held."""
+"""`delete` and `compact`: remove keys, and their history."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ from paxoskv.client import DeleteRangeResult, DeleteResult
 @click.argument("key")
 @prefix_option
 @end_option
-@click.option("--limit", type=click.IntRange(min=1), default=None, help="Of several keys, only the first so many.")
-@click.option("--previous", is_flag=True, help="Print what is deleted.")
+@click.option("--limit", type=click.IntRange(min=1), default=None, help="Delete at most this many keys.")
+@click.option("--previous", is_flag=True, help="Print the deleted values.")
 @raw_option
 @base64_option
 @client_options()
@@ -44,20 +44,20 @@ def delete_command(
     is_raw: bool,
     is_base64: bool,
 ) -> int:
-    """Remove KEY; exit code 1 if it did not exist, and nothing changed.
+    """Delete KEY. The exit code is 1 if it does not exist.
 
-    Several keys go all at one revision; if they are too many for that, --limit says how many at a time.
+    A range of keys is deleted at one revision. If it is too large for that, use --limit to delete it in parts.
 
     \b
       paxoskv delete config/color
       paxoskv delete jobs/ --prefix
-      paxoskv delete a --range c          from a up to c, that one excluded
+      paxoskv delete a --range c          from a up to but excluding c
     """
     where = span(to_bytes(key, is_base64), is_prefix, None if end is None else to_bytes(end, is_base64))
     check_raw(is_raw, client.as_json, has_value=previous and "key" in where)
     if "key" in where:
         if limit is not None:
-            raise click.UsageError("--limit goes with --prefix or --range.")
+            raise click.UsageError("--limit requires --prefix or --range.")
         result = perform(client, lambda kv: kv.delete(where["key"], previous=previous))
         return _tell_one(client, where["key"], result, previous, is_raw)
     several = perform(client, lambda kv: kv.delete_range(**where, limit=limit or 0, previous=previous))
@@ -68,15 +68,15 @@ def delete_command(
 @click.argument("revision", type=click.IntRange(min=1))
 @client_options()
 def compact_command(client: ClientOptions, revision: int) -> int:
-    """Forget what keys held before REVISION, and the changes up to it.
+    """Discard the values from before REVISION, and the changes up to it.
 
-    Older revisions cannot be read any more, and no watch can begin there. What keys hold now stays as it is.
+    Older revisions can no longer be read or watched. Current values are not affected.
     """
     result = perform(client, lambda kv: kv.compact(revision))
     if client.as_json:
         print_document({"compacted_revision": revision, **place(result)})
     else:
-        click.echo(f"nothing before revision {revision} is kept any more")
+        click.echo(f"compacted the history before revision {revision}")
     return DONE
 
 

@@ -1,4 +1,4 @@
-"""`restore`: a new cluster from a backup, on this machine or founder by founder."""
+"""`restore`: create a cluster from a backup, either locally or one node at a time."""
 
 from __future__ import annotations
 
@@ -34,15 +34,17 @@ DEFAULT_TOKEN = NodeConfig.__dataclass_fields__["cluster_token"].default
     "--dir",
     "directory",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Directory for the cluster (.paxoskv), or for one founder; empty, or not there yet.",
+    help="New or empty directory for the local cluster (default: .paxoskv), or for a single node.",
 )
-@click.option("--nodes", type=click.IntRange(1, NODES_MAX), help="How many nodes, on this machine (3).")
-@click.option("--base-port", type=click.IntRange(BASE_PORT_MIN, BASE_PORT_MAX), help="First port of them (7300).")
-@click.option("--config", "file", type=click.Path(path_type=Path), help="One founder: its configuration.")
-@click.option("--node", metavar="N", help="One founder: its number.")
-@click.option("--cluster", metavar="1=HOST:PORT,...", help="One founder: all of them.")
-@click.option("--cluster-token", metavar="TOKEN", help="One founder: a new one, drawn once for all of them.")
-@click.option("--without-users", is_flag=True, help="Leave out users and roles: everybody may do everything at first.")
+@click.option("--nodes", type=click.IntRange(1, NODES_MAX), help="Local cluster: number of nodes (default: 3).")
+@click.option(
+    "--base-port", type=click.IntRange(BASE_PORT_MIN, BASE_PORT_MAX), help="Local cluster: base port (default: 7300)."
+)
+@click.option("--config", "file", type=click.Path(path_type=Path), help="Single node: its configuration file.")
+@click.option("--node", metavar="N", help="Single node: its number.")
+@click.option("--cluster", metavar="1=HOST:PORT,...", help="Single node: all founding members.")
+@click.option("--cluster-token", metavar="TOKEN", help="Single node: a new token, the same for all members.")
+@click.option("--without-users", is_flag=True, help="Omit users and roles, so that all clients have full access.")
 @output_option
 def restore_command(
     path: Path,
@@ -54,21 +56,23 @@ def restore_command(
     without_users: bool,
     **founder: str | None,
 ) -> int:
-    """Make a new cluster of the backup in FILE: keys, leases and users. Nodes and clients of the old one are refused.
+    """Create a new cluster with the keys, leases and users in the backup FILE.
 
-    A FILE of - is standard input.
+    A FILE of - is standard input. The new cluster refuses nodes and clients of the old one.
 
     \b
       paxoskv restore FILE --dir D                     3 nodes on this machine: then `paxoskv cluster up --dir D`
-      paxoskv restore FILE --config node1.toml         one founder: then `paxoskv node --config node1.toml`
+      paxoskv restore FILE --config node1.toml         a single node: then `paxoskv node --config node1.toml`
 
-    Sessions of clients are not taken over, leases go on with the time that they had left, and revisions continue far
-    above all that the old cluster can have given out. See `paxoskv docs backup`.
+    Client sessions are not restored. Leases keep their remaining time. Revisions continue far above any that the old
+    cluster can have issued. See `paxoskv docs backup`.
     """
     is_founder = file is not None or any(founder.values())
     if is_founder and (nodes or base_port):
         raise Failure(
-            USAGE, "usage", "--nodes and --base-port are for a cluster on this machine, the others for one founder"
+            USAGE,
+            "usage",
+            "--nodes and --base-port are for a local cluster, and cannot be used to restore a single node",
         )
     with interruptible(), explained(path), read_from(path) as backup_file:
         backup = open_backup(backup_file)
@@ -77,7 +81,7 @@ def restore_command(
             with whole_or_nothing(config.directory, COMMAND):
                 asyncio.run(_found(backup, without_users, config))
             made, what = {"directory": str(config.directory), "node": config.node}, f"node {config.node}"
-            following = "when all founders are restored, start them without --bootstrap"
+            following = "when all nodes are restored, start them without --bootstrap"
         else:
             layout = _local(backup, directory or DEFAULT_DIRECTORY, nodes, base_port, without_users)
             config = startup.read_config(layout, 1)
@@ -114,8 +118,8 @@ def _founder(backup: Backup, flags: dict[str, str | None], file: Path | None) ->
         raise Failure(
             USAGE,
             "usage",
-            "the new cluster needs a cluster_token of its own, or members of the old one would fit: draw one for all "
-            f"founders, such as {secrets.token_hex(8)}, and put it into their configurations",
+            "the new cluster needs its own cluster_token to keep out members of the old one. Put the same random"
+            f" token, such as {secrets.token_hex(8)}, in the configuration of every node",
         )
     return config
 

@@ -1,4 +1,4 @@
-"""`role`: what users may read and write."""
+"""`role`: manage roles and their permissions."""
 
 from __future__ import annotations
 
@@ -27,50 +27,50 @@ def _keys(command: Callable[..., int]) -> Callable[..., int]:
     return click.argument("role")(command)
 
 
-@click.group("role", cls=HelpfulGroup, short_help="What users may read and write.")
+@click.group("role", cls=HelpfulGroup, short_help="Manage roles and their permissions.")
 def role_command() -> None:
-    """Manage roles: each allows to read or to write some keys. Whatever no role allows is denied."""
+    """Manage roles. A role allows reading or writing certain keys. Access is denied unless a role allows it."""
 
 
 @role_command.command("allow", short_help="Let a role read or write keys.")
-@click.option("--access", type=click.Choice(list(_ACCESS)), default="both", help="What it may do with them (both).")
+@click.option("--access", type=click.Choice(list(_ACCESS)), default="both", help="Access to allow (default: both).")
 @_keys
 def allow_command(
     client: ClientOptions, role: str, key: str, is_prefix: bool, end: str | None, is_base64: bool, access: str
 ) -> int:
-    """Let ROLE read or write KEY, with --prefix all keys that begin so. An empty KEY with --prefix means all keys."""
+    """Allow ROLE to read or write KEY, or a range of keys. An empty KEY with --prefix means all keys."""
     start, stop = _interval(key, is_prefix, end, is_base64)
-    return change(client, f"{role} may do that", (rights.ALLOW, role, start, stop, _ACCESS[access]))
+    return change(client, f"permission granted to {role}", (rights.ALLOW, role, start, stop, _ACCESS[access]))
 
 
-@role_command.command("forbid", short_help="Take back what `allow` said.")
+@role_command.command("forbid", short_help="Revoke a permission.")
 @_keys
 def forbid_command(
     client: ClientOptions, role: str, key: str, is_prefix: bool, end: str | None, is_base64: bool
 ) -> int:
-    """Take back what was allowed with the same keys; what other entries allow stays.
+    """Revoke the permission that `allow` granted for exactly these keys. Other permissions are not affected.
 
-    Exit code 1 if ROLE has no such entry: then nothing has changed.
+    The exit code is 1 if ROLE has no such permission.
     """
     start, stop = _interval(key, is_prefix, end, is_base64)
     if perform(client, lambda kv: users.forbid(kv, role, start, stop)):
-        return tell(client, f"this entry of {role} is gone, but others still allow some of these keys: see `role list`")
-    return tell(client, f"{role} may not do that any more")
+        return tell(client, f"permission revoked, but {role} has others for some of these keys: see `role list`")
+    return tell(client, f"permission revoked from {role}")
 
 
 @role_command.command("allow-backup", short_help="Let a role take backups.")
 @click.argument("role")
 @client_options()
 def allow_backup_command(client: ClientOptions, role: str) -> int:
-    """Let ROLE take a `paxoskv backup`. It has all keys, and what passwords are checked with: keep it as secret."""
+    """Allow ROLE to run `paxoskv backup`. A backup contains all keys and password hashes, so keep it secret."""
     return change(client, f"{role} may take backups", (rights.COPY, role, 1))
 
 
-@role_command.command("forbid-backup", short_help="Let a role take no more backups.")
+@role_command.command("forbid-backup", short_help="Revoke the backup permission.")
 @click.argument("role")
 @client_options()
 def forbid_backup_command(client: ClientOptions, role: str) -> int:
-    """Let ROLE take no more backups."""
+    """Revoke ROLE's permission to take backups."""
     return change(client, f"{role} may not take backups", (rights.COPY, role, 0))
 
 
@@ -78,14 +78,14 @@ def forbid_backup_command(client: ClientOptions, role: str) -> int:
 @click.argument("role")
 @client_options()
 def delete_command(client: ClientOptions, role: str) -> int:
-    """Remove ROLE, and take it from every user."""
+    """Delete ROLE, and revoke it from all users."""
     return change(client, f"role {role} deleted", (rights.DROP_ROLE, role))
 
 
-@role_command.command("list", short_help="Show roles, and what they allow.")
+@role_command.command("list", short_help="List roles and their permissions.")
 @client_options()
 def list_command(client: ClientOptions) -> int:
-    """Show all roles, and the keys from START on, before END, that each may read or write; and who takes backups."""
+    """List each role's key ranges (from START up to but excluding END) and backup permission."""
     known = perform(client, users.known)
     roles = known.roles
     grants = [(name, *grant) for name, its in sorted(roles.items()) for grant in its]
@@ -107,5 +107,5 @@ def _interval(key: str, is_prefix: bool, end: str | None, is_base64: bool) -> tu
     start = to_bytes(key, is_base64)
     named = span(start, is_prefix, None if end is None else to_bytes(end, is_base64))
     if "key" in named and not start:
-        raise click.UsageError("A key is not empty; an empty KEY with --prefix means all keys.")
+        raise click.UsageError("KEY must not be empty, except with --prefix, where it means all keys.")
     return start, named.get("end", prefix_end(start) if is_prefix else start + b"\0")

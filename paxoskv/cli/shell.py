@@ -1,4 +1,4 @@
-"""`shell`: the commands, one after the other, at a prompt or from a script."""
+"""`shell`: run commands from a prompt or a script."""
 
 from __future__ import annotations
 
@@ -29,14 +29,13 @@ Run = Callable[[str], int | None]
 @click.command("shell")
 @client_options()
 def shell_command(client: ClientOptions) -> int:
-    """Read commands, as they are typed after `paxoskv`, and run them.
+    """Read and run paxoskv commands, one per line.
 
-    On a terminal there is a prompt with history, and the Tab key completes commands and options. Ctrl-C ends the
-    command that runs, Ctrl-D or `exit` the shell; `help` and `help VERB` explain. The options given to the shell hold
-    for every command that has none of its own.
+    On a terminal, the prompt has history and Tab completion. Ctrl-C stops the current command. Ctrl-D or `exit` leaves
+    the shell. `help` and `help VERB` show help. The shell's options are the defaults for every command.
 
-    Without a terminal it runs the lines of standard input, and ends at the first command that does not succeed, with
-    its exit code. # begins a comment.
+    Without a terminal, the shell runs the lines of standard input. It stops at the first command that fails, and exits
+    with its code. # starts a comment.
 
     \b
       paxoskv shell
@@ -50,7 +49,7 @@ def shell_command(client: ClientOptions) -> int:
 
     if not standard_input().isatty():
         return _run_script(run)
-    from paxoskv.cli.prompt import lines  # a second of imports that scripts do without
+    from paxoskv.cli.prompt import lines  # imported late: it takes a second, and scripts do not need it
 
     for line in lines():
         if run(line) is None:
@@ -75,7 +74,7 @@ def _script() -> Iterator[str]:
         for line in utf8_lines(standard_input().buffer):
             yield os.fsdecode(line)
     except NotText as error:
-        raise click.UsageError(f"{error}; what is no text can be given by --base64.") from None
+        raise click.UsageError(f"{error}; use --base64 for binary data.") from None
 
 
 def _run(client: ClientOptions, line: str) -> int | None:

@@ -1,4 +1,4 @@
-"""What SIGTERM, and SIGHUP from a terminal that closes, do to a command: it takes back what it has begun, and ends."""
+"""Makes a command clean up and exit on SIGTERM, or on SIGHUP when its terminal closes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import TypeVar
 Result = TypeVar("Result")
 
 REPEATED_WITHIN_S = 1.0
-"""`timeout` sends its signal twice at once, to the command and to its group. Who sends it again later is impatient."""
+"""`timeout` signals both the command and its group at once. Only a later repeat forces an immediate exit."""
 
 
 class _Ended(SystemExit):
@@ -52,7 +52,7 @@ def run_to_end(work: Callable[[], Result]) -> Result:
 
 def _die(number: int) -> None:
     """End at once by a signal, as whoever has sent it expects. Output that nobody reads must not hold us up."""
-    if os.getpid() == 1:  # of a container: the kernel spares it
+    if os.getpid() == 1:  # a container's init process ignores default signal actions
         os._exit(128 + number)
     signal.signal(number, signal.SIG_DFL)
     signal.raise_signal(number)

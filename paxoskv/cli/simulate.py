@@ -1,4 +1,4 @@
-"""`simulate`: many lives of a simulated cluster, by their seeds; one of them told as a story; a failure made small."""
+"""`simulate`: run many seeds, or trace, draw or shrink a single one."""
 
 from __future__ import annotations
 
@@ -32,20 +32,18 @@ _BAR_WIDTH = 30
 
 
 @click.command("simulate")
-@click.option("--seeds", type=click.IntRange(1), default=200, help="How many seeds to run (200).")
-@click.option("--first-seed", type=click.IntRange(0), default=1, help="The first of them (1).")
+@click.option("--seeds", type=click.IntRange(1), default=200, help="Number of seeds to run (default: 200).")
+@click.option("--first-seed", type=click.IntRange(0), default=1, help="First seed to run (default: 1).")
 @click.option("--seed", type=click.IntRange(0), default=None, help="Run this one seed, and shrink it if it fails.")
-@click.option("--nodes", type=click.Choice(["3", "5"]), default=None, help="Nodes of the cluster (by the seed).")
-@click.option("--faults", default="all", metavar="KIND,...", help="Faults to choose from: names, all or none (all).")
-@click.option("--jobs", type=click.IntRange(1, 256), default=None, help="Processes (one per core).")
-@click.option("--trace", is_flag=True, help="Tell the story of the one seed, message by message.")
+@click.option("--nodes", type=click.Choice(["3", "5"]), default=None, help="Cluster size (default: set by the seed).")
+@click.option("--faults", default="all", metavar="KIND,...", help="Fault names, all or none (default: all).")
+@click.option("--jobs", type=click.IntRange(1, 256), default=None, help="Processes (default: one per core).")
+@click.option("--trace", is_flag=True, help="Print every step of a single run.")
 @click.option("--save", type=FileName(dir_okay=False), help="Write the shrunk plan of a failure.")
-@click.option(
-    "--replay", type=click.Path(dir_okay=False, exists=True, path_type=Path), help="Run a plan that was saved."
-)
-@click.option("--html", type=FileName(dir_okay=False), help="Draw a small life of the one seed on a page.")
-@click.option("--operations", type=click.IntRange(1, 100), default=None, help="Of clients, in that small life (5).")
-@click.option("--list-faults", is_flag=True, help="Show the kinds of faults and the marks, and do nothing else.")
+@click.option("--replay", type=click.Path(dir_okay=False, exists=True, path_type=Path), help="Run a saved plan.")
+@click.option("--html", type=FileName(dir_okay=False), help="Draw a short run of --seed in this HTML file.")
+@click.option("--operations", type=click.IntRange(1, 100), default=None, help="Operations for --html (default: 5).")
+@click.option("--list-faults", is_flag=True, help="List the faults and the marks (rare events), and exit.")
 @output_option
 def simulate_command(
     as_json: bool,
@@ -62,33 +60,31 @@ def simulate_command(
     operations: int | None,
     list_faults: bool,
 ) -> int:
-    """Run a simulated cluster through random faults, seed by seed; exit code 1 if any invariant was broken.
+    """Run a simulated cluster under random faults. The exit code is 1 if an invariant is violated.
 
-    The production code runs in simulated time on a simulated network and simulated disks. A seed always lives the
-    same life, so a failing one can be told with --trace, and is shrunk to few faults and operations for --save.
+    The production code runs with simulated time, network and disks. A seed always produces the same run. Use --trace to
+    follow a failing seed, or --save to keep it after it has been shrunk to a few faults and operations.
 
-    With --html a seed means another, small life, in which every message can be followed: a way to learn Multi-Paxos.
+    With --html, a seed produces a different, short run in which you can follow every message of Multi-Paxos.
     """
     if list_faults:
         return _show_catalogue(as_json)
     kinds = parse_kinds(faults)
     if save is not None and not os.access(save if save.exists() else save.absolute().parent, os.W_OK):
-        raise Failure(USAGE, "unwritable", f"cannot write {save}")  # a minute later the work would have been in vain
+        raise Failure(USAGE, "unwritable", f"cannot write {save}")  # fail now, not after a minute of shrinking
     if html is not None:
         if seed is None or replay or trace or save:
-            raise click.UsageError(
-                "--html draws a small life of its own: give it --seed, not --replay, --trace or --save."
-            )
+            raise click.UsageError("--html requires --seed, and cannot be combined with --replay, --trace or --save.")
         plan = draw_small(seed, int(nodes) if nodes else None, kinds, operations or SMALL_OPERATIONS)
         return _draw_one(as_json, plan, html)
     if operations is not None:
-        raise click.UsageError("--operations is for the small life that --html draws.")
+        raise click.UsageError("--operations requires --html.")
     if replay is not None:
         return _run_one(as_json, read_plan(replay), trace, save)
     if seed is not None:
         return _run_one(as_json, draw(seed, int(nodes) if nodes else None, kinds), trace, save)
     if trace or save:
-        raise click.UsageError("--trace and --save are for one run: name it with --seed or --replay.")
+        raise click.UsageError("--trace and --save require --seed or --replay.")
     return _run_many(as_json, range(first_seed, first_seed + seeds), int(nodes) if nodes else None, kinds, jobs)
 
 
@@ -156,14 +152,14 @@ def _text(document: dict[str, Any]) -> str:
     d = document
     lines = [
         f"{d['passed']} of {d['seeds']} seeds passed, from seed {d['first_seed']} on",
-        f"{d['operations']:,} operations of clients, {d['faults_injected']:,} faults of {d['fault_kinds']} kinds",
+        f"{d['operations']:,} client operations, {d['faults_injected']:,} faults of {d['fault_kinds']} kinds",
         f"{d['messages']:,} messages in {d['wall_s']:g} s, {d['messages_per_s']:,}/s; "
         f"{d['simulated_s']:,.0f} s simulated",
         f"{d['marks_hit']} of {d['marks']} marks seen" + _listed("; never: ", d["marks_missed"]),
     ]
     lines += [f"seed {seed} FAILED: {violation}" for seed, violation in d["violations"].items()]
     if d["failed"]:
-        lines.append(f"its story: paxoskv simulate --seed {d['failed'][0]} --trace")
+        lines.append(f"to trace it: paxoskv simulate --seed {d['failed'][0]} --trace")
     return "\n".join(lines)
 
 

@@ -19,9 +19,9 @@ from paxoskv.client.survey import VOTER, Survey
 @click.command("status")
 @client_options()
 def status_command(client: ClientOptions) -> int:
-    """Show every node at the endpoints, and the members that are not among them.
+    """Show the status of the nodes at the endpoints, and of all other members.
 
-    Exit code 3 unless a leader is known and can choose values.
+    The exit code is 3 unless there is a leader that can commit writes.
     """
     endpoints = [str(endpoint) for endpoint in parse_endpoints(client.endpoints)]
     return show(look(endpoints, client.timeout_s, client.access), client.as_json)
@@ -35,7 +35,7 @@ def show(picture: Survey, as_json: bool) -> int:
         click.echo(text_of(picture))
         leader = picture.leader
         if different := advice.versions(picture):
-            click.echo(f"different versions run: {different}")
+            click.echo(f"mixed versions: {different}")
         if picture.serves and (tolerated := advice.tolerated(picture)):
             click.echo(tolerated)
         click.echo("no leader is known" if leader is None else f"node {leader} leads")
@@ -59,7 +59,7 @@ def _cells(row: Mapping[str, Any], is_lonely: bool) -> list[str]:
     cells += [ballot, row["commit_slot"], row["applied_slot"], row["revision"], advice.build_of(row) or None]
     state = "healthy" if row["healthy"] else row["error"] or "not healthy"
     if row["healthy"] and is_lonely:
-        state = "the others do not reach it"
+        state = "unreachable for its peers"
     if row.get("process", "running") != "running":
         state = "quarantined" if row.get("quarantined") else row["process"]
     return [*("-" if cell is None else str(cell) for cell in cells), state]

@@ -1,4 +1,4 @@
-"""`sysdump`: what support needs to know, in one archive; nothing in it tells a key, a value or a secret."""
+"""`sysdump`: collect diagnostics in an archive that contains no keys, values or secrets."""
 
 from __future__ import annotations
 
@@ -47,10 +47,10 @@ SECRET_SETTING = re.compile(r"^(\s*\w*(?:token|secret|password)\w*\s*=).*$", re.
 @click.option("--overwrite", is_flag=True, help="Replace FILE if it exists.")
 @client_options()
 def sysdump_command(client: ClientOptions, path: Path, directory: Path | None, overwrite: bool) -> int:
-    """Pack status, metrics and versions, and what `doctor` says, into FILE (.tar.gz), to ask others for help with it.
+    """Collect status, metrics, versions and the output of `doctor` in FILE (.tar.gz), for a support request.
 
-    Of a cluster on this machine it has the settings and the ends of the logs as well. No keys, values, passwords,
-    tokens or certificates are in it, but names of hosts and of files are: look into it before you pass it on. A FILE of
+    For a local cluster, the archive also has the settings and the end of each log. It contains no keys, values,
+    passwords, tokens or certificates. It does contain host and file names, so review it before you share it. A FILE of
     - is standard output.
     """
     where = place(client, directory)
@@ -102,7 +102,7 @@ def _packed(name: str, parts: Mapping[str, str]) -> bytes:
 def _write(path: Path, data: bytes, overwrite: bool) -> None:
     """Write a file for its owner alone; it appears when it is whole. Raises: Failure."""
     if path.exists() and not overwrite:
-        raise Failure(USAGE, "exists", f"{path} exists. Choose another name, or --overwrite")
+        raise Failure(USAGE, "exists", f"{path} exists. Choose another name, or use --overwrite")
     draft = path.with_name(f"{path.name}.new")
     try:
         draft.unlink(missing_ok=True)
@@ -115,13 +115,13 @@ def _write(path: Path, data: bytes, overwrite: bool) -> None:
 
 
 def _metrics(picture: Survey, context: SSLContext | None) -> Iterator[tuple[str, str]]:
-    """Yield the metrics of each node, or why there are none. What a node says of its port leads to no other machine."""
+    """Yield each node's metrics, or the reason for their absence. Only the endpoint's own host is contacted."""
     for row in filter(advice.answers, picture.rows):
         url, host = urlsplit(str(row.get("http") or "")), parse_endpoint(row["endpoint"]).host
         if url.hostname == host:
             text = _fetched(host, url.port, context)
         else:
-            text = f"not asked for: its HTTP port is not at {host}, but perhaps open to its own machine"
+            text = f"not requested: the node's HTTP port is not at {host}, and may be limited to loopback"
         yield f"node{row['node']}", text
 
 
@@ -136,7 +136,7 @@ def _fetched(host: str, port: int | None, context: SSLContext | None) -> str:
         connection.request("GET", "/metrics")
         return connection.getresponse().read(METRICS_BYTES_MAX).decode(errors="replace")
     except (OSError, HTTPException) as error:
-        return f"cannot be had: {error}"
+        return f"request failed: {error}"
     finally:
         connection.close()
 

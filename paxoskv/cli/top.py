@@ -1,4 +1,4 @@
-"""`top`: the cluster at work, again and again: on the whole screen of a terminal, or a sample at a time."""
+"""`top`: show live cluster activity, full-screen or as a series of samples."""
 
 from __future__ import annotations
 
@@ -46,16 +46,18 @@ _COLUMNS: tuple[tuple[str, Callable[[Row], str]], ...] = (
 @click.command("top")
 @directory_option
 @click.option(
-    "--interval", type=Seconds(min=0.1), default=INTERVAL_S, help=f"Seconds between samples ({INTERVAL_S:g})."
+    "--interval", type=Seconds(min=0.1), default=INTERVAL_S, help=f"Seconds between samples (default: {INTERVAL_S:g})."
 )
-@click.option("--limit", type=click.IntRange(min=1), default=None, help="End after so many samples (never).")
+@click.option("--limit", type=click.IntRange(min=1), default=None, help="Exit after this many samples.")
 @client_options()
 def top_command(client: ClientOptions, directory: Path | None, interval: float, limit: int | None) -> int:
-    """Show the cluster at work: who leads, writes and reads per second, how long they take, disks, and what is wrong.
+    """Show live activity: the leader, writes and reads per second, latencies, disks and problems.
 
-    It fills a terminal, until q is pressed; elsewhere it prints one sample below the other, with -o json one a line.
-    Of writes the leader knows how long they take. QUEUE: writes that wait for an answer. BACKLOG: what waits for the
-    disk. Times are in ms, those of the last two seconds, and of the last minute for the disk.
+    On a terminal it runs full-screen until you press q. Otherwise it prints a series of samples, one per line with -o
+    json.
+
+    Latencies are in ms, over the last two seconds, or the last minute for the disk. Only the leader measures write
+    latency. QUEUE is the size of the writes that await a reply, and BACKLOG of those that await the disk.
     """
     where = place(client, directory)
     rounds = count() if limit is None else range(limit)
@@ -139,7 +141,7 @@ def _cells(row: Row) -> list[str]:
 
 
 def _figure(row: Row, name: str) -> float | None:
-    """Return a number that a node tells; an older one may not, and one that is broken anything."""
+    """Return a numeric status field, or None if an older or faulty node did not send one."""
     value = row.get(name)
     return value if type(value) in (int, float) else None
 

@@ -1,4 +1,4 @@
-"""`txn`: several operations, all or none, if what is compared holds."""
+"""`txn`: run a transaction from a file or a prompt."""
 
 from __future__ import annotations
 
@@ -18,26 +18,28 @@ from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 from paxoskv.textfiles import NotText, to_utf8, utf8_lines
 
 _ASKED = (
-    'compares, as version("key") = 0; an empty line ends them',
-    "operations if they hold, as put key value; an empty line ends them",
-    "operations if they do not; an empty line ends them",
+    'comparisons, such as version("key") = 0; finish with an empty line',
+    "operations if all are true, such as put key value; finish with an empty line",
+    "operations otherwise; finish with an empty line",
 )
 
 
 @click.command("txn")
 @click.argument("file", required=False, default="-")
-@click.option("-i", "--interactive", is_flag=True, help="Ask line by line: so without FILE on a terminal anyway.")
+@click.option(
+    "-i", "--interactive", is_flag=True, help="Prompt for each line (the default on a terminal without FILE)."
+)
 @client_options()
 def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
-    """Carry out the transaction in FILE, or on standard input: all of it or nothing, at one revision.
+    """Run the transaction in FILE, or on standard input, atomically at one revision.
 
-    The compares are decided on what was there before. If all hold, the operations after `then` are carried out, if not
-    those after `else`, and the exit code is 1. If the store refuses an operation, nothing happens.
+    Comparisons see the state before the transaction. If all are true, the `then` operations run. Otherwise the `else`
+    operations run and the exit code is 1. If the store refuses any operation, none is applied.
 
     \b
       if
         version("jobs/7") = 0                  value, version, created, modified, lease;  = != < >
-        value("state") = "open"                lines need all to hold
+        value("state") = "open"                all lines must be true
         absent("halt/" --prefix)               absent, present; also ("a" --end "c"): every key of a range
       then
         put jobs/7 "to do" --lease 42          options as on the command line
@@ -48,11 +50,12 @@ def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
         get state
         range jobs/ --limit 10 --keys-only
 
-    Words with spaces stand in quotes; in double quotes \\n \\t \\" \\\\ \\xHH mean what they do elsewhere. # begins a
-    comment. Instead of headings, an empty line may end each section: files for etcdctl are understood, with mod,
-    create, val, ver and del.
+    Quote words that contain spaces. Double quotes support the escapes \\n \\t \\" \\\\ \\xHH. # starts a comment. Files
+    for etcdctl also work: an empty line can end each section instead of a heading, and mod, create, val, ver and del
+    are accepted.
 
-    A FILE that begins with { is JSON, which has nested transactions too. A field may be called ..._base64:
+    A FILE that starts with { is JSON, which also supports nested transactions. Add _base64 to a field name for binary
+    data:
 
     \b
       {"compare": [{"target": "value", "key": "k", "relation": "=", "operand": "v"}],
@@ -70,7 +73,7 @@ def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
         for line in results.lines(plan, result):
             click.echo(line)
     if not result.succeeded:
-        say_not_met("not all that was compared held: the operations after else were carried out")
+        say_not_met("a comparison failed, so the else branch was run")
         return NOT_MET
     return DONE
 
@@ -81,7 +84,7 @@ def _plan(file: str, interactive: bool) -> Plan:
             return _ask()
         data = to_utf8(read_input("the transaction") if file == "-" else _read(Path(file)))
     except NotText as error:
-        raise BadRequest(f"{error}; bytes that are no text are written as \\xHH in double quotes") from None
+        raise BadRequest(f"{error}; write binary data as \\xHH in double quotes") from None
     return document.parse(data) if data.lstrip().startswith(b"{") else text.parse(data)
 
 
@@ -92,7 +95,7 @@ def _read(path: Path) -> bytes:
     except OSError as error:
         raise click.UsageError(f"{str(path)!r} cannot be read: {error.strerror}.") from None
     if len(data) > CLIENT_FRAME_BYTES_MAX:
-        raise TooLarge(f"{str(path)!r} has more than {CLIENT_FRAME_BYTES_MAX} bytes: no frame can hold it")
+        raise TooLarge(f"{str(path)!r} exceeds the request limit of {CLIENT_FRAME_BYTES_MAX} bytes")
     return data
 
 
@@ -115,4 +118,4 @@ def _add(plan: Plan, section: int, line: bytes) -> None:
     except BadRequest as error:
         if not standard_input().isatty():
             raise
-        click.echo(f"paxoskv: {error}; once more", err=True)
+        click.echo(f"paxoskv: {error}; try again", err=True)

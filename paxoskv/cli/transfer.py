@@ -1,4 +1,4 @@
-"""`transfer`: another node is to lead."""
+"""`transfer`: transfer leadership to another node."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from paxoskv.cli.output import print_document
 @click.argument("node", type=click.IntRange(min=1))
 @client_options()
 def transfer_command(client: ClientOptions, node: int) -> int:
-    """Let NODE lead, for instance before the machine of the present leader goes down for a while.
+    """Transfer leadership to NODE, for example before maintenance on the leader's machine.
 
-    Clients notice nothing but a write that takes a little longer. If NODE cannot take over, the leader leads on: then
-    the reason is told, and the exit code is 3. A node that is stopped with SIGTERM hands over by itself.
+    Clients see only a slightly slower write. If NODE cannot take over, the current leader continues, and the command
+    prints the reason and exits with code 3. A leader that gets SIGTERM transfers leadership automatically.
     """
     result = perform(client, lambda kv: kv.transfer(node))
     if client.as_json:

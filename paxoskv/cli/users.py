@@ -1,4 +1,4 @@
-"""`user` and `login`: who may do what, and whether that counts."""
+"""`user` and `login`: manage users, enforce permissions, and save logins."""
 
 from __future__ import annotations
 
@@ -27,42 +27,42 @@ NEW_PASSWORD_VARIABLE = "PAXOSKV_NEW_PASSWORD"
 _SECRET_BYTES = 32
 
 
-@click.group("user", cls=HelpfulGroup, short_help="Who may do what, and whether that counts.")
+@click.group("user", cls=HelpfulGroup, short_help="Manage users and enforce permissions.")
 def user_command() -> None:
-    """Manage users. Permissions count once `user enforce on` was said, by an administrator who has logged in."""
+    """Manage users. Permissions take effect when a logged-in administrator runs `user enforce on`."""
 
 
-@user_command.command("add", short_help="Make a user.")
+@user_command.command("add", short_help="Create a user.")
 @click.argument("name")
-@click.option("--no-password", is_flag=True, help="Only a certificate of this name lets the user in.")
+@click.option("--no-password", is_flag=True, help="The user can log in only with a certificate for NAME.")
 @client_options()
 def add_command(client: ClientOptions, name: str, no_password: bool) -> int:
-    """Make the user NAME, or give another password: from a prompt, or from PAXOSKV_NEW_PASSWORD."""
+    """Create the user NAME, or reset the password. The password is read from a prompt or PAXOSKV_NEW_PASSWORD."""
     password = None if no_password else _new_password(name)
     is_new = perform(client, lambda kv: _set(kv, name, password))
-    return tell(client, f"user {name} set: {'a new one, without a role' if is_new else 'the old password is void'}")
+    return tell(client, f"user {name} set: {'new, with no roles' if is_new else 'the old password no longer works'}")
 
 
-@user_command.command("password", short_help="Give a user another password, or yourself.")
+@user_command.command("password", short_help="Change a password.")
 @click.argument("name", required=False)
-@click.option("--keep-old", is_flag=True, help="The present password stays valid as well, until --drop-old.")
-@click.option("--drop-old", is_flag=True, help="Of two passwords only the newer one stays valid.")
+@click.option("--keep-old", is_flag=True, help="Keep the current password valid until --drop-old.")
+@click.option("--drop-old", is_flag=True, help="Invalidate the older of two passwords.")
 @client_options()
 def password_command(client: ClientOptions, name: str | None, keep_old: bool, drop_old: bool) -> int:
-    """Change your own password, or as an administrator that of the user NAME: from a prompt, or from
-    PAXOSKV_NEW_PASSWORD.
+    """Change your own password or, as an administrator, that of the user NAME.
 
-    The old password is void at once, and whoever has logged in with it has to come again. To change the password of a
-    program that runs: --keep-old, then restart the program with the new one, then --drop-old.
+    The new password is read from a prompt or PAXOSKV_NEW_PASSWORD. The old one stops working immediately, and clients
+    that use it are logged out. To avoid that, use --keep-old, restart your programs with the new password, and then use
+    --drop-old.
     """
     if keep_old and drop_old:
-        raise click.UsageError("Keep the old password first, and drop it once all programs have the new one.")
+        raise click.UsageError("Use --keep-old first, and --drop-old once all programs have the new password.")
     user = name or client.access.user
     if user is None:
-        raise click.UsageError("Whose? Name the user, or log in.")
+        raise click.UsageError("Give a user name, or log in.")
     verifier = b"" if drop_old else make_verifier(_new_password(user))
     kept = VERIFIER_BYTES if keep_old or drop_old else 0
-    done = f"the password of {user} is another one"
+    done = f"the password of {user} was changed"
     if keep_old:
         done = f"{user} has a new password, and the old one stays valid until `paxoskv user password {user} --drop-old`"
     elif drop_old:
@@ -74,7 +74,7 @@ def password_command(client: ClientOptions, name: str | None, keep_old: bool, dr
 @click.argument("name")
 @client_options()
 def delete_command(client: ClientOptions, name: str) -> int:
-    """Remove the user NAME; whoever is connected so can do nothing from now on."""
+    """Delete the user NAME. Connected clients of this user lose access immediately."""
     return change(client, f"user {name} deleted", (rights.DROP_USER, name))
 
 
@@ -83,34 +83,34 @@ def delete_command(client: ClientOptions, name: str) -> int:
 @click.argument("role")
 @client_options()
 def grant_command(client: ClientOptions, name: str, role: str) -> int:
-    """Give the user NAME a ROLE: one of `paxoskv role`, or admin, who may do everything."""
+    """Grant ROLE to the user NAME. ROLE is one from `paxoskv role`, or admin, which allows everything."""
     return change(client, f"{name} has the role {role}", (rights.GIVE, name, role))
 
 
-@user_command.command("revoke", short_help="Take a role from a user.")
+@user_command.command("revoke", short_help="Revoke a role from a user.")
 @click.argument("name")
 @click.argument("role")
 @client_options()
 def revoke_command(client: ClientOptions, name: str, role: str) -> int:
-    """Take a ROLE from the user NAME."""
-    return change(client, f"{name} has not the role {role} any more", (rights.TAKE, name, role))
+    """Revoke ROLE from the user NAME."""
+    return change(client, f"{name} no longer has the role {role}", (rights.TAKE, name, role))
 
 
-@user_command.command("enforce", short_help="Let permissions count, or not.")
+@user_command.command("enforce", short_help="Turn permission checks on or off.")
 @click.argument("state", type=click.Choice(["on", "off"]))
 @client_options()
 def enforce_command(client: ClientOptions, state: str) -> int:
-    """Let permissions count, or not. Only an administrator who has logged in can, so nobody is locked out.
+    """Turn permission checks on or off. To prevent a lockout, this requires a logged-in administrator.
 
-    Sessions and leases that clients have begun without a login or a certificate end: let programs log in first.
+    Turning them on ends the sessions and leases of anonymous clients, so give your programs their logins first.
     """
     return change(client, f"permissions are {state}", (rights.ENFORCE, int(state == "on")))
 
 
-@user_command.command("list", short_help="Show users, and their roles.")
+@user_command.command("list", short_help="List users and their roles.")
 @client_options()
 def list_command(client: ClientOptions) -> int:
-    """Show all users with their roles, and whether permissions count."""
+    """List all users and their roles, and show whether permissions are enforced."""
     known = perform(client, users.known)
     if client.as_json:
         shown = [
@@ -129,21 +129,23 @@ def list_command(client: ClientOptions) -> int:
 
 
 @click.command("login")
-@click.option("--forget", "is_over", is_flag=True, help="Forget the login to this cluster.")
+@click.option("--forget", "is_over", is_flag=True, help="Delete the saved login for this cluster.")
 @client_options()
 def login_command(client: ClientOptions, is_over: bool) -> int:
-    """Log in once: commands for the same endpoints, or some of them, use the token for some hours. The password is
-    asked for, or is in PAXOSKV_PASSWORD.
+    """Log in and save a token that is valid for 12 hours.
+
+    Later commands use it if they have the same endpoints or a subset of them. The password is read from a prompt or
+    PAXOSKV_PASSWORD.
     """
     if is_over:
         was_kept = forget(client.endpoints)
-        return tell(client, "forgotten" if was_kept else f"no login to {client.endpoints} was kept")
+        return tell(client, "forgotten" if was_kept else f"there is no saved login for {client.endpoints}")
     if client.access.user is None:
-        raise click.UsageError("Who are you? Name the user: --user NAME.")
+        raise click.UsageError("Give a user name with --user NAME.")
     password = os.environ.get(PASSWORD_VARIABLE) or _ask(f"Password of {client.access.user}")
     access = client.access._replace(token=password)
     token = perform(ClientOptions(client.as_json, client.endpoints, client.timeout_s, access), _token)
-    return tell(client, f"logged in as {access.user}, kept in {remember(client.endpoints, str(access.user), token)}")
+    return tell(client, f"logged in as {access.user}, saved in {remember(client.endpoints, str(access.user), token)}")
 
 
 async def _set(kv: Client, name: str, password: str | None) -> bool:
@@ -179,10 +181,10 @@ def tell(client: ClientOptions, text: str) -> int:
 def _new_password(user: str) -> str:
     password = os.environ.get(NEW_PASSWORD_VARIABLE) or _ask(f"New password of {user}", is_new=True)
     if len(password) < PASSWORD_CHARS_MIN:
-        raise Failure(USAGE, "usage", f"a password has at least {PASSWORD_CHARS_MIN} characters")
+        raise Failure(USAGE, "usage", f"a password must have at least {PASSWORD_CHARS_MIN} characters")
     if len(password) > SECRET_CHARS_MAX or password.startswith(TOKEN_PREFIX) or not is_utf8(password):
-        problem = f"is text in UTF-8 with at most {SECRET_CHARS_MAX} characters, and does not begin with {TOKEN_PREFIX}"
-        raise Failure(USAGE, "usage", f"a password {problem}: no node would take this one")
+        problem = f"must be UTF-8 text of at most {SECRET_CHARS_MAX} characters, and must not start with {TOKEN_PREFIX}"
+        raise Failure(USAGE, "usage", f"a password {problem}")
     return password
 
 

@@ -1,4 +1,4 @@
-"""`verify`: a throwaway cluster of real processes, broken on purpose, and the judgement of what its clients saw."""
+"""`verify`: inject faults into a temporary cluster of real processes, and check what its clients saw."""
 
 from __future__ import annotations
 
@@ -40,26 +40,28 @@ _file = FileName(dir_okay=False)
 
 
 @click.command("verify")
-@click.option("--nodes", type=click.Choice(["3", "5"]), default="3", help="Nodes of the cluster (3).")
-@click.option("--seconds", type=Seconds(1, 86_400), default=30.0, metavar="S", help="How long it is tormented (30).")
-@click.option("--clients", type=click.IntRange(1, 64), default=8, help="Clients (8; more make the judging slow).")
-@click.option("--faults", default="all", metavar="all|A,B,...|list", help="Which faults; `list` names them all.")
-@click.option("--seed", type=click.IntRange(0, SEED_MAX), default=None, help="Plan of faults and clients (random).")
+@click.option("--nodes", type=click.Choice(["3", "5"]), default="3", help="Cluster size (default: 3).")
+@click.option("--seconds", type=Seconds(1, 86_400), default=30.0, metavar="S", help="Duration (default: 30).")
 @click.option(
-    "--dir", "directory", type=click.Path(file_okay=False, path_type=Path), default=None, help="Keep all here."
+    "--clients", type=click.IntRange(1, 64), default=8, help="Clients (default: 8). More slow down the check."
 )
-@click.option("--report", type=_file, default=None, help="File for the page (report.html in a new directory).")
-@click.option("--history", type=_file, default=None, help="File for the history (beside the report).")
+@click.option("--faults", default="all", metavar="all|A,B,...|list", help="Faults to inject. `list` shows their names.")
+@click.option("--seed", type=click.IntRange(0, SEED_MAX), default=None, help="Seed for the plan (default: random).")
 @click.option(
-    "--exhaustive", type=click.Choice(every_one.KINDS), default=None, help="Instead: each one, not at random."
+    "--dir", "directory", type=click.Path(file_okay=False, path_type=Path), default=None, help="Keep all files here."
 )
-@click.option("--every", type=click.IntRange(1), default=1, metavar="K", help="With --exhaustive: each K-th only (1).")
+@click.option("--report", type=_file, default=None, help="HTML report (default: report.html in a new directory).")
+@click.option("--history", type=_file, default=None, help="History file (default: next to the report).")
+@click.option("--exhaustive", type=click.Choice(every_one.KINDS), default=None, help="Test every sync or byte instead.")
+@click.option(
+    "--every", type=click.IntRange(1), default=1, metavar="K", help="With --exhaustive, test every K-th only."
+)
 @click.option(
     "--other-build",
     type=click.Path(exists=True, dir_okay=False),
     default=None,
     metavar="PYTHON",
-    help="Begin with the version installed for this interpreter; the fault `upgrade` upgrades it.",
+    help="Start with the version installed for this interpreter. The `upgrade` fault upgrades it.",
 )
 @output_option
 def verify_command(
@@ -76,18 +78,18 @@ def verify_command(
     other_build: str | None,
     as_json: bool,
 ) -> int:
-    """Break a real cluster on purpose and judge whether it kept its word.
+    """Inject faults into a real cluster and check its guarantees.
 
-    Starts a throwaway cluster on free ports of this machine, lets clients read and write through the public client,
-    injects random faults of processes, links, disks, clocks and files, heals everything, and judges: every reply
-    explained by one order (linearizable), no acknowledged write lost, counters exact, all nodes equal.
-    What cannot be injected here is listed as not run. The same seed makes the same plan.
+    This starts a temporary cluster on free local ports, and reads and writes through the public client. It injects
+    random faults into processes, links, disks, clocks and files, and then repairs them. It checks that the history is
+    linearizable, no acknowledged write is lost, counters are exact, and all nodes have the same state.
 
-    --exhaustive syncs kills a node at every single sync of a scripted life and takes from its disk what was not synced;
-    --exhaustive bytes flips every byte of every file of a stopped node. Both take some minutes.
+    Faults that this machine does not support are listed as not run. The same seed produces the same plan.
 
-    \b
-    Exit codes: 0 all is well; 1 something is wrong, and the cluster's directory is kept; 2 usage; 3 it did not start.
+    --exhaustive syncs kills a node at every sync of a scripted run and discards its unsynced data. --exhaustive bytes
+    corrupts every byte of every file of a stopped node. Both take several minutes.
+
+    Exit codes: 0 passed; 1 failed, and the cluster's directory is kept; 2 usage error; 3 the cluster did not start.
     """
     if faults == "list":
         return _show_faults(as_json)
@@ -177,7 +179,7 @@ def _show_faults(as_json: bool) -> int:
         listed = [{"name": fault.name, "ids": fault.pitfall, "text": fault.description} for fault in FAULTS.values()]
         print_document({"faults": listed})
         return DONE
-    rows = [["FAULT", "CATALOGUE", "WHAT IT IS"]]
+    rows = [["FAULT", "CATALOGUE", "DESCRIPTION"]]
     rows += [[fault.name, fault.pitfall, fault.description] for fault in FAULTS.values()]
     click.echo(table(rows))
     return DONE
@@ -190,7 +192,7 @@ def _root(directory: Path | None) -> Path:
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if any(directory.iterdir()):
-            raise Failure(USAGE, "usage", f"{directory} is not empty: name a directory that is, or a new one")
+            raise Failure(USAGE, "usage", f"{directory} is not empty: choose a new or empty directory")
     except OSError as error:
         raise Failure(USAGE, "usage", f"cannot make directory {directory}: {error.strerror or error}") from None
     return directory.absolute()

@@ -29,13 +29,13 @@ _NUL = b"\0"
     type=click.IntRange(min=1),
     default=None,
     metavar="R",
-    help="Begin with the changes of revision R, in the past or in the future (what comes now).",
+    help="Start with the changes of revision R, which may be past or future (default: the next revision).",
 )
-@click.option("--initial", "is_initial", is_flag=True, help="Tell first what is there already, as if it was put now.")
-@click.option("--previous", is_flag=True, help="Tell what the key held before, too.")
-@click.option("--no-put", is_flag=True, help="Tell deletions only.")
-@click.option("--no-delete", is_flag=True, help="Tell new values only.")
-@click.option("--limit", type=click.IntRange(min=1), default=None, help="End after so many changes (never).")
+@click.option("--initial", "is_initial", is_flag=True, help="First print the current values, as puts.")
+@click.option("--previous", is_flag=True, help="Also print the previous value.")
+@click.option("--no-put", is_flag=True, help="Print only deletions.")
+@click.option("--no-delete", is_flag=True, help="Print only puts.")
+@click.option("--limit", type=click.IntRange(min=1), default=None, help="Exit after this many changes.")
 @click.option("--exec", "command", default=None, metavar="CMD", help="Run CMD with sh for every change.")
 @base64_option
 @client_options()
@@ -52,14 +52,14 @@ def watch_command(
     no_delete: bool,
     **which: Any,
 ) -> int:
-    """Print every change of KEY, once and in order, until Ctrl-C: PUT or DELETE, KEY, VALUE, with tabs between.
+    """Print every change of KEY once and in order, until Ctrl-C. Lines have PUT or DELETE, KEY and VALUE, with tabs.
 
-    An empty KEY with --prefix means all keys. The watch goes on through failovers. It says on stderr from where on it
-    tells everything; with --revision, one more than the last revision seen, it goes on where another one ended.
+    An empty KEY with --prefix means all keys. The watch continues through failovers. It prints its starting revision on
+    stderr. To resume a watch, set --revision to the last revision that you saw plus one.
 
-    CMD finds the new value on its standard input (nothing, if the key was deleted), and PAXOSKV_WATCH_TYPE (put or
-    delete), PAXOSKV_WATCH_KEY and PAXOSKV_WATCH_REVISION in its environment. One runs after the other. One that fails
-    ends the watch, with its exit code.
+    CMD gets the new value on standard input, or nothing for a deletion. Its environment has PAXOSKV_WATCH_TYPE (put or
+    delete), PAXOSKV_WATCH_KEY and PAXOSKV_WATCH_REVISION. Commands run one at a time. If one fails, the watch exits
+    with its exit code.
 
     \b
       paxoskv watch config/ --prefix
@@ -69,7 +69,7 @@ def watch_command(
     if no_put and no_delete:
         raise click.UsageError("With --no-put and --no-delete there is nothing left to watch.")
     if is_initial and (no_put or which["revision"] is not None):
-        raise click.UsageError("--initial tells what was put until now: it goes with neither --no-put nor --revision.")
+        raise click.UsageError("--initial cannot be combined with --no-put or --revision.")
     where = span(to_bytes(key, is_base64), is_prefix, None if end is None else to_bytes(end, is_base64))
     which |= {"puts": not no_put, "deletes": not no_delete}
 

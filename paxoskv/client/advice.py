@@ -73,7 +73,7 @@ def heading(survey: Survey, found: list[Problem]) -> str:
 def verdict(survey: Survey, found: list[Problem]) -> str:
     """Return how the cluster is, in a few words."""
     if is_unknown(survey):
-        return "We cannot tell whether the cluster takes writes"
+        return "It is unknown whether the cluster accepts writes"
     if not survey.serves:
         return "The cluster takes no writes"
     if not found:
@@ -89,7 +89,7 @@ def _strangers(survey: Survey) -> Iterator[Problem]:
     if len(clusters) > 1:
         what = f"The nodes belong to {len(clusters)} clusters: {', '.join(sorted(clusters))}"
         yield Problem(
-            ERROR, what, "Ask the nodes of one cluster only, and see whether a node was given a wrong directory."
+            ERROR, what, "List the endpoints of only one cluster, and check whether a node has the wrong directory."
         )
 
 
@@ -150,7 +150,7 @@ def _versions(survey: Survey) -> Iterator[Problem]:
     if different := versions(survey):
         nodes = _left_out(_running(survey))
         whom = f"{'node' if len(nodes) == 1 else 'nodes'} {', '.join(map(str, nodes))}"
-        remedy = f"Upgrade {whom}, or go on with the upgrade: what is new works once every member knows it."
+        remedy = f"Upgrade {whom}, or continue the upgrade. New features work once every member supports them."
         yield Problem(WARNING, f"The nodes run different versions: {different}", remedy, tuple(nodes))
 
 
@@ -163,13 +163,13 @@ def _certificates(survey: Survey) -> Iterator[Problem]:
     left = {row["node"]: row.get("authority_days_left") for row in survey.rows}
     ending = {node: days for node, days in left.items() if type(days) is int and days < AUTHORITY_DAYS}
     if ending:
-        what = f"An authority {_ends_in(min(ending.values()))}, and with it all its certificates"
-        remedy = "Exchange it while everything runs: `paxoskv docs security` says how, under “Another authority”."
+        what = f"A CA {_ends_in(min(ending.values()))}, which invalidates all its certificates"
+        remedy = "Renew or replace it; no restart is needed. See “Replacing the CA” in `paxoskv docs security`."
         yield Problem(WARNING, what, remedy, tuple(ending))
 
 
 def _ends_in(days: int) -> str:
-    return f"ends in {days} {'day' if days == 1 else 'days'}" if days > 0 else "ends today, or has ended"
+    return f"expires in {days} {'day' if days == 1 else 'days'}" if days > 0 else "expires today or has expired"
 
 
 def _slow_disks(survey: Survey) -> Iterator[Problem]:
@@ -178,14 +178,18 @@ def _slow_disks(survey: Survey) -> Iterator[Problem]:
         if type(sync_ms) is float and sync_ms > SLOW_SYNC_MS:
             what = f"The disk of node {row['node']} is slow: one sync in a hundred takes {sync_ms:.0f} ms or more"
             remedy = (
-                "Writes wait for it: give the node a disk of its own that syncs fast, or see what else keeps it busy."
+                "Writes wait for the disk. Give the node a dedicated disk with fast syncs, or find out what else uses"
+                " it."
             )
             yield Problem(WARNING, what, remedy, numbers(row))
 
 
 def _clocks(survey: Survey) -> Iterator[Problem]:
     """Only beside each other: the clock of whoever asks may be the wrong one."""
-    remedy = "Keep it right with NTP (chrony, systemd-timesyncd): certificates are judged and logs are dated by it."
+    remedy = (
+        "Synchronize the clocks with NTP (chrony, systemd-timesyncd). Certificate checks and log timestamps depend on"
+        " them."
+    )
     ahead_s = {
         row["node"]: row["clock_ahead_s"]
         for row in survey.rows

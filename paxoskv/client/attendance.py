@@ -78,21 +78,23 @@ def no_service(survey: Survey) -> Iterator[Problem]:
         heard = {row["node"] for row in survey.rows if answers(row)}
         there = sum(1 for seat in survey.voters if survey.reaches(seat) or seat.node in heard)
     if is_unknown(survey) and any(row.get("unreachable") == MISMATCH for row in survey.rows):
-        what = f"Only {there} of {members} members talk to us; others run, and refuse or are refused"
-        yield Problem(ERROR, what, "The cluster may be well: first connect as the reasons below say, then ask again.")
+        what = f"Only {there} of {members} members accept our connection; others are running but the handshake fails"
+        yield Problem(ERROR, what, "The cluster may be healthy. Fix the connection problems below, and try again.")
     elif is_unknown(survey):
-        what = "No node answers, so that nobody tells who the members are and how they do"
+        what = "No node answers, so the members and their health are unknown"
         yield Problem(ERROR, what, "Start the nodes, or correct the list of endpoints.")
     elif there < survey.needed:
-        what = f"Only {there} of {members} members answer, and it takes {survey.needed}"
-        yield Problem(ERROR, what, "Start the others. Nothing that was acknowledged is lost meanwhile.")
+        what = f"Only {there} of {members} members answer, but a quorum needs {survey.needed}"
+        yield Problem(ERROR, what, "Start the other nodes. No acknowledged write is lost in the meantime.")
     elif survey.leader is None:
-        what = "Enough members are there, and none of them leads"
-        remedy = "An election takes less than a second. If this stays, see whether they reach each other's peer ports."
+        what = "Enough members are running, but there is no leader"
+        remedy = (
+            "An election takes less than a second. If this persists, check that they can reach each other's peer ports."
+        )
         yield Problem(ERROR, what, remedy)
     else:
-        what = f"Node {survey.leader} leads, and too few members are well: it takes {survey.needed}"
-        yield Problem(ERROR, what, "Mend those that are not well.")
+        what = f"Node {survey.leader} leads, but too few members are healthy: a quorum needs {survey.needed}"
+        yield Problem(ERROR, what, "Repair the unhealthy nodes.")
 
 
 def is_unknown(survey: Survey) -> bool:
@@ -128,19 +130,19 @@ def _absent(survey: Survey, silent: list[Row]) -> Iterator[Problem]:
 
 def _about(survey: Survey, seat: Seat, row: Row | None) -> Problem | None:
     """Return what is wrong with a member, None if nothing is that its own status does not tell."""
-    row = row or {"node": seat.node, "endpoint": seat.endpoint, "role": None, "error": "nobody has asked it"}
+    row = row or {"node": seat.node, "endpoint": seat.endpoint, "role": None, "error": "it was not queried"}
     severity = WARNING if survey.serves or seat.part != VOTER else ERROR
     if not answers(row):
         if not survey.reaches(seat) or row.get("process") in ("down", "paused"):
             return _silent(survey, row, seat)
-        what = f"Node {seat.node} takes part, and does not answer us"
-        remedy = "The other members reach it. See whether the network lets us through, and what it advertises."
+        what = f"Node {seat.node} is working, but does not answer us"
+        remedy = "The other members can reach it. Check the network from here, and the address that it advertises."
         return Problem(WARNING, what, f"{remedy} ({row['error']})", (seat.node,))
     if not survey.reaches(seat):
-        what = f"Node {seat.node} runs, and the other members do not reach it"
+        what = f"Node {seat.node} is running, but the other members cannot reach it"
         remedy = (
-            f"They dial {seat.address}: node {seat.node} has to listen for peers there, and firewalls have to let them "
-            f"through. If it has moved, `paxoskv member move {seat.node} HOST:PORT` tells the others."
+            f"They connect to {seat.address}. Check that node {seat.node} listens for peers there, and that no"
+            f" firewall blocks it. If it has moved, run `paxoskv member move {seat.node}=HOST:PORT`."
         )
         return Problem(severity, what, remedy + _rest(survey, seat), (seat.node,))
     return None
@@ -159,7 +161,7 @@ def _rest(survey: Survey, seat: Seat | None) -> str:
     if not survey.serves:
         return ""
     if seat is not None and seat.part != VOTER:
-        return " It decides nothing: writes go on without it."
+        return " It is not a voter, so writes continue without it."
     spare = survey.failure_tolerance
     if spare is None:  # older nodes do not tell
         spare = sum(map(answers, survey.rows)) - survey.needed
@@ -169,19 +171,17 @@ def _rest(survey: Survey, seat: Seat | None) -> str:
 def _revival(row: Row) -> str:
     """Return how a node that tells nothing comes to answer again."""
     if row.get("quarantined"):
-        return "Its peers remember more than its files: put the original files back, or replace the node."
+        return "Its files are older than its peers remember. Put the original files back, or replace the node."
     if row.get("process") == "paused":
         return f"Its process is paused: `{_command('resume', row)}`."
     if row.get("process") == "down":
-        return f"Its process has ended: `{_command('start', row)}`; {row['log']} says why it did."
+        return f"Its process has exited: `{_command('start', row)}`. See {row['log']} for the cause."
     if row.get("unreachable") == MISMATCH:
-        return "It runs, but certificates or versions do not match ours: do as the reason says."
+        return "It is running, but its certificates or version do not match ours. See the reason for details."
     if row.get("unreachable") == REFUSED:
-        start = "Its process does not run: start it, and see what it said last in its log."
-        return start if row["node"] else f"{start} If it was replaced or removed, leave its endpoint out."
-    return (
-        "See whether its machine and its process run, what it says in its log, and whether the network lets us through."
-    )
+        start = "Its process is not running. Start it, and check the end of its log."
+        return start if row["node"] else f"{start} If it was replaced or removed, remove its endpoint from the list."
+    return "Check its machine, its process, its log, and the network from here."
 
 
 def _command(verb: str, row: Row) -> str:
@@ -193,10 +193,13 @@ def _unwell(survey: Survey) -> Iterator[Problem]:
     seats = {seat.node: seat for seat in survey.seats}
     for row in survey.rows:
         if answers(row) and not row["healthy"]:
-            remedy = "The others go on. It heals by itself once the cause is gone; a full disk needs room."
+            remedy = (
+                "The other nodes continue. It recovers once the cause is fixed. If its disk is full, free some space."
+            )
             if row.get("founded_otherwise"):
                 remedy = (
-                    "Members that agree go on without it. `paxoskv docs operations`, When founders differ, has more."
+                    "The matching members continue without it. See “Mismatched initial states” in `paxoskv docs"
+                    " operations`."
                 )
             remedy += _rest(survey, seats.get(row["node"]))
             yield Problem(WARNING, f"{name_of(row)}: {row['error']}", remedy, numbers(row))
@@ -228,8 +231,8 @@ def _former(survey: Survey) -> Iterator[Problem]:
     members = {seat.node for seat in survey.seats}
     for row in survey.rows:
         if answers(row) and row["node"] not in members and row.get("cluster") == survey.witness.get("cluster"):
-            remedy = "It was removed, and has not heard of it yet: stop it, and leave its endpoint out."
-            yield Problem(WARNING, f"Node {row['node']} runs, and is no member any more", remedy, numbers(row))
+            remedy = "It has not learned of its removal yet. Stop it, and remove its endpoint from the list."
+            yield Problem(WARNING, f"Node {row['node']} is running, but is no longer a member", remedy, numbers(row))
 
 
 def _nowhere(survey: Survey, lost: list[Row]) -> Iterator[Problem]:
@@ -241,8 +244,8 @@ def _nowhere(survey: Survey, lost: list[Row]) -> Iterator[Problem]:
     for row in lost:
         what = f"No member serves clients at {row['endpoint']}"
         if row.get("unreachable") == MISMATCH:
-            what = f"What runs at {row['endpoint']} does not talk to us"
-        other = f" It may be another name for that of node {away[0].node}." if away else ""
+            what = f"The handshake with the server at {row['endpoint']} fails"
+        other = f" It may be an alias for the endpoint of node {away[0].node}." if away else ""
         remedy = f"Correct the list of endpoints: this one is mistyped, or its node has moved or was removed.{other}"
         yield Problem(WARNING, what, f"{remedy} ({row['error']})")
 
@@ -255,5 +258,5 @@ def _gaps(survey: Survey, told: set[int]) -> Iterator[Problem]:
     pairs = survey.witness.get("gaps")
     apart = [pair for pair in pairs if unwell.isdisjoint(pair)] if isinstance(pairs, (tuple, list)) else []
     for one, other in apart:
-        remedy = f"See what is between their ports for peers.{_rest(survey, None)}"
+        remedy = f"Check the network between their peer ports.{_rest(survey, None)}"
         yield Problem(WARNING, f"Nodes {one} and {other} do not reach each other", remedy, (one, other))

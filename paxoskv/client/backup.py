@@ -92,7 +92,7 @@ async def fetch(source: Source, mode: int, path: Path, overwrite: bool, progress
             facts = backup.facts
             return BackupResult(facts.revision, facts.slot, facts.node, facts.keys, backup.size_bytes)
         except StateDamaged as problem:
-            problems.append(Unavailable(f"{endpoint}: its state came damaged: {problem}"))
+            problems.append(Unavailable(f"{endpoint}: the state that it sent is damaged: {problem}"))
         except PaxoskvError as problem:
             if isinstance(problem, LoginFailed) and not isinstance(problem, LoginDoubted):
                 raise

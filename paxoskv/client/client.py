@@ -185,7 +185,7 @@ class Client(Store):
     async def __aenter__(self) -> Self:
         wire = self._wire
         if wire.loop is not None:
-            raise RuntimeError("a client is entered once: connect again for another one")
+            raise RuntimeError("a client can only be entered once: call connect again")
         wire.enter(asyncio.get_running_loop())
         self._works = works = Works(self._endpoints, self._timeout_s, self._max_in_flight, wire.entrance)
         wire.channel, wire.writer, wire.keepalive = works.channel, works.writer, works.keepalive
@@ -242,7 +242,7 @@ class Client(Store):
         works, mode = self._works, read_mode(consistency)[0]
         assert works is not None, "a client that was entered has its works"
         if mode == protocol.LEASE_READ:
-            raise BadRequest("a backup is linearizable or stale")
+            raise BadRequest("the consistency of a backup must be linearizable or stale")
         source = Source(self._endpoints, works.leader_endpoint, works.cluster, self._timeout_s, self._wire.entrance)
         return await fetch(source, mode, Path(path), overwrite, progress or (lambda come, size: None))
 

@@ -94,7 +94,7 @@ class WatchResponse(NamedTuple):
     def after(self, part: Batch) -> WatchResponse:
         """Return the same with a part in front that was told before. Raises: ProtocolError if it cannot stand there."""
         if self.first not in (0, part.revision) and min(self.first, self.last) < part.revision:
-            raise ProtocolError(f"revision {part.revision} was told in part, and then {self.first}")
+            raise ProtocolError(f"revision {part.revision} was incomplete when revision {self.first} arrived")
         if self.last < part.revision:
             return self._replace(part=_joined(part, self.part))
         if self.first == part.revision:
@@ -113,7 +113,7 @@ _new_entry: Callable[[Iterable[Any]], Entry] = partial(tuple.__new__, Entry)
 def addressees(answer: tuple[Any, ...]) -> tuple[int, ...]:
     """Return which watches the events in `[0, EVENTS, last, changes, [watch, ...]]` are for. Raises: ProtocolError."""
     if len(answer) < 5:
-        raise ProtocolError("events come with the last revision told, the changes, and the watches they are for")
+        raise ProtocolError("an event message must have a revision, the changes and their watches")
     return tuple([number(watch) for watch in items(answer[4])])
 
 
@@ -128,7 +128,7 @@ def told(answer: tuple[Any, ...], cut: int) -> WatchResponse:
     for raw in items(answer[3]):
         revision, events = items(raw, 2)
         if number(revision) <= before or part is not None:
-            raise ProtocolError(f"a watch was told revision {revision} after {before}, which is whole or in part (P29)")
+            raise ProtocolError(f"a watch received revision {revision} out of order, after {before} (P29)")
         before, is_whole = revision, revision <= last
         found = [_event(revision, event, cut, False) for event in items(events)[:-1]]
         found += [_event(revision, event, cut, is_whole) for event in events[-1:]]
@@ -251,7 +251,7 @@ class WatchStream:
         """Take what a node tells. Raises: ProtocolError if it is not what comes next."""
         next_revision = self.next_revision
         if 0 < told.first < next_revision:
-            raise ProtocolError(f"a watch was told revision {told.first} where {next_revision} is next (P29)")
+            raise ProtocolError(f"a watch received revision {told.first} but expected {next_revision} (P29)")
         if self._part is not None:
             told = told.after(self._part)
         self._part = told.part

@@ -56,11 +56,11 @@ class LeaseOwner:
         is_forgotten = self._owner() is None
         has_ended = self._thread is not None and not self._thread.is_alive()
         if is_forgotten and has_ended:
-            self._tell("is renewed no longer: the thread that got it has ended without giving it back")
+            self._tell("is no longer renewed: the thread that acquired it exited without releasing it")
         elif is_forgotten:
             self._tell("is kept until the client is closed, although nothing refers to it any more")
         elif has_ended:
-            self._tell("is kept until it is given back, although the thread that got it has ended")
+            self._tell("is kept until it is released, although the thread that acquired it has exited")
         return is_forgotten and has_ended
 
     def _tell(self, news: str) -> None:

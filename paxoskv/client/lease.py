@@ -51,7 +51,7 @@ class Lease:
 
     async def __aenter__(self) -> Self:
         if self._kept is not None:
-            raise RuntimeError("a lease is entered once: make another one")
+            raise RuntimeError("a lease can only be entered once: create a new one")
         self._wire.now_s()
         keeper = self._wire.keeper
         if keeper.is_closed:
@@ -154,7 +154,7 @@ class Lease:
     def _why_lost(self) -> str:
         lost = f"lease {self.id} was lost: its {self.ttl_s:g} s ran out without a renewal"
         problem = self._entered().problem
-        return f"{lost} ({problem})" if problem else f"{lost}, or somebody revoked it"
+        return f"{lost} ({problem})" if problem else f"{lost}, or it was revoked"
 
     def _entered(self) -> Kept:
         if self._kept is None:

@@ -40,9 +40,9 @@ def to_login(user: str | None, password: str | None) -> Login | None:
     if user is None and password is None:
         return None
     if not user or not password:
-        raise BadRequest("a user needs a password, and a password its user: give both, or none")
+        raise BadRequest("give both user and password, or neither")
     if not isinstance(user, str) or not isinstance(password, str):
-        raise TypeError("user and password are texts")
+        raise TypeError("user and password must be strings")
     if not is_utf8(user + password):
-        raise BadRequest("user and password are texts in UTF-8")
+        raise BadRequest("user and password must be valid UTF-8")
     return Login(user, password)

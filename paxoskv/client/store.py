@@ -97,14 +97,14 @@ class Store(KeyCalls, RangeCalls, LeaseCalls, ClusterCalls):
         puts, deletes: whether to be told of these. Does no I/O yet.
         """
         if key is not None and not prefix is start is end is None:
-            raise BadRequest("a watch has a key, a prefix, or start and end")
+            raise BadRequest("a watch takes only one of: a key, a prefix, or start and end")
         if revision is not None and to_revision("revision", revision) == 0:
             raise BadRequest("revisions count from 1")
         if after is not None:
             if revision is not None:
-                raise BadRequest("a watch begins at a revision, or after an event")
+                raise BadRequest("a watch takes revision or after, not both")
             if not isinstance(after, Event):
-                raise TypeError(f"after is an event that a watch has told, not {shown(after)}")
+                raise TypeError(f"after must be an event from a watch, not {shown(after)}")
         where = interval(prefix, start, end, self._prefix)
         if key is not None:
             where = Interval(self.whole_key(key), self.whole_key(key) + b"\0")
@@ -161,5 +161,5 @@ class Store(KeyCalls, RangeCalls, LeaseCalls, ClusterCalls):
     def typed(self, codec: Codec[T]) -> TypedStore[T]:
         """Return a view whose values are Python values: `kv.typed(paxoskv.JSON)`."""
         if not isinstance(codec, Codec):
-            raise TypeError(f"a codec has the methods encode and decode, as paxoskv.JSON has, not {shown(codec)}")
+            raise TypeError(f"a codec must have encode and decode methods, like paxoskv.JSON; got {shown(codec)}")
         return TypedStore(self, self, codec)

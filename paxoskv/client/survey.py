@@ -187,7 +187,7 @@ async def look(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | 
 
 async def _ask_member(seat: Seat, timeout_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
     if not seat.endpoint:
-        return silent(None, "not heard of: nobody knows where it serves clients")
+        return silent(None, "no contact yet, so its client address is unknown")
     return await ask_one(seat.endpoint, timeout_s, ssl)
 
 

@@ -24,9 +24,9 @@ _UNKNOWN = (2, 18, 19, 20, 21)
 """What OpenSSL calls the ways in which a chain does not end at a known authority (X509_V_ERR_...)."""
 
 _REFUSALS = {
-    "CERTIFICATE_REQUIRED": "it wants a certificate of the client, and got none",
-    "HANDSHAKE_FAILURE": "it wants another certificate of the client, or got none",
-    "UNKNOWN_CA": "the client's certificate comes from an authority that it does not know",
+    "CERTIFICATE_REQUIRED": "it requires a client certificate",
+    "HANDSHAKE_FAILURE": "the client certificate is missing or was not accepted",
+    "UNKNOWN_CA": "it does not trust the authority of the client's certificate",
     "CERTIFICATE_EXPIRED": "the client's certificate has expired",
 }
 
@@ -40,7 +40,7 @@ def tls_context(
     Files that are renewed count for every connection that is made from then on. Raises: BadRequest, TypeError.
     """
     if (cert is None) != (key is None):
-        raise BadRequest("a certificate needs its key, and a key its certificate: give both, or none")
+        raise BadRequest("give both a certificate and its key, or neither")
     files = Files(Path(ca), None if cert is None else Path(cert), None if key is None else Path(key))
     try:
         return LiveClient(Renewed(files))
@@ -63,7 +63,9 @@ def to_tls_error(endpoint: Endpoint, error: ssl.SSLError) -> TlsError:
         return _untrusted(endpoint, error)
     for name, meaning in _REFUSALS.items():
         if name in (error.reason or ""):
-            return CertificateRefused(f"{endpoint} refuses us: {meaning} (`paxoskv certs client` makes one)")
+            return CertificateRefused(
+                f"{endpoint} refused the connection: {meaning} (`paxoskv certs client` creates a certificate)"
+            )
     return TlsError(f"{endpoint}: no TLS connection: {explain(error)}")
 
 
@@ -76,11 +78,11 @@ def _untrusted(endpoint: Endpoint, error: ssl.SSLCertVerificationError) -> TlsEr
         return CertificateExpired(f"the certificate of {endpoint} is not valid yet: check the clocks")
     if code in (_OTHER_HOST, _OTHER_ADDRESS):
         return WrongHostName(
-            f"the certificate of {endpoint} is not for {endpoint.host}: connect to a name that it has, or make one "
-            f"with --host {endpoint.host}"
+            f"the certificate of {endpoint} is not for {endpoint.host}: connect to a name that it lists, or issue one"
+            f" with --host {endpoint.host}"
         )
     if code in _UNKNOWN:
         return UnknownAuthority(
-            f"the certificate of {endpoint} comes from an unknown authority: name the one of this cluster (ca, --ca)"
+            f"the certificate of {endpoint} comes from an unknown authority: pass this cluster's CA (ca, --ca)"
         )
     return TlsError(f"the certificate of {endpoint} is not accepted: {error.verify_message}")

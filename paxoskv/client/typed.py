@@ -39,7 +39,7 @@ class _Json:
         try:
             return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
         except (TypeError, ValueError, RecursionError) as error:
-            raise BadRequest(f"the value cannot be said in JSON: {error}") from None
+            raise BadRequest(f"the value cannot be encoded as JSON: {error}") from None
 
     def decode(self, data: bytes) -> Any:
         """Return the value. Raises: ValueError."""

@@ -41,8 +41,8 @@ async def _why_denied(kv: Calls, action: Action) -> str | None:
     """Return why not even an administrator may do that, None to whoever is none."""
     if action[0] == rights.SET_PASSWORD and action[2] and action[3]:
         return (
-            f"no role allows that, or {action[1]} has two passwords already, and a third would void the older: first "
-            f"`paxoskv user password {action[1]} --drop-old`"
+            f"no role allows that, or {action[1]} already has two passwords: run `paxoskv user password {action[1]}"
+            " --drop-old` first"
         )
     try:
         now = await known(kv)
@@ -50,16 +50,16 @@ async def _why_denied(kv: Calls, action: Action) -> str | None:
         return None
     counts = len(now.users), len(now.roles), *map(len, now.roles.values())
     if max(counts) >= rights.COUNT_MAX:
-        return f"there can be {rights.COUNT_MAX:,} users, as many roles, and as many entries of a role"
+        return f"the limit is {rights.COUNT_MAX:,} each for users, roles, and permissions per role"
     if now.is_enforced:
         return (
-            "nobody can take his own role of an administrator or his own password, or delete himself, since perhaps "
-            "nobody could change users and roles any more: let another administrator do it"
+            "to prevent a lockout, administrators cannot remove their own admin role, password or user: ask another"
+            " administrator"
         )
     if action[0] == rights.ENFORCE:
         return (
-            "only an administrator who has logged in can let permissions count, or everybody would be locked out: "
-            "`paxoskv user grant NAME admin`, then `paxoskv --user NAME user enforce on`"
+            "to prevent a lockout, only a logged-in administrator can enforce permissions: run `paxoskv user grant"
+            " NAME admin`, then `paxoskv --user NAME user enforce on`"
         )
     return None
 
@@ -76,8 +76,8 @@ async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> bool:
     others = [grant for grant in grants if grant[:2] != (start, end)]
     if len(others) == len(grants):
         raise Refused(
-            f"the role {shown(role)} has no entry for exactly these keys, so nothing has changed: "
-            "`paxoskv role list` shows its entries, and one for a prefix takes --prefix"
+            f"the role {shown(role)} has no entry for exactly these keys, so nothing has changed: `paxoskv role list`"
+            " shows its entries. Use --prefix for a prefix entry"
         )
     await govern(kv, (rights.ALLOW, role, start, end, 0))
     return any((not end or first < end) and (not last or start < last) for first, last, _ in others)

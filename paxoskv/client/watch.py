@@ -178,7 +178,7 @@ class Watch:
         if self._stream is None and not self._is_closed:
             await self._begin(now_s + self._timeout_s)
         if self._stream is None:
-            raise RuntimeError("the watch is closed: make another one")
+            raise RuntimeError("the watch is closed: create a new one")
         return self._stream
 
     async def _begin(self, deadline_s: float) -> None:

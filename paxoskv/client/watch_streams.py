@@ -224,5 +224,5 @@ def _final(refusal: Refusal, has_stood: bool) -> PaxoskvError | None:
     if refusal.status in (protocol.BAD_REQUEST, protocol.TOO_LARGE):
         return BadRequest(refusal.message)
     if refusal.status == protocol.TOO_MANY_WATCHES and not has_stood:
-        return Overloaded(f"the watch was not begun: {refusal.message}", refusal.retry_after_s)
+        return Overloaded(f"the watch could not start: {refusal.message}", refusal.retry_after_s)
     return None

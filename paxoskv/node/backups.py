@@ -104,7 +104,7 @@ class Backups:
     def _ask(self, backup: int, offset: int, waiter: Waiter) -> None:
         asked = self._asked.get(backup)
         if asked is None:
-            waiter.unavailable(f"backup {backup} is over: all of it was sent, or nobody has asked for {PATIENCE_S:g} s")
+            waiter.unavailable(f"backup {backup} is over: it was sent completely, or was idle for {PATIENCE_S:g} s")
         else:
             asked.put_nowait((waiter, offset))
 
@@ -120,7 +120,7 @@ class Backups:
         try:
             data = await file.read(offset, PART_BYTES_MAX)
         except Unreadable as error:
-            log.error("a copy of the state cannot be read again", extra={"reason": str(error)})
+            log.error("cannot read back a copy of the state", extra={"reason": str(error)})
             waiter.unavailable(f"this node cannot read the copy of its state: {error}")
             return file.size
         waiter.sink.answer(waiter.number, protocol.OK, data)

@@ -45,7 +45,7 @@ class CatchUp:
         try:
             votes = await self._journal.load(load.from_slot, load.to_slot, PART_BYTES_MAX)
         except VoteDamaged as damage:
-            log.error("a chosen record is damaged and has to be written anew", extra={"reason": str(damage)})
+            log.error("a chosen record is damaged and must be rewritten", extra={"reason": str(damage)})
             self._engine.on_damaged([damage.slot])
             return
         finally:

@@ -133,8 +133,8 @@ class Checkpointer:
         needed = states * self._engine.machine.snapshot_bytes + min(LEFT_BYTES_MAX, total // LEFT_SHARE)
         if free < needed:
             raise DiskFull(
-                f"the disk of {self._checkpoints.folder.directory} has {free / 1e6:.1f} MB free, and it takes "
-                f"{needed / 1e6:.1f} MB: free space there or raise the quota"
+                f"the disk of {self._checkpoints.folder.directory} has {free / 1e6:.1f} MB free, but needs"
+                f" {needed / 1e6:.1f} MB: free space there or raise the quota"
             )
 
     async def run(self) -> None:
@@ -175,7 +175,7 @@ class Checkpointer:
                 await self.save()
                 break
             except Shortage as error:
-                log.warning("the checkpoints cannot be looked at just now", extra={"reason": str(error)})
+                log.warning("cannot verify the checkpoints right now", extra={"reason": str(error)})
                 return
         self._verified_s = self._clock()
 
@@ -202,9 +202,7 @@ class Checkpointer:
                 self._not_before_s = self._clock() + FULL_S
             return False
         except (CheckpointDamaged, BadSnapshot) as error:
-            self.problem = (
-                f"a new checkpoint could not be read again, so the journal forgets nothing and grows: {error}"
-            )
+            self.problem = f"a new checkpoint could not be read back, so the journal is not trimmed and grows: {error}"
             log.critical("a new checkpoint cannot be read: the journal grows", extra={"reason": str(error)})
             self._not_before_s = self._clock() + UNREADABLE_S
             return False
@@ -374,10 +372,10 @@ async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Mac
     if journal.compacted_slot:
         reasons = "; ".join(problems) or "there is none"
         raise JournalCorrupt(
-            f"the journal begins after slot {journal.compacted_slot}, and no checkpoint that it continues is sound: "
-            f"{reasons}. Copy the file checkpoint of another member into this directory, "
-            f"and start the node again. It has to be of slot {journal.compacted_slot} or a later one: `paxoskv status "
-            "-o json` tells the checkpoint_slot of each member. If nobody has one, replace this node by a new one"
+            f"the journal begins after slot {journal.compacted_slot}, and no intact checkpoint reaches that slot:"
+            f" {reasons}. Copy the file checkpoint from another member into this directory, and restart the node. It"
+            f" must be of slot {journal.compacted_slot} or later: `paxoskv status -o json` shows each member's"
+            " checkpoint_slot. If no member has one, replace this node"
         )
     machine = new()
     machine.cluster = journal.identity.cluster

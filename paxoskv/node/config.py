@@ -56,17 +56,19 @@ class NodeConfig:
     Raises: ConfigError, naming the setting and what to write instead.
     """
 
-    node: int = field(metadata=_setting("node", int, "number of this node in the list", least=1, most=NODE_MAX))
-    directory: Path = field(metadata=_setting("dir", Path, "data directory, this node's alone"))
-    cluster: Mapping[int, str] = field(metadata=_setting("cluster", dict, "founding members, by their peer addresses"))
+    node: int = field(metadata=_setting("node", int, "this node's number in the cluster list", least=1, most=NODE_MAX))
+    directory: Path = field(metadata=_setting("dir", Path, "data directory, used only by this node"))
+    cluster: Mapping[int, str] = field(metadata=_setting("cluster", dict, "founding members and their peer addresses"))
     cluster_token: str = field(
         default="paxoskv",
-        metadata=_setting("cluster_token", str, "tells clusters with equal lists apart", least=1, most=100),
+        metadata=_setting(
+            "cluster_token", str, "distinguishes clusters that have the same member list", least=1, most=100
+        ),
     )
     routes: Mapping[int, str] = field(
         default_factory=dict,
         metadata=_setting(
-            "routes", dict, "where to reach members instead of at their addresses in the list", least=0, most=NODE_MAX
+            "routes", dict, "addresses at which this node reaches members, overriding their own", least=0, most=NODE_MAX
         ),
     )
     join: str = field(
@@ -74,31 +76,34 @@ class NodeConfig:
         metadata=_setting(
             "join",
             str,
-            "peer addresses of members, of one at least: join their cluster, instead of node and cluster; counts once",
+            "peer addresses of members of a cluster to join; replaces node and cluster, and is used only once",
         ),
     )
     rejoin: bool = field(
         default=False,
         metadata=_setting(
-            "rejoin", bool, "if its directory is lost, come back as a new member with a new number, at the same address"
+            "rejoin", bool, "if the directory is lost, rejoin at the same address as a new member with a new number"
         ),
     )
-    bootstrap: bool = field(default=False, metadata=_setting("bootstrap", bool, "first start of a node that never ran"))
+    bootstrap: bool = field(
+        default=False, metadata=_setting("bootstrap", bool, "initialize a founding member; first start only")
+    )
     listen_client: str = field(
         default="", metadata=_setting("listen_client", str, "address for clients; if empty, 127.0.0.1:7300+NODE")
     )
     listen_peer: str = field(
-        default="", metadata=_setting("listen_peer", str, "address for peers; if empty, the own entry of the list")
+        default="",
+        metadata=_setting("listen_peer", str, "address for peers; if empty, this node's entry in the cluster list"),
     )
     advertise_client: str = field(
-        default="", metadata=_setting("advertise_client", str, "address told to clients; if empty, listen_client")
+        default="", metadata=_setting("advertise_client", str, "address advertised to clients; if empty, listen_client")
     )
     listen_http: str = field(
         default="",
         metadata=_setting(
             "listen_http",
             str,
-            "address for the page and metrics over HTTP, or none; if empty, 127.0.0.1:7500+NODE, if that is free",
+            "HTTP address for the web page and metrics, or none; if empty, 127.0.0.1:7500+NODE if that is free",
         ),
     )
     advertise_http: str = field(
@@ -116,20 +121,21 @@ class NodeConfig:
     )
     http_hosts: str = field(
         default="",
-        metadata=_setting("http_hosts", str, "further names by which browsers and scrapers call it, with commas"),
+        metadata=_setting("http_hosts", str, "additional host names accepted over HTTP, separated by commas"),
     )
     insecure: bool = field(
-        default=False, metadata=_setting("insecure", bool, "listen beyond loopback for everybody, or without TLS")
+        default=False,
+        metadata=_setting("insecure", bool, "allow listening beyond loopback without TLS or client certificates"),
     )
     tls_cert: Path | None = field(
-        default=None, metadata=_setting("tls_cert", Path, "this node's certificate, in PEM; switches TLS on")
+        default=None, metadata=_setting("tls_cert", Path, "this node's PEM certificate; enables TLS")
     )
-    tls_key: Path | None = field(default=None, metadata=_setting("tls_key", Path, "the key of that certificate"))
+    tls_key: Path | None = field(default=None, metadata=_setting("tls_key", Path, "private key of tls_cert"))
     tls_ca: Path | None = field(
-        default=None, metadata=_setting("tls_ca", Path, "authorities that certify nodes, and clients too")
+        default=None, metadata=_setting("tls_ca", Path, "CA certificates for nodes, and by default for clients")
     )
     tls_client_ca: Path | None = field(
-        default=None, metadata=_setting("tls_client_ca", Path, "authorities that certify clients, if others")
+        default=None, metadata=_setting("tls_client_ca", Path, "separate CA certificates for clients")
     )
     tls_client_auth: str = field(
         default="required",
@@ -140,7 +146,7 @@ class NodeConfig:
     phase2_quorum: int | None = field(
         default=None,
         metadata=_setting(
-            "phase2_quorum", int, "votes that choose a value; if absent, a majority", least=1, most=NODE_MAX
+            "phase2_quorum", int, "votes needed to choose a value; by default a majority", least=1, most=NODE_MAX
         ),
     )
     heartbeat_s: float = field(
@@ -148,29 +154,31 @@ class NodeConfig:
     )
     election_timeout_s: float = field(
         default=0.4,
-        metadata=_setting("election_timeout_s", float, "silence after which a leader is gone", least=0.02, most=120),
+        metadata=_setting(
+            "election_timeout_s", float, "time without a leader before an election", least=0.02, most=120
+        ),
     )
     election_jitter_s: float = field(
         default=0.2,
-        metadata=_setting("election_jitter_s", float, "random extra patience, at most", least=0.005, most=120),
+        metadata=_setting(
+            "election_jitter_s", float, "maximum random addition to the election timeout", least=0.005, most=120
+        ),
     )
     lease_reads: bool = field(
         default=False,
-        metadata=_setting("lease_reads", bool, "grant leases for reads; agreed on when the cluster is founded"),
+        metadata=_setting("lease_reads", bool, "enable lease reads; fixed when the cluster is created"),
     )
     lease_s: float = field(
         default=0.2,
-        metadata=_setting(
-            "lease_s", float, "how long nodes promise no other leader anything, with lease_reads", least=0.01, most=120
-        ),
+        metadata=_setting("lease_s", float, "duration of the leader's lease, with lease_reads", least=0.01, most=120),
     )
     clock_drift_max: float = field(
         default=0.01,
         metadata=_setting(
-            "clock_drift_max", float, "error of the rate of any node's clock, with lease_reads", least=0, most=0.5
+            "clock_drift_max", float, "maximum relative clock drift of any node, with lease_reads", least=0, most=0.5
         ),
     )
-    window: int = field(default=16, metadata=_setting("window", int, "slots in flight, at most", least=1, most=64))
+    window: int = field(default=16, metadata=_setting("window", int, "maximum slots in flight", least=1, most=64))
     key_bytes_max: int = field(
         default=4096, metadata=_setting("key_bytes_max", int, "longest key", least=1, most=1 << 16)
     )
@@ -181,81 +189,94 @@ class NodeConfig:
     batch_bytes_max: int = field(
         default=1 << 20,
         metadata=_setting(
-            "batch_bytes_max", int, "bytes of commands in one slot", least=1024, most=PEER_FRAME_BYTES_MAX
+            "batch_bytes_max", int, "maximum bytes of commands per slot", least=1024, most=PEER_FRAME_BYTES_MAX
         ),
     )
     batch_commands_max: int = field(
-        default=4096, metadata=_setting("batch_commands_max", int, "commands in one slot", least=1, most=1 << 14)
+        default=4096, metadata=_setting("batch_commands_max", int, "maximum commands per slot", least=1, most=1 << 14)
     )
     requests_in_flight_max: int = field(
         default=1024,
-        metadata=_setting("requests_in_flight_max", int, "open requests of one connection", least=1, most=1 << 20),
+        metadata=_setting(
+            "requests_in_flight_max", int, "maximum pending requests per connection", least=1, most=1 << 20
+        ),
     )
     bytes_in_flight_max: int = field(
-        default=64 << 20, metadata=_setting("bytes_in_flight_max", int, "bytes of open writes", least=1, most=1 << 40)
+        default=64 << 20,
+        metadata=_setting("bytes_in_flight_max", int, "maximum bytes of pending writes", least=1, most=1 << 40),
     )
     peer_queue_bytes_max: int = field(
         default=64 << 20,
         metadata=_setting(
-            "peer_queue_bytes_max", int, "bytes waiting for one peer", least=PEER_FRAME_BYTES_MAX, most=1 << 40
+            "peer_queue_bytes_max", int, "maximum bytes queued per peer", least=PEER_FRAME_BYTES_MAX, most=1 << 40
         ),
     )
     connections_max: int = field(
-        default=10_000, metadata=_setting("connections_max", int, "connections of clients", least=1, most=1 << 20)
+        default=10_000, metadata=_setting("connections_max", int, "maximum client connections", least=1, most=1 << 20)
     )
     watches_max: int = field(
-        default=20_000, metadata=_setting("watches_max", int, "watches of this node", least=1, most=1 << 20)
+        default=20_000, metadata=_setting("watches_max", int, "maximum watches per node", least=1, most=1 << 20)
     )
     watches_per_connection_max: int = field(
         default=10_000,
-        metadata=_setting("watches_per_connection_max", int, "watches of one connection", least=1, most=1 << 16),
+        metadata=_setting("watches_per_connection_max", int, "maximum watches per connection", least=1, most=1 << 16),
     )
     history_events_max: int = field(
         default=100_000,
         metadata=_setting(
-            "history_events_max", int, "changes kept for watches and reads of the past", least=16, most=1 << 24
+            "history_events_max",
+            int,
+            "changes kept in the history, for watches and reads at a revision",
+            least=16,
+            most=1 << 24,
         ),
     )
     history_bytes_max: int = field(
         default=64 << 20,
         metadata=_setting(
-            "history_bytes_max", int, "bytes of the keys and former values in them", least=1024, most=1 << 40
+            "history_bytes_max", int, "bytes of keys and old values kept in the history", least=1024, most=1 << 40
         ),
     )
     txn_operations_max: int = field(
         default=128,
-        metadata=_setting("txn_operations_max", int, "operations of one transaction", least=1, most=ITEMS_MAX),
+        metadata=_setting("txn_operations_max", int, "maximum operations per transaction", least=1, most=ITEMS_MAX),
     )
     lease_ttl_s_min: float = field(
-        default=0.5, metadata=_setting("lease_ttl_s_min", float, "shortest life of a lease", least=0.001, most=1e6)
+        default=0.5, metadata=_setting("lease_ttl_s_min", float, "minimum TTL of a lease", least=0.001, most=1e6)
     )
     leases_max: int = field(
-        default=50_000, metadata=_setting("leases_max", int, "leases alive at a time", least=1, most=1 << 24)
+        default=50_000, metadata=_setting("leases_max", int, "maximum active leases", least=1, most=1 << 24)
     )
     sessions_max: int = field(
-        default=10_000, metadata=_setting("sessions_max", int, "sessions open at a time", least=1, most=1 << 24)
+        default=10_000, metadata=_setting("sessions_max", int, "maximum open sessions", least=1, most=1 << 24)
     )
     session_idle_s: float = field(
         default=600.0,
-        metadata=_setting("session_idle_s", float, "idle log time that ends a session", least=1, most=31_536_000),
+        metadata=_setting(
+            "session_idle_s", float, "log time after which an idle session expires", least=1, most=31_536_000
+        ),
     )
     ballast_bytes: int = field(
         default=4 << 20,
-        metadata=_setting("ballast_bytes", int, "reserve for a full disk; 0: none", least=0, most=1 << 30),
+        metadata=_setting(
+            "ballast_bytes", int, "space reserved for when the disk is full; 0 disables it", least=0, most=1 << 30
+        ),
     )
     scrub_s: float = field(
         default=3600.0,
-        metadata=_setting("scrub_s", float, "pause between verifications of the journal; 0: none", least=0, most=1e8),
+        metadata=_setting(
+            "scrub_s", float, "interval between checks of the journal; 0 disables them", least=0, most=1e8
+        ),
     )
     log_level: str = field(
         default="info",
-        metadata=_setting("log_level", str, "least level to log", choices=("debug", "info", "warning", "error")),
+        metadata=_setting("log_level", str, "minimum log level", choices=("debug", "info", "warning", "error")),
     )
     log_format: str = field(
-        default="text", metadata=_setting("log_format", str, "form of log lines", choices=("text", "json"))
+        default="text", metadata=_setting("log_format", str, "log format", choices=("text", "json"))
     )
     audit_writes: bool = field(
-        default=False, metadata=_setting("audit_writes", bool, "log who has written which keys, never values")
+        default=False, metadata=_setting("audit_writes", bool, "log the user and keys of every write, but no values")
     )
 
     def __post_init__(self) -> None:
@@ -392,15 +413,15 @@ class NodeConfig:
             Quorums.of(self.cluster, self.phase2_quorum)
         except QuorumError as error:
             raise ConfigError(
-                f"phase2_quorum {self.phase2_quorum} does not suit {len(self.cluster)} members: {error}. "
-                f"Choose 1 to {len(self.cluster)}; electing a leader then takes {len(self.cluster)} + 1 less that many"
+                f"phase2_quorum {self.phase2_quorum} does not suit {len(self.cluster)} members: {error}. Choose 1 to"
+                f" {len(self.cluster)}; an election then needs {len(self.cluster)} + 1 minus that number"
             ) from None
 
     def _check_tls(self) -> None:
         files = {"tls_cert": self.tls_cert, "tls_key": self.tls_key, "tls_ca": self.tls_ca}
         missing = [name for name, file in files.items() if file is None]
         if missing and (len(missing) < len(files) or self.tls_client_ca is not None):
-            raise ConfigError(f"{missing[0]} is not set: TLS takes tls_cert, tls_key and tls_ca, all three or none")
+            raise ConfigError(f"{missing[0]} is not set: TLS needs all of tls_cert, tls_key and tls_ca")
 
     def _check_addresses(self) -> None:
         ports = {"listen_client": self.listen_client, "listen_peer": self.listen_peer}
@@ -413,14 +434,14 @@ class NodeConfig:
                 continue
             if self.tls is None:
                 raise ConfigError(
-                    f"{name} {address} is reachable from other machines, and there is no TLS: set "
-                    "tls_cert, tls_key and tls_ca (`paxoskv certs` makes them), listen on 127.0.0.1, or accept that "
-                    "with insecure (--insecure)"
+                    f"{name} {address} is reachable from other machines, and there is no TLS: set tls_cert, tls_key"
+                    " and tls_ca (`paxoskv certs` creates them), listen on 127.0.0.1, or accept the risk with"
+                    " insecure (--insecure)"
                 )
             if name != "listen_peer" and self.tls_client_auth == "optional":
                 raise ConfigError(
-                    f"{name} {address} is reachable from other machines, and tls_client_auth optional lets "
-                    "everybody in: make it required, listen on 127.0.0.1, or accept that with insecure (--insecure)"
+                    f"{name} {address} is reachable from other machines, and tls_client_auth optional lets anyone"
+                    " connect: make it required, listen on 127.0.0.1, or accept the risk with insecure (--insecure)"
                 )
         for name, address in (("advertise_client", self.advertise_client), ("advertise_http", self.advertise_http)):
             if address and parse_address(address)[0] in _ANY_HOST:

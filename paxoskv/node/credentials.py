@@ -167,7 +167,9 @@ class Credentials:
                     self._stamp = stamp
                 elif problem != former:
                     left = f"it is valid for {self.days_left} more days"
-                    log.error("renewed certificate refused: the old one stays", extra={"reason": problem, "old": left})
+                    log.error(
+                        "renewed certificate refused: keeping the old one", extra={"reason": problem, "old": left}
+                    )
             seen = stamp
             self._certified.look()
             self._remind()
@@ -183,9 +185,9 @@ class Credentials:
         withdrawn = _withdrawn(self._loaded, loaded)
         self._certified.renew(loaded.contexts, withdraws=bool(withdrawn))
         if withdrawn:
-            log.warning("authorities were withdrawn: everybody connects anew", extra={"count": len(withdrawn)})
+            log.warning("a CA was removed: closing all connections", extra={"count": len(withdrawn)})
         self._loaded, self._reminded_s = loaded, 0.0
-        log.info("renewed certificate taken up", extra={"days_left": self.days_left})
+        log.info("renewed certificate loaded", extra={"days_left": self.days_left})
         return ""
 
     def _stamps(self) -> tuple[object, ...]:
@@ -197,10 +199,11 @@ class Credentials:
             return
         self._reminded_s = now_s
         if self._loaded.expires_s - now_s < SOON_S:
-            log.warning("the certificate ends soon: renew it", extra={"days_left": self.days_left})
+            log.warning("the certificate expires soon: renew it", extra={"days_left": self.days_left})
         if self.ends["authority"] - now_s < AUTHORITY_SOON_S:
             log.warning(
-                "an authority ends soon, and all its certificates with it: exchange it, or take it out of the file",
+                "a CA expires soon, which invalidates all its certificates: renew or replace it, or remove it from"
+                " the file",
                 extra={"days_left": self.authority_days_left},
             )
 
@@ -247,7 +250,9 @@ def _check_host(terms: Terms, serving: ssl.SSLContext) -> None:
     try:
         certificate_of(serving, client_side(Files(terms.files.ca)), terms.host)
     except BadCertificates as error:
-        log.warning("clients will not accept this node under its address", extra={"reason": str(error)})
+        log.warning(
+            "the certificate does not list this node's address, so clients will reject it", extra={"reason": str(error)}
+        )
 
 
 def _end_of(certificate: Mapping[str, Any]) -> float:

@@ -82,8 +82,8 @@ class DiskRoom:
             if not await self._has_room(0):
                 needed = self._checkpointer.needed_bytes
                 self._decide(
-                    f"the journal may not take what the next checkpoint needs, {needed / 1e6:.1f} MB: disk full, free "
-                    f"space in {self._folder.directory} or raise the quota"
+                    f"{needed / 1e6:.1f} MB are reserved for the next checkpoint: disk full, free space in"
+                    f" {self._folder.directory} or raise the quota"
                 )
                 return
         self._decide(None)

@@ -105,9 +105,9 @@ class Divergence:
             return None
         groups = " and ".join(named(group) for group in self._dispute.groups)
         return (
-            f"the states of {groups} differ at slot {self._dispute.slot}, and no majority says who is right. Nothing "
-            "is removed, so the journal grows until they agree: start the members that are away, or decide who is "
-            "right (`paxoskv docs operations`, When states differ)"
+            f"the states of {groups} differ at slot {self._dispute.slot}, and there is no majority. The journal is not"
+            " trimmed until they agree. Start any members that are down, or decide which state is right (`paxoskv"
+            " docs operations`, Diverged states)"
         )
 
     async def run(self) -> None:
@@ -158,8 +158,8 @@ class Divergence:
             return
         self._right = verdict.majority
         self._withdraw(
-            f"the state of this node is not that of {named(verdict.majority)} at slot {verdict.slot}: it answers no "
-            "reads and does not lead until it has loaded theirs"
+            f"the state of this node differs from that of {named(verdict.majority)} at slot {verdict.slot}: it answers"
+            " no reads and does not lead until it has loaded theirs"
         )
 
     def _tell_of_others(self, verdict: Verdict) -> None:
@@ -182,7 +182,7 @@ class Divergence:
             try:
                 await self._checkpoints.condemn(self._engine.distrusted or "")
             except DiskFull as error:  # nor is there room for another state
-                log.error("a restart would not know that the state here is wrong", extra={"reason": str(error)})
+                log.error("cannot record on disk that this node's state is wrong", extra={"reason": str(error)})
                 return
             self._is_noted = True
         self._peers.tell_digests({}, max(1, self._engine.replica.log.compacted_slot))

@@ -16,8 +16,8 @@ from paxoskv.node.digests import named
 from paxoskv.paxos.ballot import NodeId, Slot
 
 REMEDY = (
-    "All founders have to begin with the same state: stop the one that differs, remove its directory, and make it as "
-    "the others were made, with `paxoskv restore` from a copy of the same file, or with --bootstrap"
+    "All founding members must start from the same state. Stop the one that differs, remove its directory, and"
+    " recreate it like the others: with `paxoskv restore` from a copy of the same file, or with --bootstrap"
 )
 
 log = logging.getLogger(__name__)
@@ -89,7 +89,7 @@ class Founders:
         for node in others:
             groups.setdefault(self._told[node], []).append(node)
         theirs = ", ".join(f"{named(nodes)} with {founding}" for founding, nodes in groups.items())
-        verdict = "it takes no part" if self.is_alone else "no majority is known that agrees"
+        verdict = "it is not participating" if self.is_alone else "no matching majority is known"
         return f"node {self._node} began with {mine}, {theirs}: {verdict}. {REMEDY}"
 
     def _is_majority(self, founding: Founding) -> bool:

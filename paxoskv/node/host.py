@@ -40,8 +40,8 @@ def clock_for(leases: bool) -> Callable[[], float]:
     if not hasattr(time, "CLOCK_BOOTTIME"):
         raise NodeFailure(
             USAGE,
-            "lease_reads needs a clock that goes on while the machine is suspended (CLOCK_BOOTTIME), which this system "
-            "does not have: found the cluster without it",
+            "lease_reads needs a clock that keeps running while the machine is suspended (CLOCK_BOOTTIME), which this"
+            " system does not have: create the cluster without it",
         )
     return boottime
 
@@ -58,7 +58,7 @@ def room_for(connections: int) -> int:
     fitting = max(CONNECTIONS_MIN, limit - RESERVED)
     if fitting < connections:
         log.warning(
-            "fewer clients than configured fit below the limit of open files: raise it (ulimit -n)",
+            "the limit of open files allows fewer clients than configured: raise it (ulimit -n)",
             extra={"connections_max": connections, "fitting": fitting, "open_files_max": limit},
         )
     return min(connections, fitting)

@@ -75,7 +75,7 @@ class Inbound(FrameStream):
         if self.peer is not None:
             return self._mesh.on_payload(self.peer, payload, self._pieces)
         if self._introduced:
-            raise ProtocolError("a peer waits for its welcome before it speaks")
+            raise ProtocolError("a peer must wait for the welcome before it sends messages")
         self._introduced = True
         request = decode_request(payload)
         if request is not None:

@@ -122,7 +122,7 @@ def _wanted(values: Mapping[str, Any]) -> Wanted | None:
     if not address:
         raise ConfigError("listen_peer is not set: with --rejoin, a node that is not in the cluster list needs it")
     if not (through or founders):
-        raise ConfigError("rejoin takes other members to ask: name them with cluster (--cluster) or join (--join)")
+        raise ConfigError("rejoin needs the addresses of other members: set cluster (--cluster) or join (--join)")
     return Wanted(address, through or tuple(founders.values()), has_lost=True, founded_at=founded_at)
 
 
@@ -137,12 +137,13 @@ def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dic
     names = {setting.key: name for name, setting in settings.items()}
     for key, value in joined.birth.items():
         if key not in names:
-            raise ConfigError(f"the cluster has agreed on {key!r:.40}, which this version does not know: upgrade it")
+            raise ConfigError(f"the cluster uses the setting {key!r:.40}, which this version does not know: upgrade it")
         told[names[key]] = settings[names[key]].from_toml(value)
     for name, value in told.items():
         if values.get(name, value) != value:
             raise ConfigError(
-                f"{settings[name].key} is {values[name]} here, and {value} in the cluster that was joined: leave it out"
+                f"{settings[name].key} is {values[name]} here, and {value} in the cluster that was joined: omit the"
+                " setting"
             )
     own = {node: address for node, _, address, _ in joined.roll.members}.get(joined.node, "")
     return {"join": FILE_NAME, "listen_peer": own, **values, **told}
@@ -186,7 +187,7 @@ async def _wait_for_answer(wanted: Wanted, values: Mapping[str, Any], tell: Call
         except Refused as refused:
             problem = str(refused)
         except ProtocolError as error:
-            raise ConfigError(f"{member} does not answer as a member does: {error}") from None
+            raise ConfigError(f"unexpected answer from {member}: {error}") from None
         except ssl.SSLError as error:
             problem = f"TLS: {explain(error)}"
         except ConnectionRefusedError:
@@ -263,7 +264,7 @@ async def _ask(member: Dialler, wanted: Wanted, is_secure: bool) -> Joined:
     question = _Question(wanted.encode(), is_secure)
     try:
         await member.connect(lambda: question)
-        return await member.step("it takes connections, and does not answer", question.joined)
+        return await member.step("it accepts connections but does not answer", question.joined)
     finally:
         question.abort("answered")
 
@@ -293,11 +294,11 @@ class _Question(FrameStream):
                 raise _NotYet(words(reason), text(leader))
             if fields[:2] != (PEER_MAGIC, JOIN):
                 decode_hello(payload)
-                raise ProtocolError("it has said something else")
+                raise ProtocolError("unexpected message")
             _, _, node, birth, roll = items(fields, 5)
             settings = json.loads(text(birth))
             if type(settings) is not dict:
-                raise ProtocolError("what was agreed on is no table")
+                raise ProtocolError("the cluster's settings are not a table")
             self.joined.set_result(Joined(number(node), settings, decode_roll(roll)))
         except (Refused, _NotYet, ProtocolError) as error:
             self._end(error)

@@ -112,16 +112,14 @@ class MemberChanges:
             self._links.tell_settled(self._durable_slot())
             self._proposals.advance()
         elif any(member.node == self._engine.replica.node and member.part == FORMER for member in last.members):
-            self._fail(
-                Removed(f"node {self._engine.replica.node} was removed from the cluster, which goes on without it")
-            )
+            self._fail(Removed(f"node {self._engine.replica.node} was removed from the cluster"))
         elif self._engine.leads and not self._own_wish.is_open:
             able = {member.node for member in last.members if self._is_able(member.node)}
             if wish := tidying(last.members, able):
                 former = self._own_wish.why_not
                 self._wish(wish)
                 if (why_not := self._own_wish.why_not) not in ("", former):
-                    log.warning("two members share an address, and have to go on so", extra={"reason": why_not})
+                    log.warning("two members still share an address", extra={"reason": why_not})
 
     def renew(self, node: NodeId) -> tuple[str, NodeId]:
         """Somebody at the address of `node` has lost its directory: give its place to a new member.
@@ -256,20 +254,20 @@ class MemberChanges:
         """Return what is missing that may come in a moment: who has just joined, or died, is not known to have yet."""
         at_its_place = any(one.node == wish.other and one.address == wish.address for one in known.members)
         if wish.kind == ADD and at_its_place and self._is_heard(wish.other):
-            return f"node {wish.other} itself runs at {wish.address}: stop it first, or take another address"
+            return f"node {wish.other} is itself running at {wish.address}: stop it first, or use another address"
         parts = {member.node: member.part for member in known.members}
         if wish.kind != PROMOTE or parts[wish.node] != LEARNER or self._is_able(wish.node):
             return None
         behind = self._engine.replica.behind(wish.node)
         how = "has not joined yet, or cannot be reached" if behind is None else f"is {behind} slots behind"
-        return f"node {wish.node} {how}: it can decide once it knows what was decided"
+        return f"node {wish.node} {how}: it can become a voter once it has caught up"
 
     def _why_not(self, known: Known, wish: Wish, planned: Planned) -> str | None:
         """Return what would come of a change that makes sense, if that is a cluster which stands still."""
         if (node := self._who_may_not_follow(known, wish)) is not None:
             return (
-                f"node {node} has not said yet that it understands changes of members: start it, with this version, or "
-                "replace it"
+                f"node {node} has not yet announced support for membership changes: start it with this version, or"
+                " replace it"
             )
         able = {member.node for member in planned.members if self._is_able(member.node)}
         return why_not_able(planned, able)

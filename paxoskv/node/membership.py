@@ -99,7 +99,7 @@ def plan(known: Known, wish: Wish) -> Planned:
         _check_free(now, wish.address)
         now[node] = now[node]._replace(address=wish.address)
     else:
-        raise Refused(f"nobody here knows what change {wish.kind} is: upgrade all nodes")
+        raise Refused(f"unknown kind of membership change {wish.kind}: upgrade all nodes")
     planned = Planned(phase2, tuple(now[number] for number in sorted(now)), node)
     if (phase2, planned.members) == (known.phase2, tuple(one for one in known.members if one.part != FORMER)):
         return planned._replace(members=known.members)
@@ -119,7 +119,9 @@ def _add(now: dict[int, Member], highest: int, wish: Wish) -> int:
         _check_free(now, wish.address)
     node = wish.node or highest + 1
     if node <= highest:
-        raise Refused(f"node {node} is or was a member, and numbers are never used again: take {highest + 1}, or none")
+        raise Refused(
+            f"node {node} is or was a member, and numbers are never reused: use {highest + 1}, or omit the number"
+        )
     if len(now) >= MEMBERS_MAX or node > NODE_MAX:
         raise Refused(f"a cluster has {MEMBERS_MAX} members at most, with numbers up to {NODE_MAX}")
     if len(here) > 1 and now[here[-1]].part == LEARNER:  # who loses its directory at each start fills no cluster
@@ -132,28 +134,30 @@ def _promote(now: dict[int, Member], highest: int, wish: Wish) -> None:
     """Let a learner decide, in the place of another node if there is one; both may have happened already."""
     node, other = wish.node, wish.other
     if other == node:
-        raise Refused(f"node {node} cannot take its own place: add a new node first")
+        raise Refused(f"node {node} cannot replace itself: add a new node first")
     if other in now:
         now[other] = now[other]._replace(part=FORMER)
     elif other and (other > highest or now[node].part != VOTER):
-        raise Refused(f"node {other}, which is to be replaced, is no member of this cluster, which has {_listed(now)}")
+        raise Refused(
+            f"node {other}, which is to be replaced, is not a member of this cluster, which has {_listed(now)}"
+        )
     now[node] = now[node]._replace(part=VOTER)
 
 
 def _check_there(now: Collection[int], node: int) -> None:
     if node not in now:
-        raise Refused(f"node {node} is no member of this cluster, which has {_listed(now)}")
+        raise Refused(f"node {node} is not a member of this cluster, which has {_listed(now)}")
 
 
 def _check_free(now: dict[int, Member], address: str) -> None:
     for member in now.values():
         if member.address == address:
-            raise Refused(f"{address} is the address of node {member.node}: every node has one of its own")
+            raise Refused(f"{address} is the address of node {member.node}: each node needs its own")
 
 
 def _check_quorums(planned: Planned) -> None:
     if not any(member.part == VOTER for member in planned.members):
-        raise Refused("nobody would be left to decide: add and promote another node first")
+        raise Refused("no voter would be left: add and promote another node first")
     try:
         _quorums(planned.phase2, planned.members)
     except QuorumError as error:
@@ -192,8 +196,8 @@ def why_not_able(planned: Planned, able: Collection[int]) -> str | None:
     if len(quorums.members) - len(missing) >= needed:
         return None
     return (
-        f"the cluster would stop: of the {len(quorums.members)} nodes that would decide it takes {needed}, and "
-        f"{_listed(missing)} cannot be reached or are far behind. Start them first, or remove or replace one of them"
+        f"the cluster would stop: it would have {len(quorums.members)} voters and need {needed}, but"
+        f" {_listed(missing)} cannot be reached or are far behind. Start them first, or remove or replace one of them"
     )
 
 

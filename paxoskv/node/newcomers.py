@@ -33,7 +33,7 @@ def answer(inbound: Inbound, request: Request, handshake: Handshake, birth: Mapp
         inbound.refuse_peer(stranger)
     else:
         inbound.send(protocol.encode(PEER_MAGIC, JOIN, member.node, json.dumps(birth), roster.latest))
-        inbound.close(f"node {member.node} knows who it is")
+        inbound.close(f"node {member.node} was sent its identity")
 
 
 def _answer_lost(inbound: Inbound, member: Member, request: Request, handshake: Handshake, on_lost: OnLost) -> None:
@@ -41,8 +41,8 @@ def _answer_lost(inbound: Inbound, member: Member, request: Request, handshake: 
     if not request.has_lost:
         inbound.refuse_peer(
             Refused(
-                f"node {member.node} has begun already, with another directory: put that back, or `paxoskv member "
-                f"replace {member.node} {member.address}` gives its place to a new one"
+                f"node {member.node} has already started with another directory: put that back, or replace the node"
+                f" with `paxoskv member replace {member.node} {member.address}`"
             )
         )
         return

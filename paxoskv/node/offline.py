@@ -96,7 +96,7 @@ async def examine(directory: Path, configuration: Callable[[int], NodeConfig | N
             rules.add(rule)
             if checkpoint.problem is not None:
                 found.problems.append(
-                    f"{checkpoint.problem}. A start takes the other checkpoint, or says what it needs"
+                    f"{checkpoint.problem}. At startup the node uses the other checkpoint, or reports what it needs"
                 )
     try:
         found.identity = identity_of(directory / JOURNAL_NAME)
@@ -106,11 +106,13 @@ async def examine(directory: Path, configuration: Callable[[int], NodeConfig | N
     known = configuration(found.identity.node)
     config = known or assumed(found.identity, directory)
     if found.pid is not None:
-        found.unread = f"its node runs as process {found.pid}, and writes: ask it with `paxoskv status`, or stop it"
+        found.unread = f"its node is running as process {found.pid}: query it with `paxoskv status`, or stop it"
     elif known is not None and known.cluster_id != found.identity.cluster:
-        found.unread = f"the configuration is that of another cluster, {known.cluster_id}: correct it, or name another"
+        found.unread = (
+            f"the configuration belongs to another cluster, {known.cluster_id}: correct it, or pass another file"
+        )
     elif rules - {None, digest_of_rules(config.kv_limits)}:
-        found.unread = "its limits are not the usual ones: name the configuration of the node with --config"
+        found.unread = "the node does not use the default limits: pass its configuration with --config"
     else:
         with TemporaryDirectory(prefix="paxoskv-") as copy:
             await _open(found, checkpoints, config, Path(copy))
@@ -156,8 +158,9 @@ async def _open(found: Found, checkpoints: Checkpoints, config: NodeConfig, copy
             found.journal, found.peers = journal.recovered, sorted(journal.peers)
             if journal.recovered.faulty:
                 found.problems.append(
-                    f"damaged or lost votes: {len(journal.recovered.faulty)}, the first in slot "
-                    f"{journal.recovered.faulty[0]}. A node that has peers gets them from those when it runs"
+                    f"damaged or lost votes: {len(journal.recovered.faulty)}, the first in slot"
+                    f" {journal.recovered.faulty[0]}. When it runs, the node fetches them from its peers, if it has"
+                    " any"
                 )
             found.machine = await recover(config, journal, checkpoints, lambda: Machine(config.kv_limits))
         finally:

@@ -63,7 +63,7 @@ async def rescue(directory: Path, configuration: Callable[[int], NodeConfig | No
     """
     pid = holder(directory)
     if pid is not None:
-        raise NothingLeft(f"the node of {directory} runs as process {pid}, and writes: stop it")
+        raise NothingLeft(f"the node of {directory} is running as process {pid}: stop it")
     with TemporaryDirectory(prefix="paxoskv-") as name:
         copy = Path(name)
         flaws = await asyncio.to_thread(copy_journal, directory, copy)
@@ -72,7 +72,7 @@ async def rescue(directory: Path, configuration: Callable[[int], NodeConfig | No
         checkpoints = Checkpoints(Untouched(directory))
         files = [await look_at(checkpoints, name) for name in (NEWEST, OLDER) if (directory / name).exists()]
         if {rules for _, rules in files} - {None, digest_of_rules(config.kv_limits)}:
-            raise NothingLeft("the limits of the node are not the usual ones: name its configuration with --config")
+            raise NothingLeft("the node does not use the default limits: pass its configuration with --config")
         found = [one for one, _ in files]
         rescued = Rescued(Machine(config.kv_limits), identity, left_out=flaws)
         await _load_newest(checkpoints, found, rescued, config.kv_limits)
@@ -102,7 +102,7 @@ def _identify(
     config = configuration(1)
     if config is not None:
         return Identity(config.cluster_id, config.node, ""), config
-    flaws.append("nothing tells whose journal it is, so no vote in it can be verified; --config would tell")
+    flaws.append("the journal's identity is unknown, so its votes cannot be verified; pass --config to supply it")
     unknown = Identity("unknown", 1, "")
     return unknown, assumed(unknown, directory)
 

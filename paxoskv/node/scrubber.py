@@ -72,8 +72,8 @@ class Scrubber:
         try:
             mended = await self._journal.mend_facts()
         except DiskFull as error:
-            log.error("damaged records cannot be written anew just now", extra={"reason": str(error)})
+            log.error("cannot rewrite damaged records right now", extra={"reason": str(error)})
             return
         if mended:
             self.mended += mended
-            log.error("records were damaged since they were written; written anew from memory", extra={"rows": mended})
+            log.error("records were damaged since they were written; rewritten from memory", extra={"rows": mended})

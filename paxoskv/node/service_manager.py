@@ -57,7 +57,7 @@ class ServiceManager:
                 sock.setblocking(False)
                 sock.sendto(text.encode(), address)
         except OSError as error:
-            log.warning("the service manager cannot be told", extra={"socket": self._address, "reason": str(error)})
+            log.warning("cannot notify the service manager", extra={"socket": self._address, "reason": str(error)})
 
     @asynccontextmanager
     async def patience(self, status: str) -> AsyncIterator[None]:
@@ -92,7 +92,7 @@ async def announced(config: NodeConfig, credentials: Credentials | None) -> Asyn
     async def tell() -> None:
         async with manager.patience("loading the state"):
             is_served = await _is_served(await started)
-        manager.tell(READY=1, STATUS="serving" if is_served else "waiting for other nodes: no quorum is there")
+        manager.tell(READY=1, STATUS="serving" if is_served else "waiting for other nodes: no quorum")
         await manager.watch()
 
     task = asyncio.create_task(tell(), name="service manager")

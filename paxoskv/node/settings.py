@@ -93,8 +93,8 @@ class Setting:
             noun = "a whole number" if self.kind is int else "a number"
             return noun if self.least is None else f"{noun} from {self.least:.15g} to {self.most:.15g}"
         if self.kind is str and self.least is not None:
-            return f"a text of {self.least:g} to {self.most:g} characters"
-        return {bool: "true or false", dict: "a text like 1=HOST:PORT,2=HOST:PORT", Path: "a path"}.get(
+            return f"a string of {self.least:g} to {self.most:g} characters"
+        return {bool: "true or false", dict: "a string like 1=HOST:PORT,2=HOST:PORT", Path: "a path"}.get(
             self.kind, "a text"
         )
 
@@ -129,7 +129,7 @@ def read_toml(file: Path, settings: Iterable[Setting]) -> dict[str, Any]:
         raise ConfigError(f"{file} is not TOML: {error}{quotes_hint(text)}") from None
     known = {setting.key: setting for setting in settings}
     if unknown := sorted(content.keys() - known.keys()):
-        raise ConfigError(f"{file}: unknown setting {unknown[0]}; known are {', '.join(known)}")
+        raise ConfigError(f"{file}: unknown setting {unknown[0]}; the settings are {', '.join(known)}")
     values = {}
     for key, value in content.items():
         try:
@@ -161,8 +161,8 @@ def parse_members(text: str, key: str = "cluster") -> dict[int, str]:
             )
         parse_address(address)
         if int(number) in members:
-            raise ConfigError(f"{key}: node {int(number)} is listed twice: every number belongs to one node")
+            raise ConfigError(f"{key}: node {int(number)} is listed twice: node numbers must be unique")
         if address in members.values():
-            raise ConfigError(f"{key}: {address} is listed twice: every node has an address of its own")
+            raise ConfigError(f"{key}: {address} is listed twice: each node needs its own address")
         members[int(number)] = address
     return members

@@ -94,26 +94,24 @@ class StateTransfer:
                 else:
                     await self._correct(self._peer)
             except (_Unusable, CheckpointDamaged, BadSnapshot, DiskFull) as error:
-                log.warning(
-                    "the state of a peer could not be taken over", extra={"peer": self._peer, "reason": str(error)}
-                )
+                log.warning("could not copy the state of a peer", extra={"peer": self._peer, "reason": str(error)})
             finally:
                 self._peer = None
                 await self._folder.remove(FETCHED)
 
     async def _take_over(self, peer: NodeId) -> None:
-        log.warning("far behind: taking over the state of a peer", extra={"peer": peer})
+        log.warning("far behind: copying the state of a peer", extra={"peer": peer})
         machine, head = await self._fetched_from(peer)
         if not self._engine.needs(machine):
             return
         await self._checkpoints.rotate(FETCHED)
         if self._engine.needs(machine):
             await self._go_on_from(machine, head)
-            log.info("goes on from the state of a peer", extra={"peer": peer, "slot": head.slot})
+            log.info("continuing from the state of a peer", extra={"peer": peer, "slot": head.slot})
 
     async def _correct(self, peer: NodeId) -> None:
         """Put the state of a peer in the place of ours, on the disk before anybody is told anything of it."""
-        log.warning("taking over the state of a peer, since ours is wrong", extra={"peer": peer})
+        log.warning("copying the state of a peer, because ours is wrong", extra={"peer": peer})
         machine, head = await self._fetched_from(peer)
         if head.slot < self._journal.compacted_slot:
             raise _Unusable(

@@ -114,8 +114,8 @@ class Health:
                 f"damaged records: {len(damaged)}; waiting for a peer that knows it"
             )
         if damaged:
-            by_whom = "they are being written anew"
+            by_whom = "they are being rewritten"
             if log.faulty and self._replica.leader is None:
-                by_whom = "the next leader has them written anew; to elect one takes enough nodes with sound records"
+                by_whom = "the next leader will rewrite them; its election needs enough nodes with intact records"
             return f"damaged records: {len(damaged)}, from slot {damaged[0]} on; {by_whom}"
         return None

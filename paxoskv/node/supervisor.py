@@ -60,7 +60,7 @@ class Supervisor:
         if isinstance(error, Exception) and not (is_shortage or is_stranger) and not is_forsaken:
             self.fail(error)
         else:
-            log.error("event loop complains", extra={"reason": f"{context.get('message')}: {error}"})
+            log.error("event loop error", extra={"reason": f"{context.get('message')}: {error}"})
 
     async def wait(self, stop: asyncio.Event) -> None:
         """Return when `stop` is set. Raises: NodeFailure when something failed."""
@@ -93,7 +93,10 @@ async def _again_and_again(run: Callable[[], Coroutine[Any, Any, None]], name: s
         try:
             await run()
         except Exception as error:  # noqa: BLE001 - of whatever kind: the node serves without it
-            log.error("nothing is told for a while", extra={"by": name, "reason": f"{type(error).__name__}: {error}"})
+            log.error(
+                "a monitoring task failed and will be restarted",
+                extra={"by": name, "reason": f"{type(error).__name__}: {error}"},
+            )
         await asyncio.sleep(INFORM_AGAIN_S)
 
 

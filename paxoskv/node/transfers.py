@@ -108,7 +108,7 @@ class Transfers:
         leader = replica.leader
         if successor not in members:
             known = ", ".join(map(str, members))
-            waiter.fail(protocol.BAD_REQUEST, f"node {successor} is no member of this cluster, which has {known}", 0)
+            waiter.fail(protocol.BAD_REQUEST, f"node {successor} is not a member of this cluster, which has {known}", 0)
         elif leader is None:
             waiter.unavailable("no leader is known here: a quorum is missing, or an election is under way")
         elif leader == successor:
@@ -180,7 +180,7 @@ class Transfers:
         if self._wishes:
             now = self._clock()
             for wish in self._take(lambda wish: wish.until_s < now):
-                wish.waiter.unavailable(f"nothing was heard of the transfer to node {wish.successor} for {WISH_S:g} s")
+                wish.waiter.unavailable(f"no news of the transfer to node {wish.successor} for {WISH_S:g} s")
 
     async def give_away(self) -> None:
         """Lead no more: let any peer do so that can; return when one does, or when none can."""
@@ -223,7 +223,7 @@ class Transfers:
         elif not attempt.asked or self._clock() > attempt.until_s:
             attempt.why_not.update(dict.fromkeys(attempt.asked, "it does not answer"))
             self._attempt = None
-            log.warning("nobody takes over", extra={"reasons": attempt.why_not})
+            log.warning("no node takes over", extra={"reasons": attempt.why_not})
             self._end_wishes(attempt.why_not)
             self._settled.set()
 
@@ -237,7 +237,7 @@ class Transfers:
     def _refuse(self, successor: NodeId, leader: NodeId, why_not: str) -> None:
         """Tell clients of this node why `leader`, whom they asked for `successor`, does not hand over."""
         for wish in self._take(lambda wish: (wish.successor, wish.leader) == (successor, leader)):
-            text = f"node {successor} does not take over: {why_not}. Node {leader} leads on"
+            text = f"node {successor} cannot take over: {why_not}. Node {leader} remains the leader"
             wish.waiter.fail(protocol.NOT_TRANSFERRED, text, 0)
 
     def _take(self, is_due: Callable[[_Wish], bool]) -> list[_Wish]:
@@ -251,5 +251,5 @@ class Transfers:
         if peer not in self._links.connected:
             return "it is not connected"
         if not self._links.understands(peer, FEATURE):
-            return "its version does not know how: upgrade it"
+            return "its version does not support transfers: upgrade it"
         return ""

@@ -4,20 +4,21 @@
         kv.put("greeting", "hello")
         print(kv.get("greeting").value)
 
-It is the asyncio client (`paxoskv.client`) with another face: the same names, arguments, results and errors. All
-clients of a process share one event loop, on a thread that begins with the first client and ends with the last one.
-Any number of threads may share a client; their requests are pipelined on its one connection.
+It wraps the asyncio client (`paxoskv.client`), and has the same names, arguments, results and errors. All clients in a
+process share one event loop thread, which runs while any client is open. Any number of threads may share a client, and
+their requests are pipelined on one connection.
 
-Ctrl-C, or any other signal whose handler raises, ends a call that waits: a request that has not left by then never
-leaves, a write that has left is applied once or not at all, a lock that was got at that very moment is given back, and
-the client stays usable. A forked child makes clients of its own; those of its parent refuse to work in it. Until the
-child ends or replaces its program, it holds the parent's connections open.
+Ctrl-C, or any signal whose handler raises, interrupts a waiting call. An unsent request is never sent, a sent write is
+applied at most once, and a lock acquired at that moment is released. The client remains usable.
 
-What it never does: read ahead of an iteration, or call anything of the program's from its own thread, beside codecs and
-what `update` is given to compute.
+A forked child must create its own clients. Inherited ones raise an error, but keep the parent's connections open until
+the child exits or calls exec.
 
-Where to start reading: `client` (connecting), `store` and `recipes` (a line per call), `facade` (how a coroutine
-becomes a call), `thread` (the loop, and what an interrupt must not leave behind).
+The client never reads ahead of an iteration. Its thread runs no user code except codecs and the function passed to
+`update`.
+
+Where to start reading: `client` (connecting), `store` and `recipes` (one line per call), `facade` (wraps coroutines),
+`thread` (the loop, and cleanup after an interrupt).
 """
 
 from __future__ import annotations

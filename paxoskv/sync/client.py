@@ -48,9 +48,9 @@ def node_status(endpoint: str, *, timeout_s: float = 1.0, ssl: SSLContext | None
 
 
 class OpenClients:
-    """The clients of this process that are open. What its program leaves open is closed at its end.
+    """The open clients of this process, which are closed when it exits.
 
-    Otherwise nobody would lead for as long as a lease lives, whenever a web server restarts its workers.
+    Otherwise, each restart of a web server's workers would leave elections without a leader until a lease expired.
     """
 
     def __init__(self) -> None:
@@ -78,9 +78,9 @@ _OPEN = OpenClients()
 
 
 def close_all() -> None:
-    """Close every client that this process has opened, as its ordinary end does.
+    """Close every client that this process has opened, as a normal exit does.
 
-    For servers that end their workers in another way, in the hook that they have for this; see `docs/client.md`.
+    Call it from the shutdown hook of a server whose workers skip exit handlers. See `docs/client.md`.
     """
     _OPEN.close()
 

@@ -1,4 +1,4 @@
-"""How an asyncio object gets a blocking face: a class of one line per method, whose types are the method's own."""
+"""Builds blocking wrappers for asyncio objects, with one line per method and the method's own types."""
 
 from __future__ import annotations
 

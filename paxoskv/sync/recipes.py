@@ -1,4 +1,4 @@
-"""The blocking faces of the recipes: `paxoskv.Lock` and its like, for use in `with`."""
+"""The blocking versions of the recipes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Work = Callable[[], object]
 
 
 async def _given_back(holding: AioHolding, was_acquired: bool) -> None:
-    """Give back what somebody who was interrupted has got, if he did."""
+    """Release what an interrupted caller acquired, if anything."""
     if was_acquired:
         await left(holding, None)
 
@@ -40,22 +40,22 @@ class Holding(Part[H_co], Generic[H_co]):
     contenders = blocking(AioHolding.contenders)
 
     def check(self) -> None:
-        """Raises: LeaseLost if it is lost, or may be; NotHeld, one of them, if it was not got yet."""
+        """Raises: LeaseLost if it may have been lost; its subclass NotHeld if it has not been acquired."""
         self._aio.check()
 
     @property
     def token(self) -> int:
-        """The fencing token: it grows from holder to holder, so others can tell who is late (P27)."""
+        """The fencing token. It increases with each holder, so other systems can reject a stale one (P27)."""
         return self._aio.token
 
     @property
     def key(self) -> bytes:
-        """The key that stands for it: as long as it exists, created at revision `token`, this is not lost."""
+        """The holder's key. It exists, with the creation revision `token`, for as long as this is held."""
         return self._aio.key
 
     @property
     def guard(self) -> Compare:
-        """A compare for transactions, and for `guarded`: it holds as long as this is not lost, as the store sees it."""
+        """A comparison for transactions and `guarded`. It is true while the store considers this held."""
         return self._aio.guard
 
     @property
@@ -65,17 +65,17 @@ class Holding(Part[H_co], Generic[H_co]):
 
     @property
     def is_held(self) -> bool:
-        """Whether it is ours: not while others are before us, and not once it is lost, or may be."""
+        """Whether it is held. This is False while waiting, and once it may have been lost."""
         return self._aio.is_held
 
     @property
     def is_lost(self) -> bool:
-        """Whether it is lost, or may be, or not got yet; right also just after this program stood still."""
+        """Whether it may have been lost, or is still being waited for. This is accurate even right after a pause."""
         return self._aio.is_lost
 
     @property
     def left_s(self) -> float:
-        """For how long it is surely ours, also if no node can be reached any more; 0 once it is lost."""
+        """Seconds for which it is guaranteed to stay held, even if no node is reachable. 0 once it is lost."""
         return self._aio.left_s
 
 
@@ -131,15 +131,15 @@ class Election(Holding[aio.Election]):
     observe = iterating(aio.Election.observe)
 
     def lead(self, work: Work) -> None:
-        """Call `work` whenever we lead, for ever: after an outage, a lost lead or an error of the work we stand again.
+        """Call `work` whenever this candidate leads. Campaign again after an outage, lost leadership or an error.
 
             leadership = paxoskv.sync.Election(kv, "scheduler")
             leadership.lead(schedule)
 
-        work: returns soon after `leadership.is_lost`, and may wait for that with `leadership.lost.wait(60)`. If it
-        fails, the log says so, and others get their turn before it is called here again. This ends when `work` returns
-        while we lead, or the client is closed.
-        Raises: what would be raised again and again, such as PermissionDenied.
+        work: must return soon after `leadership.is_lost`, and can wait for that with `leadership.lost.wait(60)`. Its
+        errors are logged, and other candidates then get their turn first. This returns when `work` returns while still
+        leading, or the client closes.
+        Raises: errors that a retry cannot fix, such as PermissionDenied.
         """
         check_work(work, is_blocking=True)
         terms = self._aio._terms()
@@ -176,12 +176,11 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
         return self._aio.period
 
     def run(self, work: Work) -> bool:
-        """Do the work, unless it was done in this period; return whether we did it.
+        """Run `work` unless it has run in this period. Return whether this call ran it.
 
-        While somebody else is at it, this waits, and takes over if he fails or dies. What `work` raises is raised here,
-        and the job is still to be done.
-        Raises: LeaseLost if we stood still or were cut off for too long: somebody else may do the work again.
-        TimeoutError, as `acquire`.
+        If another host is running it, wait, and take over if that host fails. Errors from `work` propagate, and the job
+        then still counts as not done.
+        Raises: LeaseLost after a long pause or disconnection, when another host may repeat the work; TimeoutError.
         """
         check_work(work, is_blocking=True)
         period, was_done = self.period, False
@@ -210,7 +209,7 @@ class RateLimiter(Part[aio.RateLimiter]):
 
 
 class Barrier(Part[aio.Barrier]):
-    """Nobody goes on before all are there: `paxoskv.Barrier`, blocking."""
+    """Waits until all parties have arrived: `paxoskv.Barrier`, blocking."""
 
     def __init__(
         self, kv: Store, name: Text, parties: int, *, ttl_s: float = 10.0, timeout_s: float | None = None
@@ -295,7 +294,7 @@ class Cache(Part[aio.Cache], EntriesByKey):
     changes = iterating(aio.Cache.changes)
 
     def refreshed(self) -> Cache:
-        """Wait until every write is shown that was finished before this call. Raises: Unavailable."""
+        """Wait until the cache includes every write that completed before this call. Raises: Unavailable."""
         self._running().call(self._aio.refreshed())
         return self
 
@@ -349,7 +348,7 @@ class Registration(Part[aio.Registration]):
 def _asyncio(kv: Store) -> aio.Store:
     """Return the asyncio client behind the one that a recipe is to use. Raises: TypeError."""
     if not isinstance(kv, Store):
-        raise TypeError(f"this recipe needs a client of `paxoskv.sync.connect`, or a view of it, not {type(kv)}")
+        raise TypeError(f"this recipe needs a client from `paxoskv.sync.connect`, or a view of one, not {type(kv)}")
     return kv._aio
 
 

@@ -1,4 +1,4 @@
-"""The blocking faces of a store, and of what it makes: views, leases, watches."""
+"""The blocking versions of a store and its views, leases and watches."""
 
 from __future__ import annotations
 

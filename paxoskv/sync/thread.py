@@ -1,4 +1,4 @@
-"""An event loop on a thread of its own, for callers that have none; and the one that blocking clients share."""
+"""An event loop on a background thread, and the shared instance that blocking clients use."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ LINGER_S = 2.0
 """How long what still runs on a loop may take to end by itself when the loop is stopped."""
 
 NOTICE_S = 0.5
-"""So late at most a signal is noticed that came when nobody could be woken by it."""
+"""Maximum delay in noticing a signal that arrived just before a wait."""
 
 T = TypeVar("T")
 
@@ -50,7 +50,7 @@ class LoopThread:
     def refuse_fork(self) -> None:
         """Raises: RuntimeError in a forked child."""
         if self.is_inherited:
-            raise RuntimeError(f"the {self._what} belongs to the process that forked this one: make another one here")
+            raise RuntimeError(f"the {self._what} belongs to the process that forked this one: create a new one here")
 
     def check(self) -> None:
         """Raises: RuntimeError, as `call` would."""
@@ -73,7 +73,9 @@ class LoopThread:
             return _result(outcome)
         except BaseException as error:
             if isinstance(error, CancelledError) and outcome.done():
-                raise OutcomeUnknown("everything was closed while the call waited: it may have been applied") from None
+                raise OutcomeUnknown(
+                    "everything was closed during the call: the request may have been applied"
+                ) from None
             if outcome.cancel():
                 error.add_note("interrupted while waiting: a write may have been applied, once, or not at all")
             raise
@@ -228,9 +230,9 @@ CLEAN_UP_S = 1.0
 
 
 class Gain(Generic[T]):
-    """What `get` returns, or nothing at all: if the thread is interrupted when it is there already, it is given back.
+    """Runs a call that acquires something, and releases the result if the calling thread is interrupted.
 
-    Otherwise nobody would have it, nobody could release it, and the client would keep it alive for ever.
+    Otherwise no code could release it, and the client would keep it alive forever.
     """
 
     def __init__(self, get: Callable[[], Awaitable[T]], give_back: Callable[[T], Awaitable[None]]) -> None:
@@ -248,7 +250,7 @@ class Gain(Generic[T]):
                 with suppress(RuntimeError):  # the thread was stopped, and nothing is kept alive any more
                     thread.call(self._abandon())
             except PaxoskvError as failure:
-                error.add_note(f"what the call had got already may be lost: {failure}")
+                error.add_note(f"what the call had already acquired may be lost: {failure}")
             raise
 
     async def _run(self) -> T:

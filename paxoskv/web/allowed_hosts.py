@@ -1,11 +1,11 @@
-"""Who may speak to the HTTP port: programs and people who mean this node, and no web site that a browser has open.
+"""Protects the HTTP port from requests that other web sites make through a user's browser.
 
-Any web site can make a browser send requests to a port on its user's machine. It cannot read the answers, unless its
-own name suddenly resolves to that machine (DNS rebinding): then the request says for whom it was meant, in its header
-Host. Addresses cannot be bent that way, names can. Which page asks is told by the header Origin, and whether that page
-is of the same origin as what it asks for, as the browser sees both, by Sec-Fetch-Site: no page can set these.
+Any site can make a browser send requests to a local port. It can read the replies only if its own name suddenly
+resolves to that machine (DNS rebinding), and the Host header then reveals that name. IP addresses cannot be rebound.
+The Origin header identifies the requesting page, and Sec-Fetch-Site tells whether the browser considers it same-origin.
+A page cannot forge these headers.
 
-A proxy in front of the node may ask it under a name or a port of its own; then Host and Origin differ.
+A proxy may contact the node under a different name or port. Host and Origin then differ.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Collection, Mapping
 
 from paxoskv.untrusted import shown
 
-_ADVICE = "use the address that it listens on, or add the name to its setting http_hosts"
+_ADVICE = "use the node's listen address, or add the name to its http_hosts setting"
 
 
 class AllowedHosts:
@@ -29,13 +29,13 @@ class AllowedHosts:
         """Return why a request with these headers is not answered, None if it is."""
         host, origin, site = headers.get("Host"), headers.get("Origin"), headers.get("Sec-Fetch-Site")
         if host is None:
-            return "a request needs the header Host"
+            return "the request has no Host header"
         if not self._means_us(_name_in(host)):
-            return f"this node is not called {shown(host)}: {_ADVICE}"
+            return f"the host name {shown(host)} is not allowed: {_ADVICE}"
         if origin is not None and not self._is_our_page(origin.partition("://")[2], host, site):
-            return f"pages of {shown(origin)} may not ask this node: {_ADVICE}"
+            return f"requests from {shown(origin)} are not allowed: {_ADVICE}"
         if site in ("cross-site", "same-site") and headers.get("Sec-Fetch-Mode") != "navigate":
-            return "pages of others may link to this node, and use nothing of it"
+            return "other sites may only link to this node"
         return None
 
     def _is_our_page(self, origin: str, host: str, site: str | None) -> bool:
@@ -43,7 +43,7 @@ class AllowedHosts:
         if origin.lower() == host.lower():
             return True
         name = _name_in(origin)
-        if site is None:  # browsers say it where nobody can have changed it on its way: with TLS, and on one machine
+        if site is None:  # browsers send it only over TLS and to localhost
             return name in self._listed
         return site == "same-origin" and self._means_us(name)
 

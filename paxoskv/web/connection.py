@@ -1,4 +1,4 @@
-"""Who asks through the HTTP port, and that visitor's connection to the node."""
+"""The user behind an HTTP request, and their connection to the node."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from paxoskv.node.service import Service
 
 
 class Visitor(NamedTuple):
-    """Who asks through the HTTP port.
+    """The sender of an HTTP request.
 
-    user, epoch: None and 0 if nobody has logged in; else who, and which of his passwords counted then.
-    address: where the request comes from.
+    user, epoch: the logged-in user and the version of their password, or None and 0. address: the remote address.
     """
 
     service: Service
@@ -22,7 +21,7 @@ class Visitor(NamedTuple):
 
     @property
     def present_user(self) -> str | None:
-        """The user; None if his password is another one by now, or he does not exist any more."""
+        """The user, or None if they have since been deleted or changed their password."""
         return self.user if self.service.rights.epoch_of(self.user) == self.epoch else None
 
     def connect(self) -> LocalConnection:

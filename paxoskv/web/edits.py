@@ -1,7 +1,6 @@
-"""Changes that people make on the page: each once, and only if the key still is what they have seen.
+"""Edits from the web page. Each runs once, and only if the key is unchanged since the user saw it.
 
-Only who has logged in may change anything. The page says so with every request, in a header that no other site can make
-a browser send, and that a browser never sends by itself.
+Only logged-in users may edit. Each request carries a header that other sites cannot make a browser send.
 """
 
 from __future__ import annotations
@@ -73,13 +72,15 @@ async def _write(connection: LocalConnection, command: bytes, until_s: float) ->
             async with asyncio.timeout_at(until_s + PATIENCE_S):
                 _, reply = await connection.ask(protocol.WRITE, command)
         except TimeoutError:
-            raise Failed(protocol.OUTCOME_UNKNOWN, "perhaps it was done: no node has said so in time") from None
+            raise Failed(
+                protocol.OUTCOME_UNKNOWN, "no node answered in time, so the change may have been applied"
+            ) from None
         except Failed as failed:
             may_be_done |= failed.status == protocol.OUTCOME_UNKNOWN
             if failed.status not in AGAIN:
                 raise
             if loop.time() > until_s:
-                done = "perhaps it was done" if may_be_done else "nothing was changed"
+                done = "the change may have been applied" if may_be_done else "nothing was changed"
                 raise Failed(failed.status, f"{done}: {failed}") from None
             await asyncio.sleep(PAUSE_S)
         else:
@@ -91,5 +92,5 @@ def _checked(reply: Any, user: str | None) -> Reply:
     if reply[0] == DENIED:
         raise Failed(protocol.DENIED, denial(user))
     if reply[0] != APPLIED:
-        raise Failed(protocol.BAD_REQUEST, f"the store refuses that with the reply {reply[0]}")
+        raise Failed(protocol.BAD_REQUEST, f"the store refused the change with status {reply[0]}")
     return tuple(reply)

@@ -1,4 +1,4 @@
-"""A key and what it holds, as the page is told. Keys travel there and back as `id`, since they may be any bytes."""
+"""Encodes entries for the web page. A key may be any bytes, so it travels as a base64 `id`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def from_id(text: str) -> bytes:
     try:
         return b64decode(text.encode("ascii") + b"=" * (-len(text) % 4), b"-_", validate=True)
     except (UnicodeEncodeError, BadBase64):
-        raise BadId("this is no id of a key or prefix: it is URL-safe base64") from None
+        raise BadId("the id of a key or prefix must be URL-safe base64") from None
 
 
 def identity(key: bytes) -> dict[str, Any]:

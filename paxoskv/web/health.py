@@ -1,4 +1,4 @@
-"""The answers to probes: does the node live, and does a linearizable read get through it?"""
+"""Liveness and readiness checks."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from paxoskv.node.server import Node
 from paxoskv.node.service import Service
 
 READ_TIMEOUT_S = 0.8
-"""Below the second that a probe of Kubernetes waits by default, so that it hears why."""
+"""Shorter than the default probe timeout of Kubernetes, one second, so that the probe receives the reason."""
 
 
 class Check(NamedTuple):
@@ -37,10 +37,12 @@ def report(probe: str, checks: Iterable[Check], is_verbose: bool) -> tuple[bool,
 async def readiness(node: Node | None) -> list[Check]:
     """Return whether clients are served here. node: None while it loads its state."""
     if node is None:
-        return [Check("started", False, "the node loads its state from the disk: it takes longer the more there is")]
+        return [Check("started", False, "the node is loading its state from disk")]
     status = node.status.report()
     leader = status["leader"]
-    found = f"node {leader} leads" if leader else "none is known here: a quorum is missing, or an election is under way"
+    found = (
+        f"node {leader} leads" if leader else "no leader is known: there is no quorum, or an election is in progress"
+    )
     return [
         Check("started", True),
         Check("leader", leader != 0, found),
@@ -52,11 +54,11 @@ async def readiness(node: Node | None) -> list[Check]:
 def tolerated(now: int, at_best: int) -> str:
     """Return how many nodes may fail, in words. That is no matter of whether clients are served here."""
     may_fail = f"{now} more {'node' if now == 1 else 'nodes'} may fail"
-    return may_fail if now == at_best else f"{may_fail}; {at_best} if all were well and reached each other"
+    return may_fail if now == at_best else f"{may_fail}; {at_best} if all were healthy and connected"
 
 
 async def _linearizable_read(service: Service) -> Check:
-    """Read as a client would, but nothing that anybody would have to be allowed to see."""
+    """Run a linearizable read that needs no permission."""
     name = "linearizable_read"
     try:
         async with asyncio.timeout(READ_TIMEOUT_S):

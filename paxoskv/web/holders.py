@@ -1,4 +1,4 @@
-"""Who holds what, for the page: leases, and the locks, elections and semaphores whose lines stand under them."""
+"""Lists leases, and the holders of locks, elections and semaphores, for the web page."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ LEASES = 100
 FIRST_KEYS = 3
 _CHUNK = 500
 _KEYS_OF_A_PLACE = 16
-"""Who stands in a line does so with a lease of his own; among so many keys of it that one is looked for."""
+"""Each waiter has its own lease. At most this many of a lease's keys are searched for the waiter's key."""
 LINE_MAX = 200
-"""Of those who stand in a line, so many are looked at; the holders are among the first."""
+"""At most this many waiters per line are examined. The holders are among the first."""
 GONE_MAX = 50
-"""Of those who have left it."""
+"""At most this many former waiters per line are examined."""
 SHOWN_MAX = 10
-"""Holders of one line that are told."""
+"""At most this many holders per line are shown."""
 
 
 def leases(after: int) -> Work:
@@ -59,9 +59,9 @@ def leases(after: int) -> Work:
 
 
 def locks(prefix: bytes, after: bytes, text: str) -> Work:
-    """Return what lists the lines with a prefix in which somebody stands, from `after` on, and who has his turn.
+    """Return the work that lists the non-empty lines with a prefix, and their holders, starting at `after`.
 
-    text: only those whose names contain it, capitals or not.
+    text: a case-insensitive filter on the names.
     """
     wanted = text.encode().lower()
 
@@ -137,7 +137,7 @@ def _line(state: State, line: bytes) -> Iterator[dict[str, Any]]:
 def _holder(
     state: State, before: list[Entry], gone: list[tuple[int, Entry]], holder: Entry, rule: Rule
 ) -> dict[str, Any]:
-    """Return who has his turn, and since when: since the last of those left who were in his way."""
+    """Describe a holder. It has held the lock since its last blocker left."""
     view = state.machine.lease(holder.lease)
     ahead, since = [*before], holder.created
     for revision, entry in gone:

@@ -1,11 +1,11 @@
-"""Logins on the page: a cookie that every node understands, and a lease whose end is the end of the login everywhere.
+"""Logins on the web page: a signed cookie that every node accepts, backed by a lease.
 
-The cookie tells the user, which of his passwords counted, when it ends, and the number of a lease that he holds in the
-store; it is signed with the secret of the cluster. Whoever logs out revokes the lease. The cookie opens the page alone:
-clients have tokens of another kind. No script can read it, no other site makes a browser send it, and it is sent below
-`page/` only. Browsers do not tell the ports of a host apart, so all nodes on one get it, and so do all behind a proxy.
+The cookie contains the user, the password version, the expiry and a lease number, and is signed with the cluster's
+secret. Logging out revokes the lease, which ends the login on all nodes. The cookie works only for the page; clients
+use different tokens. Scripts cannot read it, other sites cannot send it, and it is limited to `page/`. Cookies ignore
+ports, so all nodes on one host, or behind one proxy, receive it.
 
-A node that reaches no leader can grant no lease. A login there counts on that node alone, until it stops.
+A node without a leader cannot grant a lease. A login there is valid only on that node, until it stops.
 """
 
 from __future__ import annotations
@@ -57,9 +57,9 @@ class Logins:
         self._own: dict[bytes, None] = {}
 
     def begin(self, user: str, epoch: int, lease: int, slot: int) -> str:
-        """Return the cookie for a user who has given his password, and holds a lease since `slot`; 0: there is none.
+        """Return the cookie for an authenticated user. lease: granted in `slot`, or 0 if there is none.
 
-        epoch: of that password, which may be another one by now.
+        epoch: the version of the password that was checked, which may have changed since.
         """
         nonce = b"" if lease else secrets.token_bytes(16)
         if nonce:

@@ -57,5 +57,5 @@ class Members:
         if node == self._node:
             return answered(endpoint, self._report())
         if not endpoint:
-            return {**silent(None, "it has not been heard since this node started"), "node": node}
+            return {**silent(None, "no contact since this node started"), "node": node}
         return {**await ask_one(endpoint, ASK_TIMEOUT_S_MAX, self._dialling), "node": node}

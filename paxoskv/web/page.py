@@ -144,7 +144,7 @@ class Page:
         except NoValue as error:
             raise web.HTTPNotFound(text=f"{error}\n") from None
         except TimeoutError:
-            raise web.HTTPServiceUnavailable(text="this node has too much to do: try again\n") from None
+            raise web.HTTPServiceUnavailable(text="this node is overloaded: try again\n") from None
         except Failed as failed:
             return _failure(failed)
         return _file(request, found["value"]) if name == "value" else _json(found)
@@ -159,7 +159,7 @@ class Page:
         sent, seen = await _sent(request), self._look()
         user, password = sent.get("user"), sent.get("password")
         if not isinstance(user, str) or not isinstance(password, str) or len(password) > SECRET_CHARS_MAX:
-            raise web.HTTPBadRequest(text="a login has a user and a password\n")
+            raise web.HTTPBadRequest(text="a login needs a user and a password\n")
         connection = self._visitor_of(None, request).connect()
         try:
             await connection.log_in(seen.node.parts.clients.logins, user, password)
@@ -170,7 +170,7 @@ class Page:
             grant = partial(commands.grant, seq=1, acked=0, ttl_ms=LOGIN_S * 1000)
             _, _, slot, lease, _ = await edits.once(visitor, grant, LOGIN_WRITE_S)
         except Failed:
-            lease = 0  # people have to see what is wrong
+            lease = 0  # allow the login anyway, so that operators can diagnose the outage
         cookie = seen.logins.begin(user, visitor.epoch, lease, slot)
         login = seen.logins.check(cookie)
         if login is None:
@@ -188,7 +188,7 @@ class Page:
                 revoke = partial(commands.revoke, seq=1, acked=0, lease=login.lease)
                 await edits.once(self._visitor_of(login.user, request), revoke)
             except Failed as failed:
-                answer = _failure(failed, "this browser is logged out, but a copy of its cookie still counts")
+                answer = _failure(failed, "this browser is logged out, but a copy of its cookie is still valid")
         elif login is not None:
             logins.forget(login)
         answer.del_cookie(logins.cookie, path="")
@@ -228,12 +228,12 @@ class Page:
         """Set, restore or delete a key, for somebody who has logged in."""
         visitor, sent = self._visitor(request), await _sent(request)
         if visitor.user is None:
-            raise web.HTTPUnauthorized(text="log in first: without that the page only reads\n")
+            raise web.HTTPUnauthorized(text="log in first: the page is read-only without a login\n")
         id, modified, value, revision = (sent.get(name) for name in ("id", "modified", "value", "restore"))
         is_sound = (modified is None or type(modified) is int) and isinstance(value, str | None) and "modified" in sent
         if not isinstance(id, str) or not is_sound or ("value" in sent) is (type(revision) is int):
             raise web.HTTPBadRequest(
-                text="a change has an id, the revision that was seen, and a value, null, or a revision to restore\n"
+                text="a change needs an id, the revision that was seen, and a value, null, or a revision to restore\n"
             )
         try:
             key = from_id(id)
@@ -249,7 +249,7 @@ class Page:
         except NoValue as error:
             raise web.HTTPNotFound(text=f"{error}\n") from None
         except (ValueError, OverflowError) as error:
-            raise web.HTTPBadRequest(text=f"this cannot be a key or a value: {error}\n") from None
+            raise web.HTTPBadRequest(text=f"invalid key or value: {error}\n") from None
         except Failed as failed:
             return _failure(failed)
 
@@ -261,7 +261,7 @@ async def _sent(request: web.Request) -> dict[str, Any]:
     except (ValueError, RecursionError):
         sent = None
     except web.HTTPRequestEntityTooLarge as error:
-        error.text = "this is too long to be saved here: `paxoskv put` takes longer values\n"
+        error.text = "the value is too long to save here: use `paxoskv put`\n"
         raise
     if request.content_type != "application/json" or not isinstance(sent, dict):
         raise web.HTTPBadRequest(text="send a JSON object, as application/json\n")

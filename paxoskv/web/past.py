@@ -1,4 +1,4 @@
-"""The past, for the page: what a key held, and what has changed last, the latest first."""
+"""Old values and recent changes for the web page, newest first."""
 
 from __future__ import annotations
 

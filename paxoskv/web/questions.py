@@ -1,4 +1,4 @@
-"""What the page may ask about keys, leases and locks: each request as the interval that it reads, and how."""
+"""Parses the page's read requests into a key range and the work that reads it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def _below(query: Query, work: Callable[[bytes], Work]) -> Question:
 def _about(query: Query, work: Callable[[bytes], Work]) -> Question:
     key = _key(query, "id")
     if not key:
-        raise BadQuestion("id: which key?")
+        raise BadQuestion("id is required")
     return Question(key, key + b"\0", work(key))
 
 
@@ -60,12 +60,12 @@ def _key(query: Query, name: str) -> bytes:
 def _number(query: Query, name: str) -> int:
     text = query.get(name, "0")
     if not _NUMBER.fullmatch(text):
-        raise BadQuestion(f"{name} is a number")
+        raise BadQuestion(f"{name} must be a number")
     return int(text)
 
 
 def _text(query: Query) -> str:
     text = query.get("text", "")
     if len(text) > TEXT_CHARS_MAX:
-        raise BadQuestion(f"text has at most {TEXT_CHARS_MAX} characters")
+        raise BadQuestion(f"text must have at most {TEXT_CHARS_MAX} characters")
     return text

@@ -1,7 +1,6 @@
-"""What a visitor reads of the state as this node has applied it: only what he may, at the moment of the answer.
+"""Reads this node's applied state for the web page, checking permissions at the time of the reply.
 
-That is how `paxoskv get --consistency stale` reads: looking at the keys of a cluster that has lost its quorum is when
-people need it most.
+These are stale reads, like `paxoskv get --consistency stale`, because operators need them most when quorum is lost.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from paxoskv.web.seen import Seen
 from paxoskv.web.slices import Steps
 
 SEARCH_S = 1.0
-"""After so long whoever searches is told what was found by then."""
+"""After this time, a search returns what it has found so far."""
 
 
 class Readable:
@@ -106,7 +105,7 @@ async def read(seen: Seen, visitor: Visitor, question: Question, mark: str | Non
         if present == mark:
             return {"is_same": True, **about}
         found = await seen.slices.run(question.work(state))
-        if present.startswith(f"{_rights(seen, visitor)}-"):  # else it would tell what he may not know any more
+        if present.startswith(f"{_rights(seen, visitor)}-"):  # otherwise permissions changed during the read
             return {**about, **found}
 
 

@@ -1,6 +1,6 @@
-"""Reads of the page, a slice of work at a time, so that nothing that the node does waits for them (P42).
+"""Runs the page's reads in short time slices, so that they never delay the node (P42).
 
-All of them together take a tenth of the event loop's time at most, however many people look, and however much there is.
+Together they use at most a tenth of the event loop's time, regardless of the number of visitors or keys.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import TypeVar
 
 SLICE_S = 0.001
 REST = 9
-"""For so many times as long as a slice took, none follows."""
+"""The pause after a slice, as a multiple of its duration."""
 
 T = TypeVar("T")
 

@@ -1,7 +1,7 @@
-"""Keys and values for people to read: whatever bytes they are, they stay text, and nothing in them does anything.
+"""Renders arbitrary key and value bytes as harmless, readable text.
 
-What cannot be seen is shown as an escape: control characters, those that turn the direction of what follows, blanks of
-no width, and bytes that are not UTF-8. In names, so are line ends and all spaces that could be overlooked.
+Invisible content is escaped: control characters, direction marks, zero-width spaces and invalid UTF-8. In key names,
+line breaks and easily overlooked spaces are escaped too.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""When revisions came, for people: by the clock of this node, which looks at its state every second.
+"""Records the wall-clock time of revisions, by sampling this node's state every second.
 
-The log knows how much time passes, but stands still while a cluster is stopped. What happened while this node was away
-it does not know. Of what lies further back it keeps fewer looks: what it tells is wrong by a fiftieth of its age.
+Log time cannot be used, because it stops while the cluster is down. Changes made while this node was down have no time.
+Older samples are thinned out, so a time is accurate to a fiftieth of its age.
 """
 
 from __future__ import annotations
@@ -143,7 +143,7 @@ def _read(path: Path) -> Times:
     except FileNotFoundError:
         return Times()
     except (OSError, ValueError, TypeError) as error:
-        log.warning("it is not known when keys were changed before", extra={"file": str(path), "reason": str(error)})
+        log.warning("cannot read the times of earlier changes", extra={"file": str(path), "reason": str(error)})
         return Times()
 
 
@@ -155,4 +155,4 @@ def _write(path: Path, data: bytes) -> None:
             file.write(data)
         draft.replace(path)
     except OSError as error:
-        log.warning("it will not be known after a restart when keys were changed", extra={"reason": str(error)})
+        log.warning("cannot save the times of changes", extra={"reason": str(error)})

@@ -1,4 +1,4 @@
-"""The HTTP port of a node that waits to join: it lives, and is not ready, so nobody may end it for that."""
+"""The HTTP port of a node that is waiting to join. It reports the node as live but not ready."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from paxoskv.web.health import Check, report
 from paxoskv.web.http1 import Http1
 from paxoskv.web.server import serving
 
-WAITS = "the node waits until the cluster wants it as a member: its log says for what"
+WAITS = "the node is waiting to join the cluster: see its log"
 
 
 @asynccontextmanager

@@ -91,7 +91,7 @@ def test_a_changed_byte_anywhere_is_found(tmp_path: Path, small: bytes) -> None:
 @pytest.mark.parametrize("left", [-1, -SEAL_BYTES, -5000])
 def test_a_file_that_was_cut_off_is_damaged(tmp_path: Path, small: bytes, left: int) -> None:
     (tmp_path / "backup").write_bytes(small[:left])
-    with pytest.raises(BackupDamaged, match="cut off"):
+    with pytest.raises(BackupDamaged, match="truncated"):
         open_backup(tmp_path / "backup")
 
 
@@ -107,7 +107,7 @@ def test_a_row_that_was_changed_is_found(tmp_path: Path, small: bytes) -> None:
 @pytest.mark.parametrize("content", [b"", b"hello", b"SQLite format 3\0" + bytes(5000)])
 def test_another_file_is_none(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "file").write_bytes(content)
-    with pytest.raises(NotABackup, match="is no backup of paxoskv"):
+    with pytest.raises(NotABackup, match="is not a paxoskv backup"):
         open_backup(tmp_path / "file")
 
 

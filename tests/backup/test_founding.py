@@ -167,7 +167,7 @@ async def test_a_founder_without_its_state_does_not_start(tmp_path: Path) -> Non
     backup, config = write(tmp_path / "backup", sent(machine_of(1))), founder(tmp_path / "1", 1)
     await found_node(backup, config.directory, config.cluster_id, 1, config.kv_limits)
     (config.directory / NEWEST).unlink()
-    with pytest.raises(JournalCorrupt, match="Copy the file checkpoint of another member"):
+    with pytest.raises(JournalCorrupt, match="Copy the file checkpoint from another member"):
         await started(config)
 
 
@@ -195,7 +195,7 @@ def test_a_directory_is_filled_whole_or_not_at_all(tmp_path: Path) -> None:
             fill(directory)
     assert os.listdir(tmp_path) == []
     (tmp_path / "precious").touch()
-    with pytest.raises(NotEmpty, match="there is precious"), whole_or_nothing(tmp_path, "a command"):
+    with pytest.raises(NotEmpty, match="it contains precious"), whole_or_nothing(tmp_path, "a command"):
         pass
     assert os.listdir(tmp_path) == ["precious"]
 
@@ -268,7 +268,7 @@ async def test_an_odd_founder_takes_no_part_and_nothing_acknowledged_is_lost(
             return await paxoskv.node_status(places[2])
 
         async def is_out() -> bool:
-            return "it takes no part" in str((await told())["error"])
+            return "it is not participating" in str((await told())["error"])
 
         await eventually(is_out, 20, "the odd one knows")
         odd = await told()

@@ -68,7 +68,7 @@ Write = Callable[[str | list[Call]], Path]
 def test_a_linearizable_history_is_exit_code_0(check: Check, history: Write) -> None:
     outcome = check(history(GOOD))
     assert (outcome.code, outcome.err) == (0, "")
-    assert outcome.out.startswith("linearizable: 2 operations on 1 key, 0 of unknown outcome, judged in ")
+    assert outcome.out.startswith("linearizable: 2 operations on 1 key, 0 of unknown outcome, checked in ")
     assert "revisions: absent" in outcome.out
 
 
@@ -84,7 +84,7 @@ def test_one_that_is_not_is_exit_code_1_and_explained(check: Check, history: Wri
         "LINE", "PROCESS", "KEY", "OPERATION", "OUTCOME", "INVOKED", "COMPLETED", "REVISION",
     ]  # fmt: skip
     assert [line[0] for line in lines[5:8]] == [" ", " ", ">"]
-    assert lines[8] == "A right answer would have been '2'."
+    assert lines[8] == "A correct answer would have been '2'."
 
 
 def test_the_document(check: Check, history: Write) -> None:
@@ -140,7 +140,7 @@ def test_standard_input(check: Check, history: Write, monkeypatch: pytest.Monkey
 def test_an_empty_history_is_no_success_in_silence(check: Check, history: Write) -> None:
     outcome = check(history(""))
     assert outcome.code == 0
-    assert "The history is empty: nothing was judged." in outcome.out
+    assert "The history is empty: nothing was checked." in outcome.out
 
 
 def test_a_file_that_is_none(check: Check, tmp_path: Path) -> None:
@@ -156,7 +156,7 @@ def test_a_file_that_is_no_history_names_the_line(check: Check, history: Write) 
     path.write_bytes(path.read_bytes()[:-20])
     outcome = check(path)
     assert (outcome.code, outcome.out) == (2, "")
-    assert outcome.err.startswith(f"paxoskv: {path} is no history: line 6: no JSON")
+    assert outcome.err.startswith(f"paxoskv: {path} is not a valid history: line 6: no JSON")
     document = check(path, "-o", "json").document
     assert document["code"] == "bad_history"
     assert "line 6" in document["error"]
@@ -198,7 +198,7 @@ def test_the_help_teaches_the_format(check: Check) -> None:
     outcome = check("--help")
     assert outcome.code == 0
     assert '{"process": 0, "type": "invoke", "f": "put", "key": "a", "value": "1", "time": 10}' in outcome.out
-    for word in ("Exit codes", "info (nobody knows)", "--html", "--budget", "[expected, new]"):
+    for word in ("Exit codes", "info (outcome unknown)", "--html", "--budget", "[expected, new]"):
         assert word in outcome.out
     assert max(map(len, outcome.out.splitlines())) <= 90
 

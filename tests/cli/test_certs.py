@@ -43,7 +43,7 @@ def test_nothing_is_overwritten_but_by_renew_which_keeps_the_key(certs, tmp_path
     for again in (("init",), ("node", "1", "--host", "h")):
         code, document = certs(*again)
         assert code == USAGE
-        assert "nothing is overwritten" in document["error"]
+        assert "was not overwritten" in document["error"]
     assert {file: file.read_bytes() for file in (tmp_path / "pki").iterdir()} == files
     old = x509.load_pem_x509_certificate(files[tmp_path / "pki/node-1.pem"])
     assert certs("renew")[1]["certificates"][0]["days_left"] == 364
@@ -64,7 +64,7 @@ def test_a_certificate_never_outlives_its_authority(certs) -> None:
     [
         (("show",), "no certificate"),
         (("client", "ana"), "certs init"),
-        (("init", "--name", "a b"), "cannot name a cluster"),
+        (("init", "--name", "a b"), "not a valid cluster name"),
         (("renew", "nobody"), "certs init"),
     ],
 )

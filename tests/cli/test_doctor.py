@@ -22,7 +22,7 @@ async def test_a_node_that_is_gone_is_named_with_what_to_do(shell: Shell) -> Non
         "It works, with one thing to look at: node 1 leads, 2 of 3 nodes answer",
     )
     assert what == f"warning: The node at {shell.nodes[2].endpoint} does not answer"
-    assert "start it" in remedy
+    assert "Start it" in remedy
     assert "connection refused" in remedy
 
 

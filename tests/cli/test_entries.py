@@ -48,7 +48,7 @@ def test_files_are_read_as_editors_save_them(data: bytes) -> None:
 
 
 def test_a_code_page_is_refused_with_its_line() -> None:
-    with pytest.raises(NotText, match=r"line 2: the byte 0xfc .* is no UTF-8"):
+    with pytest.raises(NotText, match=r"line 2: the byte 0xfc .* is not valid UTF-8"):
         read('{"key": "a", "value": "1"}\n{"key": "b", "value": "für"}\n'.encode("cp1252"))
 
 
@@ -81,23 +81,23 @@ def test_blank_lines_mean_nothing_and_are_counted() -> None:
     ("text", "problem"),
     [
         ('"5"', "`redis-cli --json` prints values without their keys"),
-        ('["5", null]', "entry 1 is no object .*redis-cli"),
+        ('["5", null]', "entry 1 is not an object .*redis-cli"),
         ('{"a": "5", "b": "6"}', "jq 'to_entries"),
-        ("[1]", "line 1: entry 1 is no object"),
-        ("17", "line 1: is no object"),
-        ('{"value": "1"}', 'line 1: has no "key", and no "key_base64" either'),
-        ('{"key": "a"}', 'line 1: has no "value"'),
-        ('{"key": "a", "value": null}', 'line 1: has no "value"'),
+        ("[1]", "line 1: entry 1 is not an object"),
+        ("17", "line 1: is not an object"),
+        ('{"value": "1"}', 'line 1: has neither "key" nor "key_base64"'),
+        ('{"key": "a"}', 'line 1: has neither "value"'),
+        ('{"key": "a", "value": null}', 'line 1: has neither "value"'),
         ('{"key": "", "value": "1"}', "line 1: has an empty key"),
-        ('{"key": "a", "value": 1}', "line 1: .* is no text"),
+        ('{"key": "a", "value": 1}', "line 1: .* is not a string"),
         ('{"key": "a", "value": "1", "value_base64": "AA=="}', "line 1: has both"),
         ('{"key": "a", "value_base64": "?"}', "line 1: .* cannot be read"),
         ('{"key": "a", "value": "\\ud800"}', "line 1: .* cannot be read"),
-        ('{"key": "a", "value": "1"}\n{"key": "b", "val', "line 2: this is no JSON document"),
+        ('{"key": "a", "value": "1"}\n{"key": "b", "val', "line 2: invalid JSON"),
         ('{"key": “a”, "value": "1"}', "line 1: .* typographic quotes"),
         ('{\n"key": "a"\n"value": "1"}', "line 3: the document that begins in line 1"),
-        ("key,value\na,1", "line 1: this is no JSON document"),
-        ("[" * 100_000, "line 1: this is no JSON document"),
+        ("key,value\na,1", "line 1: invalid JSON"),
+        ("[" * 100_000, "line 1: invalid JSON"),
     ],
 )
 def test_what_cannot_be_read_is_named_with_its_line(text: str, problem: str) -> None:
@@ -109,7 +109,7 @@ def test_what_cannot_be_read_is_named_with_its_line(text: str, problem: str) -> 
 def test_what_would_fill_the_memory_is_not_read(monkeypatch: pytest.MonkeyPatch, encoding: str) -> None:
     """P32. A line that never ends, or a whole file of which no line can be read before the last."""
     monkeypatch.setattr(entries, "LINE_BYTES_MAX", 100)
-    with pytest.raises(BadLine, match="write one key a line"):
+    with pytest.raises(BadLine, match="write one key per line"):
         read((TWO + '{"key": "c", "value": "' + "x" * 100 + '"}').encode(encoding))
 
 

@@ -61,10 +61,10 @@ def test_a_backup_is_read_from_a_pipe(
 @pytest.mark.parametrize(
     ("line", "problem"),
     [
-        ("backup - -o json", "does not go with -o json"),
-        ("simulate --seed 1 --html -", "A file of that name is ./-"),
-        ("verify --report -", "A file of that name is ./-"),
-        ("check x --html -", "A file of that name is ./-"),
+        ("backup - -o json", "cannot be combined with -o json"),
+        ("simulate --seed 1 --html -", "For a file named -, write ./-"),
+        ("verify --report -", "For a file named -, write ./-"),
+        ("check x --html -", "For a file named -, write ./-"),
     ],
 )
 def test_standard_output_has_one_use(call: Call, folder: Path, line: str, problem: str) -> None:
@@ -91,7 +91,7 @@ async def test_what_is_no_file_is_not_replaced(shell: Shell, folder: Path) -> No
     os.mkfifo("pipe")
     output = os.pipe()
     for name in ("pipe", f"/dev/fd/{output[1]}"):  # as /dev/stdout is in a pipe
-        assert "it is no regular file" in (await shell("export", "--file", name)).err
+        assert "it is not a regular file" in (await shell("export", "--file", name)).err
     for end in output:
         os.close(end)
     assert os.listdir(folder) == ["pipe"]

@@ -52,12 +52,12 @@ def test_entries_of_other_stores_may_stand_in_lines() -> None:
 
 def test_what_can_be_read_in_two_ways_takes_a_word() -> None:
     mixed = json.dumps({"key": "a", "value": "NQ==", "flags": 0, "created": 7})
-    with pytest.raises(BadLine, match="has fields of paxoskv and of consul: say with --format how it is meant"):
+    with pytest.raises(BadLine, match="has fields of paxoskv and of consul: choose one with --format"):
         read(mixed)
     found = [list(read_entries(io.BytesIO(mixed.encode()), format)) for format in ("paxoskv", "consul")]
     assert [line.value for (line,) in found] == [b"NQ==", b"5"]
     keys_only = json.dumps({"header": {}, "kvs": [{"key": "YQ==", "create_revision": 2}]})
-    with pytest.raises(BadLine, match=r"--keys-only.* say --format etcd"):
+    with pytest.raises(BadLine, match=r"--keys-only.* use --format etcd"):
         read(keys_only)
     assert [line.value for line in read_entries(io.BytesIO(keys_only.encode()), "etcd")] == [b""]
 
@@ -69,7 +69,7 @@ def test_a_key_that_a_session_of_consul_holds_had_a_lease() -> None:
 
 @pytest.mark.parametrize("value", [{"value": 0}, {"value": False}, {}])
 def test_a_value_of_consul_that_is_no_text_is_not_taken_for_an_empty_one(value: dict[str, object]) -> None:
-    with pytest.raises(BadLine, match=r"is no text|has no"):
+    with pytest.raises(BadLine, match=r"is not a string|has neither"):
         read(json.dumps([{"key": "a", "flags": 0, **value}]))
 
 
@@ -82,10 +82,10 @@ def test_a_value_of_consul_that_is_no_base64_is_refused() -> None:
     ("data", "name"),
     [
         (b"SQLite format 3\0\x10\0", "`paxoskv restore`"),
-        (b"REDIS0011\xfa\tredis-ver", r"a dump \(RDB\) of Redis"),
-        (b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n", r"a log \(AOF\) of Redis"),
-        (b"file appendonly.aof.1.base.rdb seq 1 type b\n", "of Redis"),
-        (bytes(8) + b"\x04" + bytes(7) + b"\xed\xda\x0c\xed\x02", "a snapshot of etcd"),
+        (b"REDIS0011\xfa\tredis-ver", r"a dump \(RDB\) from Redis"),
+        (b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n", r"a log \(AOF\) from Redis"),
+        (b"file appendonly.aof.1.base.rdb seq 1 type b\n", "from Redis"),
+        (bytes(8) + b"\x04" + bytes(7) + b"\xed\xda\x0c\xed\x02", "an etcd snapshot"),
         (gzip.compress(TWO.encode(), mtime=0), "gunzip -c FILE"),
     ],
 )

@@ -236,7 +236,7 @@ async def test_without_a_quorum_nobody_is_said_to_hold_it(shell: Shell, spawn: S
     waiting = await spawn("-o", "json", command, "--timeout", "0.5", "--wait", "0.1", "jobs", "true")
     code, out, err = await ending(waiting)
     assert (code, json.loads(out)["code"]) == (failures.UNAVAILABLE, "unavailable")
-    assert "no node said in time how it stands" in err
+    assert "no node answered in time" in err
 
 
 async def test_a_lock_that_is_lost_ends_the_command(shell: Shell, spawn: Spawn) -> None:

@@ -54,7 +54,7 @@ async def test_an_export_that_is_overtaken_leaves_the_file_before(
     monkeypatch.setattr(exporting, "_write", overtaken)
     outcome = await shell("export", "--file", str(path))
     assert outcome.code == 1
-    assert "the export is not whole" in outcome.err
+    assert "the export is incomplete" in outcome.err
     assert "paxoskv backup" in outcome.err
     assert (os.listdir(tmp_path), path.read_text()) == (["all.jsonl"], "before")
 
@@ -73,7 +73,7 @@ async def test_what_others_have_written_is_kept_unless_it_is_to_be_replaced(shel
     path = written(tmp_path / "f", {"a": "1", "b": "2"})
     kept = await shell("import", path)
     assert (kept.code, kept.out) == (1, b"1 created, 1 kept\n")
-    assert "1 key with other values left as they are: 'b'; see --overwrite" in kept.err
+    assert "1 key with different values left unchanged: 'b'; see --overwrite" in kept.err
     assert shell.value(b"b") == b"newer"
     replaced = await shell("import", path, "--overwrite")
     assert (replaced.code, replaced.out) == (0, b"1 unchanged, 1 overwritten\n")
@@ -93,7 +93,7 @@ async def test_the_last_line_of_a_key_counts(shell: Shell, tmp_path: Path, monke
 async def test_a_line_that_the_store_refuses_is_named_and_the_lines_before_are_there(
     shell: Shell, tmp_path: Path, where: int
 ) -> None:
-    keys = {f"k{number}": "v" * (1_100_000 if number == where else 1) for number in range(1, 101)}
+    keys = {f"k{number}": "v" * (1_600_000 if number == where else 1) for number in range(1, 101)}
     outcome = await shell("import", written(tmp_path / "f", keys))
     assert outcome.code == 2
     assert f"line {where}: key 'k{where}' is refused" in outcome.err
@@ -123,7 +123,7 @@ async def test_the_rest_of_a_line_with_many_keys_is_not_called_imported(
     (tmp_path / "f").write_text('{"key": "a", "value": "v"}\n' + json.dumps([*entries, {"key": "bad", "value": 5}]))
     outcome = await shell("import", str(tmp_path / "f"))
     assert "line 2: entry 5 " in outcome.err
-    assert "at once with --from-line 2" in outcome.err
+    assert "again, with --from-line 2" in outcome.err
 
 
 async def test_keys_can_move_on_the_way(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -141,7 +141,7 @@ async def test_leases_stay_behind(shell: Shell, tmp_path: Path) -> None:
     path = written(tmp_path / "f", {"lock": "me"}, lease=7)
     assert (await shell("import", path, "--skip-leased")).out == b"no keys\n"
     outcome = await shell("import", path)
-    assert "1 key had a lease or a time to live before, and none now" in outcome.err
+    assert "1 key had a lease or a time to live, which could not be imported" in outcome.err
     record = shell.nodes[0].store.machine.get(b"lock")
     assert record is not None
     assert record[4] == 0

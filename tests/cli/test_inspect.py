@@ -73,7 +73,7 @@ def test_what_a_lonely_survivor_has_becomes_a_backup(call: Call, crashed: Path, 
     assert backup.facts.slot == told["open_slots"][0]
     assert picture(crashed) == before
     assert call("recover", str(crashed), str(path)).code == 2, "the file exists"
-    assert "surely chosen" in call("recover", str(crashed), str(path), "--overwrite").out.decode()
+    assert "chosen: slots up to" in call("recover", str(crashed), str(path), "--overwrite").out.decode()
 
 
 def test_a_released_directory_is_told_to_people(call: Call) -> None:
@@ -141,7 +141,7 @@ def test_damage_is_told_with_what_it_needs(call: Call, crashed: Path, tmp_path: 
         (change("DELETE FROM votes WHERE slot = 7"), 4, "the vote in slot 7 is gone"),
         (change("UPDATE meta SET payload = x'00' WHERE name = 'promise'"), 20, ""),
         (change("UPDATE meta SET payload = x'00' WHERE name = 'compaction'"), 20, ""),
-        (change("DELETE FROM meta WHERE name = 'identity'"), None, "nothing tells whose journal it is"),
+        (change("DELETE FROM meta WHERE name = 'identity'"), None, "the journal's identity is unknown"),
         (lambda directory: (directory / JOURNAL_NAME).unlink(), None, "has no state that can be read"),
         (flip(WAL_NAME, 40), 20, "journal.db-wal is damaged"),
         (lambda directory: (directory / "quarantine").write_text("it was rolled back"), 20, "it was rolled back"),
@@ -186,8 +186,8 @@ def test_a_damaged_checkpoint_is_left_out_where_another_one_is_sound(
     flip(OLDER, 300)(restored)
     found = call("recover", str(restored), str(tmp_path / "rescued"))
     assert found.code == 0, found
-    assert "damaged, and left out: checkpoint.old of slot" in found.out.decode()
-    assert "nothing that this node had is missing" in found.out.decode()
+    assert "damaged and skipped: checkpoint.old of slot" in found.out.decode()
+    assert "all of this node's data was recovered" in found.out.decode()
     flip(NEWEST, 300)(restored)
     found = call("recover", str(restored), str(tmp_path / "nothing"))
     assert (found.code, (tmp_path / "nothing").exists()) == (5, False)
@@ -199,14 +199,14 @@ def test_a_damaged_checkpoint_is_told(call: Call, restored: Path) -> None:
     found = call("inspect", str(restored))
     assert found.code == 5, found
     assert "damaged: checkpoint of slot" in found.out.decode()
-    assert "Copy the file checkpoint of another member" in found.out.decode()
+    assert "Copy the file checkpoint from another member" in found.out.decode()
 
 
 def test_a_node_that_runs_is_left_alone(call: Call) -> None:
     with testing.node() as node:
         found = call("inspect", str(node._aio._directory / "node1"), "-o", "json")
     assert (found.code, found.document["pid"], found.document["sound"]) == (0, os.getpid(), None)
-    assert "its node runs as process" in found.document["unread"]
+    assert "its node is running as process" in found.document["unread"]
 
 
 def test_a_backup_is_told_like_a_directory(call: Call, tmp_path: Path) -> None:

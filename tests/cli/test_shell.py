@@ -73,8 +73,8 @@ async def test_a_script_may_be_saved_as_windows_does(
 @pytest.mark.parametrize(
     ("wrong", "told"),
     [
-        ("put a grün".encode("cp1252"), "line 2: the byte 0xfc ('ü' in Windows-1252) is no UTF-8"),
-        ("put a “x”".encode(), '“x” begins with a typographic quote, which quotes nothing: write " instead of “'),
+        ("put a grün".encode("cp1252"), "line 2: the byte 0xfc ('ü' in Windows-1252) is not valid UTF-8"),
+        ("put a “x”".encode(), '“x” begins with a typographic quote: write " instead of “'),
     ],
 )
 async def test_what_an_editor_has_made_of_a_line_is_not_stored(
@@ -151,4 +151,4 @@ def test_a_shell_without_a_home_keeps_no_history(
     (tmp_path / "paxoskv").write_text("a file in the way")
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     assert isinstance(prompt._history(), InMemoryHistory)
-    assert "the history is not kept" in capsys.readouterr().err
+    assert "cannot save the history" in capsys.readouterr().err

@@ -186,9 +186,9 @@ def test_the_catalogue(capsys: pytest.CaptureFixture[str]) -> None:
         (["--replay", "/nowhere"], "does not exist"),
         (["--seed", "1", "--save", "/nowhere/plan.json"], "cannot write /nowhere/plan.json"),
         (["--seed", "1", "--html", "/nowhere/life.html"], "cannot write /nowhere/life.html: No such file"),
-        (["--seed", "1", "--html", "/dev/null"], "cannot write /dev/null: it is no regular file"),
-        (["--html", "life.html"], "give it --seed"),
-        (["--seed", "1", "--operations", "3"], "--operations is for"),
+        (["--seed", "1", "--html", "/dev/null"], "cannot write /dev/null: it is not a regular file"),
+        (["--html", "life.html"], "requires --seed"),
+        (["--seed", "1", "--operations", "3"], "--operations requires"),
     ],
 )
 def test_what_cannot_be_done_is_a_usage_error(

@@ -64,7 +64,7 @@ async def test_a_full_disk_under_the_output_is_told_in_one_sentence(
 ) -> None:
     code, _, err = await ending(await spawn("put", "k", "v", "-o", form, stdout=full_disk))
     assert code == failures.OUTPUT_LOST
-    assert err.startswith("paxoskv: only the output cannot be written (No space left on device): the command was")
+    assert err.startswith("paxoskv: cannot write the output (No space left on device); the command succeeded")
     assert err.count("\n") == 1
     assert shell.value(b"k") == b"v"
 

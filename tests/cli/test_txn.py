@@ -58,7 +58,7 @@ async def test_a_file_in_a_code_page_is_refused(shell: Shell, monkeypatch: pytes
         feed(monkeypatch, "\nput k grün\n".encode("cp1252"))
         done = await shell("txn", *options)
         assert done.code == 2
-        assert "line 2: the byte 0xfc ('ü' in Windows-1252) is no UTF-8: save the file as UTF-8" in done.err
+        assert "line 2: the byte 0xfc ('ü' in Windows-1252) is not valid UTF-8: save the file as UTF-8" in done.err
     assert shell.value(b"k") is None
 
 
@@ -68,7 +68,7 @@ async def test_a_compare_that_does_not_hold_is_exit_code_1(shell: Shell, tmp_pat
     file.write_bytes(TEXT)
     done = await shell("txn", str(file))
     assert (done.code, done.out) == (1, b"FAILURE, revision 1\nget: done\nrange: 1\n  jobs/7\tdone\n")
-    assert "not all that was compared held" in done.err
+    assert "a comparison failed" in done.err
     assert shell.value(b"log") is None
 
 

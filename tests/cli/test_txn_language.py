@@ -157,7 +157,7 @@ def nested(depth: int) -> dict[str, Any]:
 WRONG_DOCUMENTS: list[tuple[str, str]] = [
     ("{", "the transaction is no JSON document"),
     ('{"a": ' * 100_000, "the transaction is no JSON document"),
-    ("{“then”: []}", 'it has typographic quotes (“), which quote nothing: write " for them'),
+    ("{“then”: []}", 'it has typographic quotes (“): replace them with "'),
     ('{"than": []}', "a transaction is an object with compare, then and else"),
     ('{"then": {}}', "then is a list of objects"),
     ('{"then": [1]}', "then is a list of objects"),

@@ -161,7 +161,7 @@ def test_every_command_has_help_that_says_all_in_full(call: Call) -> None:
         ("del k", "paxoskv delete"),
         ("ls", "paxoskv range"),
         ("help", "paxoskv --help"),
-        ("exists k", "paxoskv get KEY, which has exit code 1 if there is none"),
+        ("exists k", "paxoskv get KEY, which exits with code 1 if the key does not exist"),
         ("expire k 10", "paxoskv touch KEY SECONDS"),
         ("pttl k", "paxoskv ttl KEY"),
         ("kv get k", "paxoskv get KEY, put, delete, range, export or import, without kv"),
@@ -183,7 +183,7 @@ def test_a_command_that_there_is_not_gets_a_suggestion(call: Call, typed: str, m
     [
         ("get --prefix jobs/", "`paxoskv range PREFIX`"),
         ("get -recurse jobs/", "`paxoskv range PREFIX`"),
-        ("put k v --ex 10", "this is called --ttl"),
+        ("put k v --ex 10", "use --ttl"),
         ("put k v --nx", "--if-absent"),
         ("watch k --rev=5", "--revision"),
         ("status -w json", "`-o json`"),
@@ -194,7 +194,7 @@ def test_an_option_that_other_stores_have_gets_the_name_that_it_has_here(call: C
     outcome = call(*typed.split())
     assert outcome.code == 2
     assert meant in outcome.err.partition(" Instead: ")[2]
-    assert "write -- before" not in outcome.err
+    assert "put -- before" not in outcome.err
 
 
 def test_a_hint_names_no_option_that_there_is() -> None:
@@ -223,9 +223,9 @@ def test_every_suggestion_exists(call: Call) -> None:
 @pytest.mark.parametrize(
     ("name", "value", "problem"),
     [
-        ("PAXOSKV_DIR", "data\r", "Windows line ends: 'data\\r'"),
+        ("PAXOSKV_DIR", "data\r", "Windows line endings: 'data\\r'"),
         ("PAXOSKV_CLUSTER_TOKEN", "ours ", "white space"),
-        ("PAXOSKV_USER", '"root"', "stands in quotes"),
+        ("PAXOSKV_USER", '"root"', "is in quotes"),
         ("\ufeffPAXOSKV_DIR", "data", "PAXOSKV_DIR is not set: its file begins with a byte-order mark"),
     ],
 )
@@ -249,7 +249,7 @@ def test_a_node_that_has_run_with_misread_variables_goes_on(tmp_path: Path, caps
     directory.mkdir()
     (directory / JOURNAL_NAME).touch()
     check_variables(misread)
-    assert capsys.readouterr().err.count("It counts as it stands") == 2
+    assert capsys.readouterr().err.count("It is used unchanged") == 2
 
 
 def test_white_space_that_never_counted_is_no_mistake() -> None:
@@ -263,14 +263,14 @@ async def test_keys_and_passwords_may_end_as_they_like(shell: Shell, monkeypatch
     monkeypatch.setenv("PAXOSKV_WATCH_KEY", "a\r")
     monkeypatch.setenv("PAXOSKV_PASSWORD", "geheim\r")
     outcome = await shell("put", "k", "v")
-    assert (outcome.code, "PAXOSKV_PASSWORD ends with a line end" in outcome.err) == (0, True)
+    assert (outcome.code, "PAXOSKV_PASSWORD ends with a line break" in outcome.err) == (0, True)
 
 
 async def test_what_begins_with_a_dash_is_given_after_two(shell: Shell) -> None:
     """And the message says so, and the help."""
     wrong = await shell("put", "k", "-5")
     assert wrong.code == 2
-    assert "No such option '-5'. If it is no option, write -- before: paxoskv put -- KEY VALUE." in wrong.err
+    assert "No such option '-5'. If it is not an option, put -- before it: paxoskv put -- KEY VALUE." in wrong.err
     assert (await shell("put", "--", "k", "-5")).code == 0
     assert shell.value(b"k") == b"-5"
     assert b" -- -5 " in (await shell("put", "--help")).out

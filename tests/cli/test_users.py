@@ -48,8 +48,8 @@ def test_forbid_tells_whether_anything_was_taken_back(call: Call, endpoints: str
         assert (code, "there is no role" in text or "nothing has changed" in text) == (1, True), text
     assert role("list") == before
     code, text = role("forbid", "team", "jobs/1")
-    assert (code, "others still allow some of these keys" in text) == (0, True)
-    assert role("forbid", "team", "jobs/", "--prefix") == (0, "team may not do that any more\n")
+    assert (code, "has others for some of these keys" in text) == (0, True)
+    assert role("forbid", "team", "jobs/", "--prefix") == (0, "permission revoked from team\n")
 
 
 def test_a_user_who_is_new_by_mistake_is_told_apart_from_another_password(
@@ -57,7 +57,7 @@ def test_a_user_who_is_new_by_mistake_is_told_apart_from_another_password(
 ) -> None:
     monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", "correct-horse")
     told = [call("user", "add", name, "--endpoints", endpoints).out.decode() for name in ("ana", "ana", "anna")]
-    assert ["a new one" in text for text in told] == [True, False, True]
+    assert ["new, with no roles" in text for text in told] == [True, False, True]
 
 
 @pytest.mark.parametrize("line", ["user revoke bob team", "user delete bob", "user grant bob admin", "role delete no"])
@@ -103,7 +103,7 @@ def test_a_command_of_ours_gets_in_as_the_same_user(monkeypatch: pytest.MonkeyPa
 
 def test_forgetting_tells_whether_a_login_was_kept(call: Call) -> None:
     remember(HERE, "ana", "token")
-    for endpoints, said in ((HERE, b"forgotten\n"), (HERE, b"no login to 127.0.0.1:1 was kept\n")):
+    for endpoints, said in ((HERE, b"forgotten\n"), (HERE, b"there is no saved login for 127.0.0.1:1\n")):
         assert call("login", "--forget", "--endpoints", endpoints).out == said
 
 
@@ -112,7 +112,7 @@ def test_without_a_password_every_command_asks_for_a_login(call: Call, endpoints
     """A script tries again after 3, and looks for a mistake of its own after 2."""
     outcome = call(*line.split(), "--user", "ana", "--endpoints", endpoints)
     assert outcome.code == 77
-    assert "ana has to log in: `paxoskv login`" in outcome.err
+    assert "ana must log in: run `paxoskv login`" in outcome.err
 
 
 @pytest.mark.parametrize("password", ["short", "x" * 1025, "pxt1.correct-horse", "correct-\udcff"])
@@ -141,13 +141,13 @@ def test_who_is_refused_as_an_administrator_hears_why(
         for line in ("user add root", "user grant root admin", "user add night"):
             assert as_root(line).code == 0
         anonymous = as_root("user enforce on")
-        assert (anonymous.code, "only an administrator who has logged in" in anonymous.err) == (77, True)
+        assert (anonymous.code, "only a logged-in administrator" in anonymous.err) == (77, True)
         monkeypatch.setenv("PAXOSKV_USER", "root")
         monkeypatch.setenv("PAXOSKV_PASSWORD", "correct-horse")
         assert as_root("user enforce on").code == 0
         for line in ("user delete root", "user revoke root admin", "user add root --no-password"):
             refused = as_root(line)
-            assert (refused.code, "let another administrator do it" in refused.err) == (77, True)
+            assert (refused.code, "ask another administrator" in refused.err) == (77, True)
 
         for line in ("role allow-backup nightly", "user grant night nightly"):
             assert as_root(line).code == 0

@@ -38,31 +38,31 @@ def test_nothing_is_wrong() -> None:
 @pytest.mark.parametrize(
     ("row", "what", "remedy"),
     [
-        (gone(3), "The node at 127.0.0.1:7303 does not answer", "start it"),
-        (gone(3), "The node at 127.0.0.1:7303 does not answer", "replaced or removed, leave its endpoint out"),
+        (gone(3), "The node at 127.0.0.1:7303 does not answer", "Start it"),
+        (gone(3), "The node at 127.0.0.1:7303 does not answer", "replaced or removed, remove its endpoint"),
         (gone(3, node=3), "Node 3 does not answer", "No other member may fail now. (the reason)"),
-        (gone(3, "silent"), "The node at 127.0.0.1:7303 does not answer", "whether the network"),
-        (gone(3, MISMATCH), "The node at 127.0.0.1:7303 does not answer", "certificates or versions"),
+        (gone(3, "silent"), "The node at 127.0.0.1:7303 does not answer", "the network from here"),
+        (gone(3, MISMATCH), "The node at 127.0.0.1:7303 does not answer", "certificates or version"),
         (gone(3, node=3, process="paused", log="d/n.log"), "Node 3 does not answer", "cluster resume 3 --dir d`"),
         (gone(3, node=3, process="down", log="a b/n.log"), "Node 3 does not answer", "cluster start 3 --dir 'a b'`"),
         (gone(3, node=3, process="down", quarantined=True), "Node 3 is in quarantine", "original files"),
-        (told(3, healthy=False, error="disk full"), "Node 3: disk full", "needs room"),
+        (told(3, healthy=False, error="disk full"), "Node 3: disk full", "free some space"),
         (
             told(3, healthy=False, error="node 3 began with no data", founded_otherwise=(1, 2)),
             "Node 3: node 3 began",
-            "When founders differ",
+            "Mismatched initial states",
         ),
-        (told(3, certificate_days_left=12), "The certificate of node 3 ends in 12 days", "certs renew"),
-        (told(3, certificate_days_left=0), "The certificate of node 3 ends today, or has ended", "certs renew"),
+        (told(3, certificate_days_left=12), "The certificate of node 3 expires in 12 days", "certs renew"),
+        (told(3, certificate_days_left=0), "The certificate of node 3 expires today or has expired", "certs renew"),
         (
             told(3, authority_days_left=40),
-            "An authority ends in 40 days, and with it all its certificates",
-            "Another authority",
+            "A CA expires in 40 days, which invalidates all its certificates",
+            "Replacing the CA",
         ),
         (
             told(3, fsync_p99_ms=140.2),
             "The disk of node 3 is slow: one sync in a hundred takes 140 ms",
-            "disk of its own",
+            "dedicated disk",
         ),
         (told(3, clock_ahead_s=-62.0), "The clock of node 3 is 62 s behind the others", "NTP"),
         (told(3, applied_slot=4999 - BEHIND_SLOTS), "Node 3 is 1,001 slots behind", "catches up by itself"),
@@ -110,7 +110,7 @@ def test_the_clock_of_a_node_is_set_beside_ours() -> None:
 def test_a_lost_quorum_comes_first_then_who_is_missing() -> None:
     seen = found(gone(1), told(2), gone(3))
     assert [(one.severity, one.what) for one in seen] == [
-        (ERROR, "Only 1 of 3 members answer, and it takes 2"),
+        (ERROR, "Only 1 of 3 members answer, but a quorum needs 2"),
         (ERROR, "The node at 127.0.0.1:7301 does not answer"),
         (ERROR, "The node at 127.0.0.1:7303 does not answer"),
     ]
@@ -120,20 +120,20 @@ def test_who_is_shut_out_does_not_call_the_cluster_dead() -> None:
     """Without the right certificate we know only that the nodes run."""
     picture = Survey((gone(1), gone(2, MISMATCH), gone(3, MISMATCH)))
     seen = problems(picture)
-    assert verdict(picture, seen) == "We cannot tell whether the cluster takes writes"
-    assert seen[0].what.startswith("Only 0 of 3 members talk to us")
+    assert verdict(picture, seen) == "It is unknown whether the cluster accepts writes"
+    assert seen[0].what.startswith("Only 0 of 3 members accept our connection")
 
 
 def test_nobody_leads() -> None:
     [problem] = found(*(told(node, role="follower", leader=0) for node in (1, 2, 3)))
-    assert (problem.severity, problem.what) == (ERROR, "Enough members are there, and none of them leads")
+    assert (problem.severity, problem.what) == (ERROR, "Enough members are running, but there is no leader")
 
 
 def test_full_disks_keep_a_leader_from_choosing() -> None:
     full = {"healthy": False, "error": "disk full"}
     seen = found(told(1), told(2, **full), told(3, **full))
     assert [one.what for one in seen] == [
-        "Node 1 leads, and too few members are well: it takes 2",
+        "Node 1 leads, but too few members are healthy: a quorum needs 2",
         "Node 2: disk full",
         "Node 3: disk full",
     ]

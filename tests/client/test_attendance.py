@@ -188,7 +188,7 @@ def test_every_combination_of_voters_learners_and_lists(
         pytest.param(
             World({1: WELL, 2: WELL, 3: CUT_OFF}),
             ALL,
-            [("Node 3 runs, and the other members do not reach it", "They dial 10.0.0.3:7400")],
+            [("Node 3 is running, but the other members cannot reach it", "They connect to 10.0.0.3:7400")],
             id="a voter that listens at an address from before",
         ),
         pytest.param(
@@ -200,7 +200,7 @@ def test_every_combination_of_voters_learners_and_lists(
         pytest.param(
             World({1: WELL, 2: WELL, 3: DEAD}, forgotten=[3]),
             ALL,
-            [("Node 3 does not answer", "Its process does not run: start it")],
+            [("Node 3 does not answer", "Its process is not running. Start it")],
             id="a member that nobody has heard of since it ended",
         ),
         pytest.param(

@@ -71,7 +71,7 @@ async def test_an_older_node_is_named(tmp_path: Path, node: FakeNode) -> None:
 async def test_a_state_that_came_damaged_is_no_backup(tmp_path: Path, node: FakeNode) -> None:
     give(node, STATE[:900] + b"?" + STATE[901:])
     async with client.connect(node.endpoint) as kv:
-        with pytest.raises(paxoskv.Unavailable, match="its state came damaged: fails a checksum"):
+        with pytest.raises(paxoskv.Unavailable, match="the state that it sent is damaged: fails a checksum"):
             await kv.backup(tmp_path / "backup")
         with pytest.raises(paxoskv.BadRequest, match="linearizable or stale"):
             await kv.backup(tmp_path / "backup", consistency="lease")

@@ -75,9 +75,9 @@ async def test_a_watch_goes_on_after_any_event(kv: client.Client) -> None:
     for at, event in enumerate(told[:-1]):
         async with kv.watch("k", after=event) as later:
             assert [await later.next(PATIENCE_S) for _ in told[at + 1 :]] == told[at + 1 :]
-    with pytest.raises(BadRequest, match="at a revision, or after an event"):
+    with pytest.raises(BadRequest, match="revision or after, not both"):
         kv.watch("k", revision=1, after=told[0])
-    with pytest.raises(TypeError, match="after is an event"):
+    with pytest.raises(TypeError, match="after must be an event"):
         kv.watch("k", after=told[0].revision)  # type: ignore[arg-type]
 
 

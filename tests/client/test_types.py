@@ -52,7 +52,7 @@ MAKERS: dict[str, tuple[Callable[[client.Client], Any], str]] = {
     "lease": (lambda kv: kv.lease(WRONG), "time to live must be a number of seconds"),
     "with_timeout": (lambda kv: kv.with_timeout(WRONG), "timeout must be a number of seconds"),
     "guarded": (lambda kv: kv.guarded([ops.absent("k")]), "guards must be compares"),  # type: ignore[arg-type]
-    "typed": (lambda kv: kv.typed(WRONG), "a codec has the methods encode and decode"),
+    "typed": (lambda kv: kv.typed(WRONG), "a codec must have encode and decode methods"),
     "no client": (lambda kv: client.Lock(WRONG, "a"), "a recipe needs a client"),
     "blocking client": (lambda kv: client.Queue(sync.connect("a:1"), "a"), "recipe of the same name"),  # type: ignore[arg-type]
     "semaphore": (lambda kv: client.Semaphore(kv, "a", WRONG), "the limit must be an int"),

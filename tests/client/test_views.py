@@ -163,7 +163,7 @@ async def test_typed_values(node: FakeNode) -> None:
         assert [item async for item in typed.scan()] == [(b"a", {"ä": [1, None, 2.5]})]
         assert (await typed.delete("a")).deleted
         for value in (float("nan"), {1, 2}, object()):
-            with pytest.raises(BadRequest, match="in JSON"):
+            with pytest.raises(BadRequest, match="as JSON"):
                 await typed.put("a", value)
         await kv.put("cfg/a", "{")
         with pytest.raises(ValueError, match="Expecting"):

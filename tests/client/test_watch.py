@@ -391,7 +391,7 @@ async def test_a_large_revision_in_parts_is_counted_when_it_is_whole(
 async def test_too_many_watches_are_told_at_the_beginning(node: FakeNode) -> None:
     node.plan["watch"].append(refuse(protocol.TOO_MANY_WATCHES, 700))
     async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
-        with pytest.raises(Overloaded, match="not begun") as told:
+        with pytest.raises(Overloaded, match="could not start") as told:
             await watch.next(PATIENCE_S)
     assert told.value.retry_after_s == 0.7
 
@@ -581,9 +581,9 @@ async def test_a_watch_needs_a_node_to_begin(node: FakeNode) -> None:
 
 async def test_mistakes_are_told(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv:
-        with pytest.raises(BadRequest, match="a watch has"):
+        with pytest.raises(BadRequest, match="a watch takes only one"):
             kv.watch("p", key="k")
-        with pytest.raises(BadRequest, match="a watch has"):
+        with pytest.raises(BadRequest, match="a watch takes only one"):
             kv.watch(key="k", end="e")
         with pytest.raises(BadRequest, match="not both"):
             kv.watch("p", start="s")

@@ -303,7 +303,7 @@ async def test_clients_that_do_not_fit_below_the_limit_of_open_files(tmp_path: P
     node = cluster[1]
     node.through = ["sh", "-c", 'ulimit -n 120 && exec "$@"', "sh"]
     async with cluster:
-        assert "fewer clients than configured fit" in node.said()
+        assert "fewer clients than configured" in node.said()
         crowd = [await Wire.dial(node.client_port) for _ in range(60)]
         ((magic, zero, reason),) = await crowd[-1].until_closed()
         assert (magic, zero, "serves at most 24 connections" in reason) == (protocol.MAGIC, 0, True)

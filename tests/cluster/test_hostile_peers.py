@@ -133,7 +133,7 @@ async def test_who_speaks_before_the_welcome_is_not_heard(prey: Prey) -> None:
         connection.write(frame(prey.hello().encode()) + frame(codec.encode(Ask(1))))
         said = await connection.until_closed()
     assert [items[1] for items in said] == [0]
-    assert "waits for its welcome" in said[0][2]
+    assert "must wait for the welcome" in said[0][2]
 
 
 # After the welcome: what costs the connection

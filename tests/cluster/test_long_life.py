@@ -89,7 +89,9 @@ async def test_a_node_that_was_away_and_one_with_a_damaged_state_come_back(
             await write_until_trimmed(kv, members[node], last_slot + 4)
         away.start()
         await level(members)
-        await eventually(lambda: "goes on from the state of a peer" in caplog.messages, PATIENCE_S, "its word of that")
+        await eventually(
+            lambda: "continuing from the state of a peer" in caplog.messages, PATIENCE_S, "its word of that"
+        )
 
         hurt = members[1]
         await hurt.end()

@@ -134,7 +134,7 @@ def test_a_service_manager_that_is_not_there_or_not_ours_costs_nothing(
     ServiceManager({}).tell(READY=1)
     assert not caplog.records
     ServiceManager({"NOTIFY_SOCKET": str(tmp_path / "gone")}).tell(READY=1)
-    assert "cannot be told" in caplog.text
+    assert "cannot notify" in caplog.text
     assert ServiceManager({"WATCHDOG_USEC": "9000000", "WATCHDOG_PID": "1"}).watchdog_s == 0
     assert ServiceManager({"WATCHDOG_USEC": "9000000"}).watchdog_s == 9
 

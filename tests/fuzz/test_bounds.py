@@ -47,7 +47,7 @@ def test_headers_inside_headers_reserve_nothing_for_what_they_claim(header: byte
 def test_a_payload_holds_no_more_items_than_bytes(header: bytes) -> None:
     """Whatever the reader allows: nothing is reserved for items that the payload does not hold."""
     assert peak_bytes(header * 800, 1 << 30) < 1 << 20
-    with pytest.raises(ProtocolError, match="ends before all that its headers claim"):
+    with pytest.raises(ProtocolError, match="is shorter than its headers claim"):
         protocol.decode(b"\xdd\x00\x00\xff\xff" + b"\x01" * 8, 1 << 30)
 
 

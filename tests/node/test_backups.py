@@ -76,7 +76,7 @@ async def test_a_copy_is_sent_in_parts_and_then_forgotten(desk: Desk) -> None:
     await desk.tasks[0]
     assert (await desk.answer(protocol.PART, 1, 0))[:2] == (
         protocol.UNAVAILABLE,
-        "backup 1 is over: all of it was sent, or nobody has asked for 60 s",
+        "backup 1 is over: it was sent completely, or was idle for 60 s",
     )
 
 

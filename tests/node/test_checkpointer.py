@@ -87,9 +87,7 @@ async def test_a_state_that_ends_before_the_journal_begins_is_none(tmp_path: Pat
     checkpoints = await directory(tmp_path, states=(4, 7), trimmed=6)
     spoil(tmp_path / NEWEST)
     async with opened(tmp_path) as journal:
-        with pytest.raises(
-            JournalCorrupt, match=r"begins after slot 6, .* ends at slot 4\. .* of slot 6 or a later one"
-        ):
+        with pytest.raises(JournalCorrupt, match=r"begins after slot 6, .* ends at slot 4\. .* of slot 6 or later"):
             await load(checkpoints, journal, new)
 
 

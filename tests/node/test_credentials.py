@@ -146,7 +146,7 @@ async def test_a_broken_renewal_keeps_the_old_one_and_is_told_aloud(
             (place / "node-1.pem").write_bytes(broken)
             await eventually(lambda: caplog.records, 20, "a word in the log")
             assert caplog.records[0].levelno == logging.ERROR
-            assert "the old one stays" in caplog.text
+            assert "keeping the old one" in caplog.text
             assert await server.serial() == before
 
 
@@ -165,14 +165,14 @@ async def test_a_renewed_certificate_is_taken_up_when_it_becomes_readable(
         before = await server.serial()
         monkeypatch.setattr(tls, "_check_readable", check)
         Authority(place).renew("node-1", 5)
-        await eventually(lambda: "the old one stays" in caplog.text, 20, "a word in the log")
+        await eventually(lambda: "keeping the old one" in caplog.text, 20, "a word in the log")
         is_readable = True
 
         async def is_new() -> bool:
             return await server.serial() != before
 
         await eventually(is_new, 20, "the new certificate")
-        assert caplog.text.count("the old one stays") == 1
+        assert caplog.text.count("keeping the old one") == 1
 
 
 def test_a_certificate_that_ends_soon_or_has_another_host_is_told(
@@ -180,10 +180,10 @@ def test_a_certificate_that_ends_soon_or_has_another_host_is_told(
 ) -> None:
     Credentials(terms(place, "db1"))
     told = [(record.message, getattr(record, "reason", "")) for record in caplog.records]
-    assert "an authority ends soon" in told[2][0]
-    assert told[0][0] == "clients will not accept this node under its address"
+    assert "a CA expires soon" in told[2][0]
+    assert told[0][0] == "the certificate does not list this node's address, so clients will reject it"
     assert "db1" in told[0][1]
-    assert "ends soon" in told[1][0]
+    assert "expires soon" in told[1][0]
 
 
 def test_an_encrypted_key_is_refused_instead_of_asking_on_the_terminal(place: Path) -> None:

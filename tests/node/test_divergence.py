@@ -98,7 +98,7 @@ async def test_a_node_against_a_majority_answers_and_leads_no_more_and_asks_them
     await eventually(lambda: set(patient.asked) == {2, 3})
     assert not patient.engine.leads
     assert set(patient.answers().values()) == {protocol.UNAVAILABLE}
-    assert "is not that of nodes 2, 3 at slot" in patient.divergence.error()
+    assert "differs from that of nodes 2, 3 at slot" in patient.divergence.error()
     assert patient.sent_away == [patient.divergence.error()], "who was told of it goes"
     assert patient.told[-1] == ({}, 1), "it tells no digests, and what would help it"
     assert (tmp_path / WRONG).read_text() == patient.divergence.error()
@@ -184,7 +184,7 @@ async def test_without_a_majority_nothing_is_destroyed_and_a_person_is_told(pati
     await eventually(lambda: patient.digests.is_suspect)
     assert patient.divergence.error() is None, "somebody may still have to speak"
     patient.lab.now_s += DISPUTE_S
-    assert "no majority says who is right" in patient.divergence.error()
+    assert "there is no majority" in patient.divergence.error()
     assert not await patient.checkpointer.save()
     assert (patient.asked, patient.sent_away, patient.checkpoints.wrong) == ([], [], "")
     assert set(patient.answers().values()) == {protocol.OK}

@@ -65,7 +65,7 @@ def test_without_a_majority_everybody_says_so_and_nobody_is_odd(told: dict[str, 
     """All three differ, one was not met yet, or one runs an older version."""
     one = founders(MONDAY, **told)
     assert not one.is_alone
-    assert "no majority is known that agrees" in str(one.error())
+    assert "no matching majority is known" in str(one.error())
 
 
 def test_a_founder_that_was_made_anew_is_taken() -> None:

@@ -143,5 +143,5 @@ def test_who_is_told_to_found_a_cluster_asks_nobody(tmp_path: Path) -> None:
 
 def test_who_could_ask_nobody_says_so(tmp_path: Path) -> None:
     values = {**FOUNDER, "cluster": {2: "host2:7401"}, "directory": tmp_path / "data"}
-    with pytest.raises(ConfigError, match="name them with cluster"):
+    with pytest.raises(ConfigError, match="set cluster"):
         join(values, settings(), print)

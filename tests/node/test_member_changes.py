@@ -37,7 +37,7 @@ async def test_a_wish_that_makes_no_sense_is_refused_with_its_reason(kv: paxoskv
         (ADD, 0, "nonsense", "write HOST:PORT"),
         (ADD, (1 << 63) - 1, "127.0.0.1:7401", "numbers up to"),
         (QUORUM, (1 << 63) - 1, "", "does not suit"),
-        (REMOVE, 9, "", "no member of this cluster"),
+        (REMOVE, 9, "", "not a member of this cluster"),
         (99, 1, "", "upgrade all nodes"),
     ):
         with pytest.raises(BadRequest, match=complaint):
@@ -60,10 +60,10 @@ async def test_a_member_that_nobody_can_dial_ends_no_node(kv: paxoskv.Client, mo
         (Wish(ADD, 0, "host4:7400", 4), {1, 2, 3}, None),
         (Wish(ADD, 0, "host6:7400", 5), {1, 2, 3}, None),
         (Wish(REMOVE, 4), {1, 2, 3}, None),
-        (Wish(ADD, 0, "host6:7400"), {1, 2, 3}, "node 4 has not said yet"),
-        (Wish(ADD, 6, "host6:7400"), {1, 2, 3}, "node 4 has not said yet"),
-        (Wish(ADD, 0, "host6:7400", 4), {1, 2, 3, 4}, "node 5 has not said yet"),
-        (Wish(ADD, 0, "host6:7400", 4), {1, 2, 3, 5}, "node 5 has not said yet"),
+        (Wish(ADD, 0, "host6:7400"), {1, 2, 3}, "node 4 has not yet announced"),
+        (Wish(ADD, 6, "host6:7400"), {1, 2, 3}, "node 4 has not yet announced"),
+        (Wish(ADD, 0, "host6:7400", 4), {1, 2, 3, 4}, "node 5 has not yet announced"),
+        (Wish(ADD, 0, "host6:7400", 4), {1, 2, 3, 5}, "node 5 has not yet announced"),
     ],
 )
 def test_two_nodes_that_are_gone_do_not_hold_up_each_others_replacement(

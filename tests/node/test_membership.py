@@ -74,14 +74,14 @@ def test_addresses_and_quorums_change_in_the_same_way() -> None:
 @pytest.mark.parametrize(
     ("wish", "why"),
     [
-        (Wish(ADD, 4, "new:1"), "numbers are never used again: take 5"),
+        (Wish(ADD, 4, "new:1"), "numbers are never reused: use 5"),
         (Wish(ADD, 0, "host2:7400", 0)._replace(node=6), "the address of node 2"),
         (Wish(MOVE, 1, "host2:7400"), "the address of node 2"),
-        (Wish(PROMOTE, 8), "node 8 is no member of this cluster, which has node 1, node 2, node 3"),
+        (Wish(PROMOTE, 8), "node 8 is not a member of this cluster, which has node 1, node 2, node 3"),
         (Wish(PROMOTE, 1, other=8), "node 8, which is to be replaced"),
-        (Wish(PROMOTE, 1, other=1), "node 1 cannot take its own place"),
-        (Wish(ADD, 0, "new:1", 8), "node 8 is no member"),
-        (Wish(REMOVE, 8), "node 8 is no member"),
+        (Wish(PROMOTE, 1, other=1), "node 1 cannot replace itself"),
+        (Wish(ADD, 0, "new:1", 8), "node 8 is not a member"),
+        (Wish(REMOVE, 8), "node 8 is not a member"),
         (Wish(QUORUM, 4), "a phase-2 quorum of 4 does not suit"),
         (Wish(99, 1), "upgrade all nodes"),
     ],
@@ -93,7 +93,7 @@ def test_what_makes_no_sense_is_refused_with_the_reason(wish: Wish, why: str) ->
 
 
 def test_the_last_one_that_decides_stays() -> None:
-    with pytest.raises(Refused, match="nobody would be left to decide"):
+    with pytest.raises(Refused, match="no voter would be left"):
         plan(Known(0, 2, (member(1), member(2, LEARNER))), Wish(REMOVE, 1))
 
 

@@ -253,7 +253,7 @@ async def test_messages_of_a_welcomed_peer_are_heard_under_its_number(node: Node
 @pytest.mark.parametrize(
     ("question", "answer"),
     [
-        ((JOIN, "a:2", 0), (0, "node 2 has begun already, with another directory")),
+        ((JOIN, "a:2", 0), (0, "node 2 has already started with another directory")),
         ((REJOIN, "a:2"), (REJOIN, "not yet", "a:3")),
         ((REJOIN, "a:9"), (0, "no member has the address a:9")),
     ],
@@ -372,7 +372,7 @@ async def test_who_speaks_before_the_welcome_is_shown_the_door(node: Node) -> No
     wire = await node.dial()
     wire.write(frame(HELLO.encode()) + frame(codec.encode(Ask(7))))
     said = await wire.until_closed()
-    assert [items[2] for items in said] == ["a peer waits for its welcome before it speaks"]
+    assert [items[2] for items in said] == ["a peer must wait for the welcome before it sends messages"]
     node.saving.set()
     await welcomed(node)
     assert ("message", 2, Ask(7)) not in node.heard

@@ -104,7 +104,7 @@ async def test_a_password_is_changed_without_an_outage(place: Place) -> None:
     connection = place.ana._wire.channel.connection
     async with place.ana.watch("a/") as events:
         await own((rights.SET_PASSWORD, "ana", verifier, size))
-        with pytest.raises(errors.PermissionDenied, match="two passwords already"):  # as when a command is repeated
+        with pytest.raises(errors.PermissionDenied, match="already has two passwords"):  # as when a command is repeated
             await own((rights.SET_PASSWORD, "ana", verifier, size))
         newer, older = await place.client("ana", "another one"), await place.client("ana", "password")
         await older.put("a/1", "still there")

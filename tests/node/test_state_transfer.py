@@ -242,7 +242,7 @@ async def test_a_state_that_ends_before_the_journal_begins_cannot_replace_a_wron
         peer.transfer = StateTransfer(peer, engine, journal, checkpoints, KvLimits(), lambda: None)
         running = asyncio.create_task(peer.transfer.run())
         peer.transfer.on_behind(2)
-        await eventually(lambda: "could not be taken over" in caplog.text)
+        await eventually(lambda: "could not copy the state" in caplog.text)
         running.cancel()
     assert engine.distrusted == checkpoints.wrong == "wrong"
     assert len(checkpoints.heads) == 2

@@ -74,10 +74,10 @@ def test_a_repairing_node_says_what_it_waits_for() -> None:
     patient.learn(4)
     status = patient.status()
     assert (status["healthy"], status["repairing"], status["faulty_slots"]) == (False, False, [9])
-    assert "damaged records: 1, from slot 9 on; the next leader has them written anew" in status["error"]
+    assert "damaged records: 1, from slot 9 on; the next leader will rewrite them" in status["error"]
     assert status["repaired_rows"] == 1
     patient.replica.on_message(2, Heartbeat(B2, 4, 2, True), 100.0)
-    assert patient.status()["error"] == "damaged records: 1, from slot 9 on; they are being written anew"
+    assert patient.status()["error"] == "damaged records: 1, from slot 9 on; they are being rewritten"
 
 
 def test_a_full_disk_comes_first() -> None:

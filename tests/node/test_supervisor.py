@@ -58,7 +58,7 @@ async def test_what_comes_of_something_that_was_given_up_ends_nothing(caplog: py
     stop = asyncio.Event()
     stop.set()
     await supervisor.wait(stop)
-    assert "event loop complains" in caplog.messages
+    assert "event loop error" in caplog.messages
     supervisor.on_loop_error(loop, {**context, "future": asyncio.current_task()})
     assert (await failure_of(supervisor)).code == BUG
 
@@ -108,7 +108,7 @@ async def test_what_only_tells_how_the_node_does_costs_no_node(
     stop.set()
     await supervisor.wait(stop)
     await supervisor.cancel()
-    assert caplog.messages == ["nothing is told for a while"] * 2
+    assert caplog.messages == ["a monitoring task failed and will be restarted"] * 2
 
 
 async def test_only_the_first_failure_counts() -> None:

@@ -50,8 +50,8 @@ async def test_whoever_does_not_get_in_hears_why_at_once(config, certificates: C
         (errors.TlsRequired, None, LOOPBACK, "speaks TLS only"),
         (errors.UnknownAuthority, tls_context(certificates.foreign / "ca.pem"), LOOPBACK, "unknown authority"),
         (errors.WrongHostName, certificates.client(), "localhost", "not for localhost"),
-        (errors.CertificateRefused, tls_context(certificates.good / "ca.pem"), LOOPBACK, "got none"),
-        (errors.CertificateRefused, certificates.client(foreign=True), LOOPBACK, "does not know"),
+        (errors.CertificateRefused, tls_context(certificates.good / "ca.pem"), LOOPBACK, "client certificate"),
+        (errors.CertificateRefused, certificates.client(foreign=True), LOOPBACK, "does not trust"),
         (errors.CertificateRefused, certificates.client("client-late"), LOOPBACK, "has expired"),
     )
     async with Running(config):

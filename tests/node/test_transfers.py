@@ -113,7 +113,7 @@ def test_a_node_that_does_not_exist_is_named_with_those_that_do() -> None:
     c = Company()
     c.wish(9)
     status, text, *_ = c.answers.got[1]
-    assert (status, text) == (protocol.BAD_REQUEST, "node 9 is no member of this cluster, which has 1, 2, 3")
+    assert (status, text) == (protocol.BAD_REQUEST, "node 9 is not a member of this cluster, which has 1, 2, 3")
 
 
 def test_a_request_of_another_shape_is_a_fault_of_the_client() -> None:
@@ -136,7 +136,7 @@ def test_without_a_leader_the_client_may_try_again() -> None:
     ("trouble", "reason"),
     [
         ("cut", "it is not connected"),
-        ("old", "its version does not know how"),
+        ("old", "its version does not support transfers"),
         ("full", "its disk takes no votes"),
         ("leaving", "it is shutting down"),
         ("silent", "it does not answer"),
@@ -163,7 +163,7 @@ async def test_the_client_hears_why_the_leader_leads_on(trouble: str, reason: st
     status, text, *_ = c.answers.got[1]
     assert status == protocol.NOT_TRANSFERRED
     assert reason in text
-    assert "Node 1 leads on" in text
+    assert "Node 1 remains the leader" in text
     assert c.leaders == [1]
 
 

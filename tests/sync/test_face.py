@@ -113,9 +113,11 @@ def test_wrong_arguments_are_told_as_python_tells_them(node: FakeNode) -> None:
 @pytest.mark.parametrize("name", ["Barrier", "Cache", "Lock", "Queue", "RWLock"])
 def test_a_recipe_says_that_it_needs_a_blocking_client(name: str) -> None:
     more = [2] if name == "Barrier" else []
-    with pytest.raises(TypeError, match=r"needs a client of `paxoskv\.sync\.connect`.*paxoskv\.client\.client\.Client"):
+    with pytest.raises(
+        TypeError, match=r"needs a client from `paxoskv\.sync\.connect`.*paxoskv\.client\.client\.Client"
+    ):
         getattr(sync, name)(aio.connect("a:1"), "jobs", *more)
-    with pytest.raises(TypeError, match=r"needs a client of `paxoskv\.sync\.connect`"):
+    with pytest.raises(TypeError, match=r"needs a client from `paxoskv\.sync\.connect`"):
         sync.Registration.members(aio.connect("a:1"), "web")  # type: ignore[arg-type]
 
 
@@ -137,7 +139,7 @@ def test_a_client_that_is_not_entered_or_closed_says_so(node: FakeNode) -> None:
     with sync.connect(node.endpoint), pytest.raises(RuntimeError, match="the client is closed"):
         kv.get("k")  # also while the loop goes on for others
     with pytest.raises(RuntimeError, match="entered once"), kv:
-        pytest.fail("connect again for another one")
+        pytest.fail("call connect again")
 
 
 def test_the_loop_ends_with_the_last_client(node: FakeNode) -> None:

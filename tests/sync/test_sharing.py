@@ -142,7 +142,7 @@ def test_a_lock_ends_with_the_thread_that_forgot_it(
     kv: sync.Client, node: FakeNode, caplog: pytest.LogCaptureFixture
 ) -> None:
     in_a_thread(lambda: sync.Lock(kv, "name", ttl_s=SHORT_S).acquire())
-    await_true(lambda: "lock 'name' is renewed no longer: the thread that got it has ended" in caplog.text)
+    await_true(lambda: "lock 'name' is no longer renewed: the thread that acquired it exited" in caplog.text)
     renewals = len(node.received("keep_alive"))
     with sync.Lock(kv, "other name", ttl_s=SHORT_S):
         await_true(lambda: len(node.received("keep_alive")) > renewals)
@@ -178,7 +178,7 @@ def test_a_lock_that_others_refer_to_outlives_its_thread(
 
 def test_a_lease_ends_with_the_thread_that_forgot_it(kv: sync.Client, caplog: pytest.LogCaptureFixture) -> None:
     in_a_thread(lambda: kv.lease(SHORT_S).__enter__())
-    await_true(lambda: "lease 1 is renewed no longer" in caplog.text)
+    await_true(lambda: "lease 1 is no longer renewed" in caplog.text)
 
 
 def test_a_service_is_listed_no_more_when_its_thread_forgot_it(
@@ -186,7 +186,7 @@ def test_a_service_is_listed_no_more_when_its_thread_forgot_it(
 ) -> None:
     in_a_thread(lambda: sync.Registration(kv, "web", "me", ttl_s=SHORT_S).__enter__())
     assert len(sync.Registration.members(kv, "web")) == 1
-    await_true(lambda: "is renewed no longer" in caplog.text)
+    await_true(lambda: "is no longer renewed" in caplog.text)
     node.store.pass_time(SHORT_S + 0.001)
     grants = len(node.received("grant"))
     with sync.Lock(kv, "name", ttl_s=SHORT_S):

@@ -132,5 +132,5 @@ def test_the_command_prints_counts_of_kills_and_fails_on_violations(
     out = capsys.readouterr().out
     assert code == 1
     assert "killed at 5 of the 50 syncs" in out
-    assert "400 acknowledged writes were looked for in 15 restarts: 1 violations" in out
+    assert "400 acknowledged writes were checked in 15 restarts: 1 violations" in out
     assert "sync 7: gone" in out

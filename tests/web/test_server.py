@@ -61,7 +61,7 @@ async def test_without_a_quorum_a_node_lives_and_is_not_ready(tmp_path: Path, po
         assert (await visitor.get("/livez"))[0] == 200
         status, text = await visitor.get("/readyz")
         assert status == 503
-        assert "[-]leader failed: none is known here" in text
+        assert "[-]leader failed: no leader is known" in text
         assert "[-]linearizable_read failed: " in text
 
 
@@ -94,7 +94,7 @@ async def test_a_member_that_is_away_has_its_row(tmp_path: Path, ports: PortLeas
     async with running(config_in(tmp_path, ports, members=3), is_ready=False) as visitor:
         rows = json.loads((await visitor.get("/status"))[1])["nodes"]
     assert [(row["node"], row["healthy"]) for row in rows] == [(1, True), (2, False), (3, False)]
-    assert "not been heard" in rows[1]["error"]
+    assert "no contact" in rows[1]["error"]
 
 
 async def test_a_foreign_name_and_a_foreign_page_are_refused(tmp_path: Path, ports: PortLease) -> None:

@@ -77,7 +77,7 @@ async def test_only_who_has_logged_in_changes_keys_and_only_what_was_seen(
         {"restore": 1},
     ):
         assert (await post("/page/key", job | wrong))[0] == 400, wrong
-    assert "too long to be saved here" in (await post("/page/key", job | {"value": "x" * BODY_BYTES_MAX}))[1]
+    assert "too long to save here" in (await post("/page/key", job | {"value": "x" * BODY_BYTES_MAX}))[1]
     assert (await root.get("jobs/1")).value == b"open"
 
     lease = (await root.grant(60)).lease

@@ -26,7 +26,7 @@ async def test_it_lives_and_is_not_ready(tmp_path: Path, ports: PortLease, has_t
                 answers[path] = answer.status, await answer.text()
     assert answers["/livez"] == (200, "ok\n")
     assert {path: status for path, (status, _) in answers.items()} == {"/livez": 200, "/readyz": 503, "/metrics": 503}
-    assert "waits until the cluster wants it" in answers["/readyz"][1]
+    assert "is waiting to join the cluster" in answers["/readyz"][1]
 
 
 async def test_a_port_that_nobody_has_asked_for_is_not_opened() -> None:

@@ -1,20 +1,18 @@
-"""Recipes: what programs that work together need, made of the calls of a store.
+"""Coordination recipes, built on the store's public calls.
 
     async with paxoskv.Lock(kv, "jobs") as lock:
         await kv.guarded(lock.guard).put("report", "...")  # refused by the store once the lock is lost
 
-Whoever waits stands in a line, in the order of arrival, under a lease: who dies or is cut off falls out of it by
-itself. Nobody can know at every moment that it still holds what it holds: a program may stand still for longer than
-its lease. So every holder has a `token` that grows from holder to holder, a `guard` that the store itself checks in
-the transaction that needs it (P27), a `lost` event, and `is_lost`.
+Waiters form a line in order of arrival. Each has a lease, so one that dies or is disconnected drops out. A holder can
+never be certain that it still holds a lock, because it may pause for longer than its lease. Every holder therefore has
+an increasing `token`, a `guard` that the store checks within a transaction (P27), a `lost` event and `is_lost`.
 
-A name is a key prefix of the user's choice; what a recipe keeps lies under `NAME/.KIND/`, relative to the view that
-it was given. What it never does: keep a task, a lease or a watch beyond its block.
+A recipe's name is a key prefix. Its keys are under `NAME/.KIND/`, relative to the view that it was given. No recipe
+keeps a task, lease or watch after its block ends.
 
-Where to start reading: `line` (waiting under a lease), `holders` (whose place is whose, where many share an object) and
-`locks` (what can be held); then whatever is needed:
-`election` and `terms` (leading for ever), `barrier`, `counter`, `cache`, `registration` (who is there), `partitioner`
-(who does what), `periodic_job` and `rate_limiter`, with `periods`, and `queue` with `stock` (what is free in it).
+Where to start reading: `line` (waiting under a lease), `holders` (sharing an object), `locks`. The other recipes are
+`election` with `terms`, `barrier`, `counter`, `cache`, `registration`, `partitioner`, `periodic_job` and `rate_limiter`
+with `periods`, and `queue` with `stock`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A barrier: nobody goes on before all are there."""
+"""A barrier, at which every party waits until all have arrived."""
 
 from __future__ import annotations
 
@@ -50,10 +50,11 @@ class Barrier:
         async with Barrier(kv, "phase-1", parties=3):
             ...
 
-    It may be used again and again: who comes too late for a round is in the next one. A party that dies, or loses its
-    lease, has left. Leaving the block raises LeaseLost if that happened to us, unless another error does already.
-    An object may be shared: each thread of the blocking client, and each task, is a party of its own.
-    timeout_s: how long the block waits for others at its beginning, and at its end.
+    A barrier is reusable. A party that is too late for one round joins the next. A party that dies or loses its lease
+    counts as having left. If that happens to this party, leaving the block raises LeaseLost, unless the block raised
+    another error. Threads and tasks may share the object, and each is a separate party.
+
+    timeout_s: how long the block waits for the others, on entry and on exit.
     """
 
     def __init__(
@@ -85,12 +86,14 @@ class Barrier:
             await self._holders.remove(place).leave(GIVE_UP_S)
 
     async def enter(self, timeout_s: float | None = None) -> None:
-        """Wait until all parties are there. Raises: TimeoutError if they are not in time, and then no round has begun
-        with us; NoAnswer, one of them, if that cannot be found out; LeaseLost if we were cut off, and the others went
-        on meanwhile."""
+        """Wait until all parties have arrived.
+
+        Raises: TimeoutError if they do not arrive in time, in which case no round includes this party; its subclass
+        NoAnswer if no node answered; LeaseLost if the others continued while this party was disconnected.
+        """
         limit_s, me = to_limit_s(timeout_s), acting_holder()
         if self._holders.waits_for_itself(me):
-            raise RuntimeError(f"{self._what} is entered already: a second party needs an object of its own")
+            raise RuntimeError(f"{self._what} is already entered: create another object for a second party")
         until_s = until(limit_s)
         place = Place(self._kv, self._directory, self._ttl_s, self._what, me)
         self._holders.add(place)
@@ -103,7 +106,7 @@ class Barrier:
             if not place.has_turn:
                 await self._holders.remove(place).leave(GIVE_UP_S)
         if not place.has_turn:
-            raise TimeoutError(f"{self._what}: {self._parties} parties were not there after {limit_s:g} s")
+            raise TimeoutError(f"{self._what}: fewer than {self._parties} parties arrived within {limit_s:g} s")
 
     async def leave(self, timeout_s: float | None = None) -> None:
         """Wait until all parties of our round have left. Raises: TimeoutError, LeaseLost; we have left then."""
@@ -117,11 +120,10 @@ class Barrier:
         async with asking(self._what, until_s):
             is_over = await through_outages(self._kv, lambda: self._is_over(place.key, until_s), until_s)
         if not is_over:
-            raise TimeoutError(f"{self._what}: others are still in after {patience_s:g} s")
+            raise TimeoutError(f"{self._what}: other parties have not left after {patience_s:g} s")
         if not was_there:
             raise LeaseLost(
-                f"{self._what} was lost before it was left: the {self._ttl_s:g} s of its lease ran out, "
-                "or somebody revoked it"
+                f"{self._what} was lost before it was left: its {self._ttl_s:g} s lease expired or was revoked"
             )
 
     async def _is_in(self, place: Place, seen: _Seen, until_s: float | None) -> bool:
@@ -129,7 +131,8 @@ class Barrier:
         if seen.key not in (b"", place.key) and await self._has_begun_without(seen):
             place.has_left = True
             raise LeaseLost(
-                f"{self._what} was lost: we were cut off for longer than {self._ttl_s:g} s, and others went on"
+                f"{self._what} was lost: this party was disconnected for more than {self._ttl_s:g} s, and the others"
+                " continued"
             )
         while True:
             line, now = await self._look()

@@ -43,17 +43,17 @@ class EntriesByKey(Mapping[bytes, Entry]):
 
 
 class Cache(EntriesByKey):
-    """What all keys with a prefix hold, in memory, a moment behind the cluster.
+    """An in-memory copy of all keys with a prefix, slightly behind the cluster.
 
         async with Cache(kv, "cfg/") as cache:
             print(cache[b"cfg/colour"].value)
 
-    It shows the cluster as it was at `revision`, never something in between, and never goes back. Reads cost nothing;
-    where they have to see what others have finished writing, `await cache.refreshed()` before. A loop goes over what
-    was there when it began. For a copy use `dict(cache.items())`, since `dict(cache)` asks again for every key.
+    The cache always shows a consistent state, that of `revision`, and never goes backward. Reads are local. To see all
+    completed writes, call `await cache.refreshed()` first. Iteration uses a snapshot. Copy the cache with
+    `dict(cache.items())`, because `dict(cache)` looks up each key separately.
 
-    Entering it raises Unavailable during an outage. begin_empty: True to begin without any key instead, at revision 0,
-    and to show what is there as soon as the outage is over.
+    Entering raises Unavailable during an outage. With begin_empty=True, the cache instead starts empty at revision 0,
+    and loads the keys when the outage ends.
     """
 
     def __init__(self, kv: Store, prefix: Text = b"", *, begin_empty: bool = False) -> None:
@@ -72,7 +72,7 @@ class Cache(EntriesByKey):
 
     async def __aenter__(self) -> Self:
         if self._task is not None:
-            raise RuntimeError("a cache is entered once: make another one")
+            raise RuntimeError("a cache can only be entered once: create a new one")
         try:
             await self._load()
         except _TEMPORARY:
@@ -115,16 +115,16 @@ class Cache(EntriesByKey):
         return self._copy().values()
 
     async def refreshed(self) -> Self:
-        """Wait until every write is shown that was finished before this call. Raises: Unavailable."""
+        """Wait until the cache includes every write that completed before this call. Raises: Unavailable."""
         await self._reach((await self._kv.sync()).revision)
         return self
 
     def changes(self) -> AsyncGenerator[Event, None]:
-        """Return, for `async for`, all that changes after this call, each change when it is shown.
+        """Return an iterator over all changes after this call. Each is yielded once the cache includes it.
 
-        So nothing is missed by who calls this, looks at what the cache shows, and then begins to listen. `previous` of
-        an event is what the key held before: the address of a service that is gone, for instance.
-        Raises: Compacted, while it is read, if that is too slow.
+        To miss nothing, call this first, then read the cache, then iterate. An event's `previous` is the old entry,
+        such as the address of a service that has left.
+        Raises: Compacted during iteration, if the reader is too slow.
         """
         self._shown()
         return self._changes(None if self._first_revision is None else self._revision + 1)

@@ -20,13 +20,13 @@ from paxoskv.errors import Compacted, LeaseLost
 
 
 class Election(Holding):
-    """Elects one of many.
+    """Elects a leader among the candidates that use the same name.
 
         async with Election(kv, "scheduler", value="host7:80") as leadership:
             ...  # we lead here
 
-    value: what the others see of us while we lead. Entering campaigns and waits, leaving resigns. timeout_s: how long
-    entering waits, as in `campaign`. Whether we lead is what `is_held` says.
+    Entering campaigns and waits for leadership. Leaving resigns. `is_held` tells whether this candidate leads.
+    value: identifies the leader to observers. timeout_s: how long entering waits, as in `campaign`.
     """
 
     def __init__(
@@ -36,30 +36,30 @@ class Election(Holding):
 
     @noting_caller
     def campaign(self, timeout_s: float | None = None, *, blocking: bool = True) -> Coroutine[Any, Any, bool]:
-        """Wait until we lead. Raises: TimeoutError, as `acquire`, which is the same."""
+        """Wait for leadership. This is an alias of `acquire`. Raises: TimeoutError."""
         return self.acquire(timeout_s, blocking=blocking)
 
     async def resign(self) -> None:
-        """Let the next one lead. Raises: LeaseLost, as `release`, which is the same."""
+        """Give up leadership. This is an alias of `release`. Raises: LeaseLost."""
         await self.release()
 
     async def proclaim(self, value: Text) -> None:
-        """Change what the others see of us. Raises: LeaseLost if we do not lead, or do so no more."""
+        """Change the leader's published value. Raises: LeaseLost if this candidate is not the leader."""
         place = self._held()
         content = to_bytes("value", value)
         change = ops.put(place.key, content, lease=place.lease)
         if not (await self._kv.txn(compare=[place.guard], then=[change])).succeeded:
-            raise LeaseLost("nothing was proclaimed: another one may lead by now")
+            raise LeaseLost("nothing was proclaimed: leadership was lost")
         self._value = content
 
     async def lead(self, work: Work) -> None:
-        """Call `work` whenever we lead, for ever: after an outage, a lost lead or an error of the work we stand again.
+        """Call `work` whenever this candidate leads. Campaign again after an outage, lost leadership or an error.
 
             await Election(kv, "scheduler").lead(schedule)
 
-        work: an `async def` function, cancelled when the lead is lost. If it fails, the log says so, and others get
-        their turn before it is called here again. This ends when `work` returns, or the client is closed.
-        Raises: what would be raised again and again, such as PermissionDenied.
+        work: an `async def` function, cancelled when leadership is lost. Its errors are logged, and other candidates
+        then get their turn first. This returns when `work` returns or the client closes.
+        Raises: errors that a retry cannot fix, such as PermissionDenied.
         """
         check_work(work)
         terms = self._terms()
@@ -80,8 +80,7 @@ class Election(Holding):
     async def observe(self) -> AsyncGenerator[Entry | None, None]:
         """Yield the leader's entry, now and whenever it or its value changes; None while there is none.
 
-        Nothing that comes later is ever followed by what came before; a leader who led only for a moment may be
-        left out.
+        Leaders are yielded in order. One that led only briefly may be skipped.
         """
         seen: Entry | None = None
         is_first = True

@@ -1,4 +1,4 @@
-"""One object in many hands: which place belongs to whom."""
+"""Tracks which task or thread owns which acquisition of a shared recipe object."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ class Holders:
         return place
 
     def ours(self, places: Iterable[Place], *, or_any: bool = False) -> Place | None:
-        """Return which of these places is ours; None if none is.
+        """Return the caller's place among these, or None.
 
-        It is the one of the holder that acts here, or of those that it works for. If they have none, a mere helper has
-        acquired it: a thread of a pool, or a task that has ended. Where there are several, nobody can tell whose is
-        whose. The oldest is the safe one: its guard fails if it was lost, and nobody else gets that of the next holder.
-        But who held something and gave it back has nothing, whatever others got since: or_any ignores that.
+        That is the place of the current holder, or of a holder that it works for. If there is none, a helper acquired
+        it: a pool thread, or a task that has finished. Several such places cannot be told apart. The oldest is the safe
+        choice, because its guard fails if it was lost, and the next holder's guard is never handed out. A caller that
+        has released its place gets none of the later ones, unless `or_any` is true.
         """
         in_order = sorted(places, key=lambda place: not place.has_turn)
         for holder in present_holders():
@@ -53,10 +53,10 @@ class Holders:
         return in_order[0] if in_order else None
 
     def waits_for_itself(self, me: Holder) -> Place | None:
-        """Return what the caller, who is about to wait, has to give back before he can get his turn.
+        """Return a place that the caller already has, if waiting for another one would deadlock.
 
-        A thread may belong to a pool, and have acquired it for somebody who gives it back by another one. Only the main
-        thread, and one that is in a block, surely wait for themselves.
+        A pool thread may have acquired its place for code that releases it from another thread. Only the main thread,
+        and a thread inside a `with` block, are certain to deadlock.
         """
         who = caller()
         if not me.is_caller(who):

@@ -1,4 +1,4 @@
-"""Standing in line under a lease: the common ground of locks, semaphores and elections."""
+"""The waiting line on which locks, semaphores and elections are built. Each waiter has a key under its own lease."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ def to_store(given: Store) -> Store:
     """Return the client that a recipe is to use. Raises: TypeError, for a blocking one as well."""
     if not isinstance(given, Store):
         raise TypeError(
-            f"a recipe needs a client of `paxoskv.connect`, or a view of it, not {type(given)}: "
-            "for a blocking client there is a recipe of the same name in `paxoskv.sync`"
+            f"a recipe needs a client from `paxoskv.connect`, or a view of one, not {type(given)}. For a blocking"
+            " client, use the recipe of the same name in `paxoskv.sync`"
         )
     return given
 
@@ -47,7 +47,9 @@ def directory(name: Text, kind: str) -> bytes:
     """
     prefix = to_key(name)
     if b"/." in prefix or prefix.startswith(b"."):
-        raise BadRequest(f"the name {shown(name)} has a part that begins with a dot: recipes keep their keys there")
+        raise BadRequest(
+            f"the name {shown(name)} has a part that begins with a dot, which is reserved for the keys of recipes"
+        )
     return prefix + f"/.{kind}/".encode()
 
 
@@ -60,24 +62,26 @@ def described(directory: bytes) -> str:
 T = TypeVar("T")
 
 Rule = Callable[[Sequence[Entry], bytes], Sequence[Entry]]
-"""Those who came before somebody, in their order, and his key -> those of whom one has to leave before it can be his
-turn; none: it is. Nobody's turn comes before that of those who came earlier."""
+"""Maps the earlier waiters and a waiter's own key to its blockers. One of them must leave before it can proceed.
+
+No blockers means that it is this waiter's turn. No waiter gets its turn before an earlier one.
+"""
 
 TEMPORARY = (Unavailable, Overloaded, OutcomeUnknown, LeaseLost, LeaseNotFound, TooManyLeases)
-"""What an outage, or a store without room, does to somebody who can wait for its end."""
+"""Errors from an outage or a full store, which a waiter retries."""
 
 RETRY_S = 0.2
 
 ANSWER_S = 3.0
-"""For so long beyond its limit somebody waits who has not been told yet whose turn it is: a failover is shorter."""
+"""Extra time beyond the timeout to wait for a node's answer. It is longer than a failover."""
 
 
 class Place:
-    """A place in a line: a key under a lease of its own, created by whoever stands there; its creation is its number.
+    """A place in a waiting line: a key under its own lease. The key's creation revision gives its position.
 
-    kv: the view. directory: the prefix of the line. suffix: of the key, after the lease's number. what: is stood in
-    line for. holder: who stands there. has_turn: it does not wait any more. is_in_block: and will
-    leave with a block. has_left: it wants the place no more.
+    directory: the line's key prefix. suffix: follows the lease number in the key. what: the recipe's name in messages.
+    holder: the owning task or thread. has_turn: the wait is over. is_in_block: a `with` block will release it.
+    has_left: it was given up.
     """
 
     def __init__(
@@ -116,7 +120,7 @@ class Place:
         try:
             self.created = (await self._kv.put(self.key, self._value, lease=self.lease)).revision
         except LeaseNotFound:
-            raise LeaseLost(f"{self._what}: lease {self.lease.id} ran out before it was used") from None
+            raise LeaseLost(f"{self._what}: lease {self.lease.id} expired before it was used") from None
         self._is_in_line = True
 
     async def leave(self, timeout_s: float | None = None) -> bool:
@@ -150,7 +154,7 @@ class Place:
             if entry.key == self.key:
                 return at
         self._is_in_line = False
-        raise LeaseLost(f"{self._what}: lease {self.lease.id} ran out while its owner stood in line")
+        raise LeaseLost(f"{self._what}: lease {self.lease.id} expired while waiting")
 
     def _new_lease(self, existing: Lease | None = None) -> Lease:
         lease = self._kv.lease(self._ttl_s, existing=existing)
@@ -158,8 +162,7 @@ class Place:
         return lease
 
     async def _return(self) -> None:
-        """Stand in line again if we do not: at the old place if the store still has it, as after an outage of its own,
-        when no time has passed for it."""
+        """Rejoin the line if necessary. The old place may still exist, because leases do not age during an outage."""
         if self._is_in_line and self.lease.is_lost:
             lease = self._new_lease(self.lease)
             try:
@@ -241,10 +244,10 @@ def until(timeout_s: float | None) -> float | None:
 
 @asynccontextmanager
 async def asking(what: str, until_s: float | None) -> AsyncIterator[None]:
-    """Ask the store in the block how it stands, and go on for `ANSWER_S` beyond the limit while it does not say so.
+    """Run a block that queries the store, allowing it `ANSWER_S` beyond the deadline.
 
-    Raises: NoAnswer, a TimeoutError, for whatever goes wrong beyond the limit; Unavailable instead of OutcomeUnknown,
-    since what was begun is to be given up, and so we surely do not have it.
+    Raises: NoAnswer for a failure after the deadline; Unavailable instead of OutcomeUnknown, because the caller
+    abandons the attempt and so certainly holds nothing.
     """
     loop = asyncio.get_running_loop()
     try:
@@ -253,14 +256,14 @@ async def asking(what: str, until_s: float | None) -> AsyncIterator[None]:
     except TimeoutError:
         if not limit.expired():
             raise
-        raise NoAnswer(f"{what}: no node said in time how it stands: is a majority of them up?") from None
+        raise NoAnswer(f"{what}: no node answered in time. Check that a majority is running") from None
     except (Unavailable, Overloaded, OutcomeUnknown) as error:
         if until_s is not None and loop.time() >= until_s:
-            raise NoAnswer(f"{what}: no node said in time how it stands: {error}") from error
+            raise NoAnswer(f"{what}: no node answered in time: {error}") from error
         if isinstance(error, OutcomeUnknown) and isinstance(error.__cause__, PaxoskvError):
             raise error.__cause__ from None  # no node will serve us any more
         if isinstance(error, OutcomeUnknown):
-            raise Unavailable(f"{what} was not got: {error}") from error
+            raise Unavailable(f"{what} was not acquired: {error}") from error
         raise
 
 

@@ -1,4 +1,4 @@
-"""Locks, readers-writer locks and semaphores, and what all that can be held has in common, elections too."""
+"""Locks, readers-writer locks and semaphores, and the base class that they share with elections."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from paxoskv.errors import BadRequest, LeaseLost, NotHeld
 
 
 class Contender(NamedTuple):
-    """Somebody who holds a lock or the like, or stands in line for it.
+    """A holder of, or waiter for, a lock, semaphore or election.
 
-    value: what was given to the recipe to be shown to others. token: grows in the order of arrival. key: exists as long
-    as it holds or waits. is_holder: whether it does not wait.
+    value: its published value. token: increases in order of arrival. key: exists while it holds or waits. is_holder:
+    False while it waits.
     """
 
     value: bytes
@@ -33,14 +33,13 @@ class Contender(NamedTuple):
 
 
 class Holding:
-    """Something that is acquired by standing in line, and released.
+    """The base class of recipes that are acquired in order of arrival, and released.
 
-    An object may be shared: each thread of the blocking client, and each task, holds and waits for itself, one thing at
-    a time. What a task or a thread holds is also that of the subtasks and threads (`asyncio.to_thread`) that it begins
-    then. Whoever has acquired it may enter a block with it, at whose end it is released; leaving the block raises
-    LeaseLost if it was lost meanwhile, unless another error does that already.
+    Threads and tasks may share the object. Each acquires it separately, at most once at a time. Subtasks and
+    `asyncio.to_thread` calls inherit the acquisition of the code that starts them. After `acquire`, a block can be used
+    to release it. Leaving the block raises LeaseLost if it was lost, unless the block raised another error.
 
-    Whoever waits through an outage longer than the lease stands in line again.
+    A waiter rejoins the line after an outage that is longer than its lease.
     """
 
     def __init__(
@@ -67,17 +66,17 @@ class Holding:
 
     @noting_caller
     def acquire(self, timeout_s: float | None = None, *, blocking: bool = True) -> Coroutine[Any, Any, bool]:
-        """Wait until it is ours, for as long as it takes, or for `timeout_s`; return True.
+        """Wait until it is acquired, and return True.
 
-        timeout_s: for waiting for others. Whether it is free is found out in any case, also with 0.
-        blocking: False to return False at once if it is not free, instead of waiting.
-        Raises: TimeoutError if others are there until the end; NoAnswer, one of them, if it cannot be found out. Ctrl-C
-        or a cancelled task gives the place in the line back.
+        timeout_s: limits the wait for other holders. A free lock is acquired even with 0.
+        blocking: if False, return False instead of waiting.
+        Raises: TimeoutError if others still hold it; its subclass NoAnswer if no node answered. Ctrl-C or cancellation
+        gives up the place in the line.
         """
         return self._acquire(acting_holder(), timeout_s, blocking)
 
     async def release(self) -> None:
-        """Give it to whoever is next. Raises: LeaseLost if it was lost before."""
+        """Release it to the next waiter. Raises: LeaseLost if it was already lost."""
         place = self._holders.ours(self._holders.places, or_any=True)
         if place is None:
             raise self._not_held()
@@ -115,7 +114,7 @@ class Holding:
             await self._holders.remove(place).leave(GIVE_UP_S)
 
     async def contenders(self) -> list[Contender]:
-        """Return who holds it and who waits for it, in the order of arrival: those who hold it come first."""
+        """Return the holders and then the waiters, in order of arrival."""
         line = (await line_now(self._kv, self._directory, keys_only=False)).entries
         holders = 0
         while holders < len(line) and not self._blockers(line[:holders], line[holders].key):
@@ -124,17 +123,17 @@ class Holding:
 
     @property
     def token(self) -> int:
-        """The fencing token: it grows from holder to holder, so others can tell who is late (P27)."""
+        """The fencing token. It increases with each holder, so other systems can reject a stale one (P27)."""
         return self._held().created
 
     @property
     def key(self) -> bytes:
-        """The key that stands for it: as long as it exists, created at revision `token`, this is not lost."""
+        """The holder's key. It exists, with the creation revision `token`, for as long as this is held."""
         return self._held().key
 
     @property
     def guard(self) -> Compare:
-        """A compare for transactions, and for `guarded`: it holds as long as this is not lost, as the store sees it."""
+        """A comparison for transactions and `guarded`. It is true while the store considers this held."""
         return self._held().guard
 
     @property
@@ -144,13 +143,13 @@ class Holding:
 
     @property
     def is_held(self) -> bool:
-        """Whether it is ours: not while others are before us, and not once it is lost, or may be."""
+        """Whether it is held. This is False while waiting, and once it may have been lost."""
         place = self._held_now()
         return place is not None and not place.lease.is_lost
 
     @property
     def is_lost(self) -> bool:
-        """Whether it is lost, or may be, or not got yet; right also just after this program stood still."""
+        """Whether it may have been lost, or is still being waited for. This is accurate even right after a pause."""
         place = self._held_now()
         if place is None and not self._holders.places:
             raise self._not_held()
@@ -158,16 +157,13 @@ class Holding:
 
     @property
     def left_s(self) -> float:
-        """For how long it is surely ours, also if no node can be reached any more; 0 once it is lost."""
+        """Seconds for which it is guaranteed to stay held, even if no node is reachable. 0 once it is lost."""
         return self._held().lease.left_s
 
     def check(self) -> None:
-        """Raises: LeaseLost if it is lost, or may be; NotHeld, one of them, if it was not got yet."""
+        """Raises: LeaseLost if it may have been lost; its subclass NotHeld if it has not been acquired."""
         if self._held().lease.is_lost:
-            raise LeaseLost(
-                f"{self._what} was lost: the {self._ttl_s:g} s of its lease ran out without a renewal, "
-                "or somebody revoked it"
-            )
+            raise LeaseLost(f"{self._what} was lost: its {self._ttl_s:g} s lease expired or was revoked")
 
     async def _acquire(self, me: Holder, timeout_s: float | bool | None, blocking: bool) -> bool:
         if isinstance(timeout_s, bool):  # `threading` and others have `blocking` in this place
@@ -175,7 +171,7 @@ class Holding:
             timeout_s = None
         limit_s = to_limit_s(timeout_s, blocking)
         if self._holders.waits_for_itself(me):
-            raise RuntimeError(f"{self._what} is held or waited for already: a second time needs an object of its own")
+            raise RuntimeError(f"{self._what} is already held or awaited by this caller, and is not reentrant")
         until_s = until(limit_s)
         place = Place(self._kv, self._directory, self._ttl_s, self._what, me, self._value, self._suffix)
         self._holders.add(place)
@@ -184,7 +180,7 @@ class Holding:
                 await place.enter()
                 blockers = await place.wait_for_turn(self._blockers, until_s)
             if place.has_left:
-                raise LeaseLost(f"{self._what} was given up while we stood in line for it")
+                raise LeaseLost(f"{self._what} was released while it was being waited for")
             place.has_turn = not blockers
         finally:
             if not place.has_turn:
@@ -221,26 +217,26 @@ class Holding:
     def _not_held(self) -> NotHeld:
         kind = self._what.split()[1]
         if self._holders.places:
-            return NotHeld(f"the {kind} is not held yet: others are before us in the line for {self._what}")
+            return NotHeld(f"the {kind} is not held yet: still waiting for {self._what}")
         return NotHeld(f"the {kind} is not held: acquire {self._what} first")
 
     async def _released(self, place: Place) -> None:
         if not await self._holders.remove(place).leave():
             raise LeaseLost(
-                f"{self._what} was lost before it was released: the {self._ttl_s:g} s of its lease ran out, "
-                "or somebody revoked it"
+                f"{self._what} was lost before it was released: its {self._ttl_s:g} s lease expired or was revoked"
             )
 
 
 class Lock(Holding):
-    """Mutual exclusion, as far as there is such a thing between machines: see `token` and `guard`.
+    """A distributed lock. Use `token` or `guard` to protect writes against a holder that pauses.
 
         async with Lock(kv, "jobs") as lock:
             await kv.txn(compare=[lock.guard], then=[...])
 
-    To run something unless somebody else does: `if await lock.acquire(blocking=False):`, and in it `async with lock:`.
-    ttl_s: after how long without a sign of life the lock is taken from its holder. value: shown to others by `holder`
-    and `contenders`. timeout_s: how long the block waits for others, as in `acquire`.
+    To skip the work if the lock is taken, use `async with lock:` inside `if await lock.acquire(blocking=False):`.
+
+    ttl_s: the lock expires after this long without a keepalive. value: shown by `holder` and `contenders`. timeout_s:
+    how long the block waits, as in `acquire`.
     """
 
     def __init__(
@@ -259,7 +255,7 @@ _WRITER = b".w"
 
 
 class _Half(Holding):
-    """A reader waits for the last writer who came before, a writer for whoever did."""
+    """One side of an RWLock. A reader waits for the last earlier writer, and a writer for its predecessor."""
 
     @staticmethod
     def _blockers(before: Sequence[Entry], key: bytes) -> Sequence[Entry]:
@@ -292,11 +288,10 @@ class RWLock:
 
 
 class Semaphore(Holding):
-    """As a lock, with up to `limit` holders.
+    """A lock that allows up to `limit` holders.
 
-    All who use the same name should agree on the limit. Where they do not, as while a new one is being rolled out,
-    nobody is in together with more than any of them allows: the smallest limit counts, as long as somebody has it who
-    holds the semaphore or waits for it.
+    All users of a name should have the same limit. If they differ, for example during a rollout, the smallest limit
+    among the current holders and waiters applies.
     """
 
     def __init__(
@@ -310,14 +305,14 @@ class Semaphore(Holding):
         timeout_s: float | None = None,
     ) -> None:
         if to_int("limit", limit) < 1:
-            raise BadRequest(f"the limit is {limit}: a semaphore has at least 1 holder")
+            raise BadRequest(f"the limit is {limit}: a semaphore must allow at least 1 holder")
         super().__init__(kv, directory(name, "semaphore"), ttl_s, timeout_s, value, b".%d" % limit)
 
     @staticmethod
     def _blockers(before: Sequence[Entry], key: bytes) -> Sequence[Entry]:
         """Return so many who came before us, the strictest one among them, that there is no room until one leaves."""
         limits = [_limit(entry.key) for entry in before]
-        # Where nobody says a limit, one is in for sure.
+        # If no key states a limit, one holder is always safe.
         least = min((limit for limit in (_limit(key), *limits) if limit), default=1)
         if len(before) < least:
             return ()
@@ -327,7 +322,7 @@ class Semaphore(Holding):
 
 
 def _limit(key: bytes) -> int | None:
-    """Return the limit that somebody in line goes by; None if his version of the client does not say so."""
+    """Return the limit in a waiter's key, or None if an older client wrote the key."""
     _, _, limit = key.rpartition(b".")
     return int(limit) or None if limit.isdigit() else None
 

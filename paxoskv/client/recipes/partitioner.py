@@ -1,4 +1,4 @@
-"""Work that is divided among the living."""
+"""Divides work among live workers."""
 
 from __future__ import annotations
 
@@ -37,16 +37,15 @@ class _Division(NamedTuple):
 
 
 class Partitioner(Generic[NameT]):
-    """Divides parts of some work evenly among all who have entered, so that nobody else is at what is ours.
+    """Divides parts of a job evenly among all members. Each part has at most one owner.
 
         async with Partitioner(kv, "feeds", ["news", "blogs", "papers"]) as feeds:
             while True:
                 for feed in await feeds.share():
                     ...
 
-    When somebody comes, leaves or dies, shares change by as few parts as possible; two never differ by more than one
-    part. A part moves only when its owner has asked for its `share` again, or has been gone for `ttl_s`. Everybody
-    should name the same parts.
+    When a member joins, leaves or dies, as few parts as possible move. Shares differ by at most one part. A part moves
+    only when its owner calls `share` again, or has been gone for `ttl_s`. All members should list the same parts.
     """
 
     def __init__(self, kv: Store, name: str | bytes, parts: Iterable[NameT], *, ttl_s: float = 10.0) -> None:
@@ -68,7 +67,7 @@ class Partitioner(Generic[NameT]):
 
     async def __aenter__(self) -> Self:
         if self._place is not None:
-            raise RuntimeError(f"{self._what} is entered already: another member needs an object of its own")
+            raise RuntimeError(f"{self._what} is already entered: create another object for a second member")
         self._place = place = Place(self._kv, self._members, self._ttl_s, self._what, acting_holder())
         try:
             await place.enter()
@@ -85,18 +84,18 @@ class Partitioner(Generic[NameT]):
         await place.leave(None if error is None else GIVE_UP_S)
 
     async def share(self) -> list[NameT]:
-        """Return the parts that are ours now. Whoever asks has ended its work on what it was given before.
+        """Return this member's current parts. Call it only after finishing work on the previous share.
 
-        It may be none while others are still at work on what is to be ours: see `changed`. An outage is waited for.
+        The share may be empty while others still hold its parts: see `changed`. This call waits through outages.
         """
         place = self._entered()
         self._ours = await place.persist(lambda: self._settled(place), None)
         return [self._names[part] for part in self._ours]
 
     async def changed(self, timeout_s: float | None = None) -> bool:
-        """Wait until `share` would return something else, for as long as it takes or for `timeout_s`; return whether.
+        """Wait until `share` would return different parts. Return False if `timeout_s` passes first.
 
-        It would after a lost lease as well: others may be at work on our parts then.
+        A lost lease also counts as a change, because others may then be working on this member's parts.
         """
         place, until_s = self._entered(), until(to_limit_s(timeout_s))
         while not place.lease.is_lost:

@@ -1,4 +1,4 @@
-"""Work that somebody has to do once in a period, whoever it is."""
+"""A job that runs once per period on any one host."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from paxoskv.errors import LeaseLost
 
 
 class PeriodicJob(Holding):
-    """Does something once in a period in the whole fleet, although every host tries to.
+    """Runs a job once per period, however many hosts try to.
 
         await PeriodicJob(kv, "nightly", 24 * 3600).run(report)
 
-    period_s: periods are the same on all hosts: a day begins at midnight UTC, an hour with the hour. Clocks of hosts
-    should differ by less than one. ttl_s, value, timeout_s: as of a `Lock`, which is held during the work.
+    period_s: periods follow the UTC clock, so a day starts at midnight. Host clocks should differ by less than one
+    period. ttl_s, value, timeout_s: as for a `Lock`, which is held while the job runs.
     """
 
     def __init__(
@@ -36,12 +36,11 @@ class PeriodicJob(Holding):
         self._done = self._directory[:-1] + f".done/{float(period_s)}".encode()
 
     async def run(self, work: Work) -> bool:
-        """Do the work, unless it was done in this period; return whether we did it.
+        """Run `work` unless it has run in this period. Return whether this call ran it.
 
-        While somebody else is at it, this waits, and takes over if he fails or dies. work: an `async def` function,
-        cancelled when the job is lost. What it raises is raised here, and the job is still to be done.
-        Raises: LeaseLost if we stood still or were cut off for too long: somebody else may do the work again.
-        TimeoutError, as `acquire`.
+        If another host is running it, wait, and take over if that host fails. work: an `async def` function, cancelled
+        if the lock is lost. Its errors propagate, and the job then still counts as not done.
+        Raises: LeaseLost after a long pause or disconnection, when another host may repeat the work; TimeoutError.
         """
         check_work(work)
         period, was_done = self.period, False

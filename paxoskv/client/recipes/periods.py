@@ -23,7 +23,7 @@ LONGEST_S = 180 * 24 * 3600.0
 def to_period_s(period_s: float) -> float:
     """Return the length of a period. Raises: TypeError, BadRequest."""
     if not 0 < to_seconds("period", period_s) <= LONGEST_S:
-        raise BadRequest(f"the period is {period_s} s: it must be more than 0, and {LONGEST_S:.0f} at most, 180 days")
+        raise BadRequest(f"the period is {period_s} s: it must be more than 0 and at most {LONGEST_S:.0f} (180 days)")
     return period_s
 
 

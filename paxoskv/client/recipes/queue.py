@@ -1,11 +1,10 @@
-"""A queue: what is put in comes out once, the oldest first.
+"""A first-in, first-out queue that delivers each item once.
 
-Under `NAME/.queue/`, `items/N` holds the value of number N, and `claims/N`, under the lease of whoever is at it, says
-that it is taken: it is free again when that lease ends, and gone when both keys are deleted in one step.
+Under `NAME/.queue/`, `items/N` holds item N. `claims/N` marks it as taken, under the consumer's lease. The item becomes
+free again when that lease ends, and is finished when both keys are deleted in one transaction.
 
-`get` lets the store take out the first item that is free, whichever that is by then. To claim one it has to be named,
-so many may go for the same: one gets it, the others are counted, and go for the next ones in that order. Which are
-free: see `stock`.
+`get` lets the store remove whichever item is first and free. A claim must name its item, so consumers can collide. One
+wins. The losers are counted, and each tries the item at its own rank next. `stock` finds the free items.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ from paxoskv.net.protocol import prefix_end
 log = logging.getLogger(__name__)
 
 
-_NOT_BACK = "a value was taken out, and could not be put back"
+_NOT_BACK = "a value was removed from the queue and could not be put back"
 
 
 class Item(NamedTuple):
@@ -59,11 +58,11 @@ class Taken(NamedTuple):
 
 
 class Queue:
-    """A line of values. Of two that were put in one after the other, the first comes out first.
+    """A first-in, first-out queue of values.
 
         await queue.put("job")
-        value = await queue.get()              it is taken out, once, whatever becomes of us then
-        async with queue.claim() as item:      it is taken out when the block ends well, and else given back
+        value = await queue.get()              removed immediately
+        async with queue.claim() as item:      removed if the block succeeds, otherwise returned
 
     ttl_s: after how long a claimed item is given back when its claimant is cut off, stands still, or dies.
     """
@@ -91,12 +90,11 @@ class Queue:
         return (await self._kv.count(self._stock.items)).key_count
 
     async def get(self, timeout_s: float | None = None) -> bytes:
-        """Take the oldest value out that nobody has claimed, and return it; wait for one if there is none.
+        """Remove and return the oldest unclaimed value, waiting for one if necessary.
 
-        timeout_s: for waiting; what is there is taken out in any case, also with 0. A value that was taken out while
-        this was cancelled is put back.
-        Raises: TimeoutError, and nothing was taken out. OutcomeUnknown: a value may have been taken out, and is lost
-        then; see `claim`.
+        timeout_s: limits the wait. An available value is returned even with 0. If the call is cancelled, a removed
+        value is put back.
+        Raises: TimeoutError, with nothing removed; OutcomeUnknown, when a value may have been lost (see `claim`).
         """
         return (await self._pop(timeout_s)).value
 
@@ -124,7 +122,7 @@ class Queue:
                     return item
 
     def _in_vain(self, timeout_s: float | None) -> TimeoutError:
-        return TimeoutError(f"nothing was got out of {self._what} within {timeout_s} s")
+        return TimeoutError(f"{self._what} had no free item within {timeout_s} s")
 
     async def _put_back(self, item: Entry) -> None:
         """Put an item in again, at its old place. Raises: OutcomeUnknown if its value may be lost."""
@@ -140,7 +138,7 @@ class Queue:
         error = (
             restoring.result()
             if done
-            else OutcomeUnknown(f"{_NOT_BACK} yet: the client goes on trying until it is closed")
+            else OutcomeUnknown(f"{_NOT_BACK} yet: the client keeps trying until it is closed")
         )
         if error is not None:
             raise error
@@ -223,7 +221,7 @@ class Queue:
             return done.of(losers)
         value = (await self._kv.get(name)).value
         if value is None:
-            raise LeaseLost("the claim was lost at once: somebody else has worked on the same value")
+            raise LeaseLost("the claim was lost immediately: another consumer has processed the item")
         return Taken(Item(number, value), done.revision)
 
     async def _finish(self, taken: Taken, then: Sequence[ops.Operation[Any]]) -> TxnResult:
@@ -235,7 +233,7 @@ class Queue:
             then=[ops.delete(name), ops.delete(claim), *then],
         )
         if not done.succeeded:
-            raise LeaseLost("the claim was lost before the block ended: somebody else may work on the same value")
+            raise LeaseLost("the claim was lost before the block ended: another consumer may be processing the item")
         return done
 
 
@@ -251,7 +249,7 @@ class Claim:
 
     async def __aenter__(self) -> Item:
         if self._is_entered:
-            raise RuntimeError("a claim is entered once: make another one")
+            raise RuntimeError("a claim can only be entered once: create a new one")
         self._is_entered = True
         until_s = until(self._timeout_s)
         try:
@@ -280,10 +278,10 @@ class Claim:
         return ops.guard(self._queue._kv.whole_key(self._queue._stock.claim(taken.item.number)), taken.created)
 
     async def finish(self, then: Sequence[ops.Operation[Any]] = ()) -> TxnResult:
-        """Take the item out now, and carry out `then` in the same step: both happen, or neither.
+        """Remove the item and run the operations in `then`, in one transaction.
 
-        So what is made of an item is stored exactly once, whoever dies meanwhile. Leaving the block does nothing more.
-        Raises: LeaseLost, and nothing was done, if the claim was lost: somebody else may be at it.
+        The item's result is therefore stored exactly once, despite crashes. Leaving the block does nothing more.
+        Raises: LeaseLost if the claim was lost. Nothing is applied, and another consumer may have the item.
         """
         try:
             done = await self._queue._finish(self._held(), then)

@@ -1,4 +1,4 @@
-"""So many in a period, counted by the store.
+"""A fixed-window rate limiter that counts in the store.
 
 Every hit writes the key `NAME/.rate/PERIOD/KEY`, whose version counts them: a write that is retried counts once. The
 keys of a period are under a lease of each client, which ends by itself when the period is over.
@@ -24,9 +24,9 @@ _LEASE_S_MIN = 10.0
 
 
 class Hit(NamedTuple):
-    """Whether somebody may go on; as a condition it is false if not.
+    """The result of `RateLimiter.hit`. It is true if the request is allowed.
 
-    allowed: whether he may. left: how many more may in this period. retry_after_s: until the next period begins.
+    left: the hits remaining in this period. retry_after_s: the time until the next period.
     """
 
     allowed: bool
@@ -72,12 +72,11 @@ _WINDOWS: WeakKeyDictionary[Wire, defaultdict[float, Window]] = WeakKeyDictionar
 
 
 class RateLimiter:
-    """Allows so many hits of a key in each period, in the whole fleet together.
+    """Allows `limit` hits per key and period, across all hosts.
 
         if not await RateLimiter(kv, "logins", limit=5, period_s=60).hit("ana"): ...
 
-    Periods are the same on all hosts: a minute begins with the minute. So around its beginning, twice as many may come
-    within a shorter time.
+    Periods are fixed windows of the clock. Around the start of one, up to twice the limit can pass in a short time.
     """
 
     def __init__(self, kv: Store, name: Text, limit: int, period_s: float) -> None:

@@ -46,7 +46,7 @@ class Registration:
 
     async def __aenter__(self) -> Self:
         if self._task is not None:
-            raise RuntimeError("a registration is entered once: make another one")
+            raise RuntimeError("a registration can only be entered once: create a new one")
         self._listed = asyncio.get_running_loop().create_future()
         lease_owner = LeaseOwner(
             self, f"the registration {self._key.decode(errors='backslashreplace')!r:.80}", BLOCKED.get()

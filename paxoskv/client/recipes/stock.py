@@ -1,9 +1,9 @@
-"""What is in a queue, and which of it is free.
+"""Finds the free items of a queue.
 
-The first look counts keys instead of reading them, so it costs the same however many items are claimed. Whoever finds
-nothing follows the changes from there on. All who wait hear of a new item at the same moment, and if all of them asked
-for it, an item would cost more with every consumer. So who asks in vain lets more time pass before the next one, and
-mostly sees then that it is taken.
+The first lookup counts keys instead of reading them, so its cost does not depend on the number of claims. A consumer
+that finds nothing watches for changes. All waiting consumers see a new item at once, and if all of them tried to take
+it, each item would cost more with every consumer. A consumer that loses therefore backs off before its next attempt,
+and usually sees in that time that the item is taken.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from paxoskv.net.protocol import prefix_end
 
 _PATIENCE_S_MAX = 1.0
 _IMPATIENCE = 0.97
-"""What is left of somebody's patience each time that it was worth while: so a few of all who wait ask for an item."""
+"""The backoff shrinks by this factor whenever it avoids a collision, so that some consumers always try."""
 
 _RANDOM = Random()
 
@@ -100,7 +100,7 @@ class Stock:
 
 
 class Outlook:
-    """For somebody who wants an item, until he has one: names free items one after the other, and waits for them."""
+    """Proposes free items to one consumer, waiting for them if necessary, until it gets one."""
 
     def __init__(self, stock: Stock) -> None:
         self._stock = stock

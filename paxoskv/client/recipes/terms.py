@@ -1,4 +1,4 @@
-"""Leading for ever, for both clients: what ends the term of a leader, and when the next one begins."""
+"""The retry logic of `Election.lead` in both clients: what ends a term, and when to campaign again."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ Work = Callable[[], Coroutine[Any, Any, object]]
 def check_work(work: object, *, is_blocking: bool = False) -> None:
     """Refuse what would do nothing, and pass for done or fail for ever. Raises: TypeError."""
     if not callable(work):
-        raise TypeError(f"the work is a function, given without calling it, not {type(work).__name__}")
+        raise TypeError(f"the work must be a function, not {type(work).__name__}: pass it without calling it")
     if is_blocking and inspect.iscoroutinefunction(work):
         raise TypeError("the work is an `async def` function, which the recipes of `paxoskv.sync` cannot run")
 
@@ -64,13 +64,13 @@ class Terms:
             if self._is_closed():
                 self.is_over = True
             elif isinstance(error, TEMPORARY if self._began_s else (*TEMPORARY, TimeoutError)):
-                log.warning("%s: we do not lead, and stand again: %s", self._what, error)
+                log.warning("%s: not leading, campaigning again: %s", self._what, error)
             elif not self._began_s:
-                log.error("%s: we do not stand any more: %s", self._what, error)
+                log.error("%s: stopped campaigning: %s", self._what, error)
                 raise
             else:
                 self._pause(time.monotonic() - self._began_s)
-                log.exception("%s: the work of the leader has failed; we stand again", self._what)
+                log.exception("%s: the leader's work failed, campaigning again", self._what)
 
     @contextmanager
     def work(self, lead: CanBeLost) -> Iterator[None]:

@@ -20,14 +20,14 @@ _MARKS: tuple[tuple[str, str, str], ...] = (
     ("peer unreachable", "nobody listens", "process gone"),
     ("the disk has space again", "", "full disk waited out"),
     ("starting on a full disk", "", "start on a full disk"),
-    ("room for a checkpoint", "may not take", "votes stopped for a checkpoint"),
+    ("room for a checkpoint", "are reserved", "votes stopped for a checkpoint"),
     ("a checkpoint is damaged", "", "damaged checkpoint found"),
     ("a checkpoint was damaged since it was written", "", "damaged checkpoint found"),
     ("the state here is wrong", "", "wrong state found out"),
     ("the state here was wrong before the restart", "", "wrong state found at a start"),
     ("the state here is right again", "", "wrong state replaced"),
     ("records were damaged since they were written", "", "damaged record found"),
-    ("records were damaged since they were written; written anew from memory", "", "damaged record found"),
+    ("records were damaged since they were written; rewritten from memory", "", "damaged record found"),
 )
 """Message, part of its reason, mark."""
 

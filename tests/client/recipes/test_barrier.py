@@ -109,5 +109,5 @@ async def test_misuse_is_told(kv: client.Client) -> None:
     with pytest.raises(RuntimeError, match="not entered"):
         await barrier.leave()
     async with barrier:
-        with pytest.raises(RuntimeError, match="an object of its own"):
+        with pytest.raises(RuntimeError, match="is already"):
             await barrier.enter()

@@ -252,7 +252,7 @@ async def test_a_lock_that_somebody_else_got_is_told_even_before_the_next_renewa
     await other.revoke(lease)
     async with Lock(other, "name"):
         assert not lock.is_lost
-        with pytest.raises(LeaseLost, match="somebody revoked it"):
+        with pytest.raises(LeaseLost, match="was revoked"):
             await lock.release()
 
 
@@ -290,7 +290,7 @@ async def test_misuse_is_told(kv: client.Client) -> None:
         with pytest.raises(RuntimeError, match="the lock is not held"):
             use()
     async with lock:
-        with pytest.raises(RuntimeError, match="an object of its own"):
+        with pytest.raises(RuntimeError, match="is already"):
             await lock.acquire()
     async with lock:
         """It may be used again."""

@@ -66,7 +66,7 @@ async def test_an_error_of_the_work_is_logged_and_gives_others_their_turn(
     failures = [record for record in caplog.records if record.levelno == logging.ERROR]
     assert len(failures) == 2
     assert failures[0].exc_info
-    assert "the work of the leader has failed" in failures[0].getMessage()
+    assert "the leader's work failed" in failures[0].getMessage()
 
 
 async def test_a_limit_or_a_cancelled_task_in_the_work_is_an_error_of_it(
@@ -99,7 +99,7 @@ async def test_work_that_cannot_be_done_is_refused_at_once(kv: client.Client, fr
 
     begun = work()
     for refused in (Election(kv, "name").lead(begun), PeriodicJob(kv, "name", 60).run(begun)):  # type: ignore[arg-type]
-        with pytest.raises(TypeError, match="without calling it, not coroutine"):
+        with pytest.raises(TypeError, match="not coroutine: pass it without calling it"):
             await asyncio.wait_for(refused, PATIENCE_S)
     begun.close()
 
@@ -203,4 +203,4 @@ def test_the_blocking_client_leads_for_ever_too(free_node: FakeNode, caplog: pyt
     leading.join(PATIENCE_S)
     assert not leading.is_alive(), "it ends with the client"
     assert calls == 3
-    assert "the work of the leader has failed" in caplog.text
+    assert "the leader's work failed" in caplog.text

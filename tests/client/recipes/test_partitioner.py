@@ -127,5 +127,5 @@ async def test_misuse_is_told(kv: client.Client) -> None:
     with pytest.raises(RuntimeError, match="the partitioner 'feeds' is not entered"):
         await feeds.share()
     async with feeds:
-        with pytest.raises(RuntimeError, match="an object of its own"):
+        with pytest.raises(RuntimeError, match="is already"):
             await feeds.__aenter__()

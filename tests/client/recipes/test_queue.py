@@ -100,7 +100,7 @@ async def test_whoever_is_cancelled_is_told_when_a_value_cannot_be_put_back(node
         node.always["put"] = refuse(protocol.UNAVAILABLE)
         getting.cancel()
         node.release()
-        with pytest.raises(OutcomeUnknown, match="taken out, and could not be put back"):
+        with pytest.raises(OutcomeUnknown, match="removed from the queue and could not be put back"):
             await getting
 
 
@@ -341,7 +341,7 @@ async def test_nothing_is_done_for_an_item_whose_claim_is_lost(
     node.store.pass_time(10.001)
     async with Queue(other, "name").claim() as same:
         assert same == item
-        with pytest.raises(LeaseLost, match="somebody else may work on the same value"):
+        with pytest.raises(LeaseLost, match="another consumer may be processing the item"):
             await claim.finish([ops.put("done", "twice")])
         with pytest.raises(GuardFailed):
             await stopped.guarded(claim.guard).put("done", "twice")
@@ -364,9 +364,9 @@ async def test_values_larger_than_the_reply_of_a_write_come_out_as_well() -> Non
 
 async def test_waiting_in_vain_says_for_what(kv: client.Client) -> None:
     queue = Queue(kv, "jobs")
-    with pytest.raises(TimeoutError, match=r"the queue 'jobs' within 0\.01 s"):
+    with pytest.raises(TimeoutError, match=r"the queue 'jobs' had no free item within 0\.01 s"):
         await queue.get(0.01)
-    with pytest.raises(TimeoutError, match=r"the queue 'jobs' within 0\.01 s"):
+    with pytest.raises(TimeoutError, match=r"the queue 'jobs' had no free item within 0\.01 s"):
         await queue.claim(0.01).__aenter__()
 
 
@@ -379,7 +379,7 @@ async def test_a_value_that_is_there_is_got_however_short_the_limit(kv: client.C
         async with queue.claim(timeout_s):
             pass
     for wait in (queue.get, lambda timeout_s: queue.claim(timeout_s).__aenter__()):
-        with pytest.raises(TimeoutError, match="nothing was got out of the queue 'name' within 0 s"):
+        with pytest.raises(TimeoutError, match="the queue 'name' had no free item within 0 s"):
             await wait(0)
 
 
@@ -390,7 +390,7 @@ async def test_a_queue_that_cannot_be_asked_is_not_said_to_be_empty(
     node.always["range"] = refuse(protocol.UNAVAILABLE)
     queue = Queue(kv, "name")
     for wait in (queue.get, lambda timeout_s: queue.claim(timeout_s).__aenter__()):
-        with pytest.raises(NoAnswer, match="the queue 'name': no node said in time"):
+        with pytest.raises(NoAnswer, match="the queue 'name': no node answered in time"):
             await wait(0)
 
 

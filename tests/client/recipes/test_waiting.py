@@ -60,7 +60,7 @@ async def test_who_only_waits_is_not_taken_for_the_holder(
     holder, waiter = await holder_of(make, kv), make(other)
     waiting = await waiter_of(node, waiter)
     assert (waiter.is_held, waiter.is_lost, holder.is_held, holder.is_lost) == (False, True, True, False)
-    with pytest.raises(LeaseLost, match="not held yet: others are before us"):
+    with pytest.raises(LeaseLost, match="not held yet: still waiting"):
         waiter.check()
     for use in (lambda: waiter.token, lambda: waiter.key, lambda: waiter.guard, lambda: waiter.lost):
         with pytest.raises(NotHeld, match="'name'"):
@@ -125,13 +125,13 @@ async def test_a_block_has_a_limit_for_waiting(
 
 
 async def test_a_barrier_has_a_limit_for_its_block(node: FakeNode, kv: client.Client) -> None:
-    with pytest.raises(TimeoutError, match="2 parties were not there"):
+    with pytest.raises(TimeoutError, match="fewer than 2 parties arrived"):
         await Barrier(kv, "name", 2, timeout_s=0.01).__aenter__()
     async with Barrier(kv, "name", 1, timeout_s=0):
         pass
     one, two = (Barrier(kv, "name", 2, timeout_s=1) for _ in range(2))
     await asyncio.gather(one.enter(), two.enter())
-    with pytest.raises(TimeoutError, match="others are still in"):
+    with pytest.raises(TimeoutError, match="other parties have not left"):
         await one.leave(0.01)
     await two.leave()
     assert (node.store.machine.leases, node.store.machine.keys) == (0, 0)
@@ -145,7 +145,7 @@ async def test_what_was_acquired_may_be_entered_and_is_released_once(kv: client.
         token = lock.token
         async with lock:
             assert lock.token == token
-            with pytest.raises(RuntimeError, match="an object of its own"):
+            with pytest.raises(RuntimeError, match="is already"):
                 await lock.__aenter__()
         assert not lock.is_held
     async with lock:
@@ -176,7 +176,7 @@ class TestWithoutAQuorum:
         node.always[name] = wrong
         async with client.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
             for limit in ({"timeout_s": 0.05}, {"blocking": False}):
-                with pytest.raises(NoAnswer, match="the lock 'name': no node said in time how it stands") as error:
+                with pytest.raises(NoAnswer, match="the lock 'name': no node answered in time") as error:
                     await Lock(kv, "name").acquire(**limit)
                 assert isinstance(error.value, TimeoutError)
                 assert isinstance(error.value, Unavailable)
@@ -185,7 +185,7 @@ class TestWithoutAQuorum:
     async def test_nothing_is_in_doubt_for_who_did_not_get_it(self, node: FakeNode) -> None:
         node.always["grant"] = drop
         async with client.connect(node.endpoint, timeout_s=0.2) as kv:
-            with pytest.raises(Unavailable, match="the lock 'name' was not got"):
+            with pytest.raises(Unavailable, match="the lock 'name' was not acquired"):
                 await Lock(kv, "name").acquire()
 
     async def test_who_stands_in_line_is_told_that_it_is_not_known_any_more(
@@ -275,7 +275,7 @@ async def test_a_party_without_which_the_others_went_on_is_told(
     node.told_revision = None
     del node.always["watch"]
     stopped._wire.keeper._wake.set()
-    with pytest.raises(LeaseLost, match="others went on"):
+    with pytest.raises(LeaseLost, match="the others continued"):
         await asyncio.wait_for(entering, PATIENCE_S)
 
 
