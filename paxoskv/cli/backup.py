@@ -13,12 +13,11 @@ from paxoskv.backup.founding import NotEmpty
 from paxoskv.backup.seal import BackupDamaged, NotABackup
 from paxoskv.cli.asking import connected, run_loop
 from paxoskv.cli.drafts import FileName, tell_written, written_to
-from paxoskv.cli.failures import CORRUPT, DONE, USAGE, Failure
+from paxoskv.cli.failures import CORRUPT, DONE, USAGE, Failure, unwritable
 from paxoskv.cli.foreign import name_of
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document
 from paxoskv.cli.progress import ProgressLine
-from paxoskv.client import BackupResult, Client
 from paxoskv.errors import PaxoskvError
 from paxoskv.node.exits import as_failure
 from paxoskv.proof.checker.words import count_text
@@ -49,15 +48,16 @@ def backup_command(
     """
     progress = ProgressLine()
 
-    async def copy(kv: Client, file: Path) -> BackupResult:
-        def tell(come: int, size: int) -> None:
-            progress.show(_how_far(come, size))
-
-        return await kv.backup(file, overwrite=overwrite, consistency=consistency, progress=tell)
+    def show(received: int, size: int) -> None:
+        progress.show(f"backup: {received >> 20:,} of {size >> 20:,} MiB" if received < size else "backup: verifying")
 
     try:
         with written_to(path, client.as_json) as file:
-            made = run_loop(connected(client, lambda kv: copy(kv, file)))
+            made = run_loop(
+                connected(
+                    client, lambda kv: kv.backup(file, overwrite=overwrite, consistency=consistency, progress=show)
+                )
+            )
     except PaxoskvError:  # some of these are also OSErrors
         raise
     except FileExistsError as error:
@@ -65,9 +65,7 @@ def backup_command(
             USAGE, "exists", f"{error.filename}: {error.strerror}. Choose another name, or use --overwrite"
         ) from None
     except OSError as error:
-        raise Failure(
-            USAGE, "unwritable", f"cannot write {error.filename or path}: {error.strerror or error}"
-        ) from None
+        raise unwritable(error.filename or path, error) from None
     finally:
         progress.end()
     if client.as_json:
@@ -76,12 +74,6 @@ def backup_command(
         keys = count_text(made.keys, "key")
         tell_written(path, f"revision {made.revision}, {keys}, {made.size_bytes:,} bytes, from node {made.node}")
     return DONE
-
-
-def _how_far(come: int, size: int) -> str:
-    """Say how many bytes have come, of how many."""
-    what = f"{come >> 20:,} of {size >> 20:,} MiB" if come < size else "verifying"
-    return f"backup: {what}"
 
 
 @contextmanager

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
@@ -11,9 +10,10 @@ from typing import TextIO
 import click
 
 from paxoskv.cli.drafts import FileName
-from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure
+from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure, unwritable
 from paxoskv.cli.options import output_option, standard_input
 from paxoskv.cli.output import print_document, table
+from paxoskv.cli.progress import ProgressLine
 from paxoskv.proof.checker import BUDGET_STEPS, Counterexample, HistoryError, Operation, Verdict, judge, read_history
 from paxoskv.proof.checker.document import verdict_document
 from paxoskv.proof.checker.page import verdict_page
@@ -112,14 +112,12 @@ def _writable(path: Path | None) -> AbstractContextManager[TextIO | None]:
     try:
         return path.open("w", encoding="utf-8")
     except OSError as error:
-        raise Failure(USAGE, "unwritable", f"cannot write {path}: {error.strerror}") from None
+        raise unwritable(path, error) from None
 
 
 def _show_progress(done: int, keys: int) -> None:
     """Count the keys on a terminal."""
-    if sys.stderr.isatty():
-        end = "" if done < keys else "\r\033[K"
-        click.echo(f"\r\033[Kcheck: {done} of {keys} keys{end}", nl=False, err=True)
+    ProgressLine().show(f"check: {done} of {keys} keys" if done < keys else "")
 
 
 def _text(verdict: Verdict, wall_s: float) -> str:
@@ -151,8 +149,7 @@ def _contradiction(found: Counterexample) -> str:
     return "\n".join(lines)
 
 
-def _row(operation: Operation, since_ns: int, accused: Operation) -> list[str]:
-    op = operation
+def _row(op: Operation, since_ns: int, accused: Operation) -> list[str]:
     return [
         ">" if op is accused else "",
         str(op.line),

@@ -13,7 +13,7 @@ from typing import TextIO
 
 import click
 
-from paxoskv.cli.failures import USAGE, Failure
+from paxoskv.cli.failures import USAGE, Failure, unwritable
 from paxoskv.cli.options import standard_input
 from paxoskv.errors import PaxoskvError
 
@@ -51,7 +51,7 @@ def replaced(path: Path) -> Iterator[TextIO]:
             raise PermissionError(None, "Permission denied")
         stream = draft.open("x", encoding="utf-8", newline="\n")
     except OSError as error:
-        raise Failure(USAGE, "unwritable", f"cannot write {path}: {error.strerror}") from None
+        raise unwritable(path, error) from None
     try:
         with stream:
             yield stream
@@ -61,7 +61,7 @@ def replaced(path: Path) -> Iterator[TextIO]:
     except PaxoskvError:  # some of these are also OSErrors
         raise
     except OSError as error:
-        raise Failure(USAGE, "unwritable", f"cannot write {path}: {error.strerror}") from None
+        raise unwritable(path, error) from None
     finally:
         draft.unlink(missing_ok=True)
 

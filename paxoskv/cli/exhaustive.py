@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -12,6 +11,7 @@ import click
 from paxoskv.cli.asking import run_loop
 from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, Failure
 from paxoskv.cli.output import print_document
+from paxoskv.cli.progress import ProgressLine
 from paxoskv.proof.verifier.exhaustive import flips, syncs
 from paxoskv.proof.verifier.exhaustive.opening import Outcome
 from paxoskv.proof.verifier.run import CannotRun
@@ -25,13 +25,14 @@ MEMORY = Path("/dev/shm")
 def run(kind: str, every: int, as_json: bool) -> int:
     """Do an exhaustive run and print its counts; return 0 if nothing was wrong. Raises: Failure if it cannot run."""
     place = MEMORY if kind == "bytes" and MEMORY.is_dir() else None
+    progress = ProgressLine()
     try:
         with tempfile.TemporaryDirectory(prefix="paxoskv-verify-", dir=place) as directory:
-            document, text = (_syncs if kind == "syncs" else _bytes)(Path(directory), every)
+            document, text = (_syncs if kind == "syncs" else _bytes)(Path(directory), every, progress)
     except CannotRun as error:
         raise Failure(UNAVAILABLE, "unavailable", f"not run: {error}") from None
     finally:
-        _show("")
+        progress.end()
     if as_json:
         print_document(document)
     else:
@@ -41,9 +42,9 @@ def run(kind: str, every: int, as_json: bool) -> int:
     return DONE if document["passed"] else NOT_MET
 
 
-def _syncs(root: Path, every: int) -> tuple[dict[str, Any], str]:
+def _syncs(root: Path, every: int, progress: ProgressLine) -> tuple[dict[str, Any], str]:
     def on_point(tally: syncs.Tally) -> None:
-        _show(f"verify: {tally.points} of {-(-tally.syncs // every)} kills, {len(tally.violations)} violations")
+        progress.show(f"verify: {tally.points} of {-(-tally.syncs // every)} kills, {len(tally.violations)} violations")
 
     tally = run_loop(syncs.SyncRun(root, lambda count: range(1, count + 1, every), on_point).run())
     document = {
@@ -67,10 +68,10 @@ def _syncs(root: Path, every: int) -> tuple[dict[str, Any], str]:
     return document, text
 
 
-def _bytes(root: Path, every: int) -> tuple[dict[str, Any], str]:
+def _bytes(root: Path, every: int, progress: ProgressLine) -> tuple[dict[str, Any], str]:
     def on_progress(tally: flips.Tally) -> None:
         wrong = len(tally.violations)
-        _show(f"verify: {tally.flips:,} flips, {tally.real_starts} real starts, {wrong} violations")
+        progress.show(f"verify: {tally.flips:,} flips, {tally.real_starts} real starts, {wrong} violations")
 
     tally = run_loop(flips.FlipRun(root, every, on_progress).run())
     outcomes = {outcome.value: tally.outcomes[outcome.value] for outcome in Outcome}
@@ -100,9 +101,3 @@ def _bytes_text(tally: flips.Tally, outcomes: dict[str, int]) -> str:
     lines.append(f"{tally.real_starts} of them were tried with real nodes: {real}")
     lines.append(f"{len(tally.violations)} violations")
     return "\n".join(lines)
-
-
-def _show(line: str) -> None:
-    """Tell on a terminal how far it is."""
-    if sys.stderr.isatty():
-        click.echo(f"\r\033[K{line}", nl=False, err=True)

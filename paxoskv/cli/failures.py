@@ -68,6 +68,11 @@ class Failure(Exception):
         self.kind = kind
 
 
+def unwritable(path: object, error: OSError) -> Failure:
+    """Return the failure for a file that cannot be written."""
+    return Failure(USAGE, "unwritable", f"cannot write {path}: {error.strerror or error}")
+
+
 def failure_of(kind: str, message: str) -> Failure:
     """Return the failure for an error of ours by the name of its class, as another process tells it."""
     found = ((code, name) for error, code, name in _KINDS if error.__name__ == kind)

@@ -123,16 +123,14 @@ def _import_file(client: ClientOptions, path: str, format: str | None, rules: Ru
 
         try:
             perform(client, run)
-        except NotText as error:
-            raise _stopped(BadLine(error.line, error.problem), work) from None
-        except BadLine as error:
-            raise _stopped(error, work) from None
+        except (NotText, BadLine) as error:
+            raise Failure(USAGE, "bad_line", f"{error}. {work.how_to_resume() if work else ''}") from None
         except WrongFile as error:
             raise Failure(USAGE, "wrong_file", f"{path} cannot be imported: {error}") from None
         except BaseException:
             progress.end()
             if work is not None:
-                click.echo(f"paxoskv: {work.whence()}", err=True)
+                click.echo(f"paxoskv: {work.how_to_resume()}", err=True)
             raise
         progress.end()
         assert work is not None, "it has run"
@@ -148,10 +146,6 @@ def _opened(path: str, stack: ExitStack) -> BinaryIO:
         return stack.enter_context(open(path, "rb"))
     except OSError as error:
         raise Failure(USAGE, "usage", f"cannot read {path}: {error.strerror or error}") from None
-
-
-def _stopped(error: BadLine, work: _Import | None) -> Failure:
-    return Failure(USAGE, "bad_line", f"{error}. {work.whence() if work else ''}")
 
 
 def _tell(client: ClientOptions, work: _Import) -> int:
@@ -245,7 +239,7 @@ class _Import:
             while self._under_way:
                 await self._take_finished(asyncio.ALL_COMPLETED)
 
-    def whence(self) -> str:
+    def how_to_resume(self) -> str:
         """Return how to go on after a failure: at the last line again, in which there may be more keys."""
         line = min(self._open_lines, default=self._last_line)
         if line <= 1:

@@ -39,11 +39,7 @@ class NamedAddress(click.ParamType[tuple[int, str]]):
     def __init__(self, must_name: bool = False) -> None:
         self._must_name = must_name
 
-    def convert(
-        self, value: str | tuple[int, str], param: click.Parameter | None, ctx: click.Context | None
-    ) -> tuple[int, str]:
-        if isinstance(value, tuple):
-            return value
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> tuple[int, str]:
         node, equals, address = value.rpartition("=")
         is_number = node.isascii() and node.isdigit() and 0 < len(node) < 10 and int(node) > 0
         if (equals or self._must_name) and not is_number:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import click
 
@@ -21,9 +21,6 @@ _PROMPTS = ("$", "paxoskv>", "paxoskv")
 _QUOTED = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*\"""")
 _COMMENT = re.compile(r"(?<!\S)#")
 _TYPOGRAPHIC = re.compile(rf"(?<!\S)[{TYPOGRAPHIC_QUOTES}]\S*")
-
-Run = Callable[[str], int | None]
-"""Carries out a line and returns its exit code; None for a line that ends the shell."""
 
 
 @click.command("shell")
@@ -44,23 +41,20 @@ def shell_command(client: ClientOptions) -> int:
       printf 'put a 1\\nincr a\\nget a\\n' | paxoskv shell
     """
 
-    def run(line: str) -> int | None:
-        return _run(client, line)
-
     if not standard_input().isatty():
-        return _run_script(run)
+        return _run_script(client)
     from paxoskv.cli.prompt import lines  # imported late: it takes a second, and scripts do not need it
 
     for line in lines():
-        if run(line) is None:
+        if _run(client, line) is None:
             break
     return DONE
 
 
-def _run_script(run: Run) -> int:
+def _run_script(client: ClientOptions) -> int:
     """Run the lines of standard input until one fails; return its exit code."""
     for number, line in enumerate(_script(), start=1):
-        code = run(line)
+        code = _run(client, line)
         if code is None:
             break
         if code:
@@ -78,7 +72,7 @@ def _script() -> Iterator[str]:
 
 
 def _run(client: ClientOptions, line: str) -> int | None:
-    """Carry out one line. Errors are told as they are anywhere."""
+    """Run one line and return its exit code, or None if it ends the shell."""
     try:
         words = _words(line)
     except ValueError as error:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -15,6 +14,7 @@ from paxoskv.cli.drafts import FileName, replaced
 from paxoskv.cli.failures import DONE, NOT_MET, USAGE, Failure
 from paxoskv.cli.options import output_option
 from paxoskv.cli.output import print_document, table
+from paxoskv.cli.progress import ProgressLine
 from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, Result, Totals, draw, run_plan, run_seeds, saved
 from paxoskv.proof.simulator.chronicle import Chronicle
 from paxoskv.proof.simulator.marks import never_hit
@@ -24,9 +24,9 @@ from paxoskv.proof.simulator.swarm import draw_small
 from paxoskv.textfiles import to_utf8
 
 MARKS_DEMANDED_FROM_SEEDS = 1_000
+"""A run of this many seeds with all faults fails unless it has seen every mark."""
 SHRINKING_RUNS_MAX = 150
 """About a minute."""
-"""A run of so many seeds with all faults fails if it has never seen one of the marks."""
 SMALL_OPERATIONS = 5
 _BAR_WIDTH = 30
 
@@ -69,23 +69,23 @@ def simulate_command(
     """
     if list_faults:
         return _show_catalogue(as_json)
-    kinds = parse_kinds(faults)
+    kinds, size = parse_kinds(faults), int(nodes) if nodes else None
     if save is not None and not os.access(save if save.exists() else save.absolute().parent, os.W_OK):
         raise Failure(USAGE, "unwritable", f"cannot write {save}")  # fail now, not after a minute of shrinking
     if html is not None:
         if seed is None or replay or trace or save:
             raise click.UsageError("--html requires --seed, and cannot be combined with --replay, --trace or --save.")
-        plan = draw_small(seed, int(nodes) if nodes else None, kinds, operations or SMALL_OPERATIONS)
+        plan = draw_small(seed, size, kinds, operations or SMALL_OPERATIONS)
         return _draw_one(as_json, plan, html)
     if operations is not None:
         raise click.UsageError("--operations requires --html.")
     if replay is not None:
         return _run_one(as_json, read_plan(replay), trace, save)
     if seed is not None:
-        return _run_one(as_json, draw(seed, int(nodes) if nodes else None, kinds), trace, save)
+        return _run_one(as_json, draw(seed, size, kinds), trace, save)
     if trace or save:
         raise click.UsageError("--trace and --save require --seed or --replay.")
-    return _run_many(as_json, range(first_seed, first_seed + seeds), int(nodes) if nodes else None, kinds, jobs)
+    return _run_many(as_json, range(first_seed, first_seed + seeds), size, kinds, jobs)
 
 
 def parse_kinds(faults: str) -> Sequence[str]:
@@ -112,8 +112,19 @@ def read_plan(path: Path) -> Plan:
 def _run_many(as_json: bool, seeds: range, nodes: int | None, kinds: Sequence[str], jobs: int | None) -> int:
     began_s = time.perf_counter()
     jobs = min(jobs or os.cpu_count() or 1, len(seeds))
-    with _Bar(len(seeds)) as bar:
-        totals = run_seeds(seeds, nodes, kinds, jobs, bar.on_result)
+    progress, done, failed = ProgressLine(), 0, 0
+
+    def on_result(result: Result) -> None:
+        nonlocal done, failed
+        done += 1
+        failed += not result.passed
+        bar = "#" * (_BAR_WIDTH * done // len(seeds))
+        progress.show(f"simulate: [{bar:-<{_BAR_WIDTH}}] {done} of {len(seeds)} seeds, {failed} failed")
+
+    try:
+        totals = run_seeds(seeds, nodes, kinds, jobs, on_result)
+    finally:
+        progress.end()
     wall_s = time.perf_counter() - began_s
     document = _document(totals, seeds, kinds, wall_s, jobs)
     if as_json:
@@ -172,8 +183,12 @@ def _run_one(as_json: bool, plan: Plan, trace: bool, save: Path | None) -> int:
     result = run_plan(plan, _narrator(as_json) if trace else None)
     document = _one(result)
     if not result.passed and not trace:
-        shrinker = Shrinker(plan, result, SHRINKING_RUNS_MAX, _tell_size)
+        progress = ProgressLine()
+        shrinker = Shrinker(
+            plan, result, SHRINKING_RUNS_MAX, lambda one: progress.show(f"shrinking: {len(one.events)} faults")
+        )
         smallest = shrinker.shrink()
+        progress.end()
         document["shrunk"] = {"faults": len(smallest.events), "violation": shrinker.result.violation}
         if save is not None:
             save.write_text(smallest.to_json() + "\n", encoding="utf-8")
@@ -234,11 +249,6 @@ def _narrator(as_json: bool) -> Callable[[float, str], None]:
     return lambda now, line: click.echo(f"{now:10.4f}  {line}", err=as_json)
 
 
-def _tell_size(plan: Plan) -> None:
-    if sys.stderr.isatty():
-        click.echo(f"\r\033[Kshrinking: {len(plan.events)} faults", nl=False, err=True)
-
-
 def _show_catalogue(as_json: bool) -> int:
     faults = list(CATALOGUE.values())
     if as_json:
@@ -249,29 +259,3 @@ def _show_catalogue(as_json: bool) -> int:
     click.echo()
     click.echo(table([["MARK", "WHAT"], *([mark, text] for mark, text in MARKS.items())]))
     return DONE
-
-
-class _Bar:
-    """A progress bar on a terminal's stderr, nothing elsewhere."""
-
-    def __init__(self, seeds: int) -> None:
-        self._seeds = seeds
-        self._done = self._failed = 0
-        self._shows = sys.stderr.isatty()
-
-    def __enter__(self) -> _Bar:
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        if self._shows:
-            click.echo("\r\033[K", nl=False, err=True)
-
-    def on_result(self, result: Result) -> None:
-        """One more seed has ended."""
-        self._done += 1
-        self._failed += not result.passed
-        if self._shows:
-            filled = _BAR_WIDTH * self._done // self._seeds
-            bar = "#" * filled + "-" * (_BAR_WIDTH - filled)
-            text = f"\r\033[Ksimulate: [{bar}] {self._done} of {self._seeds} seeds, {self._failed} failed"
-            click.echo(text, nl=False, err=True)

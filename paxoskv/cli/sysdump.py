@@ -23,7 +23,7 @@ import click
 
 from paxoskv.cli.doctor import text_of
 from paxoskv.cli.drafts import STANDARD_STREAM, FileName, tell_written, written_to
-from paxoskv.cli.failures import DONE, USAGE, Failure
+from paxoskv.cli.failures import DONE, USAGE, Failure, unwritable
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.looking import directory_option, place
 from paxoskv.cli.options import ClientOptions, client_options
@@ -111,7 +111,7 @@ def _write(path: Path, data: bytes, overwrite: bool) -> None:
         draft.replace(path)
     except OSError as error:
         draft.unlink(missing_ok=True)
-        raise Failure(USAGE, "unwritable", f"cannot write {path}: {error.strerror or error}") from None
+        raise unwritable(path, error) from None
 
 
 def _metrics(picture: Survey, context: SSLContext | None) -> Iterator[tuple[str, str]]:

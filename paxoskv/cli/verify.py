@@ -16,9 +16,10 @@ import click
 from paxoskv.cli import exhaustive as every_one
 from paxoskv.cli.asking import run_loop
 from paxoskv.cli.drafts import FileName
-from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure
+from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure, unwritable
 from paxoskv.cli.options import Seconds, output_option
 from paxoskv.cli.output import print_document, table
+from paxoskv.cli.progress import ProgressLine
 from paxoskv.launcher.process import THIS
 from paxoskv.proof.testbed.builds import installed_for
 from paxoskv.proof.verifier.evidence import Evidence
@@ -107,7 +108,7 @@ def verify_command(
         + ("" if other_build is None else f" --other-build {shlex.quote(other_build)}")
     )
     try:
-        evidence = _torment(options, history_file, page_file)
+        evidence = _run(options, history_file, page_file)
     except CannotRun as error:
         raise Failure(UNAVAILABLE, "unavailable", f"{error}. Its log is in {root}") from None
     except (KeyboardInterrupt, Failure):
@@ -126,13 +127,13 @@ def verify_command(
     return DONE if verdict.passed else NOT_MET
 
 
-def _torment(options: Options, history_file: Path, page_file: Path) -> Evidence:
+def _run(options: Options, history_file: Path, page_file: Path) -> Evidence:
     """Do the run, with its progress on a terminal. Raises: CannotRun; Failure if a file cannot be written."""
     try:
         page_file.touch()
         stream = history_file.open("w", encoding="utf-8")
     except OSError as error:
-        raise Failure(USAGE, "unwritable", f"cannot write {error.filename}: {error.strerror or error}") from None
+        raise unwritable(error.filename, error) from None
     with stream:
         run = Run(options, stream)
 
@@ -149,6 +150,7 @@ def _torment(options: Options, history_file: Path, page_file: Path) -> Evidence:
 
 async def _show_progress(run: Run, seconds: float) -> None:
     """Tell on a terminal what is going on."""
+    progress = ProgressLine()
     while sys.stderr.isatty():
         now = run.progress()
         leader = f"node {now.leader} leads" if now.leader else "no leader"
@@ -156,11 +158,11 @@ async def _show_progress(run: Run, seconds: float) -> None:
             f"verify: {min(now.elapsed_s, seconds):.0f} of {seconds:g} s, {now.operations:,} operations, "
             f"{now.unknown} unknown, {leader}, {now.faults or 'no fault'}"
         )
-        click.echo(f"\r\033[K{line:.{shutil.get_terminal_size().columns - 1}}", nl=False, err=True)
+        progress.show(line[: shutil.get_terminal_size().columns - 1])
         try:
             await asyncio.sleep(PROGRESS_INTERVAL_S)
         finally:
-            click.echo("\r\033[K", nl=False, err=True)
+            progress.end()
 
 
 def _chosen(names: str) -> list[Fault]:

@@ -40,7 +40,7 @@ class Lease:
         self._begin = begin
         self._renew = renew
         self._timeout_s = timeout_s
-        self._tenant: LeaseOwner | None = None  # whoever refers to this, unless a recipe says otherwise
+        self._owner: LeaseOwner | None = None  # whoever refers to this, unless a recipe says otherwise
         self._kept: Kept | None = None
         self._was_given_up = False
 
@@ -58,7 +58,7 @@ class Lease:
             raise RuntimeError("the client was closed")
         sent_s = keeper.clock()
         id, ttl_s = await self._begin()
-        lease_owner = self._tenant or LeaseOwner(self, f"lease {id}", BLOCKED.get())
+        lease_owner = self._owner or LeaseOwner(self, f"lease {id}", BLOCKED.get())
         self._kept = keeper.keep(id, ttl_s, sent_s, lease_owner)
         return self
 

@@ -123,8 +123,7 @@ def blocking(method: Callable[Concatenate[A, P], Awaitable[T]]) -> Callable[Conc
 
     @_named_after(method)
     def call(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        thread = self._running()
-        return thread.call(_ended(method, self._aio, *args, **kwargs))
+        return self._running().call(_ended(method, self._aio, *args, **kwargs))
 
     return call
 

@@ -30,7 +30,7 @@ class AllowedHosts:
         host, origin, site = headers.get("Host"), headers.get("Origin"), headers.get("Sec-Fetch-Site")
         if host is None:
             return "the request has no Host header"
-        if not self._means_us(_name_in(host)):
+        if not self._is_allowed(_name_in(host)):
             return f"the host name {shown(host)} is not allowed: {_ADVICE}"
         if origin is not None and not self._is_our_page(origin.partition("://")[2], host, site):
             return f"requests from {shown(origin)} are not allowed: {_ADVICE}"
@@ -45,9 +45,10 @@ class AllowedHosts:
         name = _name_in(origin)
         if site is None:  # browsers send it only over TLS and to localhost
             return name in self._listed
-        return site == "same-origin" and self._means_us(name)
+        return site == "same-origin" and self._is_allowed(name)
 
-    def _means_us(self, name: str) -> bool:
+    def _is_allowed(self, name: str) -> bool:
+        """Accept this node's names, and IP addresses, because DNS rebinding needs a name."""
         if name == "localhost" or name in self._listed:
             return True
         try:

@@ -16,7 +16,6 @@ _JOINERS = "\u200c\u200d"
 """Parts of words in some scripts, and of emoji."""
 _BEGIN, _END = "\ue000", "\ue001"
 """Stand around an escape for a while. Nothing else brings them: they are hidden characters themselves."""
-_BORDER = re.compile(f"{_END}{_BEGIN}|({_BEGIN}|{_END})")
 _SPACES = re.compile(r"^ | $|(?<= ) | (?= )")
 _KEPT_BELOW = 0x10000
 """Characters that are looked up once; there are a million rare ones beyond."""

@@ -472,7 +472,7 @@ async def test_a_quiet_watch_is_content_with_fresh_marks(node: FakeNode, monkeyp
         assert watch.revision == 0
 
 
-async def test_leaving_a_loop_ends_the_watch_and_the_vigil(node: FakeNode) -> None:
+async def test_leaving_a_loop_ends_the_watch_and_its_keepalive(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv:
         await kv.put("k", "v")
         async for event in kv.watch("", revision=1):

@@ -114,7 +114,7 @@ def test_the_history_lies_beside_the_report(call: Call, tmp_path: Path, monkeypa
         written.extend(files)
         raise CannotRun("that is all")
 
-    monkeypatch.setattr(verify, "_torment", torment)
+    monkeypatch.setattr(verify, "_run", torment)
     call("--report", str(tmp_path / "monday.html"), "--dir", str(tmp_path / "new"))
     assert written == [tmp_path / "history.jsonl", tmp_path / "monday.html"]
 

@@ -21,6 +21,7 @@ from paxoskv.client.recipes.line import (
     described,
     directory,
     line_now,
+    next_change,
     through_outages,
     to_store,
     unless_lost,
@@ -215,16 +216,11 @@ class Barrier:
         """Wait until somebody comes or leaves, for as long as we may. Raises: LeaseLost if the place is lost."""
         if until_s is not None and asyncio.get_running_loop().time() >= until_s:
             return False
-        change = self._next_change(line.revision)
+        change = next_change(self._kv, self._directory, line.revision)
         with suppress(TimeoutError):  # then look for the last time
             async with asyncio.timeout_at(until_s):
                 await (change if place is None else unless_lost(place.lease, change))
         return True
-
-    async def _next_change(self, revision: int) -> None:
-        with suppress(Compacted):  # then look again
-            async with self._kv.watch(self._directory, revision=revision + 1) as events:
-                await events.next()
 
 
 def _members(now: Entry, directory_: bytes) -> set[bytes]:

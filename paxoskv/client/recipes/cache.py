@@ -12,12 +12,11 @@ from typing import Self, TypeVar, overload
 from paxoskv.client.arguments import to_bytes
 from paxoskv.client.calls.base import Text
 from paxoskv.client.events import Batch, Event
-from paxoskv.client.recipes.line import ended, line_now, to_store
+from paxoskv.client.recipes.line import RETRY_S, ended, line_now, to_store
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import Compacted, Overloaded, Unavailable
 
-_RETRY_S = 0.2
 _TEMPORARY = (Unavailable, Overloaded, Compacted)
 
 D = TypeVar("D")
@@ -176,7 +175,7 @@ class Cache(EntriesByKey):
             try:
                 return await self._load()
             except _TEMPORARY:
-                await asyncio.sleep(_RETRY_S)
+                await asyncio.sleep(RETRY_S)
 
     def _apply(self, batch: Batch) -> None:
         """Show a revision, all of it at once: other threads read meanwhile, and look at `_changed` first."""

@@ -105,7 +105,7 @@ class Place:
         self._value = value
         self._suffix = suffix
         self._is_in_line = False
-        self._tenant = LeaseOwner(self, what, BLOCKED.get())
+        self._owner = LeaseOwner(self, what, BLOCKED.get())
         self.lease = self._new_lease()
 
     @property
@@ -158,7 +158,7 @@ class Place:
 
     def _new_lease(self, existing: Lease | None = None) -> Lease:
         lease = self._kv.lease(self._ttl_s, existing=existing)
-        lease._tenant = self._tenant
+        lease._owner = self._owner
         return lease
 
     async def _return(self) -> None:
@@ -214,6 +214,13 @@ async def line_now(kv: Store, directory: bytes, *, keys_only: bool = True) -> Li
         continuation = page.continuation
         if continuation is None:
             return Line(sorted(entries, key=lambda entry: entry.created), page.revision)
+
+
+async def next_change(kv: Store, directory: bytes, revision: int) -> None:
+    """Wait for a change in a directory after `revision`. Also return if that was compacted: the caller reads again."""
+    with suppress(Compacted):
+        async with kv.watch(directory, revision=revision + 1) as events:
+            await events.next()
 
 
 async def through_outages(

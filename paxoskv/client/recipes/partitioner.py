@@ -12,9 +12,9 @@ from paxoskv.client import ops
 from paxoskv.client.arguments import to_items, to_key, to_limit_s
 from paxoskv.client.caller import acting_holder
 from paxoskv.client.lease import GIVE_UP_S
-from paxoskv.client.recipes.line import Place, described, directory, line_now, to_store, unless_lost, until
+from paxoskv.client.recipes.line import Place, described, directory, line_now, next_change, to_store, unless_lost, until
 from paxoskv.client.store import Store
-from paxoskv.errors import BadRequest, Compacted, LeaseLost, NotHeld
+from paxoskv.errors import BadRequest, LeaseLost, NotHeld
 
 PARTS_MAX = 4_000
 """One lease holds the parts of a member, and its place: nodes allow 4,096 keys by default."""
@@ -106,7 +106,7 @@ class Partitioner(Generic[NameT]):
                 return False
             with suppress(TimeoutError, LeaseLost):  # then look for the last time
                 async with asyncio.timeout_at(until_s):
-                    await unless_lost(place.lease, self._next_change(division.revision))
+                    await unless_lost(place.lease, next_change(self._kv, self._directory, division.revision))
         return True
 
     def guard(self, part: NameT) -> ops.Compare:
@@ -151,11 +151,6 @@ class Partitioner(Generic[NameT]):
             [part for part in share if part not in owners],
             revision,
         )
-
-    async def _next_change(self, revision: int) -> None:
-        with suppress(Compacted):  # then look again
-            async with self._kv.watch(self._directory, revision=revision + 1) as events:
-                await events.next()
 
     def _entered(self) -> Place:
         if self._place is None:

@@ -11,12 +11,11 @@ from paxoskv.client.arguments import to_bytes, to_key
 from paxoskv.client.caller import BLOCKED
 from paxoskv.client.calls.base import Text
 from paxoskv.client.keeper import LeaseOwner
-from paxoskv.client.recipes.line import ended, to_store
+from paxoskv.client.recipes.line import RETRY_S, ended, to_store
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import LeaseLost, OutcomeUnknown, Overloaded, Refused, Unavailable
 
-_RETRY_S = 0.2
 _TEMPORARY = (Unavailable, Overloaded, OutcomeUnknown, LeaseLost, Refused)
 
 
@@ -86,7 +85,7 @@ async def _stay_listed(
     while not lease_owner.is_gone():
         try:
             lease = kv.lease(ttl_s)
-            lease._tenant = lease_owner
+            lease._owner = lease_owner
             async with lease:
                 await kv.put(key, value, lease=lease)
                 if not listed.done():
@@ -95,4 +94,4 @@ async def _stay_listed(
         except _TEMPORARY as error:
             if not listed.done() and not isinstance(error, LeaseLost):
                 raise
-            await asyncio.sleep(_RETRY_S)
+            await asyncio.sleep(RETRY_S)
