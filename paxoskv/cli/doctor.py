@@ -24,20 +24,20 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     The exit code is 0 if the cluster is healthy, 1 if it works with warnings, and 3 if it accepts no writes or is
     unreachable.
     """
-    picture = place(client, directory).look(client.timeout_s)
-    found = advice.problems(picture)
+    survey = place(client, directory).look(client.timeout_s)
+    found = advice.problems(survey)
     if client.as_json:
         problems = [problem._asdict() for problem in found]
-        print_document({"verdict": advice.verdict(picture, found), "problems": problems, **picture.document()})
+        print_document({"verdict": advice.verdict(survey, found), "problems": problems, **survey.document()})
     else:
-        click.echo(text_of(picture, found))
-    if not picture.serves:
+        click.echo(text_of(survey, found))
+    if not survey.serves:
         return UNAVAILABLE
     return NOT_MET if found else DONE
 
 
-def text_of(picture: Survey, found: list[Problem]) -> str:
+def text_of(survey: Survey, found: list[Problem]) -> str:
     """Return the verdict with the facts that matter, and below it two lines for each problem."""
     return "\n".join(
-        [advice.heading(picture, found), *(f"{one.severity}: {one.what}\n    {one.remedy}" for one in found)]
+        [advice.heading(survey, found), *(f"{one.severity}: {one.what}\n    {one.remedy}" for one in found)]
     )

@@ -171,7 +171,7 @@ def _entry(document: Any, number: int, which: str, format: str | None, has_value
             "has no value, nor has any other key. etcd omits empty values, and `etcdctl get --keys-only` omits all"
         )
         raise BadLine(number, f"{which}{problem}. If the values are empty, use --format etcd")
-    entry = foreign.in_our_words(document, writer)
+    entry = foreign.converted(document, writer)
     key, value = (_blob(entry, name, number, which) for name in ("key", "value"))
     if not key:
         raise BadLine(number, f"{which}has an empty key")

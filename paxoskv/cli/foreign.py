@@ -22,7 +22,7 @@ def formats_of(document: Mapping[str, Any]) -> list[str]:
     return [name for name, marks in MARKS.items() if not marks.isdisjoint(document)]
 
 
-def in_our_words(document: Mapping[str, Any], format: str) -> Mapping[str, Any]:
+def converted(document: Mapping[str, Any], format: str) -> Mapping[str, Any]:
     """Return an entry of another tool with the names and encodings of an export of ours."""
     if format == CONSUL:
         given = {name.lower(): content for name, content in document.items()}

@@ -85,13 +85,12 @@ def import_command(
     from_line: int,
     **etcd: Any,
 ) -> int:
-    """Write the keys in FILE, or in standard input for -, as `export` and `range -o json` print them.
+    """Import keys from the output of `export` or `range -o json`. A FILE of - is standard input.
 
-    Exports of Consul and etcd are read as well: see `paxoskv docs export`.
+    Exports from Consul and etcd work too: see `paxoskv docs export`.
 
-    It can be run again after any failure: what is there already is not written twice. A key that holds something else
-    is left as it is, and the exit code is 1, unless you --overwrite. Keys that had a lease, or would have
-    expired, stay for ever.
+    You can repeat the command after any failure, and no key is written twice. Without --overwrite, a key with a
+    different value is left unchanged and the exit code is 1. Keys in FILE that had a lease or a TTL become permanent.
 
     \b
       paxoskv import monday.jsonl

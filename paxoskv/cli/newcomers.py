@@ -9,7 +9,7 @@ from paxoskv.client import Client, members
 from paxoskv.client.members import PROMOTE, Membership
 from paxoskv.errors import Unavailable
 
-LEVEL_SLOTS = 64
+CAUGHT_UP_SLOTS = 64
 """A learner is promoted when it is at most this many slots behind."""
 
 PATIENCE_S = 60.0
@@ -27,18 +27,18 @@ async def promote(kv: Client, node: int, old: int, patience_s: float) -> Members
 
     patience_s: how long to wait without progress. Raises: Unavailable.
     """
-    await _wait_until_level(kv, node, patience_s)
+    await _wait_until_caught_up(kv, node, patience_s)
     return await change(kv, False, PROMOTE, node, other=old)
 
 
-async def _wait_until_level(kv: Client, node: int, patience_s: float) -> None:
+async def _wait_until_caught_up(kv: Client, node: int, patience_s: float) -> None:
     line, clock = ProgressLine(), asyncio.get_running_loop().time
     least, since_s = float("inf"), clock()
     try:
         while True:
             one = (await members.known(kv)).member(node)
             behind = None if one is None else one.behind
-            if behind is not None and behind <= LEVEL_SLOTS:
+            if behind is not None and behind <= CAUGHT_UP_SLOTS:
                 return
             line.show(f"waiting for node {node}: " + ("not connected" if behind is None else f"{behind} slots to go"))
             if behind is not None and behind < least:

@@ -27,28 +27,28 @@ def status_command(client: ClientOptions) -> int:
     return show(look(endpoints, client.timeout_s, client.access), client.as_json)
 
 
-def show(picture: Survey, as_json: bool) -> int:
+def show(survey: Survey, as_json: bool) -> int:
     """Print a survey and return the exit code that it deserves."""
     if as_json:
-        print_document(picture.document())
+        print_document(survey.document())
     else:
-        click.echo(text_of(picture))
-        leader = picture.leader
-        if different := advice.versions(picture):
+        click.echo(text_of(survey))
+        leader = survey.leader
+        if different := advice.versions(survey):
             click.echo(f"mixed versions: {different}")
-        if picture.serves and (tolerated := advice.tolerated(picture)):
+        if survey.serves and (tolerated := advice.tolerated(survey)):
             click.echo(tolerated)
         click.echo("no leader is known" if leader is None else f"node {leader} leads")
-    return DONE if picture.serves else UNAVAILABLE
+    return DONE if survey.serves else UNAVAILABLE
 
 
-def text_of(picture: Survey) -> str:
+def text_of(survey: Survey) -> str:
     """Return a survey as a table."""
     heading = ["NODE", "ENDPOINT", "ROLE", "BALLOT", "COMMIT", "APPLIED", "REVISION", "VERSION", "STATE"]
-    lonely = {seat.node for seat in picture.seats if not picture.reaches(seat)}
-    rows = [heading, *(_cells(row, row["node"] in lonely) for row in picture.rows)]
-    if any(row.get("part") not in (None, VOTER) for row in picture.rows):
-        parts = ["PART", *(str(row.get("part") or "-") for row in picture.rows)]
+    lonely = {seat.node for seat in survey.seats if not survey.reaches(seat)}
+    rows = [heading, *(_cells(row, row["node"] in lonely) for row in survey.rows)]
+    if any(row.get("part") not in (None, VOTER) for row in survey.rows):
+        parts = ["PART", *(str(row.get("part") or "-") for row in survey.rows)]
         rows = [[cells[0], part, *cells[1:]] for cells, part in zip(rows, parts, strict=True)]
     return table(rows)
 

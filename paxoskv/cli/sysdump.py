@@ -54,12 +54,12 @@ def sysdump_command(client: ClientOptions, path: Path, directory: Path | None, o
     - is standard output.
     """
     where = place(client, directory)
-    picture = where.look(client.timeout_s)
+    survey = where.look(client.timeout_s)
     parts = {
-        "status.json": json.dumps(picture.document(), indent=1),
-        "doctor.txt": text_of(picture, advice.problems(picture)),
+        "status.json": json.dumps(survey.document(), indent=1),
+        "doctor.txt": text_of(survey, advice.problems(survey)),
         "versions.json": json.dumps(versions(), indent=1),
-        **{f"metrics/{name}.txt": text for name, text in _metrics(picture, where.access.tls()["ssl"])},
+        **{f"metrics/{name}.txt": text for name, text in _metrics(survey, where.access.tls()["ssl"])},
         **({} if where.layout is None else dict(_files(where.layout))),
     }
     name = "sysdump" if path == STANDARD_STREAM else re.sub(r"(\.tar)?\.t?gz$", "", path.name)
@@ -114,9 +114,9 @@ def _write(path: Path, data: bytes, overwrite: bool) -> None:
         raise unwritable(path, error) from None
 
 
-def _metrics(picture: Survey, context: SSLContext | None) -> Iterator[tuple[str, str]]:
+def _metrics(survey: Survey, context: SSLContext | None) -> Iterator[tuple[str, str]]:
     """Yield each node's metrics, or the reason for their absence. Only the endpoint's own host is contacted."""
-    for row in filter(advice.answers, picture.rows):
+    for row in filter(advice.answers, survey.rows):
         url, host = urlsplit(str(row.get("http") or "")), parse_endpoint(row["endpoint"]).host
         if url.hostname == host:
             text = _fetched(host, url.port, context)

@@ -67,39 +67,39 @@ def top_command(client: ClientOptions, directory: Path | None, interval: float, 
     for number in rounds:
         if number:
             time.sleep(interval)
-        picture = where.look(client.timeout_s)
+        survey = where.look(client.timeout_s)
         if client.as_json:
-            print_document(document(picture))
+            print_document(document(survey))
         else:
-            click.echo("\n".join([*lines(picture), ""]))
+            click.echo("\n".join([*lines(survey), ""]))
     return DONE
 
 
-def document(picture: Survey) -> dict[str, Any]:
+def document(survey: Survey) -> dict[str, Any]:
     """Return a sample: when, what all nodes do together, and the status of each."""
-    reads = sum(_figure(row, "reads_per_s") or 0 for row in picture.rows)
-    totals = {"writes_per_s": _most(picture, "writes_per_s"), "reads_per_s": reads}
-    return {"time": datetime.now(UTC).isoformat(timespec="milliseconds"), **totals, **picture.document()}
+    reads = sum(_figure(row, "reads_per_s") or 0 for row in survey.rows)
+    totals = {"writes_per_s": _most(survey, "writes_per_s"), "reads_per_s": reads}
+    return {"time": datetime.now(UTC).isoformat(timespec="milliseconds"), **totals, **survey.document()}
 
 
-def lines(picture: Survey) -> list[str]:
+def lines(survey: Survey) -> list[str]:
     """Return a sample in words, for people."""
-    found = advice.problems(picture)
-    told = document(picture)
+    found = advice.problems(survey)
+    told = document(survey)
     writes, reads = told["writes_per_s"], told["reads_per_s"]
-    keys, revision = _most(picture, "keys"), _most(picture, "revision")
+    keys, revision = _most(survey, "keys"), _most(survey, "revision")
     return [
-        advice.heading(picture, found),
+        advice.heading(survey, found),
         f"{writes:,.0f} writes/s, {reads:,.0f} reads/s, {keys:,.0f} keys, revision {revision:,.0f}",
         "",
-        *table([[name for name, _ in _COLUMNS], *map(_cells, picture.rows)]).split("\n"),
+        *table([[name for name, _ in _COLUMNS], *map(_cells, survey.rows)]).split("\n"),
         *(["", *(f"{one.severity}: {one.what}" for one in found)] if found else []),
     ]
 
 
-def _most(picture: Survey, name: str) -> float:
+def _most(survey: Survey, name: str) -> float:
     """Return a figure that is the same on all nodes, but for those that are behind."""
-    return max((_figure(row, name) or 0 for row in picture.rows), default=0)
+    return max((_figure(row, name) or 0 for row in survey.rows), default=0)
 
 
 def _has_screen() -> bool:
@@ -118,10 +118,10 @@ def _fill(screen: curses.window, samples: Iterator[Survey], interval_s: float) -
     with suppress(curses.error):  # some terminals have no colours, or cannot hide their cursor
         curses.use_default_colors()
         curses.curs_set(0)
-    for picture in samples:
+    for survey in samples:
         until_s = time.monotonic() + interval_s
         while (left_s := until_s - time.monotonic()) > 0:
-            _draw(screen, lines(picture))
+            _draw(screen, lines(survey))
             screen.timeout(int(left_s * 1000) + 1)
             if screen.getch() in QUIT:
                 return

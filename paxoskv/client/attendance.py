@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import PurePath
 from typing import Any, NamedTuple
 
-from paxoskv.client.survey import MISMATCH, REFUSED, VOTER, Seat, Survey
+from paxoskv.client.survey import MISMATCH, REFUSED, VOTER, MemberView, Survey
 
 ERROR, WARNING = "error", "warning"
 
@@ -128,7 +128,7 @@ def _absent(survey: Survey, silent: list[Row]) -> Iterator[Problem]:
     yield from _gaps(survey, {node for problem in found for node in problem.nodes})
 
 
-def _about(survey: Survey, seat: Seat, row: Row | None) -> Problem | None:
+def _about(survey: Survey, seat: MemberView, row: Row | None) -> Problem | None:
     """Return what is wrong with a member, None if nothing is that its own status does not tell."""
     row = row or {"node": seat.node, "endpoint": seat.endpoint, "role": None, "error": "it was not queried"}
     severity = WARNING if survey.serves or seat.part != VOTER else ERROR
@@ -148,7 +148,7 @@ def _about(survey: Survey, seat: Seat, row: Row | None) -> Problem | None:
     return None
 
 
-def _silent(survey: Survey, row: Row, seat: Seat | None = None) -> Problem:
+def _silent(survey: Survey, row: Row, seat: MemberView | None = None) -> Problem:
     """Return what to say of a node that tells nothing."""
     severity = WARNING if survey.serves or (seat is not None and seat.part != VOTER) else ERROR
     what = "is in quarantine" if row.get("quarantined") else "does not answer"
@@ -156,7 +156,7 @@ def _silent(survey: Survey, row: Row, seat: Seat | None = None) -> Problem:
     return Problem(severity, f"{name_of(row)} {what}", remedy, numbers(row))
 
 
-def _rest(survey: Survey, seat: Seat | None) -> str:
+def _rest(survey: Survey, seat: MemberView | None) -> str:
     """Return how many others may fail beside a member that takes no part."""
     if not survey.serves:
         return ""

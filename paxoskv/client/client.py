@@ -64,7 +64,7 @@ def connect(
     )
 
 
-class Works:
+class LoopParts:
     """What a client has in its event loop, made in it. It does not know the client: see `_until_dropped`."""
 
     def __init__(
@@ -153,7 +153,7 @@ class Works:
         self.channel.leave(reason)
 
 
-async def _until_dropped(works: Works) -> AsyncGenerator[None, None]:
+async def _until_dropped(works: LoopParts) -> AsyncGenerator[None, None]:
     """Yield once, and close the client when this generator is closed.
 
     Python does that when nobody refers to it any more, and asyncio at the end of the loop. So a client whose program
@@ -180,14 +180,14 @@ class Client(Store):
         self._endpoints = parse_endpoints(endpoints)
         self._max_in_flight = max_in_flight
         self._wire.entrance = entrance
-        self._works: Works | None = None
+        self._works: LoopParts | None = None
 
     async def __aenter__(self) -> Self:
         wire = self._wire
         if wire.loop is not None:
             raise RuntimeError("a client can only be entered once: call connect again")
         wire.enter(asyncio.get_running_loop())
-        self._works = works = Works(self._endpoints, self._timeout_s, self._max_in_flight, wire.entrance)
+        self._works = works = LoopParts(self._endpoints, self._timeout_s, self._max_in_flight, wire.entrance)
         wire.channel, wire.writer, wire.keepalive = works.channel, works.writer, works.keepalive
         wire.keeper, wire.debts = works.keeper, works.debts
         await works.enter()

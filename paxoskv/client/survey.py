@@ -36,7 +36,7 @@ FIELDS = (
 VOTER = "voter"
 
 
-class Seat(NamedTuple):
+class MemberView(NamedTuple):
     """A member as another one sees it. part: "voter" or "learner". address: for peers. endpoint: for clients, or "".
 
     behind: how many slots it lacks; None if the other one does not reach it.
@@ -66,16 +66,16 @@ class Survey:
         return max(telling, key=_knowledge, default=None)
 
     @cached_property
-    def seats(self) -> tuple[Seat, ...]:
+    def seats(self) -> tuple[MemberView, ...]:
         """All members; empty if nobody tells."""
         return () if self.witness is None else _seats(self.witness)
 
     @property
-    def voters(self) -> list[Seat]:
+    def voters(self) -> list[MemberView]:
         """Those who decide."""
         return [seat for seat in self.seats if seat.part == VOTER]
 
-    def reaches(self, seat: Seat) -> bool:
+    def reaches(self, seat: MemberView) -> bool:
         """Whether the witness is in touch with a member, or is that member."""
         return seat.behind is not None
 
@@ -144,12 +144,12 @@ class Survey:
         }
 
 
-def _seats(row: Mapping[str, Any]) -> tuple[Seat, ...]:
+def _seats(row: Mapping[str, Any]) -> tuple[MemberView, ...]:
     """Return the members that a node tells; what it says may be anything."""
     told = row.get("members")
     if row["role"] is None or not isinstance(told, (tuple, list)):
         return ()
-    seats = [Seat._make(one.get(name) for name in Seat._fields) for one in told if isinstance(one, Mapping)]
+    seats = [MemberView._make(one.get(name) for name in MemberView._fields) for one in told if isinstance(one, Mapping)]
     kinds = ((int,), (str,), (str,), (str,), (int, NoneType))
     is_sound = all(type(field) in kind for seat in seats for field, kind in zip(seat, kinds, strict=True))
     return tuple(seats) if is_sound else ()
@@ -185,7 +185,7 @@ async def look(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | 
     return Survey(tuple({**row, "part": parts.get(row["node"])} for row in rows))
 
 
-async def _ask_member(seat: Seat, timeout_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
+async def _ask_member(seat: MemberView, timeout_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
     if not seat.endpoint:
         return silent(None, "no contact yet, so its client address is unknown")
     return await ask_one(seat.endpoint, timeout_s, ssl)

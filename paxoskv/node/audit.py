@@ -1,8 +1,8 @@
 """The audit log: who asked for what, from where, and what came of it; never a value, a password or a token.
 
 The node that is asked tells it, a line for each request that only administrators may make, and for each write if it is
-told to (`asked`, `write`). Besides, every node tells whose rights have changed, when that takes effect there (`Trail`).
-These lines are written whatever `log_level` is.
+told to (`asked`, `write`). Besides, every node tells whose rights have changed, when that takes effect there
+(`RightsAudit`). These lines are written whatever `log_level` is.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ KEYS_BYTES_MAX = 2 * BOUND_BYTES_MAX + len("[, )")
 """Of a key, or of a range with both of its bounds."""
 
 
-class Trail:
+class RightsAudit:
     """Tells each change of rights that was tried, once this node knows whether it is news.
 
     A node that is new, or was away, carries out old changes one after the other. They are told when it is level, with
@@ -149,7 +149,7 @@ def asked(waiter: Waiter, action: str, on: Iterable[Any], is_write: bool = True)
     if address is None:
         return waiter
     told = {"user": waiter.user, "remote": address, "action": action}
-    return Waiter(_Witness(waiter.sink, told, _portions(map(_text, on)), is_write), waiter.number)
+    return Waiter(_AuditedSink(waiter.sink, told, _portions(map(_text, on)), is_write), waiter.number)
 
 
 def administering(waiter: Waiter, request: tuple[Any, ...]) -> Waiter:
@@ -209,7 +209,7 @@ def _portions(texts: Iterable[str]) -> list[Whole]:
     return portions
 
 
-class _Witness:
+class _AuditedSink:
     """Passes an answer on to the client that waits for it, and tells what it says. on: see `_portions`."""
 
     def __init__(self, sink: Sink, told: dict[str, Any], on: list[Whole], is_write: bool) -> None:

@@ -20,7 +20,7 @@ POSITION = 0
 """Of a mark that asks for nothing else: no value ends there."""
 
 
-class LifeSigns:
+class LivenessProbes:
     """Asks peers for a sign of life."""
 
     def __init__(self) -> None:

@@ -93,7 +93,7 @@ class MemberChanges:
         self._fail = fail
         self._durable: dict[NodeId, Slot] = {}
         self.views = Views(engine.replica.node, lambda: engine.replica.quorums, self._is_able, is_well, links)
-        self._own_wish = _OwnWish()
+        self._own_wish = _OwnRequest()
 
     @property
     def handlers(self) -> dict[int, Callable[[tuple[Any, ...], Waiter, Any], Act | None]]:
@@ -136,7 +136,7 @@ class MemberChanges:
 
     def _wish(self, wish: Wish) -> None:
         """Wish for something as a client would."""
-        self._own_wish = _OwnWish(is_open=True)
+        self._own_wish = _OwnRequest(is_open=True)
         self._carry_out(wish, False, Waiter(self._own_wish, 0))
 
     def _has_settled(self, last: Change) -> bool:
@@ -305,7 +305,7 @@ class MemberChanges:
         return member if own is None else member._replace(incarnation=own)
 
 
-class _OwnWish(Sink):
+class _OwnRequest(Sink):
     """A wish of this node itself. is_open: nobody has answered it yet. why_not: why nothing comes of it."""
 
     is_writable = True

@@ -32,7 +32,7 @@ from paxoskv.node.disk_room import FEATURE as FULL_FEATURE
 from paxoskv.node.forwards import FORWARD as FORWARD, FORWARDED as FORWARDED, FORWARDS, PUT_ANSWERS, PeerSink
 from paxoskv.node.handshake import Handshake
 from paxoskv.node.inbound import Inbound
-from paxoskv.node.life_signs import LifeSigns
+from paxoskv.node.life_signs import LivenessProbes
 from paxoskv.node.membership import FEATURE as MEMBERS_FEATURE
 from paxoskv.node.peer_events import PeerEvents, StatePart
 from paxoskv.node.supervisor import Supervisor
@@ -82,7 +82,7 @@ class Mesh:
         self._sinks: dict[NodeId, Sink] = {}
         self._last: tuple[Message | None, int, tuple[bytes, ...]] = (None, 0, ())
         self._queue_bytes_max = 0
-        self._life_signs = LifeSigns()
+        self._life_signs = LivenessProbes()
 
     def connect(self, events: PeerEvents) -> None:
         """Name who hears of the peers."""

@@ -65,7 +65,7 @@ class Found:
     unread: str | None = None
 
 
-class Untouched(Folder):
+class ReadOnlyFolder(Folder):
     """Files that nobody removes: a start clears away what was under way."""
 
     async def remove(self, name: str) -> None:
@@ -87,7 +87,7 @@ async def examine(directory: Path, configuration: Callable[[int], NodeConfig | N
         check_finished(directory)
     except StorageError as error:
         found.problems.append(str(error))
-    checkpoints = Checkpoints(Untouched(directory))
+    checkpoints = Checkpoints(ReadOnlyFolder(directory))
     rules = set()
     for name in (NEWEST, OLDER):
         if name in files:

@@ -19,7 +19,7 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot
 from paxoskv.node.checkpointer import read
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.offline import CheckpointFound, Untouched, assumed, copy_journal, identity_of, look_at
+from paxoskv.node.offline import CheckpointFound, ReadOnlyFolder, assumed, copy_journal, identity_of, look_at
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot
 from paxoskv.storage.checkpoints import NEWEST, OLDER, CheckpointDamaged, Checkpoints
 from paxoskv.storage.directory import reason_of_quarantine
@@ -69,7 +69,7 @@ async def rescue(directory: Path, configuration: Callable[[int], NodeConfig | No
         flaws = await asyncio.to_thread(copy_journal, directory, copy)
         unread = next((flaw for flaw in flaws if flaw.startswith(f"{directory / WAL_NAME}:")), None)
         identity, config = _identify(directory, copy, configuration, flaws)
-        checkpoints = Checkpoints(Untouched(directory))
+        checkpoints = Checkpoints(ReadOnlyFolder(directory))
         files = [await look_at(checkpoints, name) for name in (NEWEST, OLDER) if (directory / name).exists()]
         if {rules for _, rules in files} - {None, digest_of_rules(config.kv_limits)}:
             raise NothingLeft("the node does not use the default limits: pass its configuration with --config")

@@ -81,7 +81,7 @@ class Service:
         self.gate = ReadGate(engine, call_soon)
         self.waits = RevisionWaits(engine, clock)
         self.freshness = Freshness(engine, engine.clock)
-        self._trail = audit.Trail(engine.machine, self.freshness.age_ms)
+        self._trail = audit.RightsAudit(engine.machine, self.freshness.age_ms)
         self.transfers = Transfers(engine, links, clock)
         self.watches = Watches(engine.machine, self.freshness, turns, clock, *watches_max)
         self.reads = reads = Reads(engine, self.gate, self.waits, Scans(call_soon), self.freshness, limits)

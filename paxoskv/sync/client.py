@@ -14,7 +14,7 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 from paxoskv.client import client as aio, probe
 from paxoskv.sync.facade import blocking
 from paxoskv.sync.store import Store
-from paxoskv.sync.thread import SHARED, Gain, left
+from paxoskv.sync.thread import SHARED, Acquisition, left
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -105,7 +105,7 @@ class Client(Store):
     def __enter__(self) -> Self:
         thread = SHARED.acquire()
         try:
-            Gain(self._aio.__aenter__, partial(left, self._aio)).call(thread)
+            Acquisition(self._aio.__aenter__, partial(left, self._aio)).call(thread)
         except BaseException:
             SHARED.release(thread)
             raise

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
 
-from paxoskv.sync.thread import Gain, LoopThread, left
+from paxoskv.sync.thread import Acquisition, LoopThread, left
 
 A = TypeVar("A")
 A_co = TypeVar("A_co", covariant=True)
@@ -99,21 +99,23 @@ def entering(method: Callable[[A], Awaitable[Any]]) -> Callable[[FacadeT], Facad
     """Return `__aenter__` of an asyncio object as `__enter__` of its face; an interrupt leaves it not entered."""
 
     def enter(self: FacadeT) -> FacadeT:
-        Gain(partial(method, self._aio), partial(left, self._aio)).call(self._running())
+        Acquisition(partial(method, self._aio), partial(left, self._aio)).call(self._running())
         return self
 
     return enter
 
 
-def gaining(
+def acquiring(
     method: Callable[Concatenate[A, P], Awaitable[T]], give_back: Callable[[A, T], Awaitable[None]]
 ) -> Callable[Concatenate[Facade[A], P], T]:
-    """As `blocking`, for a method that gets something which nobody else has then: see `Gain`."""
+    """As `blocking`, for a method that gets something which nobody else has then: see `Acquisition`."""
 
     @_named_after(method)
     def call(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        gain: Gain[T] = Gain(partial(method, self._aio, *args, **kwargs), partial(give_back, self._aio))
-        return gain.call(self._running())
+        acquisition: Acquisition[T] = Acquisition(
+            partial(method, self._aio, *args, **kwargs), partial(give_back, self._aio)
+        )
+        return acquisition.call(self._running())
 
     return call
 

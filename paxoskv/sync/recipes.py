@@ -14,7 +14,7 @@ from paxoskv.client.recipes.locks import Holding as AioHolding
 from paxoskv.client.recipes.partitioner import NameT
 from paxoskv.client.recipes.terms import check_work
 from paxoskv.errors import LeaseLost
-from paxoskv.sync.facade import Part, blocking, entering, gaining, iterating, making
+from paxoskv.sync.facade import Part, acquiring, blocking, entering, iterating, making
 from paxoskv.sync.store import Lost, Store
 from paxoskv.sync.thread import left
 
@@ -35,7 +35,7 @@ class Holding(Part[H_co], Generic[H_co]):
 
     __enter__ = entering(AioHolding.__aenter__)
     __exit__ = blocking(AioHolding.__aexit__)
-    acquire = gaining(AioHolding.acquire, _given_back)
+    acquire = acquiring(AioHolding.acquire, _given_back)
     release = blocking(AioHolding.release)
     contenders = blocking(AioHolding.contenders)
 
@@ -124,7 +124,7 @@ class Election(Holding[aio.Election]):
     ) -> None:
         super().__init__(aio.Election(_asyncio(kv), name, value=value, ttl_s=ttl_s, timeout_s=timeout_s), kv)
 
-    campaign = gaining(aio.Election.campaign, _given_back)
+    campaign = acquiring(aio.Election.campaign, _given_back)
     resign = blocking(aio.Election.resign)
     proclaim = blocking(aio.Election.proclaim)
     leader = blocking(aio.Election.leader)
@@ -218,7 +218,7 @@ class Barrier(Part[aio.Barrier]):
 
     __enter__ = entering(aio.Barrier.__aenter__)
     __exit__ = blocking(aio.Barrier.__aexit__)
-    enter = gaining(aio.Barrier.enter, left)
+    enter = acquiring(aio.Barrier.enter, left)
     leave = blocking(aio.Barrier.leave)
 
 
@@ -252,7 +252,7 @@ class Queue(Part[aio.Queue]):
     put = blocking(aio.Queue.put)
     size = blocking(aio.Queue.size)
     claim = making(aio.Queue.claim, lambda claim, queue: Claim(claim, queue))
-    _pop = gaining(aio.Queue._pop, aio.Queue._put_back)
+    _pop = acquiring(aio.Queue._pop, aio.Queue._put_back)
 
     def get(self, timeout_s: float | None = None) -> bytes:
         """Take the oldest value out that nobody has claimed, and return it: `get` of `paxoskv.Queue`."""
@@ -262,7 +262,7 @@ class Queue(Part[aio.Queue]):
 class Claim(Part[aio.Claim]):
     """An item that is taken out when the block ends well, and else given back."""
 
-    __enter__ = gaining(aio.Claim.__aenter__, left)
+    __enter__ = acquiring(aio.Claim.__aenter__, left)
     __exit__ = blocking(aio.Claim.__aexit__)
     finish = blocking(aio.Claim.finish)
 

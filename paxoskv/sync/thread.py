@@ -229,7 +229,7 @@ CLEAN_UP_S = 1.0
 """How long an interrupted thread waits at most until what it waited for has ended."""
 
 
-class Gain(Generic[T]):
+class Acquisition(Generic[T]):
     """Runs a call that acquires something, and releases the result if the calling thread is interrupted.
 
     Otherwise no code could release it, and the client would keep it alive forever.

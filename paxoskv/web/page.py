@@ -20,8 +20,8 @@ below a path of a proxy. These are all requests:
     STATE   revision; mark (changes with it, and with the rights; null where times are told that change without them);
             oldest (revision that can be read); age_ms (how old this is at most, null: unknown); leader (0: none is
             known); now_s; times_since_s
-    WHO     user (null: nobody); ends_s; is_admin; may_write (some key at least); starts (how the keys begin that he may
-            read, [] if he may read all); has_users; is_enforced (without users, or while permissions do not count, all
+    WHO     user (null: nobody); ends_s; is_admin; may_write (some key at least); starts (prefixes that the user may
+            read, [] for all keys); has_users; is_enforced (without users, or while permissions do not count, all
             may read; nobody changes anything without a login)
     FOLDER  folder: NAME up to the next "/", which is included; id; text; count (of the keys in it that one may read)
     KEY     key: NAME; id; text; exists; if it does: value: PARTS, value_text, value_bytes, is_cut, created, modified,
@@ -31,7 +31,7 @@ below a path of a proxy. These are all requests:
     LEASE   lease; ttl_ms; left_ms; keys (how many); first: [{key, id, text}]; user (null: nobody)
     LOCK    name: NAME; kind ("lock", "rwlock", "semaphore", "election"); id; text; holders: [HOLDER] (the first ones);
             holding, waiting (how many)
-    HOLDER  key; id; text; value: PARTS; since_s (when his turn came); came_s (when he began to wait); lease; left_ms
+    HOLDER  key; id; text; value: PARTS; since_s (when it acquired); came_s (when it began to wait); lease; left_ms
 
 An `id` is a key, or the beginning of keys, as URL-safe base64; so are `prefix` and `after`. PARTS are texts, in turns
 plain and escaped; a NAME is the same for a key, whole, and its line ends and the spaces that could be overlooked are
@@ -77,7 +77,7 @@ from paxoskv.web.overview import overview
 from paxoskv.web.past import NoValue
 from paxoskv.web.questions import QUESTIONS, BadQuestion
 from paxoskv.web.reading import Question, read
-from paxoskv.web.seen import Seen
+from paxoskv.web.seen import NodeView
 from paxoskv.web.who import who
 
 INDEX = "index.html"
@@ -99,7 +99,7 @@ _encode = msgspec.json.Encoder().encode
 class Page:
     """look: returns the node, or raises HTTPServiceUnavailable while it loads its state."""
 
-    def __init__(self, look: Callable[[], Seen]) -> None:
+    def __init__(self, look: Callable[[], NodeView]) -> None:
         self._look = look
         self._files = {file.name: file.read_bytes() for file in (resources.files(__package__) / "files").iterdir()}
 

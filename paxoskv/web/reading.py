@@ -16,7 +16,7 @@ from paxoskv.net import protocol
 from paxoskv.node.answers import denial
 from paxoskv.node.local_connection import Failed
 from paxoskv.web.connection import Visitor
-from paxoskv.web.seen import Seen
+from paxoskv.web.seen import NodeView
 from paxoskv.web.slices import Steps
 
 SEARCH_S = 1.0
@@ -52,7 +52,7 @@ def _start(interval: Interval) -> bytes:
 class State(NamedTuple):
     """What a piece of work reads, as it is at that step. seen: the node. now_s: when the reading began."""
 
-    seen: Seen
+    seen: NodeView
     visitor: Visitor
     readable: Readable
     now_s: float
@@ -91,7 +91,7 @@ class Question(NamedTuple):
     is_for_admins: bool = False
 
 
-async def read(seen: Seen, visitor: Visitor, question: Question, mark: str | None = None) -> dict[str, Any]:
+async def read(seen: NodeView, visitor: Visitor, question: Question, mark: str | None = None) -> dict[str, Any]:
     """Return what the work of a question finds, and how the state is.
 
     mark: of the last answer to the same question; if nothing has changed since, there is no work. What tells how long
@@ -109,16 +109,16 @@ async def read(seen: Seen, visitor: Visitor, question: Question, mark: str | Non
             return {**about, **found}
 
 
-def _mark(seen: Seen, visitor: Visitor) -> str:
+def _mark(seen: NodeView, visitor: Visitor) -> str:
     """Return what changes with the state, and with what the visitor may see of it."""
     return f"{_rights(seen, visitor)}-{seen.node.parts.engine.machine.revision}"
 
 
-def _rights(seen: Seen, visitor: Visitor) -> str:
+def _rights(seen: NodeView, visitor: Visitor) -> str:
     return f"{seen.node.service.rights.changes}.{seen.node.service.rights.epoch_of(visitor.user)}"
 
 
-def _readable(seen: Seen, visitor: Visitor, question: Question) -> Readable:
+def _readable(seen: NodeView, visitor: Visitor, question: Question) -> Readable:
     """Return what the visitor may read. Raises: Failed, if that is nothing."""
     distrusted = seen.node.parts.engine.distrusted
     if distrusted is not None:

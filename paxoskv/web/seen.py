@@ -12,7 +12,7 @@ from paxoskv.web.slices import Slices
 from paxoskv.web.times import Times, Watch
 
 
-class Seen:
+class NodeView:
     """A node, and who asks the others. dialling: how to ask them, None for plain text.
 
     logins: on the page. slices: of its reads.

@@ -17,7 +17,7 @@ from paxoskv.node.server import Node
 from paxoskv.web import health, metrics
 from paxoskv.web.gateway import Gateway, failure, json_response
 from paxoskv.web.page import Page
-from paxoskv.web.seen import Seen
+from paxoskv.web.seen import NodeView
 from paxoskv.web.timekeeper import Timekeeper
 
 
@@ -27,13 +27,13 @@ class Site:
     def __init__(self, config: NodeConfig, dialling: SSLContext | None) -> None:
         self._config = config
         self._dialling = dialling
-        self.seen: Seen | None = None
+        self.seen: NodeView | None = None
         self.gateway: Gateway | None = None
 
     def open(self, node: Node, api: Api, timekeeper: Timekeeper) -> None:
         """Answer for `node` from now on."""
         self.gateway = Gateway(api)
-        self.seen = Seen(node, self._config, self._dialling, timekeeper.watch)
+        self.seen = NodeView(node, self._config, self._dialling, timekeeper.watch)
 
     async def close(self) -> None:
         """Look at the node no more."""
@@ -53,7 +53,7 @@ class Site:
             *Page(self._look).routes(),
         ]
 
-    def _look(self) -> Seen:
+    def _look(self) -> NodeView:
         """Return the node. Raises: HTTPServiceUnavailable."""
         if self.seen is None:
             raise web.HTTPServiceUnavailable(text="the node loads its state: /readyz tells when it is done\n")

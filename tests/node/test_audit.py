@@ -70,7 +70,7 @@ def test_a_node_that_was_away_does_not_date_old_changes_today(
     machine = Machine(LIMITS)
     Admin(machine).govern((SET_USER, "before", b"", b"s"))
     ages = iter([None, 70_000, 5, 5])
-    trail = audit.Trail(machine, lambda: next(ages))
+    trail = audit.RightsAudit(machine, lambda: next(ages))
 
     def told(name: str, elapsed_ms: int) -> list[dict[str, str]]:
         caplog.clear()

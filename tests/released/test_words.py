@@ -18,7 +18,7 @@ WORDS = {
     name: bytes.fromhex(word)
     for name, word in json.loads((Path(__file__).parent / "d7ebf96" / "words.json").read_text()).items()
 }
-CARD = WORDS.pop("Card")
+HELLO = WORDS.pop("Card")
 
 
 @pytest.mark.parametrize("name", WORDS)
@@ -30,9 +30,9 @@ def test_a_message_is_what_it_was(name: str) -> None:
 
 def test_a_hello_begins_as_it_did() -> None:
     """Fields that were appended later are ignored by a reader of that time."""
-    card = decode_hello(CARD)
-    assert (card.node, card.to_node, card.seq, len(card.known)) == (1, 2, 7, 2)
-    assert card.roll is not None
-    assert card.roll.highest == 3
-    before = decode(CARD)
-    assert decode(card.encode())[: len(before)] == before
+    hello = decode_hello(HELLO)
+    assert (hello.node, hello.to_node, hello.seq, len(hello.known)) == (1, 2, 7, 2)
+    assert hello.roll is not None
+    assert hello.roll.highest == 3
+    before = decode(HELLO)
+    assert decode(hello.encode())[: len(before)] == before

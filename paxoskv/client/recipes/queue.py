@@ -23,7 +23,7 @@ from paxoskv.client.debts import FOREVER_S
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.ops import Compare
 from paxoskv.client.recipes.line import asking, described, directory, to_store, until
-from paxoskv.client.recipes.stock import Outlook, Stock
+from paxoskv.client.recipes.stock import ItemFinder, QueueKeys
 from paxoskv.client.results import Entry, TxnResult
 from paxoskv.client.store import Store
 from paxoskv.errors import (
@@ -72,7 +72,7 @@ class Queue:
         self._ttl_s = ttl_s
         base = directory(name, "queue")
         self._what = described(base)
-        self._stock = Stock(self._kv, base)
+        self._stock = QueueKeys(self._kv, base)
         self._last = base + b"last"
         self._losers = base + b"losers"
 
@@ -111,17 +111,17 @@ class Queue:
     async def _pop(self, timeout_s: float | None) -> Entry:
         """Take the oldest item out that is free: `get`, for whoever may have to put it back."""
         until_s = until(to_limit_s(timeout_s))
-        async with Outlook(self._stock) as outlook:
+        async with ItemFinder(self._stock) as finder:
             while True:
                 async with asking(self._what, until_s):
-                    first = await outlook.next(1, until_s)
+                    first = await finder.next(1, until_s)
                 if first is None:
-                    raise self._in_vain(timeout_s)
+                    raise self._timeout_error(timeout_s)
                 item = await self._remove(first)
                 if item is not None:
                     return item
 
-    def _in_vain(self, timeout_s: float | None) -> TimeoutError:
+    def _timeout_error(self, timeout_s: float | None) -> TimeoutError:
         return TimeoutError(f"{self._what} had no free item within {timeout_s} s")
 
     async def _put_back(self, item: Entry) -> None:
@@ -256,7 +256,7 @@ class Claim:
             async with asking(self._queue._what, until_s):
                 self._taken = await self._take(until_s)
             if self._taken is None:
-                raise self._queue._in_vain(self._timeout_s)
+                raise self._queue._timeout_error(self._timeout_s)
         except BaseException:
             await self._give_back()
             raise
@@ -299,9 +299,9 @@ class Claim:
     async def _take(self, until_s: float | None) -> Taken | None:
         """Claim the first item that is free. Only then a lease is needed: who waits for one has nothing to lose."""
         rank = 1
-        async with Outlook(self._queue._stock) as outlook:
+        async with ItemFinder(self._queue._stock) as finder:
             while True:
-                number = await outlook.next(rank, until_s)
+                number = await finder.next(rank, until_s)
                 if number is None:
                     return None
                 if self._lease is None or self._lease.is_lost:
@@ -310,7 +310,7 @@ class Claim:
                     taken = await self._queue._take(number, self._lease)
                 except LeaseNotFound:  # this program stood still for too long: begin anew
                     await self._give_back()
-                    outlook.look_again()
+                    finder.look_again()
                     continue
                 if isinstance(taken, Taken):
                     return taken

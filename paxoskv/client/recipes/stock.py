@@ -19,14 +19,14 @@ from paxoskv.client.watch import Watch
 from paxoskv.errors import Compacted
 from paxoskv.net.protocol import prefix_end
 
-_PATIENCE_S_MAX = 1.0
-_IMPATIENCE = 0.97
+_BACKOFF_S_MAX = 1.0
+_BACKOFF_DECAY = 0.97
 """The backoff shrinks by this factor whenever it avoids a collision, so that some consumers always try."""
 
 _RANDOM = Random()
 
 
-class Stock:
+class QueueKeys:
     """The keys of a queue: `items/N` holds a value, and while there is a `claims/N` as well, somebody is at it."""
 
     def __init__(self, kv: Store, base: bytes) -> None:
@@ -99,15 +99,15 @@ class Stock:
         return [int(entry.key.removeprefix(prefix), 16) for entry in page.entries], page.revision
 
 
-class Outlook:
+class ItemFinder:
     """Proposes free items to one consumer, waiting for them if necessary, until it gets one."""
 
-    def __init__(self, stock: Stock) -> None:
+    def __init__(self, stock: QueueKeys) -> None:
         self._stock = stock
         self._watch: Watch | None = None
         self._free: dict[int, None] = {}
         self._answer_s = 0.0
-        self._patience_s = 0.0
+        self._backoff_s = 0.0
         self._has_asked = False
 
     async def __aenter__(self) -> Self:
@@ -126,7 +126,7 @@ class Outlook:
             watch.close()
 
     async def next(self, rank: int, until_s: float | None) -> int | None:
-        """Return the number of a free item that was not named yet, its rank as in `Stock.free`.
+        """Return the number of a free item that was not named yet, its rank as in `QueueKeys.free`.
 
         until_s: loop time; None is returned if there still is none then.
         """
@@ -156,11 +156,11 @@ class Outlook:
         """Return an item that has come free, unless others take it while we let them go first."""
         loop = asyncio.get_running_loop()
         if self._has_asked:
-            self._patience_s = min(max(2 * self._patience_s, self._answer_s), _PATIENCE_S_MAX)
+            self._backoff_s = min(max(2 * self._backoff_s, self._answer_s), _BACKOFF_S_MAX)
         while True:
             while not self._free:
                 await self._hear(None)
-            asks_s = loop.time() + self._patience_s * _RANDOM.random()
+            asks_s = loop.time() + self._backoff_s * _RANDOM.random()
             with suppress(TimeoutError):
                 while self._free and (left_s := asks_s - loop.time()) > 0:
                     await self._hear(left_s)
@@ -169,7 +169,7 @@ class Outlook:
                 number = sorted(self._free)[min(rank, len(self._free)) - 1]
                 del self._free[number]
                 return number
-            self._patience_s *= _IMPATIENCE
+            self._backoff_s *= _BACKOFF_DECAY
 
     async def _hear(self, timeout_s: float | None) -> None:
         """Take in what the next revision has changed. Raises: TimeoutError."""

@@ -18,7 +18,7 @@ export async function remove(entry) {
 }
 
 export async function restore(entry, revision) {
-  if (await change(entry, { restore: revision })) say("It is as it was then");
+  if (await change(entry, { restore: revision })) say("The old version was restored");
 }
 
 // Change a key if it is what was seen, or if somebody says that it does not matter. Return whether that was done.
@@ -39,7 +39,7 @@ async function again(error, request) {
   const question = {
     title: "It has just changed",
     text: "Somebody else has written to this key meanwhile.",
-    yes: "Do it all the same",
+    yes: "Do it anyway",
     no: "Look at it first",
   };
   if (error.status !== 409) throw error;

@@ -68,7 +68,7 @@ function conflict(theirs) {
       { class: "note", role: "alert" },
       theirs.exists
         ? "Not saved: meanwhile somebody else has written this. "
-        : "Not saved: the key does not exist any more. Save again to make it anew.",
+        : "Not saved: the key does not exist any more. Save again to recreate it.",
     ),
     theirs.exists && h("pre", { class: "theirs" }, bytes(theirs.value)),
   ];

@@ -39,7 +39,7 @@ export function showHistory(place, entry) {
         { class: "history" },
         data.changes.map((change) => version(place, entry, change, data.now_s)),
       ),
-    data?.changes.length === 0 && h("p", { class: "quiet" }, "Nothing that the history still has."),
+    data?.changes.length === 0 && h("p", { class: "quiet" }, "No changes remain in the history."),
     !data && h("p", { class: "quiet" }, error ? error.message : "Looking …"),
     (older || latest) && h("p", { class: "actions" }, latest, older),
   ];
@@ -99,7 +99,7 @@ function lines(before, after) {
   const text = (entry) =>
     entry.exists ? (entry.value_text === null ? null : (formatted(entry.value_text) ?? entry.value_text)) : "";
   if (text(before) === null || text(after) === null)
-    return h("p", { class: "quiet" }, "These cannot be compared here: one is too long, or no text.");
+    return h("p", { class: "quiet" }, "These cannot be compared here: one is too long or is not text.");
   const marks = { "+": "ins", "-": "del", " ": "span" };
   return h(
     "pre",

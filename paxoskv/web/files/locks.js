@@ -31,7 +31,7 @@ export function showLocks(place) {
         h(
           "p",
           { class: "quiet", role: "status" },
-          place.text ? "No lock is called like this." : "Nobody holds a lock, or waits for one.",
+          place.text ? "No lock name contains this." : "Nobody holds a lock, or waits for one.",
         ),
       data.next &&
         h(

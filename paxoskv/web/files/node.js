@@ -36,6 +36,6 @@ async function answered(path, request, limitMs, signal = null) {
   } catch (error) {
     if (error instanceof NoAnswer) throw error;
     if (limit.aborted) throw new NoAnswer(0, `The node has not answered for ${limitMs / 1000} s`);
-    throw new NoAnswer(0, "The node cannot be reached: it has ended, or the way to it is cut");
+    throw new NoAnswer(0, "The node cannot be reached: it has stopped, or the network is down");
   }
 }

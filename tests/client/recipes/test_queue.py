@@ -408,18 +408,18 @@ async def test_who_asked_in_vain_lets_others_go_first(
     kv: client.Client, other: client.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """All who wait hear of a value at once: if all asked for it, it would cost an attempt of each."""
-    monkeypatch.setattr(stock, "_PATIENCE_S_MAX", PATIENCE_S)
+    monkeypatch.setattr(stock, "_BACKOFF_S_MAX", PATIENCE_S)
     queue = Queue(other, "name")
-    async with stock.Outlook(Queue(kv, "name")._stock) as outlook:
-        first = asyncio.ensure_future(outlook.next(1, None))
-        await eventually(lambda: outlook._watch is not None, PATIENCE_S)
+    async with stock.ItemFinder(Queue(kv, "name")._stock) as finder:
+        first = asyncio.ensure_future(finder.next(1, None))
+        await eventually(lambda: finder._watch is not None, PATIENCE_S)
         await queue.put("1")
         assert await asyncio.wait_for(first, PATIENCE_S) == 1, "nothing is waited for at first"
-        outlook._answer_s = 10 * PATIENCE_S
-        second = asyncio.ensure_future(outlook.next(1, None))
+        finder._answer_s = 10 * PATIENCE_S
+        second = asyncio.ensure_future(finder.next(1, None))
         await queue.put("2")
         assert [await queue.get(), await queue.get()] == [b"1", b"2"]
-        await eventually(lambda: outlook._patience_s < PATIENCE_S and not outlook._free, PATIENCE_S)
+        await eventually(lambda: finder._backoff_s < PATIENCE_S and not finder._free, PATIENCE_S)
         assert not second.done()
         second.cancel()
         await asyncio.wait([second])
