@@ -134,14 +134,14 @@ class Mirror:
         if goal < self.revision:
             raise Failure(NOT_MET, "etcd_went_back", f"etcd went back from revision {self.revision} to {goal}")
         while self.revision < goal:
-            revisions = await self._source.changes(self.revision)
+            revisions = await self._source.changes(self.revision, goal)
             changes = [change for changes in revisions.values() for change in changes]
             last_values = {change.key: change.value for change in changes}
             await self.leases.copy(change.lease for change in changes)
             self.keys.update(last_values)
             await self._write(revisions.values())
             self.keys.difference_update(key for key, value in last_values.items() if value is None)
-            self.revision = max(revisions, default=self.revision)
+            self.revision = max(revisions)
 
     async def _write(self, revisions: Iterable[list[Change]]) -> None:
         """Write each list as one transaction, or as several if it is too large. Raises: OutOfStep, Failure."""

@@ -89,8 +89,8 @@ class Source:
             ]
             start = kvs[-1].key + b"\0"
 
-    async def changes(self, after: int) -> dict[int, list[Change]]:
-        """Return the next changes by revision. Call it only if there are some: silence counts as a failure."""
+    async def changes(self, after: int, goal: int) -> dict[int, list[Change]]:
+        """Return a page of changes by revision. `goal` has to exist, because silence before it counts as a failure."""
 
         async def read(channel: Channel) -> m.WatchResponse:
             if self._watch is None:
@@ -104,10 +104,14 @@ class Source:
             return response
 
         revisions: dict[int, list[Change]] = {}
-        for event in (await self._retrying(read)).events:
-            if (kv := event.kv) is not None and kv.mod_revision > after:
-                change = Change(kv.key, kv.value, kv.lease & MASK_64)
-                revisions.setdefault(kv.mod_revision, []).append(Change(kv.key) if event.type else change)
+        size_bytes = 0
+        while after < goal and len(revisions) < PAGE_KEYS_MAX and size_bytes < PAGE_BYTES:
+            for event in (await self._retrying(read)).events:
+                if (kv := event.kv) is not None and kv.mod_revision > after:
+                    change = Change(kv.key) if event.type else Change(kv.key, kv.value, kv.lease & MASK_64)
+                    revisions.setdefault(kv.mod_revision, []).append(change)
+                    size_bytes += change.size_bytes
+            after = next(reversed(revisions), after)
         return revisions
 
     async def leases(self) -> set[int]:
