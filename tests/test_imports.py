@@ -40,7 +40,8 @@ MAY_IMPORT = {
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
     "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "storage", "kv"},
     "verifier": JUDGING
-    | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "testbed"},
+    | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "testbed"}
+    | {"etcd", "grpc"},
     "proof": set(),
     "testing": {"", "client", "errors", "node", "sync", "launcher", "testbed"},
     "pytest_plugin": {"", "testing"},

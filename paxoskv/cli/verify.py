@@ -46,6 +46,7 @@ _file = FileName(dir_okay=False)
 @click.option(
     "--clients", type=click.IntRange(1, 64), default=8, help="Clients (default: 8). More slow down the check."
 )
+@click.option("--etcd-clients", type=click.IntRange(0, 64), help="Clients that use etcd's API (default: a quarter).")
 @click.option("--faults", default="all", metavar="all|A,B,...|list", help="Faults to inject. `list` shows their names.")
 @click.option("--seed", type=click.IntRange(0, SEED_MAX), default=None, help="Seed for the plan (default: random).")
 @click.option(
@@ -69,6 +70,7 @@ def verify_command(
     nodes: str,
     seconds: float,
     clients: int,
+    etcd_clients: int | None,
     faults: str,
     seed: int | None,
     directory: Path | None,
@@ -96,17 +98,14 @@ def verify_command(
         return _show_faults(as_json)
     if exhaustive is not None:
         return every_one.run(exhaustive, every, as_json)
-    chosen = _chosen(faults)
+    chosen, share = _chosen(faults), _etcd_share(clients, etcd_clients)
     root = _root(directory)
     page_file = report or root / PAGE_NAME
     history_file = history or page_file.with_name(HISTORY_NAME)
     planned = random.randrange(SEED_MAX) if seed is None else seed
     build = THIS if other_build is None else installed_for(other_build)
-    options = Options(root, int(nodes), seconds, clients, planned, chosen, tuning(planned), build)
-    repeat = (
-        f"paxoskv verify --nodes {nodes} --seconds {seconds:g} --clients {clients} --faults {faults} --seed {planned}"
-        + ("" if other_build is None else f" --other-build {shlex.quote(other_build)}")
-    )
+    options = Options(root, int(nodes), seconds, clients, planned, chosen, tuning(planned), build, share)
+    repeat = _command_line(options, faults, other_build)
     try:
         evidence = _run(options, history_file, page_file)
     except CannotRun as error:
@@ -125,6 +124,21 @@ def verify_command(
         click.echo(text_of(evidence, verdict, figures, history_file, page_file))
         click.echo(f"again    {repeat}" + f"\nlogs     {root}" * root.is_dir())
     return DONE if verdict.passed else NOT_MET
+
+
+def _etcd_share(clients: int, asked: int | None) -> int:
+    if asked is not None and asked > clients:
+        raise click.UsageError(f"--etcd-clients is a part of --clients, so it is at most {clients}.")
+    return clients // 4 if asked is None else asked
+
+
+def _command_line(options: Options, faults: str, other_build: str | None) -> str:
+    """Return the command that repeats a run."""
+    return (
+        f"paxoskv verify --nodes {options.nodes} --seconds {options.seconds:g} --clients {options.clients} "
+        f"--etcd-clients {options.etcd_clients} --faults {faults} --seed {options.seed}"
+        + ("" if other_build is None else f" --other-build {shlex.quote(other_build)}")
+    )
 
 
 def _run(options: Options, history_file: Path, page_file: Path) -> Evidence:

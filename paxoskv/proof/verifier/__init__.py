@@ -12,5 +12,5 @@ cluster of `paxoskv.proof.testbed`, which starts nodes by their configuration an
 Where to start reading: `run` (the course of a run), `faults` (every kind, one declaration each), `schedule` and
 `torment` (when they come, and in which lanes), `stage` (what they act on), `workload` and `recorder` (what clients do,
 and see), `watch_recorder` and `readers` (what watches tell), `observer` (what nodes say), `evidence` and `verdict`
-(what is judged), `report`, and `exhaustive` (every sync, every byte).
+(what is judged), `report`, and `exhaustive` (every sync, every byte). `etcd_workload` and `etcd_watch` use etcd's API.
 """

@@ -37,6 +37,7 @@ class Evidence:
     news: key -> what its watch has told. unbalanced: banks that were seen not to add up, in words.
     disagreements, surprises: in words; each one condemns the run.
     not_run: kind of fault -> why it was not injected. links: what the proxies did, by direction and kind.
+    etcd_operations: how many were answered through etcd's API. etcd_unseen: what its watches got wrong, in words.
     """
 
     nodes: int
@@ -57,3 +58,5 @@ class Evidence:
     links: Mapping[str, Mapping[str, int]]
     news: Mapping[bytes, Sequence[News]]
     unbalanced: Sequence[str]
+    etcd_operations: int = 0
+    etcd_unseen: Sequence[str] = ()

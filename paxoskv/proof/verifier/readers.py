@@ -31,6 +31,7 @@ def _written(operation: Operation) -> Iterator[tuple[bytes, bytes, bool]]:
     if operation.told is not None:
         results = zip(operation.steps, operation.told.results, strict=True)
         yield from ((step.key, result, False) for step, result in results if step.f == "incr" and result is not None)
+        yield from ((step.key, step.value or b"", False) for step in operation.steps if step.f == "put")
     elif operation.f == "incr":
         yield operation.key, operation.result or b"", False
     elif isinstance(operation.value, tuple):

@@ -12,8 +12,11 @@ from typing import TextIO
 from paxoskv import Client, PaxoskvError, connect
 from paxoskv.launcher.process import THIS, Build
 from paxoskv.proof.checker import HistoryWriter
+from paxoskv.proof.testbed.builds import NEXT
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.shim.compiled import prepare
+from paxoskv.proof.verifier.etcd_watch import EtcdWatch
+from paxoskv.proof.verifier.etcd_workload import EtcdWorkload
 from paxoskv.proof.verifier.evidence import Counter, Evidence, Final
 from paxoskv.proof.verifier.faults import Fault
 from paxoskv.proof.verifier.observer import Observer
@@ -39,7 +42,7 @@ class CannotRun(Exception):
 class Options:
     """What to do. root: an empty directory for everything. settings: of every node, besides its addresses.
 
-    build: the version with which the nodes begin.
+    build: the version with which the nodes begin. etcd_clients: how many of the clients use etcd's API.
     """
 
     root: Path
@@ -50,6 +53,7 @@ class Options:
     faults: Sequence[Fault]
     settings: Mapping[str, object]
     build: Build = THIS
+    etcd_clients: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +76,9 @@ class Run:
         self._workload = Workload(self._history, options.seed, make_client)
         self._make_client = make_client
         self._watch_recorder = WatchRecorder(make_client, CONNECT_TIMEOUT_S)
+        self._etcd = EtcdWorkload(self._workload, options.seed)
+        shared = (self._workload.keys, self._workload.banks) if options.etcd_clients else ()
+        self._etcd_watches = [EtcdWatch(keys.prefix, options.seed) for keys in shared]
         self._began_s = 0.0
         self._torment: Torment | None = None
         self._observer: Observer | None = None
@@ -80,7 +87,15 @@ class Run:
         """Do everything and return what was seen. Raises: CannotRun."""
         options = self._options
         shim = await asyncio.to_thread(prepare, options.root)
-        cluster = await Cluster.found(options.root, options.nodes, shim, options.seed, options.settings, options.build)
+        cluster = await Cluster.found(
+            options.root,
+            options.nodes,
+            shim,
+            options.seed,
+            options.settings,
+            options.build,
+            has_http=options.etcd_clients > 0,
+        )
         not_run = {fault.name: unavailable(fault, options.nodes, shim.trouble) for fault in options.faults}
         try:
             faults = [fault for fault in options.faults if not_run[fault.name] is None]
@@ -107,11 +122,13 @@ class Run:
             asyncio.create_task(
                 self._watch_recorder.run(cluster.endpoints, lambda: self._workload.every_key), name="watch_recorder"
             ),
+            *(asyncio.create_task(watch.run(lambda: cluster.http_ports)) for watch in self._etcd_watches),
         ]
         try:
             began_ns, ended_ns = await self._load(cluster, stage, torment)
             finals = await self._read_back(cluster, stage)
             await self._watch_recorder.settled({key: final.modified for key, final in finals.items()})
+            etcd_unseen = await self._etcd_unseen(cluster)
             states = await agree(cluster)
         finally:
             for task in watching:
@@ -137,21 +154,31 @@ class Run:
             samples=observer.samples,
             states=states,
             disagreements=observer.disagreements,
-            surprises=[*stage.surprises, *self._watch_recorder.troubles],
+            surprises=[*stage.surprises, *self._watch_recorder.troubles, *self._etcd.surprises],
             finals=finals,
             counters={key: self._counter(key) for key in counters},
             not_run={**reasons, **short},
             links=await cluster.network.counts(),
             news=self._watch_recorder.told,
             unbalanced=self._workload.unbalanced,
+            etcd_operations=self._etcd.answered,
+            etcd_unseen=etcd_unseen,
         )
+
+    async def _etcd_unseen(self, cluster: Cluster) -> list[str]:
+        if cluster.build not in (THIS, NEXT) and not self._etcd.answered:  # an older version does not have that API
+            return []
+        return [line for watch in self._etcd_watches for line in await watch.compare(self._watch_recorder.told)]
 
     async def _load(self, cluster: Cluster, stage: Stage, torment: Torment) -> tuple[int, int]:
         """Run clients, and torment the cluster meanwhile; return when the torment began and ended."""
         stop = asyncio.Event()
         async with asyncio.TaskGroup() as group:
             for number in range(self._options.clients):
-                group.create_task(self._workload.run_client(number, lambda: cluster.endpoints, stop))
+                if number < self._options.clients - self._options.etcd_clients:
+                    group.create_task(self._workload.run_client(number, lambda: cluster.endpoints, stop))
+                else:
+                    group.create_task(self._etcd.run_client(number, lambda: cluster.http_ports, stop))
             await asyncio.sleep(PEACE_S)
             began_ns = time.monotonic_ns()
             self._began_s = time.monotonic()

@@ -88,7 +88,7 @@ def judge_run(evidence: Evidence) -> Verdict:
         lost_writes=tuple(_lost(by_key, evidence.finals)),
         phantoms=tuple(_phantoms(by_key)),
         wrong_counters=tuple(_wrong_counters(evidence.counters, evidence.finals)),
-        unseen=tuple(unseen(evidence.operations, evidence.news)),
+        unseen=(*unseen(evidence.operations, evidence.news), *evidence.etcd_unseen),
         unbalanced=tuple(evidence.unbalanced),
         agreed=states is not None,
         digests_equal=len(set((states or {}).values())) <= 1 and not evidence.disagreements,

@@ -60,22 +60,23 @@ class Rotation:
 
     def __init__(self, prefix: bytes, hot: int, operations: int) -> None:
         self.all: list[bytes] = []
-        self._prefix = prefix
+        self.prefix = prefix
         self._operations = operations
         self._left: list[int] = []
-        self._hot = [self._fresh() for _ in range(hot)]
+        self._hot = [self.fresh() for _ in range(hot)]
         self._left = [operations] * hot
 
     def take(self, random: Random) -> bytes:
         """Return a key for one more operation."""
         place = random.randrange(len(self._hot))
         if not self._left[place]:
-            self._hot[place], self._left[place] = self._fresh(), self._operations
+            self._hot[place], self._left[place] = self.fresh(), self._operations
         self._left[place] -= 1
         return self._hot[place]
 
-    def _fresh(self) -> bytes:
-        key = b"%s%04d" % (self._prefix, len(self.all) + 1)
+    def fresh(self) -> bytes:
+        """Return a key that nobody has used."""
+        key = b"%s%04d" % (self.prefix, len(self.all) + 1)
         self.all.append(key)
         return key
 

@@ -103,7 +103,7 @@ class Network:
             self._process.kill()
             await self._process.wait()
 
-    def _plan(self, nodes: Mapping[int, Addresses], new: Collection[int]) -> list[list[str | int]]:
+    def _plan(self, nodes: Mapping[int, Addresses], new: Collection[int]) -> list[list[object]]:
         """Return the links that begin or end at one of `new`, as the process of the proxies wants them."""
         ends: list[tuple[Direction, int]] = [
             ((whence, whither), nodes[whither].peer)

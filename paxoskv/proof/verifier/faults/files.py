@@ -170,7 +170,7 @@ async def _copied_member(stage: Stage, random: Random) -> AsyncIterator[str]:
         await asyncio.to_thread(shutil.copytree, member.directory, copied)
         await stage.bring_back(member.number)
         command = [f"--config={member.config_file}", f"--dir={copied}"]
-        command += [f"--listen-{whom}={LOOPBACK}:{ports.take()}" for whom in ("client", "peer")]
+        command += [f"--listen-{whom}={LOOPBACK}:{ports.take()}" for whom in ("client", "peer", "http")]
         copy = NodeProcess(command, Path(root, "log"))
         try:
             yield f"node {member.number}"

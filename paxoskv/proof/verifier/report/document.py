@@ -20,6 +20,7 @@ def document_of(evidence: Evidence, verdict: Verdict, figures: Figures, history:
         "seed": evidence.seed,
         "settings": dict(evidence.settings),
         "ops": len(evidence.operations),
+        "etcd_ops": evidence.etcd_operations,
         "failed": figures.failed,
         "unknown": figures.unknown,
         "keys": len({operation.key for operation in evidence.operations}),

@@ -44,6 +44,7 @@ def _what_was_done(evidence: Evidence, figures: Figures) -> Iterator[str]:
         f"p50 {figures.p50_ms:.1f} ms, p99 {figures.p99_ms:.0f} ms, longest gap {figures.gap_s_max:.1f} s; "
         f"{figures.failed:,} failed, {figures.unknown:,} unknown"
     )
+    yield f"{evidence.etcd_operations:,} of them were answered through etcd's API"
 
 
 def _verdicts(evidence: Evidence, verdict: Verdict) -> Iterator[str]:
