@@ -16,7 +16,7 @@ import click
 
 from scripts.bench_etcd import etcd_cluster
 from scripts.etcd.tools import program
-from scripts.measure.clusters import cluster, free_base
+from scripts.measure.clusters import Cluster, cluster, free_base
 
 T = TypeVar("T")
 NODES = (1, 2, 3)
@@ -30,6 +30,12 @@ class Servers:
     endpoints: list[str]
     leader: str
     pids: list[int]
+    paxoskv: Cluster | None = None
+
+    @property
+    def follower(self) -> str:
+        """The endpoint of a node that did not lead at the start. Requests to it take the longer way."""
+        return next(endpoint for endpoint in self.endpoints if endpoint != self.leader)
 
 
 @contextmanager
@@ -39,7 +45,7 @@ def servers(kind: str, parent: Path, base_port: int | None = None) -> Iterator[S
     endpoints = [endpoint_of(node, base_port) for node in NODES]
     if kind == "paxoskv":
         with cluster(parent, base_port=base_port) as made:
-            yield Servers(endpoints, leader_of(endpoints), [row["pid"] for row in made.verb("status")["nodes"]])
+            yield Servers(endpoints, leader_of(endpoints), [row["pid"] for row in made.verb("status")["nodes"]], made)
         return
     program("etcd", "etcd-server")
     ports = [base_port + offset + node for offset in (200, 100) for node in NODES]

@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import click
 
 HERE = Path(__file__).parent
 BUILD = HERE.parents[1] / "build" / "etcd"
-GOPATH = Path("/usr/share/gocode")
-ETCD_SOURCE = GOPATH / "src/go.etcd.io/etcd"
 
 
 class Missing(click.ClickException):
@@ -27,6 +26,14 @@ def program(name: str, package: str) -> str:
     return path
 
 
+def etcd_source() -> Path:
+    """Return the folder of Debian's sources of etcd. Raises: Missing."""
+    folder = Path("/usr/share/gocode/src/go.etcd.io/etcd")
+    if not (folder / "clientv3").is_dir():
+        raise Missing(f"the sources of etcd 3.4 are not in {folder}; on Debian 12: apt install golang-etcd-server-dev")
+    return folder
+
+
 def output(*command: str | Path, **variables: str) -> str:
     """Run a command with more environment variables, and return its output. Raises: ClickException if it fails."""
     done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False)
@@ -36,11 +43,25 @@ def output(*command: str | Path, **variables: str) -> str:
     return done.stdout
 
 
-def compile_go(source: Path, *verb: str) -> Path:
+def compile_go(source: Path | str, *verb: str) -> Path:
     """Compile a file or a package with Debian's sources of etcd, and return the program. Raises: Missing."""
     go = program("go", "golang-go")
-    if not ETCD_SOURCE.is_dir():
-        raise Missing(f"{ETCD_SOURCE} does not exist; on Debian: apt install golang-etcd-server-dev")
-    target = BUILD / "bin" / source.stem
-    output(go, *verb, "-o", target, source, GO111MODULE="off", GOPATH=str(GOPATH))
+    target = BUILD / "bin" / Path(source).stem
+    output(go, *verb, "-o", target, source, GO111MODULE="off", GOPATH=str(etcd_source().parents[2]))
     return target
+
+
+def python_with(requirements: str, directory: Path) -> Path:
+    """Return the Python of a virtual environment in `directory` with these packages. It is made once."""
+    python, stamp = directory / "bin/python", directory / "requirements"
+    if not stamp.exists() or stamp.read_text() != requirements:
+        output(sys.executable, "-m", "venv", "--clear", directory)
+        output(python, "-m", "pip", "install", *requirements.split())
+        stamp.write_text(requirements)
+    return python
+
+
+def write_script(path: Path, line: str) -> None:
+    """Write an executable shell script of one line."""
+    path.write_text(f"#!/bin/sh\n{line}\n")
+    path.chmod(0o755)

@@ -1,0 +1,55 @@
+"""etcd's own end-to-end tests, from Debian's sources. Each starts nodes and drives them with etcdctl or curl."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+import sys
+from pathlib import Path
+
+from scripts.etcd.run import Outcomes, Run
+from scripts.etcd.tools import HERE, compile_go, etcd_source, output, program, write_script
+from scripts.measure.clusters import paxoskv
+
+V3_TESTS = "^Test(CtlV3|V3)"
+"""The others test the v2 API, and the flags, files and proxies of the program etcd."""
+
+
+def suite(run: Run) -> Outcomes:
+    """Run each test in a process of its own, so that one that hangs or panics does not end the others."""
+    program("curl", "curl")
+    (run.directory / "etcdctl").symlink_to(program("etcdctl", "etcd-client"))
+    tests = _compile(run.directory)
+    certificates = run.directory / "certs"
+    shutil.copytree(etcd_source() / "integration/fixtures", certificates)
+    if run.server == "etcd":
+        (run.directory / "etcd").symlink_to(program("etcd", "etcd-server"))
+    else:
+        _certify_nodes(certificates)
+        node = shlex.join([sys.executable, str(HERE / "e2e_node.py"), str(certificates)])
+        write_script(run.directory / "etcd", f'exec {node} "$@"')
+    options = [f"-bin-dir={run.directory}", f"-cert-dir={certificates}", "-test.v"]
+    outcomes: Outcomes = {}
+    for name in output(tests, "-test.list", V3_TESTS).split():
+        if run.only in name:
+            succeeded, printed = run.execute(tests, *options, f"-test.run=^{name}$", EXPECT_DEBUG="1")
+            outcomes[name] = "failed" if not succeeded else "skipped" if f"--- SKIP: {name} " in printed else "passed"
+    return outcomes
+
+
+def _compile(directory: Path) -> Path:
+    """Compile the tests. The second cluster of make-mirror moves from port 10000 to the range of all the others."""
+    original = etcd_source() / "tests/e2e/ctl_v3_make_mirror_test.go"
+    changed, overlay = directory / original.name, directory / "overlay.json"
+    changed.write_text(original.read_text().replace("basePort = 10000", "basePort = 20040"))
+    overlay.write_text(json.dumps({"Replace": {str(original): str(changed)}}))
+    return compile_go("go.etcd.io/etcd/tests/e2e", "test", "-c", "-vet=off", f"-overlay={overlay}")
+
+
+def _certify_nodes(certificates: Path) -> None:
+    """Make a certificate for our nodes, and let the tests trust it. Clients keep the certificates of the tests."""
+    paxoskv("certs", "init", "--dir", str(certificates))
+    paxoskv("certs", "node", "any", "--host", "localhost", "--host", "127.0.0.1", "--dir", str(certificates))
+    with (certificates / "ca.crt").open("a") as trusted:
+        trusted.write((certificates / "ca.pem").read_text())
