@@ -20,6 +20,8 @@ def key_value(tag: bytes, key: bytes, record: Record) -> bytes:
     value, created, modified, version, lease = record
     numbers = varint(created), varint(modified), varint(version)
     body = b"\x0a%b%b\x10%b\x18%b\x20%b\x2a%b" % (varint(len(key)), key, *numbers, varint(len(value)))
+    if not value:  # left out as in etcd: Go programs can tell an empty value from nil
+        body = body[:-2]
     tail = b"\x30" + varint(lease) if lease and not is_deadline(lease) else b""
     return b"".join((tag, varint(len(body) + len(value) + len(tail)), body, value, tail))
 

@@ -121,7 +121,7 @@ def json_response(document: dict[str, Any], status: int = 200) -> web.Response:
 def failure(error: RpcError) -> web.Response:
     """Return the response for a failed call."""
     return json_response(
-        {"error": error.message, "code": error.code, "message": error.message}, _STATUSES.get(error.code, 500)
+        {"error": error.message, "message": error.message, "code": error.code}, _STATUSES.get(error.code, 500)
     )
 
 

@@ -30,6 +30,7 @@ async def test_json_is_written_and_read_as_etcd_does(http):
     assert found == {"kvs": [record], "count": "1"}
     text = "etcdserver: requested lease not found"
     assert await post(http, "/v3/kv/lease/revoke", {"ID": 7}) == (404, {"error": text, "code": 5, "message": text})
+    assert list((await post(http, "/v3/kv/put", {}))[1]) == ["error", "message", "code"], "scripts compare the text"
     assert (await post(http, "/v3/lease/keepalive", {"ID": 7}))[1]["result"].keys() == {"header", "ID"}
     for body in "", "{", "[]", '{"key": "!"}', '{"key": "aw==", "lease": 1.5}', "[" * 5000:
         assert (await post(http, "/v3/kv/put", body))[0] == 400

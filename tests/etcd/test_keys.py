@@ -2,8 +2,9 @@
 
 import asyncio
 
-from paxoskv.etcd import messages as m
+from paxoskv.etcd import messages as m, responses
 from paxoskv.etcd.methods import COMPACT, DELETE_RANGE, PUT, RANGE, TXN
+from paxoskv.grpc.protobuf import encode
 from tests.etcd.conftest import error_of
 
 COMPACTED = "OUT_OF_RANGE mvcc: required revision has been compacted"
@@ -134,3 +135,8 @@ async def test_a_large_tree_is_read_and_deleted_at_one_revision(etcd):
     assert [one.key for one in before.kvs] == keys
     assert (deleted.deleted, deleted.header.revision) == (len(keys), before.header.revision + 1)
     assert deleted.prev_kvs == before.kvs
+
+
+def test_an_empty_value_is_left_out_as_in_etcd():
+    expected = m.RangeResponse(kvs=[m.KeyValue(b"k", 2, 3, 4, b"", 5)])
+    assert responses.kvs([(b"k", (b"", 2, 3, 4, 5))]) == encode(expected)
