@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help setup run test check fix mutants fuzz network prove clean
+.PHONY: help setup run test check fix mutants fuzz etcd network prove clean
 
 # Processes that tests start would compile all sources anew each time, for most of the time that it takes to run them.
 unexport PYTHONDONTWRITEBYTECODE
@@ -21,6 +21,8 @@ WORKERS ?= 2
 # Simulated lives per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0
 FUZZ_INPUTS ?= 1000000
+# For `make etcd`; empty means all. `python -m scripts.etcd --help` lists them.
+SUITES ?=
 PROVE_SEEDS ?= 20000
 PROVE_SECONDS ?= 300
 
@@ -50,6 +52,9 @@ mutants: $(INSTALLED)  ## break the rules of the protocol one at a time; every m
 
 fuzz: $(INSTALLED)  ## feed every port and decoder with mutated frames; FUZZ_INPUTS=10000000 for a long run
 	@exec $(BIN)/python -m scripts.fuzz --jobs $(WORKERS) --inputs $(FUZZ_INPUTS)
+
+etcd: $(INSTALLED)  ## run the test suites of etcd and its clients, and Patroni, against paxoskv; SUITES=tooz for one
+	@exec $(BIN)/python -m scripts.etcd $(SUITES)
 
 network: $(INSTALLED)  ## try a deployment with TLS and users in network namespaces; needs root, and Linux
 	PATH="$(CURDIR)/.venv/bin:$$PATH" deploy/try-network.sh

@@ -51,5 +51,6 @@ def _certify_nodes(certificates: Path) -> None:
     """Make a certificate for our nodes, and let the tests trust it. Clients keep the certificates of the tests."""
     paxoskv("certs", "init", "--dir", str(certificates))
     paxoskv("certs", "node", "any", "--host", "localhost", "--host", "127.0.0.1", "--dir", str(certificates))
-    with (certificates / "ca.crt").open("a") as trusted:
-        trusted.write((certificates / "ca.pem").read_text())
+    for authority in ("ca.crt", "CommonName-root.crt"):
+        with (certificates / authority).open("a") as trusted:
+            trusted.write((certificates / "ca.pem").read_text())

@@ -21,6 +21,7 @@ def node_flags(arguments: list[str]) -> list[str]:
     parser = argparse.ArgumentParser(allow_abbrev=False)
     for name in ("certificates", "--name", "--data-dir", "--listen-client-urls", "--initial-cluster"):
         parser.add_argument(name)
+    parser.add_argument("--trusted-ca-file")
     parser.add_argument("--client-cert-auth", action="store_true")
     given, _ = parser.parse_known_args(arguments)
     peers = dict(member.split("=") for member in given.initial_cluster.split(","))
@@ -33,8 +34,9 @@ def node_flags(arguments: list[str]) -> list[str]:
         "listen-client": f"127.0.0.1:{url.port + 3}",  # the tests leave five ports to each node
     }
     if url.scheme == "https":
-        files = {"cert": "node-any.pem", "key": "node-any.key", "ca": "ca.pem", "client-ca": "ca.crt"}
+        files = {"cert": "node-any.pem", "key": "node-any.key", "ca": "ca.pem"}
         settings |= {f"tls-{name}": f"{given.certificates}/{file}" for name, file in files.items()}
+        settings["tls-client-ca"] = given.trusted_ca_file or settings["tls-ca"]
         settings["tls-client-auth"] = "required" if given.client_cert_auth else "optional"
     flags = [f"--{name}={value}" for name, value in settings.items()]
     return flags if os.path.exists(given.data_dir) else [*flags, "--bootstrap"]

@@ -22,6 +22,7 @@ ETCDCTL_SESSION = {
     "get fruit/pear --rev 2": r"required revision has been compacted",
     "watch fruit/pear --rev 2": r"required revision has been compacted",
     "get fruit/pear --rev 99": r"required revision is a future revision",
+    "endpoint hashkv --cluster --rev 4": r".*, ([1-9]\d*)\n(.*, \1\n){2}",
     "del fruit/ --prefix": r"^2\n$",
     "lease grant 600": r"granted with TTL\(600s\)",
     "lease list": r"^found 1 leases",
@@ -30,7 +31,6 @@ ETCDCTL_SESSION = {
     "member list": r"(.*, started, .*http://127.0.0.1:\d+, false\n){3}",
     "endpoint health --cluster": r"(.* is healthy.*\n){3}",
     "endpoint status --cluster": r"B, true, false, ",
-    "endpoint hashkv --cluster": r".*, (\d+)\n(.*, \1\n){2}",
     "defrag --cluster": r"(Finished defragmenting.*\n){3}",
     "alarm list": r"^$",
     "user add root:root-password": r"User root created",
@@ -56,7 +56,10 @@ def etcdctl(run: Run) -> Outcomes:
     with run.servers() as running:
         for number, (line, pattern) in enumerate(ETCDCTL_SESSION.items()):
             endpoint = running.endpoints[number % len(running.endpoints)]
-            _, printed = run.execute(command, "--endpoints", endpoint, *shlex.split(line), within_s=30)
+            # A login counts as dialling. On a busy machine it can take longer than the default of 2 s.
+            _, printed = run.execute(
+                command, f"--endpoints={endpoint}", "--dial-timeout=10s", *shlex.split(line), within_s=30
+            )
             outcomes[line] = "passed" if re.search(pattern, printed) else "failed"
     return outcomes
 
