@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
@@ -12,7 +11,7 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.node.config import NodeConfig
 from paxoskv.paxos.settings import Role
-from paxoskv.proof.simulator import knobs
+from paxoskv.proof.simulator import knobs, logbook
 from paxoskv.proof.simulator.cluster import CLIENT_PORT, PEER_PORT, Cluster
 from paxoskv.proof.simulator.instrumented import Watcher
 from paxoskv.proof.simulator.links import Mood
@@ -52,8 +51,7 @@ def running(size: int, seed: int) -> Iterator[Nodes]:
     cluster = Cluster(world, Network(world, Mood(), 1 << 20, marks), configs, Watcher(), marks, turn_s=0.0)
     with ExitStack() as stack:
         stack.enter_context(knobs.turned(_KNOBS, {}, world))
-        stack.callback(logging.disable, logging.root.manager.disable)
-        logging.disable()  # every refusal would write a line
+        stack.enter_context(logbook.kept(world, marks))  # raises the errors that a real node would only log
         stack.callback(cluster.close)
         nodes = Nodes(cluster)
         nodes.serve_a_client(b"before")
