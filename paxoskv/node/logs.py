@@ -67,6 +67,8 @@ def structured_logs(
     pipe = LogPipe(RENDERERS[format], node, fd)
     root = logging.getLogger()
     handlers, prior_level = root.handlers, root.level
+    # At debug level, aiosqlite logs every statement with its parameters, which include users' values.
+    pipe.addFilter(lambda record: record.name != "aiosqlite" or record.levelno > logging.DEBUG)
     root.handlers = [pipe]
     root.setLevel(LEVELS[level])
     logging.captureWarnings(True)

@@ -11,6 +11,9 @@ from paxoskv.paxos.effects import Note
 
 log = logging.getLogger(__name__)
 
+REPEAT_S = 1.0
+"""An unchanged note is logged once in this time: the core repeats some notes at every tick."""
+
 
 @dataclass(slots=True)
 class _Case:
@@ -19,6 +22,7 @@ class _Case:
     count: int = 0
     latest_s: float = 0.0
     about: str = ""
+    logged_s: float = float("-inf")
 
 
 class Reasons:
@@ -33,8 +37,10 @@ class Reasons:
         for note in notes:
             case = self._cases.setdefault(note.reason, _Case())
             case.count += 1
-            case.latest_s, case.about = self._clock(), note.about
-            log.debug(note.reason, extra={"about": note.about} if note.about else None)
+            case.latest_s = self._clock()
+            if note.about != case.about or case.latest_s - case.logged_s >= REPEAT_S:
+                case.logged_s, case.about = case.latest_s, note.about
+                log.debug(note.reason, extra={"about": note.about} if note.about else None)
 
     def report(self) -> list[dict[str, Any]]:
         """Return them for a status, the latest first. ago_s: when that was; count: since the start of the node."""

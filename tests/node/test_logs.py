@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, cast
 
+import aiosqlite
 import pytest
 
 from paxoskv.node.logs import TEXT_CHARS_MAX, LogPipe, render_json, render_text, structured_logs
@@ -237,3 +238,13 @@ def test_a_blocked_standard_error_stalls_neither_the_loop_nor_the_end_of_the_pro
     assert dropped > 10_000
     assert longest_call_s < 5, "a log call waited for the reader"
     assert stop_s < 5, "the end waited for the reader"
+
+
+async def test_the_debug_log_contains_no_stored_values(pipe):
+    with structured_logs(level="debug", fd=pipe[1]):
+        async with aiosqlite.connect(":memory:") as database:
+            await database.execute_fetchall("SELECT ?", ("secret",))
+        log.debug("ours")
+    written = os.read(pipe[0], 1 << 16)
+    assert b"ours" in written
+    assert b"secret" not in written

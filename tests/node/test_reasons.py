@@ -23,3 +23,10 @@ def test_the_latest_case_of_each_reason_is_told_the_latest_first(caplog: pytest.
         {"reason": "late consent", "about": "of node 2", "ago_s": 2.5, "count": 1},
     ]
     assert [record.message for record in caplog.records] == ["Accept refused", "late consent", "Accept refused"]
+
+
+def test_an_unchanged_note_is_logged_once_a_second(caplog):
+    reasons = Reasons(iter([0.0, 0.5, 1.0, 1.1]).__next__)
+    with caplog.at_level(logging.DEBUG, "paxoskv.node.reasons"):
+        reasons.remember([Note("Accept refused", about) for about in "aaab"])
+    assert [record.about for record in caplog.records] == ["a", "a", "b"]
