@@ -1,4 +1,4 @@
-"""The asyncio client: what a program connects, calls, and leaves."""
+"""The asyncio client: connecting and closing."""
 
 from __future__ import annotations
 
@@ -50,11 +50,13 @@ def connect(
 ) -> Client:
     """Return a client for the cluster at `endpoints`, for use in `async with`. Does no I/O yet.
 
-    endpoints: "host:port,host:port" or a sequence of "host:port"; one that answers suffices, the rest is learnt.
-    timeout_s: how long any call may take, its retries included. max_in_flight: requests sent and unanswered on the
-    connection; further calls wait for their turn, within their timeout. Nodes allow 1,024 by default.
-    ssl: for nodes with TLS, what `paxoskv.tls_context` returns. user, password: where permissions are enforced
-    and no certificate says who it is; the client keeps a token for the password, and renews it by itself.
+    endpoints: "host:port,host:port", or a sequence of "host:port". The client discovers other nodes from any one.
+    timeout_s: the time limit for each call, including retries.
+    max_in_flight: the limit on unanswered requests. Further calls wait, within their timeout. Nodes allow 1,024 by
+    default.
+    ssl: the result of `paxoskv.tls_context`, for nodes with TLS.
+    user, password: the login, if permissions are enforced and no certificate identifies the user. The client exchanges
+    the password for a token, and renews it automatically.
     Raises: BadRequest, TypeError.
     """
     if to_int("max_in_flight", max_in_flight) < 1:
@@ -65,7 +67,7 @@ def connect(
 
 
 class LoopParts:
-    """What a client has in its event loop, made in it. It does not know the client: see `_until_dropped`."""
+    """The parts of a client that live in its event loop. They do not refer to the client: see `_until_dropped`."""
 
     def __init__(
         self, endpoints: tuple[Endpoint, ...], timeout_s: float, max_in_flight: int, entrance: Entrance
@@ -166,11 +168,11 @@ async def _until_dropped(works: LoopParts) -> AsyncGenerator[None, None]:
 
 
 class Client(Store):
-    """A connection to a cluster, made by `connect`; any number of tasks may call it at the same time.
+    """A connection to a cluster, created by `connect`. Any number of tasks may use it concurrently.
 
-    Entering it, or `open`, makes the first connection and raises Unavailable or ProtocolMismatch if that fails within
-    the timeout. One that is never closed ends by itself, when neither it nor anything made with it is referred to any
-    more, or with its event loop. It is a `Store`: everything that the cluster can be asked is there.
+    Entering it, or calling `open`, connects. That raises Unavailable or ProtocolMismatch if it fails within the
+    timeout. An unclosed client closes itself when nothing refers to it or its objects, or when its event loop ends. The
+    calls are inherited from `Store`.
     """
 
     def __init__(
@@ -210,9 +212,9 @@ class Client(Store):
                 await wire.life.aclose()  # which has nothing left to do
 
     async def open(self) -> Self:
-        """Connect, and return the client itself: for programs whose life does not fit into a `with` block.
+        """Connect and return the client. Use this where a `with` block is inconvenient.
 
-        Raises: Unavailable, ProtocolMismatch, as entering such a block does, which is the same.
+        Raises: Unavailable, ProtocolMismatch.
         """
         return await self.__aenter__()
 
@@ -227,14 +229,14 @@ class Client(Store):
         consistency: Literal["linearizable", "stale"] = "linearizable",
         progress: Callable[[int, int], object] | None = None,
     ) -> BackupResult:
-        """Write all keys and leases, as they are at one revision, to an SQLite file at `path`; see `docs/backup.md`.
+        """Save all keys and leases at one revision to an SQLite file at `path`. See `docs/backup.md`.
 
-        The file has its name when it is whole, verified and durable, and not before. It comes from one of the nodes
-        that this client was given, from the leader only if no other can. It takes as long as it takes: the timeout is
-        for silence alone.
-        overwrite: whether a file of that name may be replaced. consistency: as in `get`; a stale one needs no quorum.
-        progress: called with the bytes that have come, and with how many there are.
-        Raises: FileExistsError, OSError; BadRequest, if the nodes are too old for it.
+        The file appears only when it is complete, verified and durable. It is taken from one of the client's endpoints,
+        preferably a follower. The timeout limits only periods without progress.
+
+        overwrite: replace an existing file. consistency: as in `get`; a stale backup needs no quorum. progress: called
+        with the bytes received and the total.
+        Raises: FileExistsError, OSError; BadRequest if the nodes' version has no backups.
         """
         from paxoskv.client.backup import Source, fetch  # few programs need it, and SQLite with it
 
@@ -247,9 +249,9 @@ class Client(Store):
         return await fetch(source, mode, Path(path), overwrite, progress or (lambda come, size: None))
 
     async def close(self) -> None:
-        """Give back what this client holds, and leave the cluster; what still waits for an answer fails.
+        """Release the client's locks and leases, and disconnect. Pending calls fail.
 
-        To close it again, or before it was opened, does nothing.
+        This does nothing if the client is not open.
         """
         await self.__aexit__(None, None, None)
 

@@ -19,14 +19,13 @@ GIVE_UP_S = 1.0
 
 
 class Lease:
-    """Made by `lease` of a client, for use in `async with`: granted at the beginning, revoked at the end.
+    """A lease for use in `async with`, created by `lease`. It is granted on entry and revoked on exit.
 
-    In between it is kept alive in the background, through failovers and lost connections. It is lost when its time
-    runs out because no node could be reached, or this program stood still, and when somebody else revokes it; then
-    `lost` is set, and the keys that it held are gone or will be soon. Leaving the block raises LeaseLost then, unless
-    another error does that already. Closing the client ends it, too.
+    It is renewed in the background, through failovers and reconnections. It is lost if it is revoked, or if it expires
+    during an outage or a pause of this program. `lost` is then set, and its keys are or will soon be deleted. Leaving
+    the block raises LeaseLost, unless the block raised another error. Closing the client also ends the lease.
 
-    begin: grants it, or finds it, and returns its number and its time to live. timeout_s: of the calls that it makes.
+    begin: grants or finds the lease, and returns its number and TTL. timeout_s: for the lease's own calls.
     """
 
     def __init__(
@@ -73,10 +72,10 @@ class Lease:
             raise LeaseLost(self._why_lost())
 
     async def end(self, timeout_s: float | None = None) -> bool:
-        """Revoke the lease; return whether it was alive until now, as far as that is known in time.
+        """Revoke the lease. Return whether it was still alive, as far as is known before the timeout.
 
-        The client goes on with it in the background until it has worked, whatever becomes of the caller.
-        timeout_s: for waiting, where it should be less than for other calls.
+        The client retries in the background until it succeeds, even if the caller is cancelled. timeout_s: a shorter
+        wait than the client's own timeout.
         """
         kept, patience_s = self._entered(), to_patience_s(timeout_s)
         self._wire.now_s()  # refuses another event loop
@@ -93,10 +92,10 @@ class Lease:
             kept.lost.set()
 
     async def detach(self) -> None:
-        """Leave the lease alive: for its whole time from now on, and for longer if somebody takes it over.
+        """Renew the lease one last time and leave it alive, so that another program can take it over.
 
-        Here it has ended then: the block goes on without it, and `lost` is set. Raises: LeaseLost if it is lost; what
-        else `keep_alive` raises, and then it is still kept.
+        The block continues without the lease, and `lost` is set.
+        Raises: LeaseLost; other errors of `keep_alive`, after which this client still renews the lease.
         """
         kept = self._entered()
         self.check()
@@ -129,12 +128,12 @@ class Lease:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease has ended, or may have; right also just after this program stood still."""
+        """Whether the lease has ended, or may have. This is accurate even right after a pause."""
         return self._entered().is_lost
 
     @property
     def left_s(self) -> float:
-        """For how long it surely lives on, also if no renewal should work any more; 0 once it is lost."""
+        """Seconds for which the lease is guaranteed to live, even if all renewals fail. 0 once it is lost."""
         return self._entered().left_s
 
     def check(self) -> None:

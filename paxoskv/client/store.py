@@ -1,4 +1,4 @@
-"""All that a cluster can be asked, and views of it."""
+"""The client's API, and views of it."""
 
 from __future__ import annotations
 
@@ -46,9 +46,9 @@ class Store(KeyCalls, RangeCalls, LeaseCalls, ClusterCalls):
         then: Sequence[ops.Operation[Any]] = (),
         otherwise: Sequence[ops.Operation[Any]] = (),
     ) -> TxnResult:
-        """Carry out `then` if every compare holds, `otherwise` if not, at one revision: see `paxoskv.ops`.
+        """Run `then` if all comparisons are true, else `otherwise`, at one revision. See `paxoskv.ops`.
 
-        Raises: Refused, with the number of the operation that the store did not allow, and nothing was applied.
+        Raises: Refused, with the index of the refused operation. Nothing is applied in that case.
         """
         operation, scope = ops.txn(compare, then, otherwise), self._prefix
 
@@ -65,13 +65,12 @@ class Store(KeyCalls, RangeCalls, LeaseCalls, ClusterCalls):
         return result
 
     async def transact(self, work: Work[T]) -> T:
-        """Read, compute and write over several keys as one step; return what `work` returns.
+        """Run an atomic read-modify-write over several keys, and return the result of `work`.
 
-        work: an `async def` function that takes a `Transaction`. It sees one state of the store, and what it writes is
-        stored at its end, all or nothing. If somebody has changed what it read, it is called again: so it should do
-        nothing but compute.
-        Raises: TooLarge beyond as many keys, read or written, as a transaction may have; what `work` raises, and then
-        nothing is written.
+        work: an `async def` function that takes a `Transaction`. It reads a consistent snapshot, and its writes are
+        committed atomically when it returns. It runs again if a key that it read has changed, so it should have no side
+        effects.
+        Raises: TooLarge if it reads or writes too many keys; any error from `work`, with nothing written.
         """
         return await transacted(self, work)
 
@@ -90,11 +89,11 @@ class Store(KeyCalls, RangeCalls, LeaseCalls, ClusterCalls):
     ) -> Watch:
         """Return a watch of the keys that begin with `prefix`, of one `key`, or of the keys `start <= key < end`.
 
-        The prefix "config/app" means "config/apple" as well: for the one key there is `watch_key`.
-        revision: of the first change to be told, which may lie in the past or in the future; without it the watch
-        tells what happens after its beginning. after: an event that a watch of the same keys has told: this one goes
-        on with the next one, which may belong to the same revision. previous: events tell what the key held before.
-        puts, deletes: whether to be told of these. Does no I/O yet.
+        The prefix "config/app" also matches "config/apple". Use `watch_key` for a single key. This call does no I/O.
+
+        revision: the first revision to report, past or future. By default, changes after the watch starts.
+        after: resume after this event from a watch of the same keys, possibly within the same revision.
+        previous: include the old entry in each event. puts, deletes: which kinds of events to report.
         """
         if key is not None and not prefix is start is end is None:
             raise BadRequest("a watch takes only one of: a key, a prefix, or start and end")
@@ -121,23 +120,23 @@ class Store(KeyCalls, RangeCalls, LeaseCalls, ClusterCalls):
         puts: bool = True,
         deletes: bool = True,
     ) -> Watch:
-        """Return a watch of one key, and of no other that begins like it. All else is as in `watch`."""
+        """Return a watch of exactly one key. The other arguments are those of `watch`."""
         return self.watch(key=key, revision=revision, after=after, previous=previous, puts=puts, deletes=deletes)
 
     def observe(self, key: Text) -> AsyncGenerator[Entry | None, None]:
-        """Yield what `key` holds, and then every change of it, None while it does not exist. No change is missed.
+        """Yield the entry of `key` and then every change to it, with None while it does not exist.
 
-        It goes on through failovers and outages, like a watch. Where the reader is so slow that the store has forgotten
-        what comes next, it goes on with what the key holds by then.
+        This continues through failovers and outages. If the reader is so slow that the next change has been compacted,
+        it skips to the current entry.
         """
         return observing.of_key(self, to_key(key))
 
     def observe_range(
         self, prefix: Text | None = None, *, start: Text | None = None, end: Text | None = None
     ) -> AsyncGenerator[Entries, None]:
-        """Yield all entries of a range by their keys, and again after every revision that changes them, as `observe`.
+        """Yield a dict of the entries in a range, and a new one after each revision that changes them.
 
-        The arguments are those of `range`. Every dict is a new one: of thousands of keys rather keep a `Cache`.
+        The arguments are those of `range`. Each dict is a full copy, so use a `Cache` for thousands of keys.
         """
         return observing.of_range(self, interval(prefix, start, end))
 
@@ -146,14 +145,14 @@ class Store(KeyCalls, RangeCalls, LeaseCalls, ClusterCalls):
         return Store(self._wire, self._prefix + to_bytes("prefix", prefix), self._timeout_s, self._guards)
 
     def with_timeout(self, timeout_s: float) -> Store:
-        """Return a view whose calls may take so long, their retries included."""
+        """Return a view with a different timeout per call, including retries."""
         return Store(self._wire, self._prefix, to_timeout_s(timeout_s), self._guards)
 
     def guarded(self, *guards: Compare) -> Store:
-        """Return a view whose writes of keys are refused by the store unless all guards hold, with GuardFailed.
+        """Return a view whose key writes fail with GuardFailed unless all guards are true.
 
-        With the guard of a lock, what a holder writes that has lost it, perhaps without knowing, changes nothing:
-        see `Lock.guard` (P27). Reads are not guarded; compact and writes to leases are refused.
+        With `Lock.guard`, a holder that has unknowingly lost its lock cannot change anything (P27). Reads are not
+        guarded. The view refuses `compact` and changes to leases.
         """
         whole = scoped_compares(to_compares("guards", guards), self._prefix)
         return Store(self._wire, self._prefix, self._timeout_s, (*self._guards, *whole))

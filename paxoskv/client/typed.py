@@ -1,4 +1,4 @@
-"""Views whose values are Python values, and the codecs that make bytes of these by an explicit choice."""
+"""Views that store Python values, and the codecs that convert them to bytes."""
 
 from __future__ import annotations
 
@@ -120,10 +120,9 @@ class TypedStore(Generic[T]):
         return await self._store.delete(key)
 
     async def update(self, key: Text, change: Callable[[T | None], T]) -> T:
-        """Set `key` to what `change` makes of its value (None if absent), and return that; nobody comes between.
+        """Atomically replace the value of `key` (None if absent) with the result of `change`, and return it.
 
-        A key that is attached to a lease stays so.
-        change: is called again whenever somebody else was faster, so it should do nothing but compute.
+        The key keeps its lease. `change` runs again after a conflict, so it should have no side effects.
         """
         while True:
             entry = (await self._store.get(key)).entry

@@ -15,18 +15,18 @@ from paxoskv.client.wire import WatchKeepalive, Wire
 
 
 class Watch:
-    """Made by `watch` of a client.
+    """A stream of changes, created by `watch`.
 
         async for event in kv.watch("cfg/"):            begins with the first step, ends when the loop is left
         async with kv.watch("cfg/") as events:          begins when entered, ends when left
 
-    Where no change may be missed that comes after some line of a program, enter the watch in that line. One that
-    nobody refers to any more ends by itself.
+    To see every change after a certain point in your program, enter the watch at that point. A watch that is
+    garbage-collected closes itself.
 
-    It goes on through lost connections, failovers and deaths of nodes: each change is told once, and in the order of
-    revisions (P29). Reading waits as long as it takes. Raises: Compacted when the store has forgotten what comes
-    next, because the reader was too slow or began too early; Unavailable if no node answers at the beginning, or
-    when the client is closed.
+    A watch continues through reconnections, failovers and node failures. It delivers each change once, in revision
+    order (P29). Reading has no timeout.
+    Raises: Compacted if the reader is too slow or the start revision too old; Unavailable if no node answers at the
+    start, or the client closes.
     """
 
     def __init__(
@@ -93,10 +93,10 @@ class Watch:
             self._leave()
 
     async def next(self, timeout_s: float | None = None) -> Event:
-        """Return the next change. Raises: TimeoutError if none comes within the time; it is not lost then.
+        """Return the next change. Raises: TimeoutError if none arrives in time.
 
-        The time counts from the beginning of the watch, for which the client's own timeout holds: a change after a
-        TimeoutError is always told. Whoever cancels the first call instead may have no watch yet: enter it before.
+        The timeout begins once the watch has started, which is subject to the client's own timeout. No change after a
+        TimeoutError is missed. Cancelling the first call may leave the watch unstarted, so enter it first.
         """
         if self._at == len(self._batch.events):
             batch = self._pop()

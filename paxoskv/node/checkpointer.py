@@ -216,7 +216,7 @@ class Checkpointer:
         slot = self._forgettable(self._checkpoints.safe_slot)
         if slot > self._journal.compacted_slot and not self._digests.is_suspect:
             self._engine.on_trim(slot)
-            with suppress(DiskFull):  # what stays behind goes with the next votes
+            with suppress(DiskFull):  # the rest is trimmed with the next votes
                 await self._journal.trim(slot)
         return True
 

@@ -147,7 +147,7 @@ class StateTransfer:
         """Go on from a state that is newer than ours, and durable."""
         self._engine.on_state(machine, head.promised)
         self._on_taken()
-        with suppress(DiskFull):  # what stays behind goes after the next checkpoint
+        with suppress(DiskFull):  # the next checkpoint trims the rest
             await self._journal.trim(head.slot)
 
     async def _fetched_from(self, peer: NodeId) -> tuple[Machine, Head]:

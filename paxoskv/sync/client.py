@@ -126,16 +126,16 @@ class Client(Store):
     backup = _blocking(aio.Client.backup)
 
     def open(self) -> Self:
-        """Connect, and return the client itself: for programs whose life does not fit into a `with` block.
+        """Connect and return the client. Use this where a `with` block is inconvenient.
 
-        Raises: Unavailable, ProtocolMismatch, as entering such a block does, which is the same.
+        Raises: Unavailable, ProtocolMismatch.
         """
         return self.__enter__()
 
     def close(self) -> None:
-        """Give back what this client holds, and leave the cluster; what still waits for an answer fails.
+        """Release the client's locks and leases, and disconnect. Pending calls fail.
 
-        To close it again, or before it was opened, does nothing.
+        This does nothing if the client is not open.
         """
         thread = self._thread
         if thread is None or not self._is_ours() or self._dropped.detach() is None:

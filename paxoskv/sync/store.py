@@ -69,12 +69,12 @@ class Lease(Part[aio.Lease]):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lease has ended, or may have; right also just after this program stood still."""
+        """Whether the lease has ended, or may have. This is accurate even right after a pause."""
         return self._aio.is_lost
 
     @property
     def left_s(self) -> float:
-        """For how long it surely lives on, also if no renewal should work any more; 0 once it is lost."""
+        """Seconds for which the lease is guaranteed to live, even if all renewals fail. 0 once it is lost."""
         return self._aio.left_s
 
 
@@ -190,13 +190,12 @@ class Store(Facade[aio.Store]):
     typed = making(aio.Store.typed, TypedStore)
 
     def transact(self, work: Work[T]) -> T:
-        """Read, compute and write over several keys as one step; return what `work` returns.
+        """Run an atomic read-modify-write over several keys, and return the result of `work`.
 
-        work: a function that takes a `Transaction`. It sees one state of the store, and what it writes is
-        stored at its end, all or nothing. If somebody has changed what it read, it is called again: so it should do
-        nothing but compute.
-        Raises: TooLarge beyond as many keys, read or written, as a transaction may have; what `work` raises, and then
-        nothing is written.
+        work: a function that takes a `Transaction`. It reads a consistent snapshot, and its writes are
+        committed atomically when it returns. It runs again if a key that it read has changed, so it should have no side
+        effects.
+        Raises: TooLarge if it reads or writes too many keys; any error from `work`, with nothing written.
         """
         attempts = 0
         while True:

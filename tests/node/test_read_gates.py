@@ -225,7 +225,7 @@ def test_a_follower_has_no_lease_and_asks_the_leader() -> None:
     assert desk.answers.statuses == {1: protocol.OK}
 
 
-def test_under_a_lease_too_a_client_that_does_not_read_its_answers_gets_no_more_of_them_made() -> None:
+def test_lease_reads_stop_for_a_client_that_does_not_read() -> None:
     """H5; and when it reads again, the lease is another one or none."""
     desk = Desk(3, lease=LEASE)
     desk.answers.is_writable = False
