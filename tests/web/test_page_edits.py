@@ -51,7 +51,7 @@ async def test_typed_text_waits_while_people_look_elsewhere(stage: Stage) -> Non
         await tab.sees("Not saved yet: draft/a", ".note")
         await tab.press("/")
         await tab.type("b")
-        await tab.misses("now", ".keys a")
+        await tab.sees("1 key found")
         await tab.click(".note a", "draft/a")
         await tab.until("document.querySelector('#draft textarea').value === 'typed'")
         await tab.click("#who", "Log out")
