@@ -30,6 +30,7 @@ HANDSHAKE_S = 15.0
 STUCK_S = 60.0
 """A client that reads nothing for this long, while answers wait for it, is disconnected (H5)."""
 
+_UNFAIR_FACTOR = 4
 _CALL_BYTES = 4 << 10
 _MESSAGE_S, _BYTE_S = 30e-6, 0.3e-6
 """Estimates: the memory of an open call, and the time that a handler needs for a request of a stream."""
@@ -65,6 +66,12 @@ class Server:
         self.pacer = Pacer()
         self.request_bytes = self.blocked_bytes = 0
         self.is_leaving = False
+
+    def make_room_for(self, refused: ServerConnection) -> None:
+        """Disconnect a client that holds far more than one that was refused. It may never finish its requests (H5)."""
+        largest = max(self.connections, key=lambda connection: connection.request_bytes)
+        if largest.request_bytes > _UNFAIR_FACTOR * refused.request_bytes:
+            largest.transport.abort()
 
     def go_away(self, reason: str) -> None:
         """Accept no more calls. Clients make them elsewhere, and open calls go on."""
@@ -215,6 +222,8 @@ class ServerCall(http2.Stream):
         is_full = peer.server.request_bytes > SERVER_BYTES_MAX
         if peer.request_bytes <= (RESERVED_BYTES if is_full else CONNECTION_BYTES_MAX):
             return True
+        if is_full:
+            peer.server.make_room_for(peer)
         on_cancel = self.on_cancel
         self.fail(RpcError(Code.RESOURCE_EXHAUSTED, "grpc: too many bytes of requests are open: try again"))
         if on_cancel is not None:

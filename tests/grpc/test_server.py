@@ -290,9 +290,13 @@ async def test_headers_count_as_memory(server, monkeypatch):
 
 
 async def test_unfinished_requests_of_one_client_do_not_lock_others_out(server, monkeypatch):
-    await Raw(server).feed(HELLO + opening(1, b"/t/unread") + frame(DATA, 0, 1, bytes(10_000)) * 50)
+    start, part = HELLO + opening(1, b"/t/unread"), frame(DATA, 0, 1, bytes(10_000))
+    greedy = await Raw(server).feed(start + part * 200)
     monkeypatch.setattr(limits, "SERVER_BYTES_MAX", server.request_bytes)
     assert await Peer(server).is_served()
+    assert not greedy.pipe.is_closing()
+    modest = await Raw(server).feed(start + part * 30)
+    assert (greedy.pipe.is_closing(), modest.pipe.is_closing()) == (True, False)
 
 
 @pytest.mark.parametrize("window", [0, 100_004], ids=["nothing", "all but the last byte"])
