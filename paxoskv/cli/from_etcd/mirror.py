@@ -116,7 +116,8 @@ class Mirror:
 
     async def _follow(self) -> None:
         for poll in count():
-            is_last = self._is_stopping
+            if is_last := self._is_stopping:  # these changes may name leases that have ended, and no later poll follows
+                await self._catch_up(await self._source.revision())
             ended = await self.leases.compare() if is_last or poll % POLLS_PER_LEASE_LIST == 0 else []
             # A lease is revoked only after the changes before its end, which may have moved keys to other leases.
             await self._catch_up(await self._source.revision())
