@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from hashlib import blake2b
 from time import monotonic
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from paxoskv.etcd import errors
 from paxoskv.etcd.messages import ResponseHeader
@@ -63,7 +63,7 @@ class Call(Protocol):
 class Backend:
     """What all calls on one node share.
 
-    written_slot: of the latest write that was answered here. A follower may not have applied it yet.
+    written_slot: of the latest write that was answered here. A follower that lags may not have applied it yet.
     term: the round of the latest leader, as the last header told it.
     """
 
@@ -73,7 +73,7 @@ class Backend:
         self.engine = node.parts.engine
         self.machine = self.engine.machine
         self.clients = node.parts.clients
-        self.writes = Writes(self._send)
+        self.writes = Writes(self._send, self._deliver)
         self.written_slot = 0
         self.scans = asyncio.Semaphore(SCANS_MAX)
         self.hashing = ThreadPoolExecutor(1, "passwords")
@@ -91,6 +91,17 @@ class Backend:
             write.end(errors.stopped())
         elif act := self.service.requests.understand((protocol.WRITE, 1, command), write):
             act()
+
+    def _deliver(self, write: Write, reply: Reply) -> None:
+        """End a write when this node has applied it too, as etcd does: its watches and serializable reads show it.
+
+        A follower would learn of the commit with the next heartbeat. A linearizable read makes it ask at once.
+        """
+        if self.engine.leads or reply[2] <= self.machine.applied_slot:
+            write.end(reply)
+        else:
+            delivery = _Delivery(write, reply)
+            self.service.reads.read(protocol.LINEARIZABLE, 0, delivery.answer, Waiter(delivery, 1))
 
     def _enter_term(self, term: int) -> None:
         self.term = term
@@ -246,6 +257,24 @@ class Context:
 def _resolve(future: asyncio.Future[Any], outcome: object) -> None:
     if not future.done():
         future.set_result(outcome)
+
+
+class _Delivery(NamedTuple):
+    """A reply that waits for a read. It is a `paxoskv.node.answers.Sink`."""
+
+    write: Write
+    reply: Reply
+    is_writable: bool = True
+
+    def answer(self, number: object, *fields: Any) -> None:
+        """The write has been committed, so its client gets the reply even if the read failed."""
+        self.write.end(self.reply)
+
+    def hold(self, work: Callable[[], object]) -> None:
+        work()
+
+    def flush(self) -> None:
+        """The response leaves at the end of this turn of the event loop."""
 
 
 class _Barrier:

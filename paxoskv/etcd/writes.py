@@ -47,10 +47,14 @@ def retry(began_s: float, work: Callable[[], object]) -> bool:
 
 
 class Writes:
-    """The sessions of a node. send: gives an encoded command to the node, which answers to the `Write`."""
+    """The sessions of a node. send: gives an encoded command to the node, which answers to the `Write`.
 
-    def __init__(self, send: Callable[[bytes, Write], None]) -> None:
+    deliver: ends a write with its reply, now or later.
+    """
+
+    def __init__(self, send: Callable[[bytes, Write], None], deliver: Callable[[Write, Reply], None]) -> None:
         self.send = send
+        self.deliver = deliver
         self.sessions: dict[str | None, Session] = {}
 
     @property
@@ -135,7 +139,7 @@ class Write:
         elif reply[0] == SESSION_EXPIRED and self.session is not None:
             self._on_expired(self.session)
         else:
-            self.end(reply)
+            self._writes.deliver(self, reply)
 
     def _on_failure(self, status: int, message: str) -> None:
         self._may_have_run |= status == protocol.OUTCOME_UNKNOWN

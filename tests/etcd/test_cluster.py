@@ -98,7 +98,8 @@ async def test_a_follower_with_and_without_a_quorum(cluster):
         channel.metadata[b"hasleader"] = b"true"
         with etcd.watch(b"k") as stream:
             await stream.receive()
+            await etcd.put(b"last")
             cluster.kill(*(node.number for node in cluster if node is not follower))
             assert await error_of(stream.receive()) == await error_of(etcd.put(b"k")) == "UNAVAILABLE no leader"
         channel.metadata.clear()
-        assert await etcd.keys(serializable=True) == [b"k"]
+        assert await etcd.keys(serializable=True) == [b"k", b"last"], "it has applied what it acknowledged"

@@ -22,7 +22,7 @@ class Cluster:
     def __init__(self):
         self.machine = Machine(KvLimits())
         self.attempts = asyncio.Queue()
-        self.writes = writes.Writes(lambda *attempt: self.attempts.put_nowait(attempt))
+        self.writes = writes.Writes(lambda *attempt: self.attempts.put_nowait(attempt), writes.Write.end)
         self.outcomes = []
 
     def put(self, call=None):
