@@ -14,6 +14,12 @@ from scripts.measure.clusters import paxoskv
 
 V3_TESTS = "^Test(CtlV3|V3)"
 """The others test the v2 API, and the flags, files and proxies of the program etcd."""
+CHANGES = {
+    # The second cluster moves into the range of ports that all other tests use.
+    "ctl_v3_make_mirror_test.go": ("basePort = 10000", "basePort = 20040"),
+    # A test adds 100 users. paxoskv spends about a third of a second on each password, on purpose.
+    "ctl_v3_auth_no_proxy_test.go": ("60 * time.Second", "240 * time.Second"),
+}
 
 
 def suite(run: Run) -> Outcomes:
@@ -33,17 +39,17 @@ def suite(run: Run) -> Outcomes:
     outcomes: Outcomes = {}
     for name in output(tests, "-test.list", V3_TESTS).split():
         if run.only in name:
-            succeeded, printed = run.execute(tests, *options, f"-test.run=^{name}$", EXPECT_DEBUG="1")
+            succeeded, printed = run.execute(tests, *options, f"-test.run=^{name}$", within_s=300, EXPECT_DEBUG="1")
             outcomes[name] = "failed" if not succeeded else "skipped" if f"--- SKIP: {name} " in printed else "passed"
     return outcomes
 
 
 def _compile(directory: Path) -> Path:
-    """Compile the tests. The second cluster of make-mirror moves from port 10000 to the range of all the others."""
-    original = etcd_source() / "tests/e2e/ctl_v3_make_mirror_test.go"
-    changed, overlay = directory / original.name, directory / "overlay.json"
-    changed.write_text(original.read_text().replace("basePort = 10000", "basePort = 20040"))
-    overlay.write_text(json.dumps({"Replace": {str(original): str(changed)}}))
+    """Compile the tests with `CHANGES`."""
+    originals, overlay = etcd_source() / "tests/e2e", directory / "overlay.json"
+    for name, (old, new) in CHANGES.items():
+        (directory / name).write_text((originals / name).read_text().replace(old, new))
+    overlay.write_text(json.dumps({"Replace": {str(originals / name): str(directory / name) for name in CHANGES}}))
     return compile_go("go.etcd.io/etcd/tests/e2e", "test", "-c", "-vet=off", f"-overlay={overlay}")
 
 

@@ -34,7 +34,7 @@ class Run:
         """Run a new cluster."""
         return servers(self.server, self.directory, self.base_port)
 
-    def execute(self, *command: str | Path, within_s: float = 120, **variables: str) -> tuple[bool, str]:
+    def execute(self, *command: str | Path, within_s: float, **variables: str) -> tuple[bool, str]:
         """Run a command with more environment variables, and log it. Return whether it succeeded, and its output."""
         # The user's own settings for etcdctl could lead a test to a real cluster.
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("ETCD")}
