@@ -20,6 +20,7 @@ process: `config` and `settings`, `process`, `supervisor` and `exits` (how it en
 hears), `host`, `logs`, `turns`, `ticker` and `watchdog` (the event loop), `scrubber` (unread damage), `status`,
 `freshness`, `reasons`, `recent` and `footprint` (what it tells of itself). Without a process: `offline` (what a start
 would find) and `rescue` (the best state of what is left). What it opens and what it has seen: `ports` and `counts`.
+`commits` tells followers early what is chosen.
 """
 
 from __future__ import annotations

@@ -240,6 +240,14 @@ class Engine:
             self._proposed[slot] = value, decoded
         self._carry_out(out)
 
+    def announce_commit(self) -> None:
+        """Tell the followers now how much is chosen."""
+        self._carry_out(self.replica.announce_commit(self.clock()))
+
+    def on_commit(self, leader: NodeId, ballot: Ballot, slot: Slot) -> None:
+        """The leader of `ballot` has applied `slot`."""
+        self._carry_out(self.replica.on_commit(leader, ballot, slot, self.clock()))
+
     def read(self, token: int) -> None:
         """Ask for a linearizable read."""
         self._carry_out(self.replica.read(token, self.clock()))

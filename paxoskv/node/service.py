@@ -12,6 +12,7 @@ from paxoskv.kv.rights import Rights
 from paxoskv.net import protocol
 from paxoskv.node import audit
 from paxoskv.node.checkpointer import Checkpointer
+from paxoskv.node.commits import Commits
 from paxoskv.node.counts import Counts
 from paxoskv.node.divergence import Divergence
 from paxoskv.node.engine import Engine
@@ -78,6 +79,7 @@ class Service:
         self.on_rights: Callable[[], None] = lambda: None
         self.proposals = Proposals(engine, limits, bytes_max, has_room, clock, call_soon, turns.call_later, log_time)
         self.forwards = Forwards(links.forward, bytes_max, clock)
+        self._commits = Commits(engine, lambda: self.proposals.is_idle, turns.call_later)
         self.gate = ReadGate(engine, call_soon)
         self.waits = RevisionWaits(engine, clock)
         self.freshness = Freshness(engine, engine.clock)
@@ -130,6 +132,7 @@ class Service:
             self.on_rights()
         self.waits.on_applied()
         self.watches.on_applied()
+        self._commits.on_applied()
 
     def on_reads(self, ready: list[int], failed: list[int]) -> None:
         """Reads may be answered from the state as it is now, or will never be confirmed."""
@@ -163,7 +166,7 @@ class Service:
             on_message=self._on_message,
             on_forward=self.requests.write_forwarded,
             on_forward_all=self.requests.write_all_forwarded,
-            on_forwarded=self.forwards.on_answer,
+            on_forwarded=self._on_forwarded,
             on_arriving=self._engine.on_arriving,
             on_room=self.proposals.on_room,
             on_idle=self._log_time.hear,
@@ -178,6 +181,10 @@ class Service:
             on_broken=self._on_broken,
             on_gone=self._engine.on_peer_gone,
         )
+
+    def _on_forwarded(self, peer: NodeId, number: int, fields: tuple[Any, ...]) -> None:
+        self._commits.on_forwarded(peer, fields)
+        self.forwards.on_answer(peer, number, fields)
 
     def _on_broken(self, peer: NodeId) -> None:
         """A connection with `peer` ended."""

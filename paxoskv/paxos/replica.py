@@ -217,6 +217,20 @@ class Replica(Roles):
         self._vote_for_own(self._leader.propose(value, now, out), now, out)
         return self._leader.next_slot - 1, self._finish(now, out)
 
+    def announce_commit(self, now: float) -> Effects:
+        """Send the next heartbeat now, if this node leads: it tells the followers how much is chosen."""
+        out = Effects()
+        if self._leader:
+            self._begin_round(now, out)
+        return self._finish(now, out)
+
+    def on_commit(self, sender: NodeId, ballot: Ballot, slot: Slot, now: float) -> Effects:
+        """`sender` has applied `slot` while it led under `ballot`. Its next heartbeat would say the same (P14)."""
+        out = Effects()
+        if ballot.node == sender and slot > self.log.commit_slot and not (self._leader or self.estranged):
+            self._learner.on_commit(sender, ballot, slot, now, out)
+        return self._finish(now, out)
+
     def read(self, token: int, now: float) -> Effects:
         """Ask for a linearizable read; the token comes back in `reads_ready` or `reads_failed`.
 
