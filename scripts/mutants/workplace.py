@@ -30,7 +30,7 @@ _PYTEST = (
 )
 """Ends without waiting for threads: a failed test may leave a database's thread behind, which never ends (P40)."""
 
-_FIRST_FAILURE = re.compile(r"^(?:FAILED|ERROR) (.+?)(?: - (.*))?$", re.MULTILINE)
+_FIRST_FAILURE = re.compile(r"^(?:FAILED|ERROR) (\S.*?)(?: - (.*))?$", re.MULTILINE)
 
 
 _IN_A_TEST = re.compile(r'File ".*?/(tests/.*?)", line \d+ in (test_\w+)')
