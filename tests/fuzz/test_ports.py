@@ -91,6 +91,14 @@ def test_what_a_request_claims_is_not_reserved() -> None:
         assert connection.pipe.is_closed
 
 
+def test_a_request_with_too_many_items_is_refused() -> None:
+    """H3."""
+    with running(1, seed=7) as nodes:
+        connection = greeted(nodes, CLIENT_PORT)
+        connection.send(frame(packed((protocol.STATUS, 1, *range(protocol.REQUEST_ITEMS_MAX)))))
+        assert f"at most {protocol.REQUEST_ITEMS_MAX} items" in connection.pipe.payloads()[-1][2]
+
+
 # One connection
 
 

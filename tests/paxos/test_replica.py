@@ -351,6 +351,15 @@ def test_learning_gives_a_candidate_more_time() -> None:
     assert role_of(one) is Role.CANDIDATE
 
 
+def test_a_state_transfer_gives_a_candidate_more_time() -> None:
+    """P15."""
+    one = replica()
+    ballot, _ = stand(one)
+    one.on_state(9, ballot, NOW + 0.5)
+    one.on_timer(NOW + 0.8)
+    assert role_of(one) is Role.CANDIDATE
+
+
 def test_an_answer_that_teaches_nothing_gives_a_candidate_no_time() -> None:
     """P19: late and repeated ones could keep everybody waiting for a phase 1 that does not get on."""
     one = replica()
