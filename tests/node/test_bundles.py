@@ -62,7 +62,8 @@ async def test_each_request_of_a_bundle_counts_against_the_limit(client):
 @pytest.mark.parametrize("rest", [[7], [b"\4\2"], [()], [(get(2), get(3))], [get(0)], [get(2)] * protocol.BUNDLE_MAX])
 async def test_a_malformed_bundle_closes_the_connection_and_nothing_in_it_is_done(client, rest):
     client.send(get(1), *rest)
-    assert [said[:2] for said in await client.until_closed()] == [(0, protocol.GOODBYE)]
+    assert (await client.receive())[:2] == (0, protocol.GOODBYE)
+    assert await client.until_closed() == []
 
 
 async def test_a_client_that_announced_nothing_gets_no_bundle_and_may_send_none(port):
