@@ -16,8 +16,11 @@ PYTHON ?=
 PYTHONS := $(or $(PYTHON),python3.11 python3 python3.12 python3.13 python3.14)
 # Of a new cluster: clients of node 1 connect to the port after it.
 BASE_PORT ?=
-# Test processes; the tests are written for any number.
-WORKERS ?= 2
+# Parallel processes. By default two cores are kept busy, which takes four test processes: tests wait half of the time.
+WORKERS ?=
+JOBS := $(or $(WORKERS),2)
+# Work stealing keeps a file's tests together, so that they share their cluster, and leaves no process idle at the end.
+PYTEST := $(BIN)/python -m pytest -n $(or $(WORKERS),4) --dist worksteal
 # Simulated lives per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0
 FUZZ_INPUTS ?= 1000000
@@ -35,23 +38,23 @@ run: $(INSTALLED)  ## set-up, then a 3-node cluster in the foreground, data in .
 	@exec $(BIN)/paxoskv cluster up --dir .paxoskv $(if $(BASE_PORT),--base-port $(BASE_PORT))
 
 test: $(INSTALLED)  ## set-up, then all tests
-	@exec $(BIN)/python -m pytest -n $(WORKERS)
+	@exec $(PYTEST)
 
 check: $(INSTALLED)  ## format, lint, types, tests; changes no file
 	$(BIN)/ruff format --check
 	$(BIN)/ruff check
 	$(BIN)/mypy
-	$(BIN)/python -m pytest -n $(WORKERS)
+	$(PYTEST)
 
 fix: $(INSTALLED)  ## repair what the linter can, and format
 	$(BIN)/ruff check --fix
 	$(BIN)/ruff format
 
 mutants: $(INSTALLED)  ## break the rules of the protocol one at a time; every mutant has to be killed by a test
-	@exec $(BIN)/python -m scripts.mutants --jobs $(WORKERS) --seeds $(MUTANT_SEEDS)
+	@exec $(BIN)/python -m scripts.mutants --jobs $(JOBS) --seeds $(MUTANT_SEEDS)
 
 fuzz: $(INSTALLED)  ## feed every port and decoder with mutated frames; FUZZ_INPUTS=10000000 for a long run
-	@exec $(BIN)/python -m scripts.fuzz --jobs $(WORKERS) --inputs $(FUZZ_INPUTS)
+	@exec $(BIN)/python -m scripts.fuzz --jobs $(JOBS) --inputs $(FUZZ_INPUTS)
 
 etcd: $(INSTALLED)  ## run the test suites of etcd and its clients, and Patroni, against paxoskv; SUITES=tooz for one
 	@exec $(BIN)/python -m scripts.etcd $(SUITES)
@@ -60,7 +63,7 @@ network: $(INSTALLED)  ## try a deployment with TLS and users in network namespa
 	PATH="$(CURDIR)/.venv/bin:$$PATH" deploy/try-network.sh
 
 prove: $(INSTALLED)  ## the long forms of all proofs, hours: simulated lives, tormented clusters, exhaustive runs, mutants, fuzzing
-	PAXOSKV_LONG_TESTS=1 $(BIN)/python -m pytest -n $(WORKERS) -m long
+	PAXOSKV_LONG_TESTS=1 $(BIN)/python -m pytest -n $(JOBS) -m long
 	$(BIN)/paxoskv simulate --seeds $(PROVE_SEEDS)
 	for nodes in 3 5; do $(BIN)/paxoskv verify --nodes $$nodes --seconds $(PROVE_SECONDS); done
 	$(BIN)/paxoskv verify --exhaustive syncs

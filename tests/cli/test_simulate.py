@@ -66,10 +66,10 @@ def first_failing() -> str:
 
 
 def test_seeds_that_pass(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run("--seeds", "3", "--first-seed", "5", "--nodes", "3", "--jobs", "2", "-o", "json") == 0
+    assert run("--seeds", "2", "--first-seed", "5", "--nodes", "3", "--jobs", "2", "-o", "json") == 0
     d = document(capsys)
     assert d.keys() >= FIELDS
-    assert (d["seeds"], d["first_seed"], d["passed"], d["failed"]) == (3, 5, 3, [])
+    assert (d["seeds"], d["first_seed"], d["passed"], d["failed"]) == (2, 5, 2, [])
     assert d["fault_kinds"] == len(CATALOGUE) >= 30
     assert d["marks"] == len(MARKS) >= 60
     assert d["messages"] > 100

@@ -84,7 +84,8 @@ async def test_a_disk_that_hangs_costs_one_node_and_its_process_can_still_be_end
         page.sync(hangs=True)
         await lab.cluster.leader(node.number for node in lab.cluster if node is not victim)
         await load.progress(WARM)
-        assert await victim.stop() == JOURNAL_FAILED
+        with load.throttled():
+            assert await victim.stop() == JOURNAL_FAILED
         assert "the disk did not take the journal's last" in victim.said()
         page.heal()
         victim.start()

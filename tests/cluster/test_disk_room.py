@@ -72,5 +72,5 @@ async def test_writes_stop_while_a_checkpoint_has_room_and_go_on_when_there_is_m
             with suppress(Unavailable, OutcomeUnknown):
                 return await kv.put(b"0", b"after")
 
-        await eventually(goes_on, 60, "a write")
+        await eventually(goes_on, 20, "a write")  # 20 attempts of 3 s, within the limit for a whole test
         assert (await kv.get(b"0")).value == b"after"

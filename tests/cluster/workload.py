@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import count
 from types import TracebackType
@@ -64,6 +64,7 @@ class Workload:
 
     def __init__(self, cluster: Cluster, writers: int = 3, adders: int = 2, value_bytes: int = 20) -> None:
         self.account = Account()
+        self._pause_s = 0.0
         self._cluster = cluster
         self._writers = writers
         self._adders = adders
@@ -101,6 +102,13 @@ class Workload:
 
         await eventually(reached, within_s, f"{changes} more acknowledged changes")
 
+    @contextmanager
+    def throttled(self) -> Iterator[None]:
+        """Write slowly while the test only waits for a timeout."""
+        self._pause_s = 0.1
+        yield
+        self._pause_s = 0.0
+
     async def _run(self, step: Callable[[paxoskv.Client], Awaitable[None]]) -> None:
         """Repeat `step` with a client until the end; connecting takes several tries while nobody answers."""
         while not self._stop.is_set():
@@ -108,6 +116,7 @@ class Workload:
                 async with self._cluster.connect(CALL_TIMEOUT_S) as kv:
                     while not self._stop.is_set():
                         await step(kv)
+                        await asyncio.sleep(self._pause_s)
 
     async def _write(self, number: int) -> None:
         account, counts = self.account, count(1)
