@@ -138,7 +138,7 @@ def test_a_run_without_a_single_success_can_be_shown() -> None:
     verdict = judge_run(seen)
     assert not verdict.passed
     assert "FAILED" in text_of(seen, verdict, figures_of(seen), HISTORY, PAGE)
-    assert page_of(seen, verdict, figures_of(seen), "again")
+    assert len(body(page_of(seen, verdict, figures_of(seen), "again")).findall(".//g[@class='red']")) == 2
 
 
 def test_long_runs_keep_a_bounded_number_of_intervals() -> None:

@@ -79,7 +79,7 @@ class Sightings:
         self._roles: dict[NodeId, Role] = {}
         self._stood_s: dict[NodeId, float] = {}
         self._called: set[Ballot] = set()
-        self._promises: dict[Ballot, dict[NodeId, Promise]] = defaultdict(dict)
+        self._promises: dict[Ballot, dict[tuple[NodeId, int], Promise]] = defaultdict(dict)
         self._led_slot: Slot = 0
         self._former: set[Ballot] = set()
         self._overtaking = Overtaking(self._hit)
@@ -168,7 +168,7 @@ class Sightings:
         if replica.role is not Role.CANDIDATE or message.ballot != replica.promised:
             return
         first = self._promises[message.ballot]
-        if first.setdefault(sender, message).answer != message.answer:
+        if first.setdefault((sender, message.part), message).answer != message.answer:
             self._hit("parts of two answers")
         votes = dict(message.votes)
         for promise in first.values():

@@ -81,6 +81,12 @@ def _chart(figures: Figures) -> Chart:
     for node, state, from_s, to_s in figures.phases:
         span = Span(from_s, to_s, _STATES[state], f"node {node}: {state}, {from_s:.1f} s")
         lanes.setdefault(f"node {node}", []).append(span)
+    # A few errors would be invisible in the plot, beside thousands of successes.
+    lanes["errors"] = [
+        Span(one.at_s, one.at_s + figures.bucket_s, "red", f"{one.errors_per_s:.3g} per second")
+        for one in figures.buckets
+        if one.errors_per_s
+    ]
 
     def points(field: str) -> list[Point]:
         return [(bucket.at_s, getattr(bucket, field)) for bucket in figures.buckets]
