@@ -209,7 +209,11 @@ class MemberChanges:
         if wish.kind in (ADD, MOVE) and (why_not := why_no_address(wish.address)):
             waiter.fail(protocol.BAD_REQUEST, why_not, 0)
             return None
-        return partial(self._carry_out, wish, bool(number(is_rehearsal)), waiter)
+        carry_out = partial(self._carry_out, wish, bool(number(is_rehearsal)))
+        if not self._engine.leads:
+            return partial(carry_out, waiter)
+        # A deposed leader would refuse the change, or report it as done, based on outdated members.
+        return partial(self._reads.read, protocol.LINEARIZABLE, 0, carry_out, waiter)
 
     def _carry_out(self, wish: Wish, is_rehearsal: bool, waiter: Waiter) -> None:
         engine, changes = self._engine, self._engine.machine.members

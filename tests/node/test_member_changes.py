@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -16,6 +18,7 @@ from paxoskv.errors import BadRequest
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.node import member_changes
 from paxoskv.node.membership import Known, Wish, plan
+from paxoskv.paxos.reads import LeaderReads
 from tests.nodes import config_in, running
 from tests.support import PortLease
 
@@ -42,6 +45,20 @@ async def test_a_wish_that_makes_no_sense_is_refused_with_its_reason(kv: paxoskv
     ):
         with pytest.raises(BadRequest, match=complaint):
             await members.change(kv, kind, node, address)
+
+
+@pytest.mark.parametrize("wish", [(REMOVE, 9), (members.PROMOTE, 1)], ids=["refused", "already done"])
+async def test_a_leader_that_no_quorum_confirms_gives_no_final_answer(kv, wish):
+    """It may be deposed, and the members may have changed since."""
+    await kv.put("k", "v")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(LeaderReads, "finish_round", lambda *arguments: None)
+        change = asyncio.create_task(members.change(kv, *wish))
+        for _ in range(3):  # an immediate answer would arrive before these
+            await kv.put("k", "v")
+        assert not change.done()
+    with suppress(BadRequest):
+        await change
 
 
 async def test_a_member_that_nobody_can_dial_ends_no_node(kv: paxoskv.Client, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from paxoskv import paxos
-from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds
+from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, draw, logbook, run_plan, run_seed, run_seeds
 
 HASHES = """
 from paxoskv.proof.simulator import run_seed, swarm
@@ -124,3 +124,9 @@ def test_every_note_of_the_core_is_a_mark():
     """Otherwise the first run that meets the note would fail, however rare that is."""
     sources = "".join(path.read_text() for path in Path(paxos.__file__).parent.glob("*.py"))
     assert set() < set(re.findall(r'out\.note\(\s*"([^"]+)"', sources)) <= MARKS.keys()
+
+
+def test_every_log_line_that_is_a_mark_exists():
+    """Otherwise a reworded message would be noticed only by a run of a thousand seeds."""
+    sources = "".join(path.read_text() for path in Path(paxos.__file__).parents[1].glob("*/*.py"))
+    assert [mark for mark in logbook._MARKS if f'"{mark[0]}"' not in sources or mark[1] not in sources] == []
