@@ -30,6 +30,8 @@ _MISSPELT_CUTOFF = 0.9
 """A letter or two: other programs have variables of this prefix too, such as those of a service in Kubernetes."""
 ENVELOPE_BYTES_MAX = 1 << 16
 """What frame, command and batch headers add to keys and values, generously."""
+SMALL_VALUE_BYTES_MAX = 1 << 20
+"""The default of `value_bytes_max` where other settings leave no room for more. Those of version 0.1.0 rely on it."""
 
 
 def _setting(
@@ -520,6 +522,8 @@ def made(values: Mapping[str, Any], file: Path | None = None) -> NodeConfig:
     try:
         return NodeConfig(**values)
     except ConfigError as error:
+        if "value_bytes_max" not in values:
+            return made({**values, "value_bytes_max": SMALL_VALUE_BYTES_MAX}, file)
         raise ConfigError(f"{error} (read from {file})" if file else str(error)) from None
 
 

@@ -240,6 +240,13 @@ def test_settings_that_do_not_go_together_are_refused(given: dict[str, Any], com
     assert complaint in str(raised.value)
 
 
+@pytest.mark.parametrize("tight", [{"batch_bytes_max": "3000000"}, {"bytes_in_flight_max": "1200000"}])
+def test_released_settings_without_room_for_larger_values_stay_valid(tight: dict[str, str]) -> None:
+    assert load(FLAGS | tight, {}).value_bytes_max == 1 << 20
+    with pytest.raises(ConfigError):
+        load(FLAGS | tight | {"value_bytes_max": str(load(FLAGS, {}).value_bytes_max)}, {})
+
+
 def test_a_relation_broken_in_a_file_names_the_file(tmp_path: Path) -> None:
     file = write(tmp_path, "election_timeout_s = 0.1")
     with pytest.raises(ConfigError, match="4 times heartbeat_s") as raised:
