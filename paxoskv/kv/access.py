@@ -31,7 +31,8 @@ def may_use_lease(rights: Rights, leases: Leases, user: str | None, lease: int) 
         return True
     if not leases.is_shared(lease) or user not in rights.users:
         return False
-    keys = leases.keys(lease)
-    if not keys or rights.allows(user, WRITE, min(keys), max(keys) + b"\0"):  # the usual case, and much quicker
-        return True
-    return all(rights.allows(user, WRITE, key, key + b"\0") for key in keys)
+    key = leases.next_key(lease, b"")
+    while key is not None and rights.allows(user, WRITE, key, key + b"\0"):
+        end = rights.writable_end(user, key)  # every put asks, so only one key of each interval is checked (P42)
+        key = leases.next_key(lease, end) if end else None
+    return key is None

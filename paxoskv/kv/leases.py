@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import heapify, heappop, heappush, heapreplace
 from itertools import islice
 from typing import NamedTuple
@@ -189,9 +189,9 @@ class Leases:
         lease = self._by_id.get(lease_id)
         return lease is not None and bool(lease.is_shared)
 
-    def keys(self, lease_id: int) -> Collection[bytes]:
-        """Return the keys that a lease holds, in no particular order."""
-        return self._store.leased(lease_id)
+    def next_key(self, lease_id: int, start: bytes) -> bytes | None:
+        """Return the first key of a lease from `start` on, None if there is none."""
+        return self._store.next_leased(lease_id, start)
 
     def view(self, lease_id: int, now_ms: int) -> LeaseView | None:
         """Return what there is to know of a lease, None if there is no such lease; a deadline is that of one key."""

@@ -184,6 +184,11 @@ class Rights:
         at = bisect_right(covered, start, key=_START) - 1  # of those that begin before, it reaches furthest
         return at >= 0 and (not covered[at][1] or b"" != end <= covered[at][1])
 
+    def writable_end(self, user: str, key: bytes) -> bytes:
+        """Return the end of the interval that lets a user write `key`. There must be such an interval."""
+        covered = self._covered_by(user, WRITE)
+        return covered[bisect_right(covered, key, key=_START) - 1][1]
+
     def allows_all(self, user: str | None, needs: Iterable[Need]) -> bool:
         """Whether a user may do several things."""
         return all(self.allows(user, *need) for need in needs)

@@ -79,7 +79,8 @@ class Store:
 
     packed: returns the record of a key as it is kept, None if the key is absent.
     _deadlines: of all keys that expire by themselves, in order, each with the key behind it. _taken: those of a state
-    that is being loaded, to be sorted at once.
+    that is being loaded, to be sorted at once. _leased_order: the sorted keys of the leases that `next_leased` was
+    asked about.
 
     The order lives beside the map, so that overwriting a key and reading one cost no more than in a plain dict.
     """
@@ -87,6 +88,7 @@ class Store:
     __slots__ = (
         "_deadlines",
         "_leased",
+        "_leased_order",
         "_order",
         "_packed",
         "_taken",
@@ -107,6 +109,7 @@ class Store:
         self.packed = self._packed.get
         self._order: SortedList = SortedList()
         self._leased: dict[int, dict[bytes, None]] = {}
+        self._leased_order: dict[int, SortedList] = {}
         self._deadlines: SortedList = SortedList()
         self._taken: list[bytes] = []
         self._walk: _Walk | None = None
@@ -127,6 +130,14 @@ class Store:
     def leased(self, lease: int) -> Collection[bytes]:
         """Return the keys that a lease holds, in no particular order."""
         return self._leased.get(lease, _NO_KEYS).keys()
+
+    def next_leased(self, lease: int, start: bytes) -> bytes | None:
+        """Return the first key of a lease from `start` on, None if there is none."""
+        if lease not in self._leased:
+            return None
+        if lease not in self._leased_order:
+            self._leased_order[lease] = SortedList(self._leased[lease])
+        return next(self._leased_order[lease].irange(start), None)
 
     def leased_by(self, leases: Iterable[int]) -> list[Collection[bytes]]:
         """Return the keys of each of these leases that holds any: many leases at once, for those who look at all."""
@@ -265,10 +276,15 @@ class Store:
             del keys[key]
             if not keys:
                 del self._leased[prior]
+                self._leased_order.pop(prior, None)
+            elif prior in self._leased_order:
+                self._leased_order[prior].remove(key)
         if is_deadline(lease):
             self._deadlines.add(_due(lease, key))
         elif lease:
             self._leased.setdefault(lease, {})[key] = None
+            if lease in self._leased_order:
+                self._leased_order[lease].add(key)
 
     # Keys that expire by themselves
 

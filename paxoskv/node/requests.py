@@ -212,10 +212,10 @@ class Requests:
         machine, (_, fields) = self._engine.machine, renewal
         assert isinstance(fields, KeepAlive), f"{fields.name} is no renewal"
         user, leases = fields.user, fields.leases
-        rightful = [
-            lease if machine.lease(lease) is None or machine.rights.may_keep(user, machine.leased(lease)) else NO_LEASE
-            for lease in leases
-        ]
+        # The log refuses the leases of others anyway, and a shared one has too many keys to go through (P42).
+        own = [one for one in set(leases) if machine.lease(one) is not None and machine.may_use_lease(user, one)]
+        lost = {lease for lease in own if not machine.rights.may_keep(user, machine.leased(lease))}
+        rightful = [NO_LEASE if lease in lost else lease for lease in leases]
         return renewal if NO_LEASE not in rightful else admit(keep_alive(rightful), self._limits, user)
 
     def _write(self, request: Request, waiter: Waiter, _: Subscriber) -> Act | None:
