@@ -27,7 +27,8 @@ from tests.support import LOOPBACK, PortLease, eventually
 
 START_TIMEOUT_S = 60.0
 """For starting and for electing: a loaded machine is slow, a broken cluster never gets there."""
-END_TIMEOUT_S = 60.0
+END_TIMEOUT_S = 40.0
+"""Below the time after which scripts.mutants aborts a test as hung."""
 PATIENCE = ("--election-timeout-s", "1.5", "--election-jitter-s", "0.5")
 """A machine busy with other tests lets a node stand still for longer than the default timeout now and then."""
 

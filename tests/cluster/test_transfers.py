@@ -82,5 +82,5 @@ async def test_leadership_goes_round_under_load(tmp_path: Path, ports: PortLease
             await move(operator, successor)
         await more(30)
         assert await cluster[1].stop() == 0
-        assert "handing over" in cluster[1].said()
+        assert "handing over" in cluster[1].said().partition("shutting down")[2]
         await more(30)

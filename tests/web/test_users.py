@@ -13,7 +13,8 @@ import pytest
 import paxoskv
 from paxoskv.client import users
 from paxoskv.kv import rights
-from paxoskv.net import passwords
+from paxoskv.net import passwords, protocol
+from paxoskv.node.local_connection import Failed, LocalConnection
 from paxoskv.web import slices
 from paxoskv.web.entries import to_id
 from paxoskv.web.page import BODY_BYTES_MAX
@@ -190,3 +191,24 @@ async def test_keys_are_hidden_as_soon_as_users_count(
             status, text = await visitor.get(path)
             assert (status, "secret" in text) == (403, False)
         assert await visitor.is_ready()
+
+
+async def test_a_new_password_logs_out_the_connection_of_a_request(town, monkeypatch) -> None:
+    """P56: a long request asks the node several times on one connection."""
+    visitor, root, _ = town
+    await logged_in(visitor)
+    connections = []
+
+    def connect(*arguments):
+        connections.append(LocalConnection(*arguments))
+        return connections[-1]
+
+    monkeypatch.setattr("paxoskv.web.connection.LocalConnection", connect)
+    edit = {"id": to_id(b"jobs/1"), "value": "done", "modified": None}
+    async with visitor.session.post("/page/key", json=edit) as response:
+        assert response.status == 200
+    read = (protocol.GET, protocol.LINEARIZABLE, b"jobs/1")
+    await connections[0].ask(*read)
+    await users.govern(root, (rights.SET_USER, "ana", passwords.make_verifier("another"), b""))
+    with pytest.raises(Failed):
+        await connections[0].ask(*read)
