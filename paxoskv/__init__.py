@@ -3,25 +3,25 @@
     async with paxoskv.connect("127.0.0.1:7301,127.0.0.1:7302,127.0.0.1:7303") as kv:
         await kv.put("greeting", "hello")
 
-Without an event loop, `paxoskv.sync` is the same:
+`paxoskv.sync` offers the same API without an event loop:
 
     with paxoskv.sync.connect("127.0.0.1:7301,127.0.0.1:7302,127.0.0.1:7303") as kv:
         kv.put("greeting", "hello")
 
-This page exports what a program that uses a cluster needs: the client (`paxoskv.client`) and its errors
-(`paxoskv.errors`).
+This module exports the client (`paxoskv.client`) and its errors (`paxoskv.errors`). The packages are:
 
-The product, from the core outwards: `paxos` (the algorithm) and `kv` (the state machine), both pure; `storage`, `net`,
-`node` (the server), `backup`, `web`; `client`, `sync`, `cli`; and for tests of programs that use it `testing` and
-`pytest_plugin`. The `proof` stands behind the commands `simulate`, `check` and `verify`.
-What several share: `errors`, `packing`, `untrusted`, `textfiles`, `histogram`,
-`garbage`, `version`, `interpreter`, `launcher`.
+- The pure core: `paxos` (the algorithm) and `kv` (the state machine).
+- The server: `storage`, `net`, `node`, `backup`, `web`, and etcd's API in `etcd` and `grpc`.
+- Clients: `client`, `sync` and `cli`.
+- Support for users' tests: `testing` and `pytest_plugin`.
+- `proof`, which implements the commands `simulate`, `check` and `verify`.
+- Shared code: `errors`, `packing`, `untrusted`, `textfiles`, `histogram`, `garbage`, `version`, `interpreter`,
+  `launcher`.
 
-A part is imported when it is first used: a node needs no client, and pytest loads our plugin, and with it this page, in
-every run of every project in whose environment paxoskv is installed.
+Everything is imported on first use. A node does not need the client, and pytest imports this module with the plugin in
+every test run of every project that has paxoskv installed.
 
-PYTEST_DONT_REWRITE: so pytest does not warn where the program that starts it has imported this page before.
-`etcd` serves etcd's API, over `grpc`.
+PYTEST_DONT_REWRITE: this marker stops pytest from warning if the module was imported before pytest started.
 """
 
 from __future__ import annotations

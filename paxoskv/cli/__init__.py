@@ -1,24 +1,22 @@
-"""The command line: click commands, one file a family. `main` is the entry point.
+"""The command line, built on click, with one module per family of commands. `main` is the entry point.
 
-It parses, asks a node or a local process, and prints: text for people, or with `-o json` exactly one JSON document.
-It never decides anything about data, and no traceback reaches a user: an error is one line (what, why, what to do)
-and an exit code.
+A command parses its arguments, calls a node or a local process, and prints text or one JSON document. It makes no
+decisions about data. Users never see a traceback. An error is one line (what happened, why, and what to do) and an exit
+code. The exit codes are defined in `failures` and `paxoskv.node.exits`, and explained in docs/commands.md.
 
-    0 done                                         3 unavailable: surely not applied
-    1 not found, a comparison failed, or refused   4 outcome unknown: perhaps applied; or a lock was lost
-    2 usage, or a bad request                      5 corrupt or quarantined
-    70 a bug of ours                               77 nobody has logged in, or the user may not do that
-    74 done, but the output cannot be written      141 done, but the reader of the output has left
-    130 interrupted by Ctrl-C                      6, 75: of `node` alone, in `paxoskv.node.exits`
+Where to start reading: `app` (the list of commands), then `keys` (the simplest family).
 
-Where to start reading: `app` (the commands and how their errors end), `groups` and `hints` (what was meant by one that
-there is not), `options`, `access`, `asking`, `output`, `failures` and `signals` (what all share), `envfiles`, `keys`
-(the simplest family), `ranges` and `removal`, `transactions` and `txn` (their language), `watch`, `leases`, `holding`,
-`child` and `supervise` (locks around a command), `shell` and `prompt`, `status`, `transfer`, `member` and `newcomers`,
-`looking` (at all nodes), `doctor`, `top`, `sysdump`, `users` and `roles`, `remembering` (who has logged in), `cluster`
-and `local` (nodes on this machine), `node`, `certs` and `authority`, `backup`, `restore` and `recover`, `exporting` and
-`importing` with `entries`, `foreign`, `from_etcd`, `drafts` and `progress`, `inspect`, `bench` with `load` and `tally`,
-`simulate`, `verify`, `exhaustive` and `check` (the proof), `docs`.
+- Shared code: `options`, `access`, `asking`, `output`, `progress`, `drafts`, `failures`, `signals`, `envfiles`.
+- Suggestions for unknown commands: `groups`, `hints`.
+- Data: `ranges`, `removal`, `transactions` and `txn` (their syntax), `watch`, `leases`.
+- Running a command under a lock: `holding`, `child`, `supervise`.
+- The shell and the manual: `shell`, `prompt`, `docs`.
+- Diagnostics: `looking` (queries all nodes), `status`, `doctor`, `top`, `sysdump`.
+- Nodes and members: `node`, `cluster` and `local`, `transfer`, `member` and `newcomers`.
+- Security: `users`, `roles`, `remembering` (saved logins), `certs`, `authority`.
+- Files: `backup`, `restore`, `recover`, `inspect`, `exporting`, `importing`, `entries`, `foreign`, `from_etcd`.
+- Benchmarks: `bench`, `load`, `tally`.
+- Verification: `simulate`, `verify`, `exhaustive`, `check`.
 """
 
 from __future__ import annotations

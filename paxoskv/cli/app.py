@@ -28,43 +28,43 @@ class Verb(NamedTuple):
 COMMANDS = {
     "incr": Verb("paxoskv.cli.keys", "Add to a number."),
     "append": Verb("paxoskv.cli.keys", "Add text to the end of a value."),
-    "backup": Verb("paxoskv.cli.backup", "Write all keys to a file, while the cluster goes on."),
+    "backup": Verb("paxoskv.cli.backup", "Back up a running cluster to a file."),
     "bench": Verb("paxoskv.cli.bench", "Measure operations per second and latencies."),
     "cas": Verb("paxoskv.cli.keys", "Set a key only if it holds what you expect."),
-    "certs": Verb("paxoskv.cli.certs", "Make certificates for a cluster."),
-    "check": Verb("paxoskv.cli.check", "Judge a recorded history: is it linearizable?"),
+    "certs": Verb("paxoskv.cli.certs", "Manage TLS certificates."),
+    "check": Verb("paxoskv.cli.check", "Check that a recorded history is linearizable."),
     "cluster": Verb("paxoskv.cli.cluster", "Run a cluster on this machine."),
-    "compact": Verb("paxoskv.cli.removal", "Forget what keys held before a revision."),
-    "delete": Verb("paxoskv.cli.removal", "Remove a key, or several."),
+    "compact": Verb("paxoskv.cli.removal", "Discard the history before a revision."),
+    "delete": Verb("paxoskv.cli.removal", "Delete a key or a range of keys."),
     "docs": Verb("paxoskv.cli.docs", "Print the manual."),
-    "doctor": Verb("paxoskv.cli.doctor", "Say what is wrong with the cluster, and what to do."),
-    "elect": Verb("paxoskv.cli.holding", "Stand for an election, and lead while a command runs."),
+    "doctor": Verb("paxoskv.cli.doctor", "List the cluster's problems and their remedies."),
+    "elect": Verb("paxoskv.cli.holding", "Campaign in an election, and run a command as leader."),
     "export": Verb("paxoskv.cli.exporting", "Print keys as JSON Lines, for `import`."),
     "get": Verb("paxoskv.cli.keys", "Print the value of a key."),
-    "import": Verb("paxoskv.cli.importing", "Write the keys of an export."),
-    "inspect": Verb("paxoskv.cli.inspect", "Look into a data directory or a backup, and verify it."),
-    "lease": Verb("paxoskv.cli.leases", "Keys that vanish unless somebody keeps them alive."),
-    "lock": Verb("paxoskv.cli.holding", "Run a command as the only one that holds a lock."),
-    "login": Verb("paxoskv.cli.users", "Log in once, for the commands to come."),
-    "member": Verb("paxoskv.cli.member", "Show the members of the cluster, and change them."),
+    "import": Verb("paxoskv.cli.importing", "Import keys from an export."),
+    "inspect": Verb("paxoskv.cli.inspect", "Describe and verify a data directory or a backup."),
+    "lease": Verb("paxoskv.cli.leases", "Manage leases, which make keys expire."),
+    "lock": Verb("paxoskv.cli.holding", "Run a command while holding a lock."),
+    "login": Verb("paxoskv.cli.users", "Log in, and save a token for later commands."),
+    "member": Verb("paxoskv.cli.member", "List and change the cluster's members."),
     "node": Verb("paxoskv.cli.node", "Run one server."),
     "put": Verb("paxoskv.cli.keys", "Set a key."),
     "range": Verb("paxoskv.cli.ranges", "Print several keys in order, with their values."),
-    "recover": Verb("paxoskv.cli.recover", "Write what one node has left to a backup, when a quorum is lost."),
-    "restore": Verb("paxoskv.cli.restore", "Make a new cluster from a backup."),
-    "role": Verb("paxoskv.cli.roles", "What users may read and write."),
-    "shell": Verb("paxoskv.cli.shell", "Type commands at a prompt, or run a script of them."),
-    "simulate": Verb("paxoskv.cli.simulate", "Torment a simulated cluster, seed by seed."),
-    "status": Verb("paxoskv.cli.status", "Show every node, and who leads."),
-    "sysdump": Verb("paxoskv.cli.sysdump", "Pack what support needs to know into one file."),
-    "touch": Verb("paxoskv.cli.keys", "Let a key expire, or no longer."),
-    "top": Verb("paxoskv.cli.top", "Show the cluster at work, live."),
-    "transfer": Verb("paxoskv.cli.transfer", "Let another node lead."),
+    "recover": Verb("paxoskv.cli.recover", "Create a backup from one node after a loss of quorum."),
+    "restore": Verb("paxoskv.cli.restore", "Create a new cluster from a backup."),
+    "role": Verb("paxoskv.cli.roles", "Manage roles and their permissions."),
+    "shell": Verb("paxoskv.cli.shell", "Run commands from a prompt or a script."),
+    "simulate": Verb("paxoskv.cli.simulate", "Run a simulated cluster under random faults."),
+    "status": Verb("paxoskv.cli.status", "Show the status of every node."),
+    "sysdump": Verb("paxoskv.cli.sysdump", "Collect diagnostics in an archive."),
+    "touch": Verb("paxoskv.cli.keys", "Set or remove a key's time to live."),
+    "top": Verb("paxoskv.cli.top", "Show live cluster activity."),
+    "transfer": Verb("paxoskv.cli.transfer", "Transfer leadership to another node."),
     "ttl": Verb("paxoskv.cli.keys", "Print when a key expires."),
-    "txn": Verb("paxoskv.cli.transactions", "Several operations, all or none, if a condition holds."),
-    "user": Verb("paxoskv.cli.users", "Who may do what, and whether that counts."),
-    "verify": Verb("paxoskv.cli.verify", "Torment a real cluster, and judge whether it kept its word."),
-    "watch": Verb("paxoskv.cli.watch", "Print every change of a key, or of several."),
+    "txn": Verb("paxoskv.cli.transactions", "Run an atomic if-then-else transaction."),
+    "user": Verb("paxoskv.cli.users", "Manage users and enforce permissions."),
+    "verify": Verb("paxoskv.cli.verify", "Inject faults into a real cluster and check the results."),
+    "watch": Verb("paxoskv.cli.watch", "Print every change to a key or a range of keys."),
 }
 
 
@@ -99,9 +99,8 @@ class LazyGroup(HelpfulGroup):
 def root(**_: object) -> None:
     """A strongly consistent, replicated key-value store.
 
-    Start a cluster on this machine with `paxoskv cluster up`, then put, get, range, cas and delete keys.
-    The manual is in the wheel: `paxoskv docs`.
-    Options of clients may stand before or after the verb; after `--` nothing is an option any more.
+    Start a local cluster with `paxoskv cluster up`, then use put, get, range, cas and delete. `paxoskv docs` prints the
+    manual. Client options can come before or after the command. `--` ends the options.
     """
     check_variables(os.environ)
 

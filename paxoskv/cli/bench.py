@@ -53,23 +53,34 @@ class Plan:
 
 
 @click.command("bench")
-@click.option("--op", type=click.Choice([*OPERATIONS, "watch"]), required=True, help="What every client does.")
-@click.option("--clients", type=click.IntRange(1, 10_000), default=64, help="Clients, each in a closed loop (64).")
+@click.option("--op", type=click.Choice([*OPERATIONS, "watch"]), required=True, help="Operation to measure.")
 @click.option(
-    "--connections", type=click.IntRange(1, 10_000), default=None, help="Shared by the clients (one per 8 clients)."
+    "--clients", type=click.IntRange(1, 10_000), default=64, help="Clients, each in a closed loop (default: 64)."
 )
-@click.option("--seconds", type=Seconds(0.1, 86_400), default=10.0, metavar="S", help="How long (10).")
-@click.option("--value-size", type=click.IntRange(0, 1 << 20), default=256, metavar="B", help="Bytes a value (256).")
-@click.option("--processes", type=click.IntRange(1, 64), default=None, help="Load processes (one per 64 clients).")
-@click.option("--keys", type=click.IntRange(1, 1_000_000), default=10_000, help="Different keys (10,000).")
-@click.option("--warmup", type=Seconds(0, 3600), default=1.0, metavar="S", help="Uncounted seconds before (1).")
+@click.option(
+    "--connections",
+    type=click.IntRange(1, 10_000),
+    default=None,
+    help="Connections shared by the clients (default: one per 8 clients).",
+)
+@click.option("--seconds", type=Seconds(0.1, 86_400), default=10.0, metavar="S", help="Duration (default: 10).")
+@click.option(
+    "--value-size", type=click.IntRange(0, 1 << 20), default=256, metavar="B", help="Bytes per value (default: 256)."
+)
+@click.option(
+    "--processes", type=click.IntRange(1, 64), default=None, help="Load processes (default: one per 64 clients)."
+)
+@click.option("--keys", type=click.IntRange(1, 1_000_000), default=10_000, help="Distinct keys (default: 10,000).")
+@click.option(
+    "--warmup", type=Seconds(0, 3600), default=1.0, metavar="S", help="Warm-up seconds, not measured (default: 1)."
+)
 @click.option(
     "--watchers",
     type=click.IntRange(0, 10_000),
     default=None,
-    help="Watchers meanwhile, of one key each; with --op watch (100), of all keys.",
+    help="Background watchers, one key each. With --op watch they watch all keys (default: 100).",
 )
-@click.option("--leases", type=click.IntRange(0, 50_000), default=0, help="Leases that live meanwhile (0).")
+@click.option("--leases", type=click.IntRange(0, 50_000), default=0, help="Background leases (default: 0).")
 @client_options(timeout_s=30.0)
 def bench_command(
     client: ClientOptions,
@@ -84,23 +95,23 @@ def bench_command(
     watchers: int | None,
     leases: int,
 ) -> int:
-    """Measure operations per second and latencies; clients retry through failures, and latencies include that.
+    """Measure operations per second and latencies. Latencies include retries after failures.
 
-    The keys are named bench/...; max_ms shows the longest gap that any client saw. A txn compares three keys and sets
-    them; lease grants one and revokes it. With watch, clients put, and an operation is a change that a watcher is told:
-    its latency counts from before the put, so choose few clients to measure delays, many to measure what goes through.
+    The keys start with bench/. max_ms is the longest gap that any client saw. txn compares three keys and sets them.
+    lease grants a lease and revokes it. With watch, clients put keys, and each event that a watcher receives is one
+    operation, timed from before the put. Use few clients to measure latency, and many to measure throughput.
 
     \b
       paxoskv bench --op put --clients 64
-      paxoskv bench --op put --watchers 1000       with so many watchers
-      paxoskv bench --op put --leases 10000        with so many live leases
+      paxoskv bench --op put --watchers 1000       with background watchers
+      paxoskv bench --op put --leases 10000        with background leases
       paxoskv bench --op txn
       paxoskv bench --op range --keys 1000         each operation reads all keys
       paxoskv bench --op watch --watchers 100 --clients 8
     """
     is_told = op == "watch"
     if is_told and value_size < STAMP_BYTES:
-        raise click.UsageError(f"--op watch needs values of at least {STAMP_BYTES} bytes: they tell their time.")
+        raise click.UsageError(f"--op watch needs values of at least {STAMP_BYTES} bytes, to hold a timestamp.")
     endpoints = parse_endpoints(client.endpoints)
     sharing = min(clients, connections or max(processes or 1, -(-clients // CLIENTS_PER_CONNECTION)))
     count = min(sharing, processes or _processes(clients))

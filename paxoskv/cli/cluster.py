@@ -33,10 +33,10 @@ _directory_option = click.option(
     "directory",
     type=click.Path(file_okay=False, path_type=Path),
     default=DEFAULT_DIRECTORY,
-    help="Directory of the cluster (.paxoskv).",
+    help="Directory of the cluster (default: .paxoskv).",
 )
 _user_option = click.option(
-    "--user", metavar="NAME", help="An administrator, once permissions count; PAXOSKV_USER, as for any command."
+    "--user", metavar="NAME", help="An administrator, if permissions are enforced (default: PAXOSKV_USER)."
 )
 _node_argument = click.argument("node", type=click.IntRange(1, NUMBER_MAX))
 
@@ -46,17 +46,25 @@ def cluster_command() -> None:
     """Run a cluster on this machine: node I serves clients on port base+I, peers on base+100+I, HTTP on base+200+I."""
 
 
-@cluster_command.command("up", short_help="Start the cluster, and make it if there is none.")
-@click.option("--nodes", type=click.IntRange(1, NODES_MAX), default=None, help="How many, at birth (3).")
+@cluster_command.command("up", short_help="Start the cluster, creating it if necessary.")
+@click.option("--nodes", type=click.IntRange(1, NODES_MAX), default=None, help="Size of a new cluster (default: 3).")
 @click.option(
-    "--base-port", type=click.IntRange(BASE_PORT_MIN, BASE_PORT_MAX), default=None, help="First port, at birth (7300)."
+    "--base-port",
+    type=click.IntRange(BASE_PORT_MIN, BASE_PORT_MAX),
+    default=None,
+    help="Base port of a new cluster (default: 7300).",
 )
 @click.option(
-    "--phase2-quorum", type=click.IntRange(1, NODES_MAX), default=None, help="Votes that choose (a majority)."
+    "--phase2-quorum",
+    type=click.IntRange(1, NODES_MAX),
+    default=None,
+    help="Votes needed to choose a value (default: a majority).",
 )
-@click.option("--lease-reads", is_flag=True, help="Grant leases for reads, at birth: see `paxoskv docs how-it-works`.")
-@click.option("--tls", is_flag=True, help="Encrypt everything from now on; certificates are made in --dir.")
-@click.option("--detach", is_flag=True, help="Return when a leader is known; the nodes go on.")
+@click.option(
+    "--lease-reads", is_flag=True, help="Enable lease reads in a new cluster. See `paxoskv docs how-it-works`."
+)
+@click.option("--tls", is_flag=True, help="Use TLS from now on, with certificates created in --dir.")
+@click.option("--detach", is_flag=True, help="Run in the background. Return once there is a leader.")
 @_directory_option
 @output_option
 def up_command(
@@ -69,11 +77,11 @@ def up_command(
     lease_reads: bool,
     tls: bool,
 ) -> int:
-    """Start the cluster in --dir, which is made at the first start; later ones use what was chosen then.
+    """Start the cluster in --dir. The first start creates it, and later starts reuse its settings.
 
-    Other settings of nodes may stand in the environment at the first start: PAXOSKV_SESSIONS_MAX=300.
+    The first start also reads node settings from the environment, such as PAXOSKV_SESSIONS_MAX=300.
 
-    In the foreground it tells who leads and which nodes end, and Ctrl-C stops them all.
+    In the foreground, the command reports leader changes and node exits. Ctrl-C stops all nodes.
     """
     _make(directory)
     with files.locked(directory):
@@ -103,18 +111,18 @@ def up_command(
 @_directory_option
 @output_option
 def status_command(directory: Path, as_json: bool) -> int:
-    """Show every node and its process; exit code 3 unless a leader is known and can choose values."""
+    """Show every node and its process. The exit code is 3 unless there is a leader that can commit writes."""
     layout = files.read(directory)
     picture = asyncio.run(survey.ask(layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **layout.access.tls()))
     return status.show(with_processes(layout, picture), as_json)
 
 
-@cluster_command.command("start", short_help="Start a node that has ended.")
+@cluster_command.command("start", short_help="Start a stopped node.")
 @_node_argument
 @_directory_option
 @output_option
 def start_command(node: int, directory: Path, as_json: bool) -> int:
-    """Start NODE and wait until it answers; if it ends instead, show why, with its exit code."""
+    """Start NODE and wait until it answers. If it exits instead, show the reason and its exit code."""
     layout = _layout(directory, node)
     with files.locked(directory):
         pid = processes.pid_of(layout, node)
@@ -142,12 +150,12 @@ def kill_command(node: int, directory: Path, as_json: bool) -> int:
     return _report(as_json, node, "killed", pid)
 
 
-@cluster_command.command("pause", short_help="Stop the clock of a node (SIGSTOP).")
+@cluster_command.command("pause", short_help="Pause a node (SIGSTOP).")
 @_node_argument
 @_directory_option
 @output_option
 def pause_command(node: int, directory: Path, as_json: bool) -> int:
-    """Stop the clock of NODE with SIGSTOP; its connections stay open and silent."""
+    """Pause NODE with SIGSTOP. Its connections stay open."""
     return _report(as_json, node, "paused", _send(_layout(directory, node), node, signal.SIGSTOP))
 
 
@@ -156,7 +164,7 @@ def pause_command(node: int, directory: Path, as_json: bool) -> int:
 @_directory_option
 @output_option
 def resume_command(node: int, directory: Path, as_json: bool) -> int:
-    """Let a paused NODE go on with SIGCONT."""
+    """Resume a paused NODE with SIGCONT."""
     return _report(as_json, node, "resumed", _send(_layout(directory, node), node, signal.SIGCONT))
 
 
@@ -165,7 +173,7 @@ def resume_command(node: int, directory: Path, as_json: bool) -> int:
 @_user_option
 @output_option
 def add_command(directory: Path, user: str | None, as_json: bool) -> int:
-    """Start one more node, which decides like the others once it knows all that they know."""
+    """Start one more node. It becomes a voter when it has caught up."""
     with _running(directory) as layout:
         layout, node = members.add(layout, _access(layout, user))
     return _report(as_json, node, "added", processes.pid_of(layout, node))
@@ -177,43 +185,45 @@ def add_command(directory: Path, user: str | None, as_json: bool) -> int:
 @_user_option
 @output_option
 def remove_command(node: int, directory: Path, user: str | None, as_json: bool) -> int:
-    """Remove NODE and its data; the others go on. Refused if the cluster would stand still without it."""
+    """Remove NODE and its data. This is refused if the cluster would lose its quorum."""
     with _running(directory, node) as layout:
         pid = processes.pid_of(layout, node)
         members.remove(layout, _access(layout, user), node)
     return _report(as_json, node, "removed", pid)
 
 
-@cluster_command.command("replace", short_help="Put a new node in the place of another.")
+@cluster_command.command("replace", short_help="Replace a node with a new one.")
 @_node_argument
 @_directory_option
 @_user_option
 @output_option
 def replace_command(node: int, directory: Path, user: str | None, as_json: bool) -> int:
-    """Start a new node, with the next number, in the place of NODE, which may be dead; its data is removed."""
+    """Replace NODE, which may be dead, with a new node that gets the next number. NODE's data is deleted."""
     with _running(directory, node) as layout:
         layout, new = members.add(layout, _access(layout, user), node)
     return _report(as_json, new, f"started in the place of node {node}", processes.pid_of(layout, new))
 
 
 @cluster_command.command("down", short_help="Stop all nodes.")
-@click.option("--wipe", is_flag=True, help="Then remove the cluster and all its data.")
+@click.option("--wipe", is_flag=True, help="Also delete the cluster and all its data.")
 @_directory_option
 @output_option
 def down_command(directory: Path, as_json: bool, wipe: bool) -> int:
-    """Stop all nodes with SIGTERM; those that take more than 10 s with SIGKILL."""
+    """Stop all nodes with SIGTERM. Nodes that take more than 10 s get SIGKILL."""
     layout = files.read(directory)
     ends = processes.stop_all(layout)
     left = processes.running(layout)
     if left:
-        raise Failure(USAGE, "usage", f"nodes {sorted(left)} do not end: another command may have started them again")
+        raise Failure(
+            USAGE, "usage", f"nodes {sorted(left)} are still running: another command may have started them again"
+        )
     if wipe:
         with files.locked(directory):
             if processes.running(layout):
                 raise Failure(USAGE, "usage", "a node was started meanwhile: nothing was wiped")
             files.wipe(layout)
     document = {"nodes": [{"node": node, "end": how} for node, how in ends.items()], "wiped": wipe}
-    lines = [f"node {node} {how}" + " after 10 s without an end" * (how == "killed") for node, how in ends.items()]
+    lines = [f"node {node} {how}" + " after a 10 s timeout" * (how == "killed") for node, how in ends.items()]
     lines = lines or ["no node was running"]
     return _print(as_json, document, "\n".join(lines + [f"{directory} wiped"] * wipe))
 
@@ -292,7 +302,7 @@ def _telling_what_runs(layout: Layout) -> Iterator[list[Started]]:
 def _in_foreground(layout: Layout, started: list[Started], as_json: bool) -> int:
     """Tell what happens until Ctrl-C, or until nobody listens any more, and stop every node."""
     narrator, endpoints, directory = Narrator(as_json), layout.endpoints, str(layout.directory)
-    text = f"{len(started)} nodes start, data and logs in {directory}, clients connect to {','.join(endpoints)}"
+    text = f"starting {len(started)} nodes, data and logs in {directory}, clients connect to {','.join(endpoints)}"
     try:
         narrator.tell(text, "started", endpoints=endpoints, directory=directory)
         return asyncio.run(follow(layout, started, narrator))

@@ -22,9 +22,9 @@ RENEWALS_PER_TTL = 3
 _id_argument = click.argument("lease", type=click.IntRange(min=1), metavar="ID")
 
 
-@click.group("lease", cls=HelpfulGroup, short_help="Keys that vanish unless kept alive.")
+@click.group("lease", cls=HelpfulGroup, short_help="Manage leases, which make keys expire.")
 def lease_command() -> None:
-    """Leases: keys attached to one are deleted when it ends, unless somebody keeps it alive.
+    """Manage leases. A lease expires unless it is renewed, and its keys are then deleted.
 
     \b
       lease=$(paxoskv lease grant 30)
@@ -33,13 +33,13 @@ def lease_command() -> None:
     """
 
 
-@lease_command.command("grant", short_help="Make a lease, and print its ID.")
+@lease_command.command("grant", short_help="Create a lease and print its ID.")
 @click.argument("ttl_s", type=Seconds(0.001, TTL_S_MAX), metavar="TTL_S")
 @click.option("--id", "lease", type=click.IntRange(min=1), metavar="ID", help="Use this ID; it must be free.")
 @click.option("--shared", is_flag=True, help="Let every user use it who may write all its keys.")
 @client_options()
 def grant_command(client: ClientOptions, ttl_s: float, lease: int | None, shared: bool) -> int:
-    """Make a lease that ends after TTL_S seconds unless it is kept alive, and print its ID."""
+    """Create a lease that expires after TTL_S seconds unless it is renewed, and print its ID."""
     result = perform(client, lambda kv: kv.grant(ttl_s, id=lease or 0, shared=shared))
     if client.as_json:
         print_document({"lease": result.lease, "ttl_s": result.ttl_s, **place(result)})
@@ -48,14 +48,14 @@ def grant_command(client: ClientOptions, ttl_s: float, lease: int | None, shared
     return DONE
 
 
-@lease_command.command("keep-alive", short_help="Let a lease live on, until Ctrl-C.")
+@lease_command.command("keep-alive", short_help="Renew a lease until Ctrl-C.")
 @_id_argument
-@click.option("--once", is_flag=True, help="Renew it once, and leave.")
+@click.option("--once", is_flag=True, help="Renew it once and exit.")
 @client_options()
 def keep_alive_command(client: ClientOptions, lease: int, once: bool) -> int:
-    """Let lease ID live on, until Ctrl-C; exit code 1 when there is no such lease any more.
+    """Renew lease ID until Ctrl-C. The exit code is 1 if the lease no longer exists.
 
-    It is renewed whenever a third of its time is over, and each time a line tells so.
+    The lease is renewed after each third of its TTL, and each renewal prints a line.
     """
 
     async def work(kv: Client) -> None:
@@ -77,16 +77,16 @@ def keep_alive_command(client: ClientOptions, lease: int, once: bool) -> int:
 @base64_option
 @client_options()
 def attach_command(client: ClientOptions, lease: int, key: str, is_base64: bool) -> int:
-    """Attach KEY to lease ID instead of the one that it has, and leave its value as it is; exit code 1 without KEY."""
+    """Attach KEY to lease ID without changing its value. The exit code is 1 if KEY does not exist."""
     return _attach(client, to_bytes(key, is_base64), lease)
 
 
-@lease_command.command("detach", short_help="Let a key outlive its lease.")
+@lease_command.command("detach", short_help="Detach a key from its lease.")
 @click.argument("key")
 @base64_option
 @client_options()
 def detach_command(client: ClientOptions, key: str, is_base64: bool) -> int:
-    """Let KEY outlive its lease: it is attached to none then. Exit code 1 without KEY."""
+    """Detach KEY from its lease, so that it does not expire. The exit code is 1 if KEY does not exist."""
     return _attach(client, to_bytes(key, is_base64), None)
 
 
@@ -115,12 +115,12 @@ def revoke_command(client: ClientOptions, lease: int) -> int:
     return DONE
 
 
-@lease_command.command("ttl", short_help="Print how long a lease still lives.")
+@lease_command.command("ttl", short_help="Print a lease's remaining time.")
 @_id_argument
 @click.option("--keys", is_flag=True, help="Print the keys attached to it, too.")
 @client_options()
 def ttl_command(client: ClientOptions, lease: int, keys: bool) -> int:
-    """Print how long lease ID still lives; exit code 1 if there is no such lease."""
+    """Print the remaining time of lease ID. The exit code is 1 if it does not exist."""
     info = perform(client, lambda kv: kv.time_to_live(lease))
     if client.as_json:
         names = {"keys": [blob_field("key", key) for key in info.keys]} if keys else {}

@@ -1,4 +1,4 @@
-"""How far long work has come: one line on a terminal's stderr, and nothing anywhere else."""
+"""A progress line on stderr, shown only if that is a terminal."""
 
 from __future__ import annotations
 

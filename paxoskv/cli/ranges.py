@@ -34,12 +34,12 @@ class _Wish:
 @click.command("range")
 @click.argument("key", metavar="PREFIX")
 @end_option
-@click.option("--limit", type=click.IntRange(min=1), default=None, help="Print at most so many keys (all).")
+@click.option("--limit", type=click.IntRange(min=1), default=None, help="Print at most this many keys.")
 @click.option("--sort-by", type=click.Choice(ORDERS), help="Sort by this field; JSON also has the total count.")
-@click.option("--descending", is_flag=True, help="The last keys first.")
+@click.option("--descending", is_flag=True, help="Print in descending order.")
 @click.option("--keys-only", is_flag=True, help="Print no values.")
 @click.option("--count", "is_count", is_flag=True, help="Print only how many keys there are.")
-@click.option("--after", default=None, metavar="KEY", help="Begin after this key: the last one printed before.")
+@click.option("--after", default=None, metavar="KEY", help="Start after this key, to continue a listing.")
 @click.option("--created-since", type=click.IntRange(min=1), default=None, metavar="R", help="Created at R or later.")
 @click.option("--modified-since", type=click.IntRange(min=1), default=None, metavar="R", help="Changed at R or later.")
 @base64_option
@@ -67,11 +67,11 @@ def range_command(
 
     \b
       paxoskv range config/
-      paxoskv range a --end c                     from a up to c, that one excluded
+      paxoskv range a --end c                     from a up to but excluding c
       paxoskv range log/ --descending --limit 1   the last one
       paxoskv range jobs/ --sort-by created       the oldest first
       paxoskv range jobs/ --count
-      paxoskv range "" --revision 17              everything, as it was then
+      paxoskv range "" --revision 17              all keys at that revision
     """
     where = _where(key, end, is_base64)
     which = {**others, "created": (created_since or 0, 0), "modified": (modified_since or 0, 0)}
@@ -99,7 +99,7 @@ def _where(key: str, end: str | None, is_base64: bool) -> dict[str, Any]:
 
 def _refuse_with_count(*others: object) -> None:
     if any(other not in (None, False) for other in others):
-        raise click.UsageError("--count goes with --end, --revision, --consistency and the filters only.")
+        raise click.UsageError("--count can only be combined with --end, --revision, --consistency and the filters.")
 
 
 def _count(client: ClientOptions, where: dict[str, Any], which: dict[str, Any]) -> int:

@@ -4,33 +4,33 @@
         await kv.put("greeting", "hello")
         print((await kv.get("greeting")).value)
 
-What it does: any number of tasks share one connection, their requests pipelined and written together. It finds the
-leader by itself, moves when another one leads, and asks another node when one closes, refuses, or falls silent for a
-second (less under a short timeout). Every call ends within the client's timeout, with its result or an error that
-says what is known: `paxoskv.errors`.
+Any number of tasks share one connection, and their requests are pipelined. The client finds and follows the leader. It
+switches nodes when one disconnects, refuses it, or is silent for a second (less with a short timeout). Every call
+returns a result or raises an error from `paxoskv.errors` within the timeout.
 
-Exactly once: writes run under a session in the replicated log and carry a number that stays the same on every retry,
-so a retried write is applied at most once, whatever fails in between (P25). Reads are simply repeated.
+Each write has a session and a sequence number, which stay the same on every retry. A write is therefore applied at most
+once (P25), even if it is cancelled. Reads are simply repeated.
 
-What it never does: repeat a write under a new number while an earlier copy of it may have been applied; report
-Unavailable for a write that may have been; send a write again after its caller was cancelled or told its outcome;
-keep anything outside the `async with` block, in particular no global state.
-A cancelled write is applied once or not at all. An idle client holds one idle connection and no running timer.
+The client never renumbers a write that may have been applied, and never reports such a write as Unavailable. It never
+resends a write after the caller was cancelled or got an outcome. It has no global state and keeps nothing after it
+closes. An idle client has one idle connection and no running timer.
 
-Watches go on, each change told once and in order, on whatever node the client is connected to (P29). Leases are
-renewed in the background while a block of code runs, and lost by the client's own clock if that fails (P24).
+Watches resume on any node, and deliver each change once and in order (P29). Leases are renewed in the background. If
+renewal fails, the client's own clock decides when a lease counts as lost (P24).
 
-Where to start reading: `client` (connecting) and `store` (all calls; `calls` has the larger families, `bulk` writes any
-number of keys), `session` (exactly once) with `places` (how many writes at a time), `channel` (sending, deadlines) and
-`request` (whether to retry), `navigator` (which node), `connection` (the bytes): an operation passes through them in
-this order, and its answer through `answers` and `results`. What callers write is checked in `arguments`. Transactions:
-`ops`, `steps`, `outcomes`, `guards`, `transaction` (read, compute, write). Watches: `watch` and `events` (what a
-program sees), `watch_streams` (going on elsewhere), `observing` (with what was there before). Leases: `lease` and
-`keeper`; `debts` (what is given back, whatever becomes of the caller). Views with Python values: `typed`. What all
-share: `wire` (the parts of an entered client), `background` (tasks beside the calls), `caller` (which thread or task
-calls), `login` and `tls` (how a client gets past the door). About the cluster: `probe` and `survey` (ask nodes for
-their status), `attendance` (who takes part), `advice` (what is wrong), `users`, `members`, `backup`. On top of all:
-`recipes`.
+Where to start reading: `client` (connecting) and `store` (the API, with `calls` and `bulk`).
+
+- A request passes through `arguments` (validation), `session` (exactly once) with `places` (the limit on concurrent
+  writes), `channel` (sending and deadlines), `request` (retries), `navigator` (choosing a node) and `connection`.
+- Its reply passes through `answers` and `results`.
+- Transactions: `ops`, `steps`, `outcomes`, `guards`, `transaction` (read-modify-write).
+- Watches: `watch`, `events`, `watch_streams` (resuming), `observing` (current state plus changes).
+- Leases: `lease`, `keeper` (renewal), `debts` (cleanup that survives cancellation).
+- Shared parts: `wire` (the state of an open client), `background` (tasks), `caller` (the calling thread or task),
+  `login`, `tls`.
+- Administration: `probe` and `survey` (node status), `attendance` and `advice` (diagnosis), `users`, `members`,
+  `backup`.
+- Built on the API: `typed` (Python values) and `recipes`.
 """
 
 from __future__ import annotations

@@ -303,32 +303,31 @@ _LIMITS = KvLimits()
 """No configuration changes those that are named below as numbers alone."""
 
 REFUSALS: dict[int, tuple[type[Refused | TooLarge], str]] = {
-    replies.LEASE_NOT_FOUND: (LeaseNotFound, "the lease does not exist: it expired, was revoked, or never was"),
+    replies.LEASE_NOT_FOUND: (LeaseNotFound, "the lease does not exist: it expired, was revoked, or never existed"),
     replies.TOO_MANY_LEASES: (
         TooManyLeases,
-        f"there are as many leases as leases_max of the nodes allows ({_LIMITS.leases_max:,} if it is not set): "
-        "revoke some",
+        f"the number of leases has reached leases_max ({_LIMITS.leases_max:,} by default): revoke some",
     ),
     replies.TOO_MANY_LEASE_KEYS: (
         TooManyLeaseKeys,
-        f"the lease holds {_LIMITS.lease_keys_max:,} keys, and no lease holds more: use another one",
+        f"the lease has the maximum of {_LIMITS.lease_keys_max:,} keys: use another lease",
     ),
-    replies.NOT_A_NUMBER: (NotANumber, "the value is not the decimal text of a signed number of 64 bits"),
-    replies.NUMBER_OVERFLOW: (NumberOverflow, "the sum does not fit in a signed number of 64 bits"),
+    replies.NOT_A_NUMBER: (NotANumber, "the value is not a signed 64-bit integer in decimal"),
+    replies.NUMBER_OVERFLOW: (NumberOverflow, "the sum does not fit in a signed 64-bit integer"),
     replies.VALUE_TOO_LARGE: (
         TooLarge,
-        f"the value would grow beyond {_LIMITS.grown_value_bytes_max:,} bytes: begin another one",
+        f"the value would grow beyond {_LIMITS.grown_value_bytes_max:,} bytes: use another key",
     ),
     replies.TOO_MANY_KEYS: (
         TooLarge,
-        f"the write would look at more than {_LIMITS.command_keys_max:,} keys: do it in pieces, with a limit",
+        f"the write would examine more than {_LIMITS.command_keys_max:,} keys: use a limit to split it",
     ),
     replies.REPLY_TOO_LARGE: (
         TooLarge,
-        f"the records asked for have more than the {_LIMITS.reply_bytes_max:,} bytes of a reply: read them without "
-        "writing",
+        f"the requested records exceed the reply limit of {_LIMITS.reply_bytes_max:,} bytes: read them separately from"
+        " the write",
     ),
-    replies.DENIED: (PermissionDenied, "no role of the user allows that, or nobody has logged in"),
+    replies.DENIED: (PermissionDenied, "no role of the user allows that, or the client is not logged in"),
     replies.NO_SUCH_USER: (Refused, "there is no such user, or no such role"),
     replies.ALREADY_EXISTS: (Refused, "a user or a role of that name exists"),
     replies.LEASE_EXISTS: (LeaseExists, "a lease with that number already exists"),
@@ -339,8 +338,9 @@ REFUSALS: dict[int, tuple[type[Refused | TooLarge], str]] = {
 
 CROWDED = {
     replies.TOO_MANY_REPLIES: f"{_LIMITS.session_replies_max:,} writes of this client are unacknowledged",
-    replies.TOO_MANY_SESSIONS: "as many clients have sessions as sessions_max of the nodes allows "
-    f"({_LIMITS.sessions_max:,} if it is not set); idle ones end after session_idle_s",
+    replies.TOO_MANY_SESSIONS: f"the number of sessions has reached sessions_max ({_LIMITS.sessions_max:,} by default);"
+    " idle sessions expire"
+    " after session_idle_s",
 }
 """Reply code -> why a write has to wait, although the store would allow it."""
 

@@ -32,7 +32,7 @@ def to_seconds(what: str, given: float) -> float:
     if not isinstance(given, (int, float)):
         raise TypeError(f"the {what} must be a number of seconds, not {type(given).__name__}")
     if isinstance(given, int) and given.bit_length() > _SECONDS_BITS_MAX:
-        raise BadRequest(f"the {what} is {shown(given)}: no clock counts so many seconds")
+        raise BadRequest(f"the {what} is {shown(given)}: that is too many seconds")
     return given
 
 
@@ -51,11 +51,11 @@ def to_patience_s(given: float | None) -> float | None:
 def to_limit_s(given: float | None, blocking: bool = True) -> float | None:
     """Return how long to wait for others, 0 for not at all, None for ever. Raises: TypeError, BadRequest."""
     if given is not None and not to_seconds("timeout", given) >= 0:
-        raise BadRequest(f"timeout_s is {given}: it must be 0 or more, or None to wait for as long as it takes")
+        raise BadRequest(f"timeout_s is {given}: it must be 0 or more, or None to wait indefinitely")
     if blocking:
         return given
     if given is not None:
-        raise BadRequest(f"timeout_s is {given}, but without blocking nobody waits: leave one of them out")
+        raise BadRequest(f"timeout_s is {given}, but blocking=False does not wait: omit one of them")
     return 0.0
 
 
@@ -103,7 +103,7 @@ def to_key(key: str | bytes) -> bytes:
         return key
     encoded = to_bytes("key", key)
     if not encoded:
-        raise BadRequest("the key is empty: a key has at least 1 byte")
+        raise BadRequest("the key is empty: a key must have at least 1 byte")
     return encoded
 
 
@@ -146,14 +146,14 @@ def to_bounds(what: str, given: Revisions) -> Revisions:
 def to_limit(given: int) -> int:
     """Return a limit of keys, 0 for none. Raises: BadRequest, TypeError."""
     if not 0 <= to_int("limit", given) <= NUMBER_MAX:
-        raise BadRequest(f"the limit is {shown(given)}: it is a number from 0 (no limit) to 2**63 - 1")
+        raise BadRequest(f"the limit is {shown(given)}: it must be a number from 0 (no limit) to 2**63 - 1")
     return given
 
 
 def to_signed(what: str, given: int) -> int:
     """Return a number that a key may hold, or that may be added to it. Raises: BadRequest, TypeError."""
     if not -NUMBER_MAX - 1 <= to_int(what, given) <= NUMBER_MAX:
-        raise BadRequest(f"the {what} is {shown(given)}: numbers have 64 bits, with their sign")
+        raise BadRequest(f"the {what} is {shown(given)}: it must fit in a signed 64-bit integer")
     return given
 
 

@@ -158,7 +158,7 @@ class Connection(FrameStream):
             request = message[0]
             if request == LOGIN_NUMBER:
                 if len(message) < 3 or self._said is None or self._said.done():
-                    raise ProtocolError("an answer to a login that nobody waits for")
+                    raise ProtocolError("an unexpected answer to a login")
                 self._said.set_result(message)
             elif request:
                 self._listener.on_answer(self, request, message[1], message)
@@ -241,15 +241,15 @@ class Connection(FrameStream):
         if fields[1] == protocol.EVENTS:
             self._listener.on_events(self, fields)
         elif fields[1] == protocol.GOODBYE:
-            self.abort(f"the node said goodbye: {words(fields[2]) if len(fields) > 2 else ''}")
+            self.abort(f"the node closed the connection: {words(fields[2]) if len(fields) > 2 else ''}")
         elif fields[1] == protocol.LEADER:
             if len(fields) < 4:
-                raise ProtocolError("news of a leader name the node and its endpoint")
+                raise ProtocolError("a leader notice must have a node and an endpoint")
             self._take_leader(*fields[2:5])
             self._listener.on_news(self)
         elif fields[1] == protocol.PROGRESS:
             if len(fields) < 4:
-                raise ProtocolError("news of progress name a revision and an age")
+                raise ProtocolError("a progress notice must have a revision and an age")
             age_s = None if fields[3] is None else number(fields[3]) / 1000
             self._listener.on_progress(self, number(fields[2]), age_s)
 
@@ -326,6 +326,7 @@ def check_cluster(connection: Connection, cluster: str) -> None:
     if connection.cluster != cluster:
         connection.abort("another cluster")
         raise AnotherCluster(
-            f"{connection.endpoint} belongs to cluster {connection.cluster:.40}, not {cluster:.40}: another cluster "
-            "answers there, perhaps one that was restored. Connect anew, or name the nodes of one cluster only"
+            f"{connection.endpoint} belongs to cluster {connection.cluster:.40}, not {cluster:.40}: another cluster"
+            " answers there, perhaps one that was restored. Create a new client, or list the nodes of only one"
+            " cluster"
         )

@@ -132,4 +132,4 @@ class Request(Struct, eq=False):
         return in_doubt
 
     def _in_doubt(self, reason: str) -> str:
-        return f"it may have been applied, or not ({reason}): read before you try again"
+        return f"the write may have been applied ({reason}): read before you try again"

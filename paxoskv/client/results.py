@@ -343,8 +343,8 @@ class TxnResult(NamedTuple):
             if isinstance(result, TxnResult) and result.has(operation):
                 return result.of(operation)
         raise LookupError(
-            "this operation was not carried out: it is of the other branch, or of no branch, "
-            "or a copy of one that was (pickle a result together with its operations)"
+            "this operation did not run: it is in the other branch, is not part of the transaction, or is a copy"
+            " (pickle a result together with its operations)"
         )
 
     def has(self, operation: Operation[Any]) -> bool:

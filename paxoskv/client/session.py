@@ -205,4 +205,6 @@ class Writer:
         if self._session is session:
             self._session = None
         if request.uncertain:
-            raise SessionExpired("the session expired while the outcome of the write was open: read before you go on")
+            raise SessionExpired(
+                "the session expired before the outcome of the write was known: read before you continue"
+            )

@@ -120,8 +120,8 @@ class Wire:
         """Let a client that was not entered yet travel to another process. Raises: TypeError for any other."""
         if self.loop is not None:
             raise TypeError(
-                "a connected client, and what was made with it, cannot be pickled: "
-                "let the other process connect by itself, and send it the endpoints and plain values"
+                "a connected client and its objects cannot be pickled: pass the endpoints and plain values, and"
+                " connect in the other process"
             )
         return super().__reduce_ex__(protocol)
 
@@ -135,7 +135,7 @@ class Wire:
         Raises: RuntimeError there.
         """
         if self._pid and os.getpid() != self._pid:
-            raise RuntimeError("the client belongs to the process that forked this one: make another one here")
+            raise RuntimeError("the client belongs to the process that forked this one: create a new one here")
 
     def now_s(self) -> float:
         """Return the loop's time: every call asks for it before it does anything else.

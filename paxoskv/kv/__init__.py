@@ -1,24 +1,24 @@
-"""The state machine: what the chosen log means, as a pure Python object.
+"""The deterministic state machine that applies the chosen log.
 
 A `Machine` takes the values of slots 1, 2, 3... and turns each command in them into a reply. Replicas that applied
 the same log hold the same keys, the same sessions and the same digest, whatever their process, platform or hash seed.
 
-- A slot's value is a batch: how much log time passes, then commands, each encoded by the client that sent it.
-- A key holds a record `(value, created, modified, version, lease)`. Every command that changes a key moves the one
-  revision counter by 1; a revision is never used again, so it serves as a fencing token (P27, P28).
-- A write happens once: it names a session and a number in it, and the reply of the first execution is kept in the
-  state until the client confirms it, so a retry after any failure gets the same reply (P25).
-- Time is log time, which advances only by what the batches carry; a session idle for too long expires by it (P26).
+- A slot's value is a batch: the elapsed log time, followed by commands as their clients encoded them.
+- A key has a record `(value, created, modified, version, lease)`. Every command that changes keys increments the
+  revision. Revisions are never reused, so they serve as fencing tokens (P27, P28).
+- A write has a session and a sequence number. Its reply stays in the state until the client acknowledges it, so a retry
+  gets the same reply and does not run again (P25).
+- Log time advances only through batches. Idle sessions expire by log time (P26).
 
-It never does I/O, reads no clock, draws no random number, calls no `hash()` and iterates over no set. It never skips
-what it cannot read: a batch or a command of a newer version raises, and the node stops (P35).
+This package does no I/O, reads no clock, uses no randomness, never calls `hash()` and never iterates over a set. It
+never skips a batch or command that it cannot read. It raises an error, and the node stops (P35).
 
-Where to start reading: `schema` (a class for every command), `commands` and `operations` (their numbers, and how
-clients encode them), `gate` (what may enter the log), `machine` (applies it, exactly once), `execution` (what an
-operation does), `change` (all of it or nothing, at one revision), `replies` (the answer). What
-the state consists of: `store` and `records` (keys and what they hold), `leases`, `members` (who decides in the
-cluster), `rights` (who may do what), `sessions` (who writes, expiry) and `kept_replies` (for retries), `history` (the
-last changes, for watches and the past), `digest` (how replicas compare), `snapshot` (all of it, in pieces), `founding`
-(what the log began with) and `milestones` (how it came here). Beside them: `queries` (reads of many keys), `limits`
-(the bounds of everything), `weights` (how long a command takes), `access` (whether a user may run it).
+Where to start reading: `schema` (one class per command), `commands` and `operations` (their numbers and encoding),
+`gate` (which commands may enter the log), `machine` (applies each command once).
+
+- Running a command: `access` (permission checks), `execution`, `change` (atomicity), `replies`.
+- The state: `store` and `records` (keys), `leases`, `members`, `rights` (users and roles), `sessions`, `kept_replies`
+  (for retries), `history` (recent changes).
+- Saving and comparing states: `snapshot`, `digest`, `founding` (the initial state), `milestones` (earlier digests).
+- Also: `queries` (range reads), `limits`, `weights` (the estimated cost of a command).
 """

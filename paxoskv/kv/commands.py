@@ -193,10 +193,10 @@ def decode_batch(value: bytes) -> Batch:
     head = value[:2]
     if head not in (_BATCH_HEAD, _NEWER_HEAD):
         raise BadBatch(
-            f"a chosen value of {len(value)} bytes is no batch of format {BATCH_FORMAT} or {NEWER_FORMAT}: a newer "
-            "version wrote it, or it is damaged"
+            f"a chosen value of {len(value)} bytes is not a batch of format {BATCH_FORMAT} or {NEWER_FORMAT}: a newer"
+            " version wrote it, or it is damaged"
         )
     try:
         return Batch(*(_read_batch if head == _BATCH_HEAD else _read_newer)(value)[1:])
     except ValueError as error:
-        raise BadBatch(f"a chosen value of {len(value)} bytes is no batch, it is damaged: {error}") from None
+        raise BadBatch(f"a chosen value of {len(value)} bytes is not a batch; it is damaged: {error}") from None

@@ -93,7 +93,7 @@ def admit(
     command = decode_command(encoded)
     if command.user is not None:
         if not is_forwarded:
-            raise BadCommand("only nodes say whose command it is")
+            raise BadCommand("only nodes may send a command on behalf of a user")
         _check_user(command.user)
     if command.op > CAS:
         _check_limits(command, len(encoded), limits)
@@ -140,7 +140,8 @@ def _check_limits(command: Command, size_bytes: int, limits: KvLimits) -> None:
                 )
     elif isinstance(command, Grant) and not limits.lease_ttl_ms_min <= command.ttl_ms <= limits.lease_ttl_ms_max:
         raise BadCommand(
-            f"a lease lives for {limits.lease_ttl_ms_min} to {limits.lease_ttl_ms_max} ms, not {command.ttl_ms}"
+            f"the TTL of a lease must be {limits.lease_ttl_ms_min} to {limits.lease_ttl_ms_max} ms, not"
+            f" {command.ttl_ms}"
         )
     elif isinstance(command, KeepAlive) and (count := len(command.leases)) > limits.keep_alive_leases_max:
         raise CommandTooLarge(f"{count} leases at once: at most {limits.keep_alive_leases_max} are allowed")
@@ -193,7 +194,7 @@ def read(slot: int, value: bytes) -> Decoded:
     elapsed_ms, commands, features = decode_batch(value)
     if unknown := [shown(feature) for feature in features if feature not in FEATURES]:
         raise UnknownCommand(
-            f"slot {slot} takes a newer version, which understands {', '.join(unknown)}: upgrade this node"
+            f"slot {slot} requires a newer version, which understands {', '.join(unknown)}: upgrade this node"
         )
     try:
         return Decoded(elapsed_ms, _decode_puts(commands) or list(map(decode_command, commands)), features)

@@ -38,7 +38,7 @@ class Compacted(ValueError):
 
     def __init__(self, asked: int, compacted_revision: int) -> None:
         super().__init__(
-            f"revision {asked} is compacted: reads go back to {compacted_revision}, watches to the next one"
+            f"revision {asked} is compacted: reads go back to {compacted_revision}, and watches can start after it"
         )
         self.asked = asked
         self.compacted_revision = compacted_revision

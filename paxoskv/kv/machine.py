@@ -208,11 +208,11 @@ class Machine:
             for name in _COUNTED:
                 setattr(self, name, head[name])
             if head["rules"] != self._history:
-                raise BadSnapshot("it was taken under other limits, which decide what commands do")
+                raise BadSnapshot("it was taken under other limits, which affect the results of commands")
             self._history = head["history"]
             self.features = frozenset(head.get("features", ()))
             if unknown := sorted(self.features - FEATURES):
-                raise BadSnapshot(f"it takes a newer version, which understands {', '.join(map(shown, unknown))}")
+                raise BadSnapshot(f"it requires a newer version, which understands {', '.join(map(shown, unknown))}")
             if self.digest() != head["digest"]:
                 raise BadSnapshot(f"its digest is {shown(head['digest'])}, that of its contents {self.digest()}")
             self.founding = founding_of(head)

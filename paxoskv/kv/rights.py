@@ -107,10 +107,10 @@ def check_action(action: Any) -> None:
     kind = action[0] if type(action) is tuple and action else None
     shape = _SHAPES.get(kind) if type(kind) is int else None
     if shape is None or tuple(map(type, action[1:])) != shape:
-        raise BadCommand(f"no change of users or roles that this version knows: {shown(action)}")
+        raise BadCommand(f"unknown change of users or roles: {shown(action)}")
     for part in action[1:]:
         if type(part) is str and not is_name(part):
-            raise BadCommand(f"a name of a user or a role has 1 to {NAME_CHARS_MAX} characters, not {len(part)}")
+            raise BadCommand(f"a user or role name must have 1 to {NAME_CHARS_MAX} characters, not {len(part)}")
     if kind in (SET_USER, ADD_USER) and max(len(action[2]), len(action[3])) > SECRET_BYTES_MAX:
         raise BadCommand(f"verifier and secret have at most {SECRET_BYTES_MAX} bytes")
     if kind == SET_PASSWORD and not 0 <= action[3] <= SECRET_BYTES_MAX - len(action[2]):
@@ -118,13 +118,15 @@ def check_action(action: Any) -> None:
     if kind == ALLOW:
         _, role, start, end, access = action
         if role == ADMIN or not 0 <= access <= READ | WRITE or (end and end <= start):
-            raise BadCommand("a role allows to read, to write or both between two keys; that of admins is fixed")
+            raise BadCommand(
+                "a permission must allow reading, writing or both on a key range, and the admin role cannot be changed"
+            )
         if max(len(start), len(end)) > BOUND_BYTES_MAX:
             raise BadCommand(f"a bound has at most {BOUND_BYTES_MAX} bytes")
     if kind == ENFORCE and action[1] not in (0, 1):
         raise BadCommand("permissions are switched on with 1, and off with 0")
     if kind == COPY and (action[1] == ADMIN or action[2] not in (0, 1)):
-        raise BadCommand("a role may copy the state with 1, and not any more with 0; that of admins is fixed")
+        raise BadCommand("the backup permission must be 0 or 1, and the admin role cannot be changed")
 
 
 def features_of(action: Action) -> frozenset[str]:
@@ -476,7 +478,7 @@ def check_held(items: Iterable[Any]) -> None:
         else:
             is_sound = tuple(map(type, item)) == ((int, int, bytes) if kind == _HEAD else (int, int, str))
         if not is_sound or kind not in (_HEAD, _USER, _GRANT, _OWNER, _COPIER):
-            raise BadCommand(f"nothing that is held of users and roles: {shown(item)}")
+            raise BadCommand(f"invalid record of users and roles: {shown(item)}")
 
 
 def _joined(intervals: list[Interval]) -> list[Interval]:

@@ -173,13 +173,13 @@ class PutWith(Operation, tag=ops.PUT_WITH, kw_only=True):
     def __post_init__(self) -> None:
         options, is_present = self.options, self.options & (ops.IF_PRESENT | ops.MUST_EXIST)
         if options & ops.KEEP_LEASE and options & ops.EXPIRES:
-            raise BadCommand("a key cannot keep the time or the lease that it has, and get a time to live: choose one")
+            raise BadCommand("a put cannot both keep the current lease or TTL and set a time to live: choose one")
         if options & ops.KEEP_LEASE and self.lease:
             raise BadCommand(f"lease {self.lease} cannot be set while the present one is kept")
         if options & ops.IF_ABSENT and is_present:
             raise BadCommand("no key is both absent and present: choose one of the conditions")
         if options & ops.EXPIRES and not 0 < self.lease <= ops.TTL_MS_MAX:
-            raise BadCommand(f"a key lives for 1 to {ops.TTL_MS_MAX} ms, not for {self.lease}")
+            raise BadCommand(f"the TTL of a key must be 1 to {ops.TTL_MS_MAX} ms, not {self.lease}")
         if options & ops.KEEP_VALUE and (self.value or not is_present):
             raise BadCommand("only a key that is present keeps its value, and then none is given")
 

@@ -80,7 +80,7 @@ def translated() -> Iterator[None]:
     except BadSnapshot:
         raise
     except (ValueError, TypeError, LookupError, OverflowError, AssertionError, struct.error) as error:
-        raise BadSnapshot(f"it holds what no snapshot does ({type(error).__name__})") from error
+        raise BadSnapshot(f"its contents are invalid ({type(error).__name__})") from error
 
 
 class Snapshot:
@@ -180,7 +180,7 @@ class Reading:
     def end(self) -> None:
         """All pieces are there. Raises: BadSnapshot, if they are not a whole state."""
         if not self._is_whole:
-            raise BadSnapshot(f"it ends after {self.records} records, before its end")
+            raise BadSnapshot(f"it is truncated after {self.records} records")
 
 
 class Loading:

@@ -1,11 +1,12 @@
-"""Bytes on TCP: frames, the client protocol, the messages of peers, and the links they travel on.
+"""The network layer: frames, the client and peer protocols, and connections.
 
-It moves and validates; it decides nothing.
+It transports and validates messages, and makes no decisions about them.
 
-Where to start reading: `frames` (where a message begins and ends), `protocol` (what clients say), `peering` and
-`codec` (what nodes say first, and then), `checks` (of what stands in a payload), `shapes` (the same for the commonest
-messages, in one call), `stream` (a connection, whichever
-side it is), `link` (ours to one peer), `dialling` (how a host is reached), `patience` (how long others may keep
-silent), `flow` (large values beside what is urgent), `tls`, `handshakes`, `node_names` and `certified` (who may speak,
-and for how long), `passwords`, `addresses` (`host:port` as text).
+Where to start reading: `frames` (message boundaries), then `protocol` (client messages).
+
+- Peer messages: `peering` (the handshake), `codec`.
+- Validation: `checks`, `shapes` (a fast path for common messages).
+- Connections: `stream` (either side), `link` (outgoing, to one peer), `dialling`, `addresses`, `patience` (timeouts),
+  `flow` (flow control for large values).
+- Security: `tls`, `handshakes`, `node_names` (names in certificates), `certified` (certificate expiry), `passwords`.
 """

@@ -29,14 +29,17 @@ def why_no_address(text: str) -> str | None:
     """
     found = split_address(text)
     if found is None:
-        return f"{shown(text)} is no address: write HOST:PORT, like 127.0.0.1:7401 or [::1]:7401"
+        return f"{shown(text)} is not a valid address: write HOST:PORT, like 127.0.0.1:7401 or [::1]:7401"
     host, _ = found
     if len(host) > _HOST_CHARS_MAX:
-        return f"{shown(text)} is no address: the name of a host has at most {_HOST_CHARS_MAX} characters"
+        return f"{shown(text)} is not a valid address: a host name has at most {_HOST_CHARS_MAX} characters"
     if strange := [character for character in host if character.isspace() or not character.isprintable()]:
-        return f"{shown(text)} is no address: it contains the invisible character U+{ord(strange[0]):04X}. Type it anew"
+        return (
+            f"{shown(text)} is not a valid address: it contains the invisible character U+{ord(strange[0]):04X}."
+            " Retype it"
+        )
     try:
         host.encode("idna").decode().encode("idna")  # again, since "…" becomes three dots
     except UnicodeError as error:
-        return f"{shown(text)} is no address: no host can be called so ({error})"
+        return f"{shown(text)} is not a valid address: bad host name ({error})"
     return None

@@ -59,7 +59,8 @@ class Certified:
         for transport, has_ended in islice(over, max(CLOSED_AT_ONCE_MIN, len(self._standing) // CLOSED_AT_ONCE_SHARE)):
             del self._standing[transport]
             _close(
-                transport, "its certificate has ended" if has_ended else "the authorities have changed: connect anew"
+                transport,
+                "its certificate has expired" if has_ended else "the trusted authorities have changed: reconnect",
             )
 
     def _is_withdrawn(self, transport: asyncio.BaseTransport) -> bool:

@@ -127,7 +127,7 @@ def decode(payload: bytes) -> tuple[Message, int]:
     """Return the message, and what it announces, 0 if that is nothing. Raises: ProtocolError, naming the fault."""
     known = _BY_TAG.get(payload[1:2])
     if known is None:
-        raise ProtocolError("it begins with the tag of no message")
+        raise ProtocolError("it begins with an unknown message tag")
     cls, read, is_announcing = known
     try:
         _, *values = read(payload)

@@ -70,11 +70,11 @@ class Dialler:
         except ConnectionRefusedError as error:
             if is_new:
                 raise
-            raise ConnectionError("nobody listens at the address that its host name had before") from error
+            raise ConnectionError("connection refused at the last known address of its host name") from error
         self._silent = target
         named: dict[str, Any] = {} if self._tls is None else {"server_hostname": self.host}
         connecting = asyncio.get_running_loop().create_connection(make, sock=sock, ssl=self._tls, **named)
-        await self.step("it takes connections, and does not answer in TLS", connecting, answer_s)
+        await self.step("it accepts connections but does not answer the TLS handshake", connecting, answer_s)
 
     async def step(
         self, problem: str, work: Awaitable[T], at_least_s: float = 0.0, at_most_s: float = ANSWER_S_MAX

@@ -94,7 +94,7 @@ class TlsServer:
             except (BlockingIOError, InterruptedError, ConnectionError):
                 return None
             except OSError as error:
-                log.warning("nobody can connect just now", extra={"reason": str(error)})
+                log.warning("cannot accept connections right now", extra={"reason": str(error)})
                 return self._pause()
             if not self._has_room():
                 if not self._silent:

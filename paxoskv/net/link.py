@@ -81,12 +81,12 @@ class _Outbound(FrameStream):
 
     def on_payload(self, payload: bytes) -> None:
         if self.welcome.done():
-            raise ProtocolError("a peer says nothing on this connection after its welcome")
+            raise ProtocolError("unexpected data from the peer after its welcome")
         try:
             hello = decode_hello(payload)
         except Refused as refused:
             if refused.forgotten not in (None, self._introduced_as):
-                raise ProtocolError("not our hello was refused, but a late copy of an earlier one") from refused
+                raise ProtocolError("the refusal was for a late copy of an earlier hello") from refused
             self.welcome.set_exception(refused)
         else:
             self.hello_done(PEER_FRAME_BYTES_MAX)
@@ -221,7 +221,7 @@ class PeerLink:
         """The peer is none any more: `run` ends."""
         self._is_left = True
         if self._stream is not None:
-            self._stream.close("this node is no peer any more")
+            self._stream.close("this node is no longer a peer")
 
     async def run(self) -> None:
         """Keep the link up until cancelled, or left."""
@@ -266,7 +266,7 @@ class PeerLink:
         stream.traffic = self.traffic
         try:
             await dialler.connect(lambda: stream)
-            await dialler.step("it takes connections, and does not answer a hello", self._be_welcomed(stream))
+            await dialler.step("it accepts connections but does not answer a hello", self._be_welcomed(stream))
             dialler.on_answer()
             self._stream = stream
             clock = asyncio.get_running_loop().time

@@ -245,8 +245,10 @@ class FrameStream(asyncio.Protocol, ABC):
 
     def _on_unforeseen(self, error: Exception) -> None:
         """An error of ours came up while bytes were read."""
-        log.error("bytes that nobody foresaw: please report this", extra={"remote": self.peername}, exc_info=error)
-        self.refuse(f"not understood for an error of ours, {type(error).__name__}")
+        log.error(
+            "unexpected error while reading input: please report this", extra={"remote": self.peername}, exc_info=error
+        )
+        self.refuse(f"internal error while reading input: {type(error).__name__}")
 
     def connection_lost(self, error: Exception | None) -> None:
         said = f"TLS: {explain(error)}" if isinstance(error, ssl.SSLError) else str(error or "")

@@ -81,18 +81,18 @@ def _load(context: ssl.SSLContext, files: Files) -> ssl.SSLContext:
     try:
         context.load_verify_locations(files.ca)
     except (ssl.SSLError, ValueError):
-        raise BadCertificates(f"{files.ca} holds no certificate of an authority in PEM", may_pass=True) from None
+        raise BadCertificates(f"{files.ca} contains no CA certificate in PEM", may_pass=True) from None
     if files.cert is None or files.key is None:
         return context
     try:
         context.load_cert_chain(files.cert, files.key, _refuse_to_ask)
     except ssl.SSLError as error:
-        problem = f"{files.cert} and {files.key} are no certificate and its key in PEM"
+        problem = f"{files.cert} and {files.key} are not a certificate and its key in PEM"
         if error.reason == "KEY_VALUES_MISMATCH":
             problem = f"{files.key} is not the key of the certificate in {files.cert}"
         raise BadCertificates(problem, may_pass=True) from None
     except _Encrypted:
-        raise BadCertificates(f"{files.key} is encrypted: give the key as it is, in a file of mode 0600") from None
+        raise BadCertificates(f"{files.key} is encrypted: use an unencrypted key, in a file of mode 0600") from None
     return context
 
 

@@ -1,26 +1,29 @@
 """One running server: the core, the state machine, the journal and the network on one event loop.
 
-The loop steps the core at once for whatever arrives and never awaits the disk in a step; one writer task turns all
-that was queued during a commit into the next transaction. It decides nothing about consensus and nothing about keys.
+The loop passes each event to the core immediately, and never waits for the disk during a step. One writer task commits
+everything that was queued during the previous commit as one transaction. Decisions about consensus and keys belong to
+`paxoskv.paxos` and `paxoskv.kv`.
 
-Where to start reading: `server` (what begins and ends in which order), `engine` (how the core's effects are carried
-out) and `service` (what serves clients, and who of it hears what). Then the way of a request: `clients`, `requests`,
-`bundles` (many at once), and for a write `proposals`, `commit_delay` and `log_time` or `forwards`, for a read `reads`
-and `read_gates`; `answers` knows who waits, `logins` who that is, and `audit` tells who did what. The HTTP port asks
-through a `local_connection`.
+Where to start reading: `server` (startup and shutdown), `engine` (executes the core's effects), `service` (connects the
+parts that serve clients).
 
-A watch: `watches` (who is told when), `watch_groups` (what, and from where in the history) and `watch_index` (who
-watches a key). Other nodes: `mesh`, `inbound` and `redial` (connections), `peer_events` (who hears what they bring),
-`handshake`, `founders` and `life_signs` (whom to believe), `credentials` (TLS), `membership`, `member_changes` and
-`roster` (who decides, how that changes, and how they find each other), `joining` (how a new one begins) and `newcomers`
-(what it is answered), `transfers` (who leads next), `tolerance` (how many may fail now), `catch_up` (those who lack
-slots). The state: `checkpointer` (to our disk), `state_transfer` (from a peer, when we are far behind), `backups` (to
-clients), `digests` and `divergence` (is it that of the others?), `disk_room` (does the next checkpoint fit?). The
-process: `config` and `settings`, `process`, `supervisor` and `exits` (how it ends), `service_manager` (what systemd
-hears), `host`, `logs`, `turns`, `ticker` and `watchdog` (the event loop), `scrubber` (unread damage), `status`,
-`freshness`, `reasons`, `recent` and `footprint` (what it tells of itself). Without a process: `offline` (what a start
-would find) and `rescue` (the best state of what is left). What it opens and what it has seen: `ports` and `counts`.
-`commits` tells followers early what is chosen.
+- Requests: `clients`, `requests`, `bundles` (many at once), `answers`, `logins`, `audit`, `local_connection` (for the
+  HTTP port).
+- Writes: `proposals`, `commit_delay` and `log_time` on the leader, `forwards` on a follower.
+- Reads: `reads`, `read_gates`.
+- Watches: `watches` (scheduling), `watch_groups` (positions in the history), `watch_index` (lookup by key).
+- Peer connections: `mesh`, `inbound`, `redial`, `peer_events`, `catch_up` (sends missing slots), `commits` (announces
+  chosen slots early).
+- Peer identity: `handshake`, `founders` (initial states), `life_signs`, `credentials` (TLS).
+- Membership: `membership`, `member_changes`, `roster` (addresses), `joining` and `newcomers` (the two sides of a join),
+  `transfers` (of leadership), `tolerance` (how many nodes can fail).
+- The state: `checkpointer`, `disk_room`, `state_transfer` (from a peer), `backups`, `digests` and `divergence`
+  (comparison with peers), `scrubber` (background checks for damage).
+- The process: `config`, `settings`, `process`, `supervisor`, `exits`, `service_manager` (systemd), `host`, `ports`,
+  `logs`.
+- The event loop: `turns`, `ticker`, `watchdog`.
+- Reporting: `status`, `counts`, `freshness`, `reasons`, `recent`, `footprint`.
+- Stopped nodes: `offline` (inspects a directory), `rescue` (recovers a state from it).
 """
 
 from __future__ import annotations

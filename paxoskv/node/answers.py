@@ -34,7 +34,7 @@ class Sink(Protocol):
 
 def denial(user: str | None) -> str:
     """Return why a user, or nobody in particular, is refused."""
-    return "nobody has logged in on this connection" if user is None else f"no role of the user {user} allows that"
+    return "this connection is not logged in" if user is None else f"no role of the user {user} allows that"
 
 
 class Waiter(Struct):

@@ -287,7 +287,7 @@ class Clients:
         rights = self.rights()
         for stream in list(self._streams):
             if stream.epoch != rights.epoch_of(stream.user):
-                stream.dismiss(f"the user {stream.user} is another one now, or has another password")
+                stream.dismiss(f"the user {stream.user} was deleted or has a new password")
 
     def close(self, reason: str) -> None:
         """Say goodbye to everybody."""

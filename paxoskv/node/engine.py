@@ -139,9 +139,7 @@ class Engine:
             return None
         if full == (self.replica.node,):
             return f"the disk of node {full[0]} is full: {self.disk_full}"
-        return (
-            f"the disks of nodes {', '.join(map(str, full))} are full, and a write needs more of them: free space there"
-        )
+        return f"the disks of nodes {', '.join(map(str, full))} are full, so writes have no quorum: free space there"
 
     def is_in_touch(self) -> bool:
         """Whether this node leads, and has heard a quorum within the last election timeout."""

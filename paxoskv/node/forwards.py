@@ -60,7 +60,7 @@ class Forwards:
             return
         self._number += 1
         if not self._send(leader, self._number, command):
-            waiter.unavailable(f"the leader, node {leader}, cannot be reached from here, or too much waits for it")
+            waiter.unavailable(f"the leader, node {leader}, cannot be reached from here, or its queue is full")
             return
         self.bytes_in_flight += len(command)
         self._open[self._number] = _Entry(leader, len(command), waiter, self._clock())

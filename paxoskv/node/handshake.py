@@ -34,16 +34,16 @@ FEATURES: frozenset[str] = gate.FEATURES | {
 """What this version understands beyond the protocol of peers, by name; a name is never used again (P35)."""
 
 REPLACE_REMEDY = (
-    "its directory was emptied, exchanged or restored, and promises it made are lost. It must not take part "
-    "again under this number: put the original directory back, or replace the node"
+    "its directory was emptied, swapped or restored, so its promises are lost. It must not rejoin under this number:"
+    " put the original directory back, or replace the node"
 )
 
 REMOVED_REMEDY = (
-    "it was removed from the cluster, for good. Its directory is of no more use: for a new member, "
-    "`paxoskv member add` an address and start it with an empty one"
+    "it was removed from the cluster permanently, and its directory is obsolete. To add a new member, run `paxoskv"
+    " member add` and start it with an empty directory"
 )
 
-UPGRADE_REMEDY = "upgrade it, since commands in the log take that"
+UPGRADE_REMEDY = "upgrade it, because the log contains commands that need this"
 
 log = logging.getLogger(__name__)
 
@@ -178,7 +178,9 @@ class Handshake:
         try:
             await self.memory.meet(node, incarnation)
         except DiskFull as error:
-            raise Refused(f"node {self._identity.node} cannot remember node {node} just now: {error}") from error
+            raise Refused(
+                f"node {self._identity.node} cannot save its record of node {node} right now: {error}"
+            ) from error
 
     def _learn(self, hello: Hello, expected: int | None) -> None:
         """Take over the numbers in a hello that is believed."""
@@ -202,14 +204,14 @@ class Handshake:
     def on_forgotten(self, peer: int, reason: str) -> None:
         """A peer remembers more of this node than this node itself: it must not vote, and says so (P3, P4)."""
         me = self._identity
-        self._fail(Quarantined(f"node {peer} will not have node {me.node} of cluster {me.cluster}: {reason}"))
+        self._fail(Quarantined(f"node {peer} refuses node {me.node} of cluster {me.cluster}: {reason}"))
 
     def _check(self, hello: Hello, expected: int | None) -> None:
         me = self._identity
         if hello.cluster != me.cluster:
             raise Refused(
-                f"this is cluster {me.cluster}, not {prose(hello.cluster)}: check --cluster and its token, and what "
-                "else all members have agreed on: phase-2 quorum, idle time of sessions, leases"
+                f"this is cluster {me.cluster}, not {prose(hello.cluster)}: check --cluster and its token, and the"
+                " other cluster-wide settings: phase-2 quorum, session idle time, leases"
             )
         if hello.node == me.node:
             raise Refused(f"both ends call themselves node {me.node}: check the node numbers and addresses")
@@ -251,19 +253,19 @@ class Handshake:
             return
         if own.incarnation != me.incarnation:
             self.on_forgotten(hello.node, f"it is known there in another incarnation: {self._remedy_for(me.node)}")
-            raise Refused(f"node {me.node} has lost its directory and leaves")
+            raise Refused(f"node {me.node} has lost its directory and is stopping")
         who = hello.node, hello.incarnation
         if own.seq <= self.seq():
             self._vouchers.add(who)
             self._refused_by.discard(hello.node)
         elif who in self._vouchers:
             raise Refused(
-                f"node {hello.node} has known node {me.node} as it is, and now remembers more of it than ever was: "
-                f"this is a copy of node {hello.node}, or has heard that of one. Stop what runs on copied directories"
+                f"node {hello.node} remembers more progress of node {me.node} than it ever made. It is a copy of node"
+                f" {hello.node}, or has been in contact with a copy. Stop all nodes that run on copied directories"
             )
         else:
             self.on_forgotten(hello.node, rolled_back(me.node, self.seq(), own.seq))
-            raise Refused(f"node {me.node} has lost a part of its journal and leaves")
+            raise Refused(f"node {me.node} has lost a part of its journal and is stopping")
 
     def _remedy_for(self, node: int) -> str:
         """Return what to do about a lost directory: nobody has to be put in the place of who is no member any more."""
@@ -349,7 +351,7 @@ class PeerMemory:
         try:
             await self._write(grown)
         except DiskFull as error:
-            log.warning("what peers have announced is not saved just now", extra={"reason": str(error)})
+            log.warning("cannot save the progress of peers right now", extra={"reason": str(error)})
 
     async def _keep(self, node: int, incarnation: str) -> None:
         try:

@@ -41,7 +41,7 @@ PASSWORDS_MAX = 2
 FAILURE_PAUSE_S = 1.0
 """How long a wrong password waits for its answer: guessing is slow, and nobody else waits."""
 
-WRONG = "wrong user or password, or the token has ended: log in again"
+WRONG = "wrong user or password, or the token has expired: log in again"
 
 
 class Visitor(Sink, Protocol):
@@ -83,7 +83,7 @@ class Logins:
         """Return what to do about `[LOGIN, number, user, secret]`. Raises: ProtocolError."""
         _, number, user, secret = items(request, 4)
         if not 0 < len(text(user)) <= NAME_CHARS_MAX or not 0 < len(text(secret)) <= SECRET_CHARS_MAX:
-            visitor.answer(number, protocol.DENIED, "a user has a name, and a password or token of some length", 0, 1)
+            visitor.answer(number, protocol.DENIED, "the user name, password or token has an invalid length", 0, 1)
             return None
         return partial(self._begin, visitor, number, user, secret)
 

@@ -100,14 +100,14 @@ class Mesh:
         """
         for peer, inbound in list(self._inbound.items()):
             if self.handshake.incarnation(peer) != inbound.incarnation:
-                inbound.close(f"node {peer} takes part with another directory")
+                inbound.close(f"node {peer} is participating with another directory")
         if not self._queue_bytes_max:
             return
         for peer in self._links.keys() - addresses.keys():
             self._links.pop(peer).leave()
             del self._sinks[peer]
             if peer in self._inbound:
-                self._inbound[peer].close(f"node {peer} is no member any more")
+                self._inbound[peer].close(f"node {peer} is no longer a member")
         for peer, address in addresses.items():
             if peer in self._links:
                 self._links[peer].move(address)
@@ -399,9 +399,9 @@ class Mesh:
         if fields[0] == VIEW:
             _, seen = checks.items(fields, 2)
             if len(checks.items(seen)) > MEMBERS_MAX:
-                raise ProtocolError(f"nobody sees more than {MEMBERS_MAX} members")
+                raise ProtocolError(f"a peer reported more than {MEMBERS_MAX} members")
             return partial(self._events.on_view, peer, frozenset(map(checks.number, seen)))
-        raise ProtocolError(f"no message begins with {shown(fields[0])}")
+        raise ProtocolError(f"unknown message type {shown(fields[0])}")
 
     def _hear(self, peer: int, payload: bytes) -> Act:
         """Return what to do about a message of the core."""
@@ -434,8 +434,8 @@ class Mesh:
         try:
             if self._is_here(hello) and await self._life_signs.come(hello.node, self._links.get(hello.node)):
                 raise Refused(
-                    f"node {hello.node} is connected, and answers at its address: this is a copy of it. Stop whatever "
-                    "runs on copied directories"
+                    f"node {hello.node} is connected, and answers at its address: this is a copy of it. Stop all nodes"
+                    " that run on copied directories"
                 )
             await self.handshake.admit(hello)
         except Refused as refused:

@@ -27,7 +27,7 @@ SWITCH_INTERVAL_S = 0.0005
 def run(config: NodeConfig, doors: Iterable[Door] = ()) -> int:
     """Run a node until SIGTERM or SIGINT; return the exit code of its process. doors: see `serve`."""
     if not __debug__:
-        print("paxoskv does not run under python -O: its invariants have to stay on", file=sys.stderr)  # noqa: T201
+        print("paxoskv does not run under python -O: its assertions must stay enabled", file=sys.stderr)  # noqa: T201
         return USAGE
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     collect_seldom()
@@ -51,7 +51,7 @@ async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> Non
     def on_signal() -> None:
         ServiceManager().tell(STOPPING=1)
         if not loaded.is_set():  # there is nothing to finish, and it may take long
-            _leave_at_once(NodeFailure(OK, "told to stop before anything was served"), logs)
+            _leave_at_once(NodeFailure(OK, "stopped during startup"), logs)
         stop.set()
 
     def on_loaded() -> None:

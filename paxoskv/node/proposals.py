@@ -169,7 +169,7 @@ class Proposals:
                     why = f"node {node} runs a version that does not understand {feature}: upgrade it first"
                     waiter.fail(protocol.BAD_REQUEST, why, 0)
                 else:
-                    why = f"node {node} has not said yet whether it understands {feature}: start it, or remove it"
+                    why = f"node {node} has not yet announced whether it understands {feature}: start it, or remove it"
                     waiter.unavailable(why)
                 return False
         return True
@@ -181,7 +181,7 @@ class Proposals:
             if queued.session and (queued.session, queued.seq) == (fields.session, fields.seq):
                 self._large.remove(former)
                 self.bytes_in_flight -= len(command)
-                waiter.unknown("the same write has arrived again, on another way")
+                waiter.unknown("the same write arrived again by another route")
                 return
 
     async def drain(self) -> None:

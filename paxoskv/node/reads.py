@@ -31,8 +31,8 @@ PAST_KEYS = 8
 LEASES_MAX = 1_000
 
 LEASES_ARE_OFF = (
-    "this cluster grants no leases for reads: ask for linearizable or stale ones. Leases are for a cluster whose nodes "
-    "were all founded with lease_reads (--lease-reads), with clocks that keep to clock_drift_max"
+    "this cluster does not support lease reads: use linearizable or stale reads. Lease reads need a cluster created"
+    " with lease_reads (--lease-reads), and clocks that stay within clock_drift_max"
 )
 
 Request = tuple[Any, ...]

@@ -169,7 +169,7 @@ class Requests:
         self._remember((waiter.number,))
         if self._engine.takes_writes:
             return self.write(command, waiter, is_forwarded=True)
-        waiter.unavailable("the node that was taken for the leader does not lead")
+        waiter.unavailable("the request was forwarded to a node that does not lead")
         return None
 
     def write_all_forwarded(self, writes: Messages, sink: Sink) -> Act | None:

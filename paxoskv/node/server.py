@@ -389,7 +389,7 @@ class Node:
             async with asyncio.timeout(DRAIN_TIMEOUT_S):
                 await self._memory.save()
         except TimeoutError:
-            log.warning("shutting down without a record of what peers have announced last")
+            log.warning("shutting down without saving the latest progress of peers")
 
     async def close(self) -> None:
         """End every task, the writer last and only when it has written what it was given."""
@@ -415,7 +415,7 @@ class Node:
 
     def _on_taken(self) -> None:
         """This node has taken over the state of a peer: its watches could not be told what lies between."""
-        self._dismiss("this node was far behind, and is level again")
+        self._dismiss("this node was far behind, and has caught up")
         self.service.watches.end_denied()  # those of the page stay, and users may have changed
 
     def _dismiss(self, reason: str) -> None:
@@ -484,8 +484,8 @@ async def recover(
     # Its last vote counts too: alone, whoever votes for a value chooses it.
     if len(config.cluster) == 1 and not journal.peers and found.faulty:
         raise JournalCorrupt(
-            f"the chosen value in slot {found.faulty[0]} is damaged or lost, and this node has no peer that could tell "
-            f"it. Put a backup of {config.directory} in its place"
+            f"the chosen value in slot {found.faulty[0]} is damaged or lost, and this node has no peer to fetch it"
+            f" from. Put a backup of {config.directory} in its place"
         )
     progress = Progress("replayed", found.commit_slot)
     async for votes in journal.replay(before + 1, found.commit_slot):

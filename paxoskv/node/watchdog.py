@@ -84,7 +84,7 @@ class Watchdog:
         if now - due > self._stack_after_s and due != self._told_of:
             self._told_of = due
             fields = {"stall_ms": round((now - due) * 1_000, 1), "stack": stack_of(loop_thread)}
-            log.warning("event loop stands still", extra=fields)
+            log.warning("event loop is blocked", extra=fields)
 
     def _watch(self, stopping: threading.Event, loop_thread: int) -> None:
         self._looked = self._clock()

@@ -134,9 +134,9 @@ class Watches:
 
     def _check_room(self, subscription: Subscription, number: int) -> None:
         if number in subscription.watches:
-            raise ProtocolError(f"the watch {number} goes on: its number is taken")
+            raise ProtocolError(f"watch number {number} is already in use")
         if len(subscription.watches) >= self._own_watches_max:
-            raise TooManyWatches(f"a connection has at most {self._own_watches_max} watches: end some")
+            raise TooManyWatches(f"a connection may have at most {self._own_watches_max} watches: close some")
         if self._count >= self._watches_max:
             raise TooManyWatches(f"this node serves at most {self._watches_max} watches: try another one")
 

@@ -69,12 +69,12 @@ class Acceptor:
         """
         if msg.ballot < self.promised:
             out.send_now.append(Envelope(sender, Rejected(msg.ballot, self.promised)))
-            out.note("Prepare refused", f"node {sender} stands under {msg.ballot}, and {self.promised} is promised")
+            out.note("Prepare refused", f"node {sender} campaigns under {msg.ballot}, and {self.promised} is promised")
             return False
         if msg.ballot > self.promised:
             self.keep_promise(msg.ballot, out)
         elif sender != self._node:
-            out.note("Prepare repeated", f"node {sender} stands under {msg.ballot}")
+            out.note("Prepare repeated", f"node {sender} campaigns under {msg.ballot}")
         self._answer += 1
         votes = self._log.open_votes(msg.from_slot)
         if msg.held and sender != self._node:
@@ -154,10 +154,10 @@ class Acceptor:
             return False
         else:
             self.estranged = (
-                f"node {sender}, which leads under ballot {msg.ballot}, proposes another value in slot {msg.slot} than "
-                f"was chosen there as node {self._node} knows it: the two do not share a log. Node {self._node} takes "
-                "no part any more. Keep its directory until it is clear who is right (`paxoskv docs operations`, When "
-                "logs differ)"
+                f"node {sender}, the leader under ballot {msg.ballot}, proposes another value in slot {msg.slot} than"
+                f" node {self._node} knows to be chosen: the two do not share a log. Node {self._node} has stopped"
+                " participating. Keep its directory until you know which is right (`paxoskv docs operations`,"
+                " Conflicting logs)"
             )
             return False
         return True

@@ -113,8 +113,8 @@ class Learner:
             if slot <= self._log.commit_slot or ours.ballot >= vote.ballot:
                 raise Implausible(
                     f"node {sender} says that another value was chosen in slot {slot} than node {self._node} knows: "
-                    "the two do not share a log, and learn nothing from each other (`paxoskv docs operations`, When "
-                    "logs differ)"
+                    "the two do not share a log, and learn nothing from each other (`paxoskv docs operations`, "
+                    "Conflicting logs)"
                 )
 
     def on_learn(self, sender: NodeId, msg: Learn, now: float, out: Effects) -> None:

@@ -355,7 +355,7 @@ class Replica(Roles):
         """
         self._plausibility.check_owner(sender, msg.ballot)
         if msg.ballot >= self.promised and self._hold.is_on(now, sender):
-            out.note("Prepare held back for a lease", f"node {sender} stands under {msg.ballot}")
+            out.note("Prepare held back for a lease", f"node {sender} campaigns under {msg.ballot}")
             return
         if self._acceptor.on_prepare(sender, msg, out):
             if self.role is not Role.FOLLOWER:

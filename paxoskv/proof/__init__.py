@@ -1,7 +1,7 @@
-"""The proof that the rest keeps its promises, behind `paxoskv simulate`, `check` and `verify`. No server needs it.
+"""The verification tools behind `paxoskv simulate`, `check` and `verify`. The server does not use them.
 
-`simulator` runs the production code in a deterministic world, `testbed` starts throwaway clusters of real processes and
-breaks them, `verifier` does so under load, and `checker` judges the histories of both. `paxoskv.testing` takes its
-clusters from the testbed. `report` draws the pages of all three commands.
-`workers` spreads long runs over several processes.
+`simulator` runs the production code in a deterministic simulation. `testbed` injects faults into temporary clusters of
+real processes, and `paxoskv.testing` uses it too. `verifier` runs workloads on such clusters. `checker` checks the
+histories of both kinds of run. `report` renders the HTML pages of all three commands. `workers` spreads long runs over
+several processes.
 """

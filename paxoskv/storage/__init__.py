@@ -1,4 +1,4 @@
-"""What must survive: one node's identity, promise and votes, in one SQLite file under one lock.
+"""Durable storage for one node's identity, promise and votes, in one SQLite file under one lock.
 
     directory/lock              held (flock) while a node runs; names its process
     directory/journal.db        identity, promise, what is known of the peers, votes by slot
@@ -8,34 +8,34 @@
     directory/checkpoint        the whole state at one slot, and checkpoint.old, the one before
     directory/journal.ballast   space kept for promises on a full disk
     directory/unfinished        exists while a command fills the directory: until it is gone no node starts
-    directory/quarantine        why peers will not have this node back; it does not start any more
+    directory/quarantine        why peers refuse this node; it prevents the node from starting
 
-A record is reported as written only when it is on the disk (P1). What can go wrong with it, and what becomes of it:
+A record is reported as written only once it is on disk (P1). Faults are handled as follows:
 
-- A vote does not match its checksum, or its row has vanished: it is *faulty*, never absent (P5). The core is told the
-  slot, says nothing about it to others, and has the row written anew, from memory or from peers; a node alone, without
-  peers, is refused. That is found at the start, where every row is read, whenever a row is read again, and by sweeps
-  over the whole journal while the node runs.
-- The promise, the identity, a peer, or SQLite's structure is damaged: nobody else knows what they held, so the journal
-  is refused at the start (JournalCorrupt). Damaged while the node runs, the first three are written anew from memory.
-- Something durable is gone as a whole: an emptied directory, an older copy, an acknowledged write that the disk lost.
-  The file itself looks sound; peers know better, by incarnation and by the sequence number of the journal (P3, P4).
-  The node then ends for good, and a note in the directory keeps it from starting again.
-- The files are removed or exchanged under a running node: it notices within a second and ends.
-- The disk cannot read a part of the journal: the next start copies the rest into a new file, and the votes on that
-  part are damaged (P5). Without the promise, or the latest votes, the journal is refused.
-- The disk returns an error: nothing more is written or said, and the next start copies the journal into a new file
-  (P6). Where it only cannot read a checkpoint, that is damaged like one that it reads wrong: there is another one.
-- The disk is full: a reserve is given up for promises; votes are refused until there is space again (P9).
+- A vote with a bad checksum or a missing row is *faulty*, never absent (P5). The core reports nothing about that slot,
+  and rewrites the row from memory or from peers. A node without peers refuses to start. Rows are verified at startup,
+  on every read, and by background sweeps.
+- Damage to the promise, the identity, a peer record or SQLite's structure cannot be repaired from peers, so the journal
+  is refused at startup (JournalCorrupt). A running node rewrites the first three from memory.
+- An emptied directory, an older copy or a lost write leaves no visible damage. Peers detect it by the incarnation and
+  the journal's sequence number (P3, P4). The node exits, and a quarantine file keeps it from restarting.
+- If the files of a running node are removed or replaced, it exits within a second.
+- If part of the journal is unreadable, the next start copies the rest to a new file and treats the lost votes as
+  damaged (P5). The journal is refused if the promise or the latest votes are lost.
+- After an I/O error the node writes and sends nothing more, and the next start copies the journal to a new file (P6).
+  An unreadable checkpoint only counts as damaged, because there is a second one.
+- On a full disk, reserved space is released for promises. Votes are refused until there is space (P9).
 
-It never decides anything: which votes to make is the business of `paxoskv.paxos`. It never opens a second connection
-to a file (P7), and never makes a journal anew where one has been (P3).
+`paxoskv.paxos` decides which votes to store. This package never opens a second connection to a file (P7), and never
+recreates a lost journal (P3).
 
-Where to start reading: `journal` (the file, as the node sees it) and `writer` (the one task that writes). Below them:
-`connection` (settings, errors) and `records` (tables, rows, checksums). A start, in its order: `lockfile`, `directory`
-(and quarantine), `precheck` (what is looked at before SQLite may touch the files), `creation` (of the first journal,
-and of a new one after a failure), `identity` (whose it is), `recovery` and `scan` (reading back, and the verdict).
-While the node runs: `inspection` (reading again), `files` (the reserve for a full disk, files that vanish). Beside the
-journal: `checkpoints` (whole states), made of `pieces`, in a `folder`. `salvage` reads what is left of a damaged
-journal, `sectors` what a disk cannot read any more. `errors` has what can go wrong, by what the operator must do.
+Where to start reading: `journal` (the interface) and `writer` (the only task that writes).
+
+- Below them: `connection` (SQLite settings and errors), `records` (tables and checksums), `errors` (classified by
+  remedy).
+- Startup, in order: `lockfile`, `directory` (and quarantine), `precheck` (before SQLite opens the files), `creation`,
+  `identity`, `recovery` and `scan` (reading and verifying).
+- While running: `inspection` (rereading), `files` (reserved space, vanished files).
+- Checkpoints: `checkpoints`, `pieces`, `folder`.
+- Damaged disks: `salvage` (reads what remains), `sectors` (finds unreadable parts).
 """

@@ -71,7 +71,7 @@ class Checkpoints:
         try:
             self.wrong = (await self._read(WRONG, 0, READ_BYTES)).decode(errors="replace")
         except CheckpointDamaged as error:
-            self.wrong = f"a file says why, and cannot be read: {error}"
+            self.wrong = f"the file with the reason cannot be read: {error}"
 
     @property
     def slot(self) -> Slot:
@@ -206,7 +206,7 @@ class Checkpoints:
             piece.hasher.update(data)
             at += len(data)
         if at < end or int.from_bytes(piece.hasher.digest()) != piece.checksum:
-            raise CheckpointDamaged(f"{name} has a piece of {piece.length} bytes that is not what was written")
+            raise CheckpointDamaged(f"{name} has a damaged piece of {piece.length} bytes")
 
     async def _write(self, name: str, head: Head, pieces: AsyncIterable[bytes]) -> int:
         await self.folder.remove(name)

@@ -178,7 +178,7 @@ def _copy_rows(journal: Path, old: sqlite3.Connection, draft: Path) -> None:
         facts = old.execute("SELECT name, payload, checksum FROM meta").fetchall()
         peers = old.execute(f"SELECT {PEER_COLUMNS} FROM peers").fetchall()
     except sqlite3.DatabaseError as error:
-        raise corrupt(journal, "the disk cannot read its promise, or what it knows of its peers") from error
+        raise corrupt(journal, "the promise or the peer records cannot be read from the disk") from error
     rows = {name.decode(errors="replace"): row for name, *row in facts}
     cluster = decode_identity(rows.get("identity", (None, None)), str(journal)).cluster
     compaction = decode_compaction(Seal(cluster), rows.get("compaction", (None, None)))
@@ -197,7 +197,7 @@ def _copy_rows(journal: Path, old: sqlite3.Connection, draft: Path) -> None:
             for slot, row in rows_after(old, compaction.slot):
                 new.execute(insert, row or (slot, slot, 0, 0, 0, 0, 0, b""))
         except NoEnd:
-            raise corrupt(journal, "the disk cannot read its latest votes") from None
+            raise corrupt(journal, "the latest votes cannot be read from the disk") from None
         new.execute("COMMIT")
 
 

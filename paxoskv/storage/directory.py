@@ -65,8 +65,8 @@ def check_finished(directory: Path) -> None:
             return
         command = mark.read_bytes()[:_REASON_BYTES_MAX].decode(errors="replace") or "what made it"
     raise DirectoryUnfinished(
-        f"{directory} is not complete: `{command}` is still at work there, or was interrupted. If it was, remove the "
-        "directory, and run it again"
+        f"{directory} is not complete: `{command}` is still running, or was interrupted. If it was, remove the"
+        " directory, and run it again"
     )
 
 
@@ -120,7 +120,7 @@ def quarantine(directory: Path, reason: str) -> None:
     try:
         _write_note(directory / QUARANTINE_NAME, reason)
     except OSError as error:
-        log.error("the quarantine could not be noted", extra={"reason": str(error)})
+        log.error("could not record the quarantine", extra={"reason": str(error)})
 
 
 def reason_of_quarantine(directory: Path) -> str | None:

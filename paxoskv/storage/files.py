@@ -54,7 +54,7 @@ class Ballast:
             return False
         self.is_held = False
         await asyncio.to_thread(self._remove)
-        log.warning("the reserve on the disk is given up for promises", extra={"bytes": self._size_bytes})
+        log.warning("releasing the reserved disk space for promises", extra={"bytes": self._size_bytes})
         return True
 
     def _allocate(self) -> None:
@@ -116,8 +116,8 @@ async def guard(directory: Path) -> None:
         for path, before, now in zip(paths, before_all, seen, strict=True):
             if before not in (None, now):
                 raise JournalCorrupt(
-                    f"{path} was {'removed' if now is None else 'exchanged'} while the node was running: what it has "
-                    "promised since is on no disk. Replace this node by a new one"
+                    f"{path} was {'removed' if now is None else 'exchanged'} while the node was running: its promises"
+                    " since then are lost. Replace this node by a new one"
                 )
 
 

@@ -76,10 +76,9 @@ def check_identity(found: Identity, cluster: str, node: int, where: str) -> None
     """Refuse the journal of somebody else. Raises: WrongIdentity, naming both."""
     if (found.cluster, found.node) != (cluster, node):
         raise WrongIdentity(
-            f"{where} belongs to node {found.node} of cluster {found.cluster}, "
-            f"not to node {node} of cluster {cluster}. "
-            "Give each node its own directory, and the cluster list it was founded with, and what else all members "
-            "have agreed on: token, phase-2 quorum, idle time of sessions, leases"
+            f"{where} belongs to node {found.node} of cluster {found.cluster}, not to node {node} of cluster"
+            f" {cluster}. Give each node its own directory, its original cluster list, and its original cluster-wide"
+            " settings: token, phase-2 quorum, session idle time, leases"
         )
 
 

@@ -327,15 +327,17 @@ class Journal:
         compacted = self.compacted_slot
         if from_slot <= compacted:
             raise JournalCorrupt(
-                f"{self._path} begins at slot {compacted + 1}, the state it has to continue ends at {from_slot - 1}. "
-                "Replace this node by a new one"
+                f"{self._path} begins at slot {compacted + 1}, but the preceding state ends at {from_slot - 1}."
+                " Replace this node by a new one"
             )
         assert to_slot <= self.commit_slot, f"slot {to_slot} is above the durable commit slot {self.commit_slot}"
         while from_slot <= to_slot:
             try:
                 votes = await self._reader.chosen(from_slot, to_slot, CHUNK_BYTES_MAX)
             except VoteDamaged as error:
-                raise JournalFailed(f"{error}, which it did not when the journal was opened: check the disk") from error
+                raise JournalFailed(
+                    f"{error}, although it was intact when the journal was opened: check the disk"
+                ) from error
             yield votes
             from_slot = votes[-1][0] + 1
 
@@ -416,7 +418,7 @@ class Journal:
             async with asyncio.timeout(MARK_TIMEOUT_S):
                 await asyncio.to_thread(mark_failed, self._directory)
         except (OSError, TimeoutError) as error:
-            log.error("the failure of the disk could not be noted on it", extra={"reason": str(error)})
+            log.error("could not record the disk failure", extra={"reason": str(error)})
 
     def _facts(self) -> dict[str, Row]:
         """The rows of `meta` as they ought to be."""

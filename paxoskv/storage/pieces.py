@@ -71,9 +71,7 @@ class Framer:
         Raises: PiecesDamaged, if nobody could read it.
         """
         if len(payload) > PIECE_BYTES_MAX:
-            raise PiecesDamaged(
-                f"would have a piece of {len(payload)} bytes, and nobody reads more than {PIECE_BYTES_MAX}"
-            )
+            raise PiecesDamaged(f"would have a piece of {len(payload)} bytes, over the limit of {PIECE_BYTES_MAX}")
         return _PIECE.pack(len(payload), self._chain.next(payload)), payload
 
 

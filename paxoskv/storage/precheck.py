@@ -79,10 +79,10 @@ def check_files(directory: Path) -> bool:
     journal, wal = directory / JOURNAL_NAME, directory / WAL_NAME
     if not is_born(directory):
         raise NotBootstrapped(
-            f"there is no journal in {directory}. If this node never ran: start it once with --bootstrap, or, if the "
-            "other founders were made of a backup, restore it from the same file. If it ran before, see whether its "
-            "disk is mounted; if the journal is gone, its promises are lost and it must be replaced by a new node, as "
-            "--rejoin does"
+            f"there is no journal in {directory}. If this node is new, start it once with --bootstrap, or restore it"
+            " from the same backup as the other founding members. If it has run before, check that its disk is"
+            " mounted. If the journal is gone, its promises are lost and it must be replaced by a new node, which"
+            " --rejoin does"
         )
     with usable(directory):
         check_quarantine(directory)
@@ -142,8 +142,8 @@ def _check_header(journal: Path) -> None:
     page_bytes = int.from_bytes(header[16:18], "big")
     if header[:16] != _MAGIC or page_bytes != PAGE_BYTES or header[18:20] != _WAL_VERSIONS:
         raise JournalCorrupt(
-            f"{journal} is not a journal of ours: empty, cut short or overwritten. "
-            "Put the file back, or replace this node by a new one"
+            f"{journal} is not a paxoskv journal: empty, cut short or overwritten. Put the file back, or replace this"
+            " node by a new one"
         )
 
 

@@ -96,7 +96,7 @@ class Reader:
                 try:
                     scan.take(row, decode_vote(self._seal, row))
                 except SlotUnknown:
-                    what = f"a vote near slot {row[0]} fails its checksum, and its slot cannot be told"
+                    what = f"a vote near slot {row[0]} fails its checksum, and its slot is unknown"
                     raise self.corrupt(what) from None
             at = rows[-1][0] + 1
             progress.reached(rows[-1][0])

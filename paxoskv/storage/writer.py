@@ -159,7 +159,7 @@ class JournalWriter:
         began_s = self._clock()
         while not await self._try(self._journal.write(writes)):
             if self._closing:
-                log.warning("closing with records that a full disk did not take", extra={"records": len(writes)})
+                log.warning("closing with unwritten records, because the disk is full", extra={"records": len(writes)})
                 self._queue.clear()  # what follows would report these as written, too
                 return False
             await asyncio.sleep(RETRY_S)
@@ -188,7 +188,7 @@ class JournalWriter:
 
     def _stall(self, error: DiskFull) -> None:
         if self.stalled is None:
-            log.error("the disk takes nothing more", extra={"reason": str(error)})
+            log.error("the disk accepts no more writes", extra={"reason": str(error)})
         self.stalled = str(error)
         self._on_full(self.stalled)
 

@@ -1,4 +1,4 @@
-"""paxoskv for tests: real clusters that can be broken, and a single node inside the test's own process.
+"""Test support: real clusters with fault injection, and a single node inside the test process.
 
     def test_the_worker_survives_failover(paxoskv_cluster):  # a fixture of the pytest plugin
         with paxoskv_cluster.client() as kv:
@@ -9,15 +9,15 @@
     async with paxoskv.testing.node() as node, node.client() as kv:
         await kv.put("greeting", "hello")
 
-`cluster` starts real processes on free ports, in about a second; they are killed and paused by signals, cut off by
-proxies, slowed down by a library under them (Linux, and a C compiler). `node` runs one node on a thread of this
-process, in less than a tenth of a second. Both are entered by `with`, for blocking calls and clients, or by
-`async with`, for asyncio in any event loop. The plugin (`paxoskv.pytest_plugin`) makes fixtures of them.
+`cluster` starts real processes on free ports in about a second. It kills and pauses them with signals, partitions them
+with proxies, and slows their disks with a preloaded library (which needs Linux and a C compiler). `node` starts one
+node on a thread in less than a tenth of a second. Use either in a `with` block for blocking calls, or in `async with`
+in any event loop. `paxoskv.pytest_plugin` offers them as fixtures.
 
-What it never does: leave a process or a directory behind, also when the tests are killed (Linux; a node inside them
-leaves its directory then); use a port that somebody else has; weaken a node: both journal and sync as in production.
+Both use only free ports, and write and sync their journals as in production. They leave no process or directory behind.
+On Linux this holds even if the tests are killed, except for the directory of an in-process node.
 
-Where to start reading: `faces` (what tests call), `engine` (a cluster), `single` (a node), `entrance` (`with`).
+Where to start reading: `faces` (the public API), `engine` (a cluster), `single` (a node), `entrance` (`with`).
 """
 
 from __future__ import annotations

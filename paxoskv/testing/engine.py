@@ -144,7 +144,7 @@ class ClusterEngine:
         """
         named = [self._known(node) for group in groups for node in group]
         if len(named) != len(set(named)):
-            raise ValueError(f"a node is in one group only, not {[sorted(group) for group in groups]}")
+            raise ValueError(f"each node may be in only one group, not {[sorted(group) for group in groups]}")
         rest = [node for node in self.nodes if node not in named]
         sides = [*groups, rest]
         links: list[Direction] = [
@@ -213,7 +213,7 @@ class ClusterEngine:
             raise TimeoutError(f"node {node} does not answer: {self.log(node)}")
 
     def _on_end(self, node: int, code: int, words: str) -> None:
-        self._complaints.append(f"node {node} ended by itself with exit code {code}: {words}")
+        self._complaints.append(f"node {node} exited unexpectedly with exit code {code}: {words}")
 
     def _known(self, node: int) -> int:
         if node not in self.nodes:

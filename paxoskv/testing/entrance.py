@@ -81,7 +81,7 @@ class Entrance(Generic[B, C]):
 
     def _begin(self) -> LoopThread:
         if self._thread is not None:
-            raise RuntimeError(f"a {self._what} is entered once: make another one")
+            raise RuntimeError(f"a {self._what} can only be entered once: create a new one")
         self._thread = LoopThread(self._what)
         return self._thread
 

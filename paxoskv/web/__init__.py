@@ -1,15 +1,17 @@
-"""The node is seen: an HTTP port for probes, for monitoring, and for people.
+"""The node's HTTP port: health checks, metrics and the web page.
 
-The page only reads, until somebody logs in. It asks the node as any client does, so that what it tells is what
-clients meet, rights included, and it costs the node no more than they do. Whatever goes wrong here ends a request,
-never the node.
+The page is read-only until a user logs in. It queries the node like any client, with the same results, permissions and
+cost. An error in this package fails one request, and never stops the node.
 
-Where to start reading: `server` (the port, and who may ask: `allowed_hosts`), `site` (what is answered where),
-`waiting` (the same before there is a node), `connection` (how the node is asked), `seen` (the node, with `members`, the
-others). For programs: `health` (probes) and `metrics`. For people: `page`, which lists all that it asks for, and lies
-in `files`. It is told the cluster in words by `overview`. `questions` are about keys (`folders`, and the `past` of one)
-and who holds them (`holders`); `reading` answers them, in `slices`, and `entries` is how a key is told, as `text`
-whatever bytes it has, and with `times`. Who has logged in (`logins`, `who`) may change keys (`edits`).
+Where to start reading: `server` (the port) and `site` (the routes).
+
+- Access to the node: `allowed_hosts`, `connection`, `seen` (this node), `members` (the other nodes), `waiting` (the
+  port before the node has joined).
+- Monitoring: `health`, `metrics`.
+- The page: `page` (its API), `files` (HTML and scripts), `overview` (the cluster summary).
+- Its reads: `questions` (parsing), `reading` (permissions), `slices` (scheduling), `folders`, `past`, `holders`.
+- Formatting: `entries`, `text`, `times`.
+- Logins and changes: `logins`, `who`, `edits`.
 
 The port also serves `paxoskv.etcd`: `switch` finds the gRPC connections, and `gateway` translates JSON.
 

@@ -97,9 +97,11 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool) -> Middleware:
         except web.HTTPException:
             raise
         except Exception as error:
-            log.error("a request nobody foresaw: please report this", extra={"path": request.path}, exc_info=error)
+            log.error(
+                "unexpected error in an HTTP request: please report this", extra={"path": request.path}, exc_info=error
+            )
             return web.Response(
-                status=500, text=f"an error of ours, {type(error).__name__}: see the log\n", headers=HEADERS
+                status=500, text=f"internal error, {type(error).__name__}: see the log\n", headers=HEADERS
             )
 
     return middleware

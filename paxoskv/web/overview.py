@@ -45,7 +45,7 @@ def _summary(survey: Survey) -> str:
 def _member(row: Mapping[str, Any], survey: Survey, found: list[advice.Problem]) -> dict[str, Any]:
     state = _ROLES.get(row["role"], "does not answer")
     if row["role"] == "leader" and row["node"] != survey.leader:
-        state = "takes itself for the leader"
+        state = "wrongly believes that it leads"
     severities = [problem.severity for problem in found if row["node"] in problem.nodes]
     fields = ("node", "endpoint", "role", "http", "applied_slot", "journal_bytes", "uptime_s")
     return {

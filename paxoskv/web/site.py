@@ -56,7 +56,7 @@ class Site:
     def _look(self) -> NodeView:
         """Return the node. Raises: HTTPServiceUnavailable."""
         if self.seen is None:
-            raise web.HTTPServiceUnavailable(text="the node loads its state: /readyz tells when it is done\n")
+            raise web.HTTPServiceUnavailable(text="the node is loading its state: /readyz succeeds when it is ready\n")
         return self.seen
 
     async def _livez(self, request: web.Request) -> web.Response:

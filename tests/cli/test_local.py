@@ -54,7 +54,7 @@ def test_ports_that_outgoing_connections_may_hold_are_told_at_birth(
 def test_a_cluster_without_tls_gets_certificates_while_it_stands_still(tmp_path: Path) -> None:
     """As a restored one: its users may have no passwords."""
     layout = born(tmp_path, {})
-    with DirectoryLock(layout.data(1)), pytest.raises(Failure, match="node 1 runs without TLS"):
+    with DirectoryLock(layout.data(1)), pytest.raises(Failure, match="node 1 is running without TLS"):
         born(tmp_path, {}, tls=True)
     encrypted = born(tmp_path, {}, tls=True)
     assert encrypted.config(1).tls is not None
@@ -105,7 +105,7 @@ def test_settings_that_come_too_late_are_named(tmp_path: Path) -> None:
         "PAXOSKV_WINDOW": "16",
     }
     late, other = sorted(ignored(environ, tmp_path, [layout.config(1)]), reverse=True)
-    assert "PAXOSKV_SESSIONS_MAX is ignored: settings in the environment count at the birth" in late
+    assert "PAXOSKV_SESSIONS_MAX is ignored: the environment is read only when" in late
     assert "PAXOSKV_DIR is ignored: `paxoskv cluster` decides dir" in other
 
 

@@ -60,7 +60,7 @@ async def test_range_counts(shell: Shell) -> None:
 async def test_a_count_takes_nothing_that_means_nothing_to_it(shell: Shell, more: list[str]) -> None:
     outcome = await shell("range", "k", "--count", *more)
     assert outcome.code == 2
-    assert "--count goes with" in outcome.err
+    assert "--count can only be combined with" in outcome.err
 
 
 async def test_range_looks_into_the_past(shell: Shell) -> None:

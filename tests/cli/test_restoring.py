@@ -66,7 +66,7 @@ async def test_after_a_kill_or_loss_of_power_nobody_takes_the_rest_for_a_cluster
     for command in (("up", "--detach"), ("start", "1")):
         refused = call("cluster", *command, "--dir", str(new))
         assert refused.code == 5
-        assert "`paxoskv restore` is still at work there, or was interrupted" in refused.err
+        assert "`paxoskv restore` is still running, or was interrupted" in refused.err
     choices = read(new)
     assert choices is not None
     assert choices.is_born, "a version that does not know the mark bootstraps nobody either"

@@ -72,5 +72,5 @@ def test_interval_within_a_scope_never_leaves_it() -> None:
 @pytest.mark.parametrize("check", [to_timeout_s, to_patience_s, to_limit_s])
 def test_a_time_that_no_clock_can_count_is_refused(check: Callable[[float], float | None]) -> None:
     assert check(10**15) == 10**15
-    with pytest.raises(BadRequest, match="the timeout is a number of 1329 bits: no clock counts so many seconds"):
+    with pytest.raises(BadRequest, match="the timeout is a number of 1329 bits: that is too many seconds"):
         check(10**400)

@@ -67,5 +67,5 @@ def test_a_time_to_live_and_a_lease_do_not_go_together(node: testing.Node) -> No
         for ttl_s, lease in ((5, 7), (0, None), (-1, None)):
             with pytest.raises(BadRequest):
                 kv.put("k", "1", ttl_s=ttl_s, lease=lease)
-        with pytest.raises(BadRequest, match="cannot keep the time or the lease"):
+        with pytest.raises(BadRequest, match="cannot both keep the current lease"):
             kv.put("k", "1", ttl_s=5, keep_lease=True)

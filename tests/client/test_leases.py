@@ -131,7 +131,7 @@ class TestByHand:
 
     async def test_times_beyond_the_nodes_limits_are_refused_by_it(self, node: FakeNode) -> None:
         async with client.connect(node.endpoint) as kv:
-            with pytest.raises(BadRequest, match="a lease lives for 500 to"):
+            with pytest.raises(BadRequest, match="the TTL of a lease must be 500 to"):
                 await kv.grant(0.1)
 
     async def test_room_for_leases_and_their_keys_is_limited(self, node: FakeNode) -> None:

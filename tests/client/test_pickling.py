@@ -56,7 +56,7 @@ async def test_results_arrive_as_they_were(node: FakeNode) -> None:
 async def test_what_is_connected_says_that_it_cannot_be_pickled(node: FakeNode) -> None:
     async with paxoskv.connect(node.endpoint) as kv, kv.lease() as lease:
         for thing in (kv, kv.scoped("a"), kv.typed(paxoskv.JSON), kv.watch("a"), lease, paxoskv.Lock(kv, "name")):
-            with pytest.raises(TypeError, match="let the other process connect by itself"):
+            with pytest.raises(TypeError, match="connect in the other process"):
                 pickle.dumps(thing)
 
 
@@ -65,5 +65,5 @@ def test_a_blocking_client_can_be_pickled_until_it_is_connected() -> None:
     kv = there(sync.connect("127.0.0.1:1", timeout_s=0.01))
     with pytest.raises(errors.Unavailable):
         kv.__enter__()
-    with pytest.raises(TypeError, match="let the other process connect by itself"):
+    with pytest.raises(TypeError, match="connect in the other process"):
         pickle.dumps(sync.Lock(kv, "name"))

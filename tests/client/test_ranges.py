@@ -225,11 +225,11 @@ async def test_a_plain_get_is_as_short_as_ever(node: FakeNode) -> None:
     ("code", "error", "told"),
     [
         (replies.LEASE_NOT_FOUND, LeaseNotFound, "does not exist"),
-        (replies.TOO_MANY_LEASES, TooManyLeases, r"leases_max of the nodes allows \(50,000 "),
-        (replies.TOO_MANY_LEASE_KEYS, TooManyLeaseKeys, "holds 4,096 keys"),
+        (replies.TOO_MANY_LEASES, TooManyLeases, r"leases_max \(50,000 "),
+        (replies.TOO_MANY_LEASE_KEYS, TooManyLeaseKeys, "maximum of 4,096 keys"),
         (replies.VALUE_TOO_LARGE, TooLarge, "beyond 1,048,576 bytes"),
         (replies.TOO_MANY_KEYS, TooLarge, "more than 10,000 keys"),
-        (replies.REPLY_TOO_LARGE, TooLarge, "the 1,572,864 bytes of a reply"),
+        (replies.REPLY_TOO_LARGE, TooLarge, "reply limit of 1,572,864 bytes"),
     ],
 )
 async def test_what_the_store_refuses_is_told_by_kind_and_never_retried(

@@ -65,7 +65,7 @@ async def test_a_result_of_the_other_branch_does_not_exist(node: FakeNode) -> No
     otherwise = ops.get("k")
     async with client.connect(node.endpoint) as kv:
         done = await kv.txn(then=[ops.get("k")], otherwise=[otherwise])
-    with pytest.raises(LookupError, match="not carried out"):
+    with pytest.raises(LookupError, match="did not run"):
         done.of(otherwise)
 
 
@@ -118,7 +118,7 @@ async def test_mistakes_are_told_before_anything_is_sent(node: FakeNode) -> None
         ops.get("")
     with pytest.raises(BadRequest, match="name what to delete"):
         ops.delete_range()
-    with pytest.raises(TypeError, match="a lease is"):
+    with pytest.raises(TypeError, match="a lease must be"):
         ops.put("k", "v", lease=True)
 
 

@@ -29,7 +29,7 @@ CALLS: dict[str, tuple[Callable[[Any], Awaitable[Any]], str]] = {
     "limit": (lambda kv: kv.range(limit=WRONG), "the limit must be an int, not str"),
     "created": (lambda kv: kv.range(created=5), "created must be a pair"),
     "modified": (lambda kv: kv.count(modified=(1, 2, 3)), "modified must be a pair"),
-    "continuation": (lambda kv: kv.range(continuation=b"k"), "the continuation must be that of the page before"),
+    "continuation": (lambda kv: kv.range(continuation=b"k"), "the continuation must come from the previous page"),
     "one operation": (lambda kv: kv.txn(then=ops.put("a", "b")), "then must be a list of operations made by"),
     "text for operations": (lambda kv: kv.txn(otherwise="ab"), "otherwise must be a list of operations"),
     "compare for an operation": (lambda kv: kv.txn(then=[ops.absent("a")]), "then must be a list of operations"),
@@ -43,10 +43,10 @@ CALLS: dict[str, tuple[Callable[[Any], Awaitable[Any]], str]] = {
 HUGE = 10**5000
 """More digits than Python turns into text."""
 OUT_OF_RANGE: dict[str, tuple[Callable[[Any], Awaitable[Any]], str]] = {
-    "number to add": (lambda kv: kv.incr("k", HUGE), "numbers have 64 bits"),
+    "number to add": (lambda kv: kv.incr("k", HUGE), "it must fit in a signed 64-bit integer"),
     "lease": (lambda kv: kv.put("k", "v", lease=HUGE), "leases are numbers"),
     "revision": (lambda kv: kv.get("k", revision=HUGE), "revisions are numbers"),
-    "limit": (lambda kv: kv.delete_range(prefix="k", limit=HUGE), "it is a number from 0"),
+    "limit": (lambda kv: kv.delete_range(prefix="k", limit=HUGE), "it must be a number from 0"),
 }
 MAKERS: dict[str, tuple[Callable[[client.Client], Any], str]] = {
     "lease": (lambda kv: kv.lease(WRONG), "time to live must be a number of seconds"),

@@ -165,7 +165,7 @@ async def test_leases_for_reads_are_agreed_on_at_birth(shell: Shell) -> None:
     assert (refused.code, "--lease-reads" in refused.err) == (2, True)
     other = await shell.cluster("up", "--detach", "--lease-reads")
     assert (other.code, other.document["code"]) == (2, "usage")
-    assert "was born without --lease-reads" in other.err
+    assert "was created without --lease-reads" in other.err
 
 
 @pytest.mark.long
@@ -175,7 +175,7 @@ async def test_five_nodes(shell: Shell) -> None:
     assert len(born.document["nodes"]) == 5
     other = await shell.cluster("up", "--detach", "--nodes", "3")
     assert (other.code, other.document["code"]) == (2, "usage")
-    assert "was born with --nodes 5, not 3" in other.err
+    assert "was created with --nodes 5, not 3" in other.err
     await shell.cluster("pause", "2")
     assert (await shell.cluster("down", "--wipe")).code == 0, "a paused node ends as well"
     assert not shell.directory.exists()

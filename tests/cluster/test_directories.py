@@ -114,7 +114,7 @@ async def test_the_directory_of_another_cluster_is_refused(node: Node) -> None:
     node.start("--cluster-token", "another")
     assert await node.ended() == QUARANTINED
     assert "of cluster " in node.said()
-    assert "the cluster list it was founded with" in node.said()
+    assert "its original cluster list" in node.said()
 
 
 async def test_a_node_of_another_cluster_finds_no_friends(cluster: Cluster) -> None:

@@ -130,12 +130,12 @@ def test_a_state_remembers_what_its_log_has_taken_and_older_versions_refuse_both
     for module in (gate, machine):
         monkeypatch.setattr(module, "FEATURES", frozenset())
     before = again.digest()
-    with pytest.raises(UnknownCommand, match="slot 3 takes a newer version, which understands 'texts'"):
+    with pytest.raises(UnknownCommand, match="slot 3 requires a newer version, which understands 'texts'"):
         again.apply(3, value)
     assert again.digest() == before
     older = Machine(KvLimits())
     loading = older.loading()
     for piece in pieces_of(filled):
         loading.take(piece)
-    with pytest.raises(BadSnapshot, match="takes a newer version, which understands 'texts'"):
+    with pytest.raises(BadSnapshot, match="requires a newer version, which understands 'texts'"):
         older.loaded(loading)

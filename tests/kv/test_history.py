@@ -151,7 +151,7 @@ def test_what_is_compacted_is_refused_by_name() -> None:
         d.put(b"k", value)
     assert d.compact(3) == (APPLIED, 4, 6)
     assert d.machine.compacted_revision == 3
-    with pytest.raises(Compacted, match="revision 2 is compacted: reads go back to 3, watches") as caught:
+    with pytest.raises(Compacted, match="revision 2 is compacted: reads go back to 3, and watches") as caught:
         d.machine.get_at(b"k", 2)
     assert (caught.value.asked, caught.value.compacted_revision) == (2, 3)
     assert d.machine.get_at(b"k", 3) == (b"3", 1, 3, 3, 0)

@@ -139,14 +139,17 @@ def pieces_of_two_keys() -> list[bytes]:
 @pytest.mark.parametrize(
     ("spoil", "complaint"),
     [
-        (lambda pieces: pieces[:-1], "ends after 2 records"),
+        (lambda pieces: pieces[:-1], "truncated after 2 records"),
         (lambda pieces: pieces[1:], "does not begin with a head"),
         (lambda pieces: [*pieces, pieces[-1]], "follows its end"),
-        (lambda pieces: [piece for piece in pieces if msgpack.unpackb(piece)[0] != RECORDS], "ends after 0 records"),
+        (
+            lambda pieces: [piece for piece in pieces if msgpack.unpackb(piece)[0] != RECORDS],
+            "truncated after 0 records",
+        ),
         (lambda pieces: [pieces[0], msgpack.packb((99,)), *pieces[1:]], "piece of kind 99"),
         (lambda pieces: [msgpack.packb((HEAD, 2, {})), *pieces[1:]], "head of format 1"),
         (lambda pieces: [pieces[0], msgpack.packb((END, 0))], "its digest is"),
-        (lambda pieces: [], "ends after 0 records"),
+        (lambda pieces: [], "truncated after 0 records"),
     ],
 )
 def test_what_is_no_whole_state_is_refused(spoil: object, complaint: str) -> None:

@@ -68,7 +68,7 @@ def test_a_connection_ends_with_its_certificate_or_with_the_authority(
 
         now_s += 11 * DAY_S
         certified.look()
-        assert b"its certificate has ended" in await first.read()
+        assert b"its certificate has expired" in await first.read()
 
         now_s -= 11 * DAY_S
         second = await connect()
@@ -77,7 +77,7 @@ def test_a_connection_ends_with_its_certificate_or_with_the_authority(
         assert len(certified) == 1
         certified.renew([later], withdraws=True)
         certified.look()
-        assert b"the authorities have changed" in await second.read()
+        assert b"the trusted authorities have changed" in await second.read()
         for writer in writers:
             writer.close()
         server.close()

@@ -124,7 +124,7 @@ async def test_a_host_is_gone_only_if_its_name_still_leads_there(names: NameServ
     with pytest.raises(ConnectionRefusedError):
         await reach(dialler)
     names.is_slow = True
-    with pytest.raises(ConnectionError, match="had before") as caught:
+    with pytest.raises(ConnectionError, match="last known address") as caught:
         await reach(dialler)
     assert not isinstance(caught.value, ConnectionRefusedError)
 

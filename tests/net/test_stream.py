@@ -137,7 +137,7 @@ async def test_an_unforeseen_error_while_bytes_are_read_ends_their_connection_an
     wire, listener = await house.pair()
     other, _ = await house.pair()
     wire.send("unforeseen")
-    assert await wire.until_closed() == [("refused", "not understood for an error of ours, RecursionError")]
+    assert await wire.until_closed() == [("refused", "internal error while reading input: RecursionError")]
     await eventually(lambda: listener.ended)
     (record,) = [record for record in caplog.records if record.levelname == "ERROR"]
     assert record.exc_info is not None

@@ -147,7 +147,7 @@ async def test_a_node_that_is_remembered_in_another_life_ends() -> None:
     (failure,) = desk.failures
     assert isinstance(failure, Quarantined)
     assert failure.code == QUARANTINED
-    assert "node 2 will not have node 1 of cluster c1: it is known there in another incarnation" in str(failure)
+    assert "node 2 refuses node 1 of cluster c1: it is known there in another incarnation" in str(failure)
     assert "replace the node" in str(failure)
 
 
@@ -178,7 +178,7 @@ async def test_nobody_is_believed_whom_a_full_disk_cannot_remember() -> None:
     desk = Desk()
     desk.disk_full = True
     refused = await desk.refusal(TWO)
-    assert "cannot remember node 2 just now: journal.db cannot grow: disk full" in str(refused)
+    assert "cannot save its record of node 2 right now: journal.db cannot grow: disk full" in str(refused)
     assert not refused.forgotten
     assert desk.handshake.hello(2).known == {1: Life("life-1", 10)}
     desk.disk_full = False
@@ -418,12 +418,12 @@ async def test_a_founder_that_was_replaced_and_is_founded_anew_has_nothing_to_pu
     desk = Desk({2: "life-2"})
     desk.handshake.roster.follow([Change(9, 73, 0, 4, members)])
     refused = await desk.refusal(replace(TWO, incarnation="new"))
-    assert "removed from the cluster, for good" in str(refused)
+    assert "removed from the cluster permanently" in str(refused)
     assert "put the original" not in str(refused)
     desk = Desk()
     told = Roll(9, 4, ((1, FORMER, "a:1", "old"), (2, VOTER, "a:2", "life-2")))
     await desk.refusal(replace(TWO, known={1: Life("old", 9)}, roll=told))
-    assert "removed from the cluster, for good" in str(desk.failures[0])
+    assert "removed from the cluster permanently" in str(desk.failures[0])
 
 
 async def test_who_has_not_found_this_node_sound_is_believed_alone() -> None:

@@ -30,7 +30,7 @@ from tests.node.lab import OPEN, TICK_S, Answers, Lab
 
 IDLE_MS = 1_000
 
-FULL = "the disks of nodes 2, 3 are full, and a write needs more of them: free space there"
+FULL = "the disks of nodes 2, 3 are full, so writes have no quorum: free space there"
 
 
 class Desk:
@@ -802,7 +802,7 @@ def test_a_new_command_waits_until_every_member_understands_it(newer: bytes) -> 
         answers.append(desk.answers.got[number][:2])
     assert answers == [
         (protocol.BAD_REQUEST, "node 3 runs a version that does not understand texts: upgrade it first"),
-        (protocol.UNAVAILABLE, "node 3 has not said yet whether it understands texts: start it, or remove it"),
+        (protocol.UNAVAILABLE, "node 3 has not yet announced whether it understands texts: start it, or remove it"),
     ]
     desk.settle()
     assert desk.lab.engine.machine.applied_slot == slots

@@ -212,4 +212,4 @@ def test_a_process_that_loads_its_state_ends_at_sigterm_at_once(
     monkeypatch.setattr(server, "recover", recover_slowly)
     assert run(config_in(tmp_path, ports)) == OK
     assert left == [OK]
-    assert "told to stop before anything was served" in capfd.readouterr().err
+    assert "stopped during startup" in capfd.readouterr().err

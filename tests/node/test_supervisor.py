@@ -75,7 +75,7 @@ async def test_what_comes_of_something_that_was_given_up_ends_nothing(caplog: py
         (NotBootstrapped("empty"), NOT_YET),
         (WrongIdentity("other"), QUARANTINED),
         (UnknownFormat("newer"), QUARANTINED),
-        (UnknownCommand("slot 5 takes a newer version"), USAGE),
+        (UnknownCommand("slot 5 requires a newer version"), USAGE),
         (NodeFailure(QUARANTINED, "known to a peer"), QUARANTINED),
     ],
     ids=lambda value: type(value).__name__,

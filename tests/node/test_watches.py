@@ -476,7 +476,7 @@ def test_a_request_of_another_shape_is_a_fault_of_the_connection(kind: int, fiel
 def test_the_number_of_a_watch_is_taken_as_long_as_it_stands() -> None:
     theatre, audience = Theatre(), Audience()
     watch = theatre.watch(audience)
-    with pytest.raises(ProtocolError, match="its number is taken"):
+    with pytest.raises(ProtocolError, match="is already in use"):
         do(theatre.service.requests.understand((protocol.WATCH, watch, b"", b"", 0, 0), audience))
 
 

@@ -268,8 +268,8 @@ async def test_large_pieces_of_older_versions_are_read(
     whole = path.read_bytes()
     for at in (whole.index(b"bbb") - 12 + 2, whole.index(b"bbb") + 2_900, whole.index(b"ccc") + 400):
         path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
-        with pytest.raises(CheckpointDamaged, match=r"not what was written|fails a checksum"):
+        with pytest.raises(CheckpointDamaged, match=r"damaged piece|fails a checksum"):
             await read(checkpoints, NEWEST)
     path.write_bytes(whole[:2_000])
-    with pytest.raises(CheckpointDamaged, match="not what was written"):
+    with pytest.raises(CheckpointDamaged, match="damaged piece"):
         await read(checkpoints, NEWEST)

@@ -160,7 +160,7 @@ async def test_a_truncated_journal_is_refused_every_time(tmp_path: Path, bytes_l
 
 async def test_garbage_is_not_a_journal(tmp_path: Path) -> None:
     (tmp_path / "journal.db").write_bytes(bytes(range(256)) * 64)
-    with pytest.raises(JournalCorrupt, match="not a journal of ours"):
+    with pytest.raises(JournalCorrupt, match="not a paxoskv journal"):
         await Journal.open(tmp_path, CLUSTER, NODE)
 
 

@@ -95,7 +95,7 @@ async def test_what_vanished_together_with_a_chosen_vote_is_faulty_too(directory
 async def test_a_vote_whose_slot_is_unknown_could_be_any_vote(directory: Path, change: str) -> None:
     """Were slot 5 read as a faulty slot 99, then slot 5 would seem empty: a vote forgotten."""
     tamper(directory, f"UPDATE votes SET {change} WHERE slot = 5")
-    with pytest.raises(JournalCorrupt, match="its slot cannot be told"):
+    with pytest.raises(JournalCorrupt, match="its slot is unknown"):
         await Journal.open(directory, CLUSTER, NODE)
 
 
@@ -131,7 +131,7 @@ async def test_damage_that_comes_later_is_found_when_it_is_read(directory: Path)
         with pytest.raises(VoteDamaged, match="slot 2 fails its checksum") as damage:
             await journal.load(2, 3, 1 << 20)
         assert damage.value.slot == 2
-        with pytest.raises(JournalFailed, match=r"slot 2 fails its checksum, which it did not.*check the disk"):
+        with pytest.raises(JournalFailed, match=r"slot 2 fails its checksum, although it was intact.*check the disk"):
             await replayed(journal)
         await journal._connection.query("DELETE FROM votes WHERE slot = 2")
         assert [slot for slot, _ in await journal.load(1, 3, 1 << 20)] == [1]

@@ -37,4 +37,4 @@ async def test_a_note_that_lost_its_text_still_counts(tmp_path: Path) -> None:
 
 def test_a_note_that_cannot_be_written_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     quarantine(tmp_path / "gone", "why")
-    assert "could not be noted" in caplog.text
+    assert "could not record" in caplog.text

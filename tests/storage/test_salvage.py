@@ -80,7 +80,7 @@ async def test_a_node_that_may_have_lost_its_latest_votes_is_refused(
     """P3: nobody could tell in which slots it had voted."""
     await with_a_lost_page(tmp_path, 100)
     monkeypatch.setattr(precheck, "is_readable", lambda fd: False)
-    with pytest.raises(JournalCorrupt, match="the disk cannot read its latest votes"):
+    with pytest.raises(JournalCorrupt, match="the latest votes cannot be read"):
         await written(tmp_path)
 
 

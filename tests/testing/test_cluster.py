@@ -130,7 +130,7 @@ def test_mistakes_are_told(cluster: testing.Cluster) -> None:
             call(4)
     with pytest.raises(ValueError, match="there is no node 0"):
         cluster.partition([0], [1])
-    with pytest.raises(ValueError, match="in one group only"):
+    with pytest.raises(ValueError, match="in only one group"):
         cluster.partition([1, 2], [2, 3])
     with pytest.raises(ValueError, match="choose 0 to 60"):
         cluster.slow_disk(1, -1)
@@ -181,7 +181,7 @@ def test_a_node_that_ends_by_itself_fails_the_test(tmp_path: Path) -> None:
             member = cluster._aio._cluster.member(1)
             asyncio.run(eventually(lambda: not member.runs, PATIENCE_S))
 
-    with pytest.raises(AssertionError, match="node 1 ended by itself with exit code 0"):
+    with pytest.raises(AssertionError, match="node 1 exited unexpectedly with exit code 0"):
         story()
     assert (tmp_path / "node1" / "journal.db").exists(), "a directory that was given stays"
 

@@ -36,5 +36,5 @@ async def test_what_is_new_waits_for_the_last_node(live: Live) -> None:
 
     cluster.member(away).build = THIS
     process = await cluster.start(away, may_end=True)
-    words = ("runs a version that does not understand", "takes a newer version")
+    words = ("runs a version that does not understand", "requires a newer version")
     await eventually(lambda: any(word in process.last_words() for word in words), 30, "a word about its version")

@@ -161,7 +161,7 @@ async def test_a_login_survives_a_reload_holds_on_all_nodes_and_leaves_nothing(s
     await stage.kv.put_many({"jobs/1": "open", "secret/plan": "hidden"})
     async with enforced(stage), stage.browser.tab() as tab:
         await tab.go(stage.address("#keys"))
-        await tab.sees("may see nothing here", "main")
+        await tab.sees("Log in to see this", "main")
         await log_in(tab, "ana")
         await tab.sees("secret/", ".keys")
         await tab.go(stage.address("#keys?prefix=secret/", node=2))

@@ -55,9 +55,8 @@ def ignored(environ: Mapping[str, str], directory: Path, configs: Collection[Nod
             yield f"{setting.variable} is ignored: `paxoskv cluster` decides {setting.key} for each of its nodes"
         elif not all(_follows(config, name, setting, environ) for config in configs):
             yield (
-                f"{setting.variable} is ignored: settings in the environment count at the birth of a cluster. To "
-                f"change {setting.key}, edit {directory}/node*.toml; those on which all nodes have to agree "
-                "never change"
+                f"{setting.variable} is ignored: the environment is read only when a cluster is created. To change"
+                f" {setting.key}, edit {directory}/node*.toml. Settings that all nodes must share cannot be changed"
             )
 
 

@@ -54,7 +54,7 @@ class Watcher:
             self._layout = files.current(self._layout)
             self.look(await survey.ask(self._layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **self._layout.access.tls()))
             if not self._children and not self._answering and not processes.running(self._layout):
-                self._narrator.tell("no node runs any more", "empty")
+                self._narrator.tell("all nodes have exited", "empty")
                 return
             try:
                 async with asyncio.timeout(LOOK_INTERVAL_S):
@@ -117,7 +117,7 @@ async def follow(layout: Layout, started: Collection[Started], narrator: Narrato
     for number in STOP_SIGNALS:
         loop.add_signal_handler(number, _kill_all, layout)
     layout = files.current(layout)
-    narrator.tell("stopping; once more kills", "stopping")
+    narrator.tell("stopping; interrupt again to kill the nodes", "stopping")
     await asyncio.to_thread(processes.wait_found, layout, started)
     ends = await asyncio.to_thread(processes.stop_all, layout)
     for node, how in ends.items():

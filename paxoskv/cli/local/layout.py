@@ -179,8 +179,8 @@ def encrypt(layout: Layout) -> Layout:
         raise Failure(
             USAGE,
             "usage",
-            f"node {runs[0]} runs without TLS, and nodes with and without it do not talk to each other: stop all with "
-            f"`paxoskv cluster down --dir {layout.directory}`, then start them with --tls",
+            f"node {runs[0]} is running without TLS, and cannot communicate with nodes that use it. Stop all nodes"
+            f" with `paxoskv cluster down --dir {layout.directory}`, then start them with --tls",
         )
     certify(layout.directory / CERTIFICATES, layout.nodes)
     return _keep(layout, replace(layout.choices, tls=True))
@@ -257,7 +257,7 @@ def _locked(directory: Path) -> Iterator[None]:
         deadline_s = time.monotonic() + LOCK_PATIENCE_S
         while not _try_lock(fd):
             if time.monotonic() > deadline_s:
-                raise Failure(USAGE, "usage", f"another paxoskv cluster command is at work in {directory}: wait for it")
+                raise Failure(USAGE, "usage", f"another paxoskv cluster command is running in {directory}: wait for it")
             time.sleep(_LOCK_RETRY_S)
         yield
     finally:

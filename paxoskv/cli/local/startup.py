@@ -73,15 +73,15 @@ def prepare(
             raise Failure(
                 USAGE,
                 "usage",
-                f"the cluster in {directory} was born with {flag} {stored or 'of a majority'}, not {given}: leave "
-                "the flag out, choose another --dir, or remove that cluster with `paxoskv cluster down --wipe`",
+                f"the cluster in {directory} was created with {flag} {stored or 'of a majority'}, not {given}: omit"
+                " the flag, choose another --dir, or remove that cluster with `paxoskv cluster down --wipe`",
             )
     if lease_reads and not layout.choices.lease_reads:
         raise Failure(
             USAGE,
             "usage",
-            f"the cluster in {directory} was born without --lease-reads: leave the flag out, choose another --dir, or "
-            "remove that cluster with `paxoskv cluster down --wipe`",
+            f"the cluster in {directory} was created without --lease-reads: omit the flag, choose another --dir, or"
+            " remove that cluster with `paxoskv cluster down --wipe`",
         )
     return files.encrypt(layout) if tls and not layout.choices.tls else layout
 

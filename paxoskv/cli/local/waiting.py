@@ -102,5 +102,5 @@ def ended(started: Started) -> Failure:
     return Failure(
         code if code > 0 else UNAVAILABLE,
         "corrupt" if code == CORRUPT else "node_ended",
-        f"node {started.node} ended at once: {processes.explain_exit(code)}. Its log is {started.process.log}",
+        f"node {started.node} exited at startup: {processes.explain_exit(code)}. Its log is {started.process.log}",
     )

@@ -1,7 +1,7 @@
-"""Transactions as people and programs write them: a little language of lines, and JSON.
+"""Parses transactions for `paxoskv txn`, from a line-based syntax or from JSON.
 
-Both become a `Plan` by way of the same fields, so that an operation is called and checked alike in either.
+Both parsers build a `Plan` from the same fields, so operations have the same names and checks in both.
 
-Where to start reading: `fields` (what an operation or a compare may say), `text` and `document` (the two forms),
-`results` (what came of it).
+Where to start reading: `fields` (the fields of operations and comparisons), `text` and `document` (the two parsers),
+`results` (the output).
 """

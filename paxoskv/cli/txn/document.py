@@ -35,7 +35,7 @@ def parse(text: bytes) -> Plan:
         document = json.loads(text)
     except (ValueError, RecursionError) as error:
         hint = quotes_hint(text.decode(errors="replace"))
-        raise BadRequest(f"the transaction is no JSON document: {error}{hint}") from None
+        raise BadRequest(f"the transaction is not valid JSON: {error}{hint}") from None
     return _plan(document, 0)
 
 
@@ -43,7 +43,7 @@ def _plan(document: Any, depth: int) -> Plan:
     if depth > DEPTH_MAX:
         raise BadRequest(f"more than {DEPTH_MAX} transactions are nested in one another")
     if not isinstance(document, dict) or not document.keys() <= {"compare", "then", "else"}:
-        raise BadRequest("a transaction is an object with compare, then and else")
+        raise BadRequest("a transaction must be an object with compare, then and else")
     plan = Plan()
     for place, item in _items(document, "compare"):
         with _place(place):
@@ -59,7 +59,7 @@ def _items(document: dict[str, Any], name: str) -> Iterator[tuple[str, dict[str,
     """Yield the objects of a list, each with its place. Raises: BadRequest."""
     items = document.get(name, [])
     if not isinstance(items, list) or not all(isinstance(item, dict) for item in items):
-        raise BadRequest(f"{name} is a list of objects")
+        raise BadRequest(f"{name} must be a list of objects")
     for number, item in enumerate(items):
         yield f"{name}[{number}]", item
 
@@ -67,7 +67,7 @@ def _items(document: dict[str, Any], name: str) -> Iterator[tuple[str, dict[str,
 def _compare(item: dict[str, Any]) -> ops.Compare:
     target = item.get("target")
     if target not in fields.TARGETS:
-        raise BadRequest(f"target is one of {', '.join(fields.TARGETS)}")
+        raise BadRequest(f"target must be one of {', '.join(fields.TARGETS)}")
     given = _read(item, {**_COMPARE, "operand": int if target in fields.NUMBERS else bytes})
     relation, operand = given.pop("relation", None), given.pop("operand", None)
     return fields.compare(given.pop("target"), given, relation, operand)
@@ -80,7 +80,7 @@ def _step(item: dict[str, Any], depth: int) -> Step:
         plan = _plan(rest, depth + 1)
         return Step(op, ops.txn(**plan.arguments()), plan)
     if not isinstance(op, str) or op not in fields.OPERATIONS:
-        raise BadRequest(f"op is one of {', '.join(fields.OPERATIONS)}, txn")
+        raise BadRequest(f"op must be one of {', '.join(fields.OPERATIONS)}, txn")
     return fields.step(op, _read(rest, fields.OPERATIONS[op].fields))
 
 
@@ -91,7 +91,7 @@ def _read(item: dict[str, Any], known: dict[str, type]) -> dict[str, Any]:
         plain = name.removesuffix("_base64")
         kind = known.get(plain)
         if kind is None or (plain != name and kind is not bytes) or plain in given:
-            raise BadRequest(f"field {shown(name)} does not belong here, or is there twice")
+            raise BadRequest(f"field {shown(name)} is unexpected or repeated")
         given[plain] = _value(name, value, kind, plain != name)
     return given
 
@@ -110,7 +110,7 @@ def _text(value: str, is_base64: bool) -> bytes:
     except click.UsageError as error:
         raise BadRequest(error.message) from None
     except UnicodeEncodeError as error:
-        raise BadRequest(f"{error}: give what is no text as base64") from None
+        raise BadRequest(f"{error}: use base64 for binary data") from None
 
 
 @contextmanager

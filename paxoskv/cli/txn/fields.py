@@ -69,7 +69,7 @@ def _delete(**fields: Any) -> ops.Operation[Any]:
     if len(fields) == 1:
         return ops.delete(fields["key"])
     if fields.keys() != {"key", "previous"}:
-        raise BadRequest("delete of one key goes with no other field than previous")
+        raise BadRequest("delete of a single key accepts only the field previous")
     key = fields["key"]
     return ops.delete_range(start=key, end=key + b"\0", previous=fields["previous"])
 
@@ -116,17 +116,17 @@ def compare(target: str, span: Fields, relation: str | None, operand: bytes | in
     where = _where(span)
     if target in ("absent", "present"):
         if relation is not None or operand is not None:
-            raise BadRequest(f"{target} is all: nothing is compared with it")
+            raise BadRequest(f"{target} takes no relation or operand")
         return ops.absent(where) if target == "absent" else ops.present(where)
     how = RELATIONS.get(relation)
     if how is None or operand is None:
-        raise BadRequest(f"{target} is compared by =, !=, < or > with something")
+        raise BadRequest(f"{target} needs a relation (=, !=, < or >) and an operand")
     if target == "value":
         if not isinstance(operand, bytes):
-            raise BadRequest("a value is compared with text")
+            raise BadRequest("a value must be compared with text")
         return ops.value(where, how, operand)
     if not isinstance(operand, int):
-        raise BadRequest(f"{target} is compared with a number")
+        raise BadRequest(f"{target} must be compared with a number")
     return NUMBERS[target](where, how, operand)
 
 
@@ -136,6 +136,6 @@ def _where(span: Fields) -> bytes | ops.Interval:
     if "key" not in span:
         return ops.keys(**span)
     if len(span) > 1:
-        raise BadRequest("a compare has a key, a prefix, or start and end: not several of them")
+        raise BadRequest("a compare takes only one of: a key, a prefix, or start and end")
     key: bytes = span["key"]
     return key

@@ -83,7 +83,9 @@ def _unescaped(found: re.Match[bytes]) -> bytes:
     if name.startswith(b"x") and len(name) == 3:
         return bytes([int(name[1:], 16)])
     if name not in _ESCAPES:
-        raise BadRequest(f'\\{name.decode(errors="replace")} is no escape: write \\n \\t \\r \\0 \\\\ \\" or \\xHH')
+        raise BadRequest(
+            f'\\{name.decode(errors="replace")} is not a valid escape: write \\n \\t \\r \\0 \\\\ \\" or \\xHH'
+        )
     return _ESCAPES[name]
 
 
@@ -150,7 +152,7 @@ def _compare(words: Sequence[Word]) -> ops.Compare:
     given = _arguments(words[2:close], {"key": bytes}, {"prefix": bool, "end": bytes})
     rest = words[close + 1 :]
     if len(rest) not in (0, 2):
-        raise BadRequest("a compare ends with a relation and what is compared with")
+        raise BadRequest("a compare must end with a relation and an operand")
     relation = rest[0].text.decode(errors="replace") if rest else None
     operand = _operand(target, rest[1]) if rest else None
     return fields.compare(target, _span(given, "key"), relation, operand)
@@ -202,7 +204,7 @@ def _arguments(words: Sequence[Word], positions: dict[str, type], options: dict[
             name = free.pop(0)
             given[name] = _value(word, positions[name])
         else:
-            raise BadRequest(f"{_shown(word)} is too much")
+            raise BadRequest(f"unexpected {_shown(word)}")
     return given
 
 

@@ -1,6 +1,6 @@
-"""The larger families of calls, a module for each: what a program may ask, and how the answer becomes a result.
+"""The client's larger families of calls, one module each. They build requests and turn replies into results.
 
-All of them derive from `base.Calls`, which knows the deadline, the key prefix and the guards of the view called.
+All derive from `base.Calls`, which holds the view's deadline, key prefix and guards.
 
 Where to start reading: `base`, `keys` (the simplest family), `ranges`, `leases`, `cluster`.
 """

@@ -62,7 +62,7 @@ class Calls:
     def _write(self, parse: Parse, encode: Callable[..., bytes], *args: object) -> Awaitable[WriteAnswer]:
         deadline_s = self._deadline_s()
         if self._guards:
-            raise BadRequest("a guarded view writes keys and does nothing else: use the one that it was made from")
+            raise BadRequest("a guarded view cannot make this call: use the client or view that it was created from")
         return self._wire.writer.write(deadline_s, parse, encode, args)
 
     def _write_keys(self, operation: Operation, parse: Parse | None = None) -> Awaitable[WriteAnswer]:
@@ -103,7 +103,7 @@ def lease_id(lease: LeaseLike) -> int:
     if isinstance(number, LeaseNumber):
         return int(number)
     if type(number) is not int:
-        raise TypeError(f"a lease is a Lease or its number, not {shown(lease)}")
+        raise TypeError(f"a lease must be a Lease or its number, not {shown(lease)}")
     if not 0 <= number <= operations.LEASE_MAX:
         raise BadRequest(f"the lease is {shown(number)}: leases are numbers from 1 to 2**64 - 1")
     return number
@@ -124,5 +124,5 @@ def attachment(lease: LeaseLike | None, ttl_s: float | None) -> tuple[int, int]:
     if ttl_s is None:
         return (0 if lease is None else lease_id(lease)), 0
     if lease is not None:
-        raise BadRequest("a key ends with its lease or expires by itself: give lease or ttl_s, not both")
+        raise BadRequest("give lease or ttl_s, not both")
     return to_ttl_ms(ttl_s), operations.EXPIRES

@@ -115,4 +115,4 @@ class LeaseCalls(Calls):
 
 
 def _not_found(lease: int) -> LeaseNotFound:
-    return LeaseNotFound(f"lease {lease} does not exist: it expired, was revoked, or never was")
+    return LeaseNotFound(f"lease {lease} does not exist: it expired, was revoked, or never existed")

@@ -60,7 +60,7 @@ class RangeCalls(Calls):
         Raises: Compacted, FutureRevision.
         """
         if not 1 <= to_int("limit", limit) <= NUMBER_MAX:
-            raise BadRequest(f"the limit is {shown(limit)}: a page has at least 1 entry, and fewer than 2**63")
+            raise BadRequest(f"the limit is {shown(limit)}: it must be at least 1 and less than 2**63")
         where = interval(prefix, start, end, self._prefix)
         mode, least = read_mode(consistency, min_revision)
         at = 0 if revision is None else to_revision("revision", revision)
@@ -272,8 +272,8 @@ def _beyond(where: Interval, key: bytes, descending: bool) -> Interval:
 def _rest(where: Interval, continuation: Continuation, descending: bool) -> Interval:
     """Return what is left of an interval after the pages before. Raises: BadRequest if it is not of this range."""
     if not isinstance(continuation, Continuation):
-        raise TypeError(f"the continuation must be that of the page before, not {shown(continuation)}")
+        raise TypeError(f"the continuation must come from the previous page, not {shown(continuation)}")
     bound = continuation.bound
     if bound < where.start or (where.end and bound > where.end):
-        raise BadRequest("the continuation belongs to another range: give back the one of the page before")
+        raise BadRequest("the continuation belongs to another range: pass the one from the previous page")
     return Interval(where.start, bound) if descending else Interval(bound, where.end)

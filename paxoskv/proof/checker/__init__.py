@@ -1,4 +1,4 @@
-"""The judge: histories of what clients did, and whether the store behaved as one copy that does one thing at a time.
+"""The linearizability checker for histories of client operations.
 
     writer = HistoryWriter(stream)                              # records, and writes JSON Lines
     client = writer.new_process()
@@ -7,26 +7,29 @@
     verdict = judge(writer.operations())                        # or judge(read_history(path))
     verdict.linearizable                                        # True, False, or None: undecided
 
-A history is linearizable if each operation can be given one moment between its invocation and its completion, so
-that executed at these moments, one after another, all of them have the outcomes that were recorded. An operation of
-unknown outcome (`info`, or never completed) may have its moment at any later time, or none.
-The form of a history: `paxoskv.proof.checker.events`. A key starts absent.
+A history is linearizable if each operation can be assigned an instant between its invocation and its completion, such
+that running the operations in that order gives the recorded results. An operation with an unknown outcome (`info`, or
+never completed) may take effect at any later time, or never. Keys start absent. `paxoskv.proof.checker.events` defines
+the format.
 
-What it does: judges every key on its own, which is enough for operations on single keys, and keys that transactions
-tie together as one; tries to find an order, and if none turns up follows all configurations the keys could be in until
-none is left. What is wrong is shrunk to the few operations that contradict each other. Where replies carry revisions
-and slots, the order that these claim is checked too, over all keys: a history can be linearizable and its revisions
-wrong, so look at `verdict.acceptable`.
+Each key is checked separately, except that keys linked by transactions are checked together. The checker first searches
+for a valid order. If it finds none, it tracks all possible configurations until none remains. It shrinks a violation to
+the few conflicting operations. If replies have revisions and slots, it also checks their order across all keys. A
+linearizable history can still have wrong revisions, so use `verdict.acceptable`.
 
-What it never does: guess. A verdict of True comes from an order that was checked again without a search, or from a
-search that left out nothing; where the budget runs out the verdict is None. It knows nothing of the server and
-imports nothing of it: a judge that shares code with the accused is none.
+The checker never guesses. True means that an order was verified independently of the search, or that the search was
+exhaustive. If the budget runs out, the verdict is None. It imports no server code, so it cannot share the server's
+bugs.
 
-Where to start reading: `events`, `txns`, `operations` and `history` (what is recorded), `model`, `models`, `groups` and
-`pieces` (what keys do), `wgl` and `configurations` with its `frontier` (the two searches), `witness` (the proof of an
-order), `unknowns` (what makes unknown outcomes cheap), `revisions` and `replay` (the claimed order), `shrink`,
-`counterexample` and `causes` (what is wrong, in few operations and in `words`), `page`, `timeline` and
-`document` (how it is shown), `judge` (all of it together).
+Where to start reading: `judge` (the entry point).
+
+- Histories: `events`, `txns`, `operations`, `history`.
+- Key semantics: `model`, `models`, `groups`, `pieces`.
+- The two searches: `wgl`, and `configurations` with `frontier`. `unknowns` prunes them, and `witness` verifies an
+  order.
+- Revision order: `revisions`, `replay`.
+- Explaining a violation: `shrink`, `counterexample`, `causes`, `words`.
+- Output: `page`, `timeline`, `document`.
 """
 
 from __future__ import annotations

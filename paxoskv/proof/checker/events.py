@@ -143,7 +143,7 @@ def check_value(f: str, kind: str, value: Value) -> None:
         shape, wanted = (tuple, "[expected, new]") if f == CAS else (bytes, "a text")
         allowed = isinstance(value, shape) or (kind != INVOKE and value is None)
     if not allowed or (f == GET and isinstance(value, tuple)) or (f == CAS and isinstance(value, Txn | TxnOutcome)):
-        raise ValueError(f"the value of a {f} at {kind} is {wanted}")
+        raise ValueError(f"the value of a {f} at {kind} must be {wanted}")
 
 
 def _fields(line: bytes, number: int) -> dict[str, Any]:
@@ -151,7 +151,9 @@ def _fields(line: bytes, number: int) -> dict[str, Any]:
         fields = json.loads(line)
     except (ValueError, RecursionError) as error:
         reason = str(error) if isinstance(error, ValueError) else "nested too deeply"
-        raise BadEvent(f"no JSON ({reason}), is the file cut off or damaged? It holds {_shown(line)}", number) from None
+        raise BadEvent(
+            f"invalid JSON ({reason}), is the file cut off or damaged? It holds {_shown(line)}", number
+        ) from None
     if not isinstance(fields, dict):
         raise BadEvent(f"an event is a JSON object, not {_shown(line)}", number)
     return fields
@@ -163,7 +165,7 @@ def _event(fields: dict[str, Any]) -> Event:
     if f == TXN and key is None:
         key = NO_KEY
     if not isinstance(key, bytes) or (f == TXN and key):
-        raise ValueError("the key of a txn is null" if f == TXN else "key is missing or no text")
+        raise ValueError("the key of a txn is null" if f == TXN else "key is missing or is not a string")
     value = _bytes_field(fields, "value") if f != TXN else _txn_value(fields, kind)
     check_value(f, kind, value)
     process, time_ns = _number(fields, "process"), _number(fields, "time")
@@ -216,7 +218,7 @@ def _blob(name: str, raw: Any, is_base64: bool) -> bytes | None:
     if raw is None:
         return None
     if not isinstance(raw, str):
-        raise ValueError(f"{name} holds {_shown_value(raw)}: keys and values are texts, numbers stand in quotes")
+        raise ValueError(f"{name} holds {_shown_value(raw)}: keys and values must be strings, so put numbers in quotes")
     try:
         return base64.b64decode(raw, validate=True) if is_base64 else raw.encode()
     except (binascii.Error, UnicodeEncodeError) as error:

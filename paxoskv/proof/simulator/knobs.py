@@ -68,7 +68,7 @@ KNOBS: dict[str, tuple[float, ...]] = {
 
 TICK = "paxoskv.node.server.TICK_S"
 TICKS_S = (0.01, 0.02, 0.04)
-"""How often a node lets time pass in its core; coarser than in production, a run has fewer events."""
+"""The interval between ticks of a node's core. It is coarser than in production, to keep runs short."""
 
 _DIALLING = ("node.joining", "client.navigator", "client.connection")
 """Who connects to hosts by their names."""

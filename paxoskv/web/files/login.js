@@ -108,7 +108,7 @@ export function loginButton() {
 
 export function showLoginFirst() {
   return [
-    h("p", {}, "Whoever has not logged in may see nothing here."),
+    h("p", {}, "Log in to see this."),
     h("p", {}, h("button", { type: "button", class: "main", onclick: () => logIn() }, "Log in")),
   ];
 }

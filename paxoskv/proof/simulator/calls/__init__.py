@@ -1,13 +1,12 @@
-"""What simulated programs call, drawn at random; the judge hears of every invocation and every answer.
+"""The random calls of simulated clients. Every invocation and reply is reported to the judge.
 
-Keys are called after what happens to them, since each kind of judgement wants some for itself: a to h are put, deleted
-and compared one by one; n* only count, t* only grow, m* are accounts between which transactions move what never
-becomes more or less, and x* are for everything else, in whatever combination.
+Each kind of check has its own keys. a to h are put, deleted and compared individually. n* are only incremented, and t*
+only appended to. m* are accounts whose total every transaction preserves. x* are for any combination of calls.
 
-A new kind of call is a function in one of these modules, and stands in the table at its end.
+To add a kind of call, write a function in one of these modules and list it in the table at the module's end.
 
-Where to start reading: `desk` (the context of one call), `plain` (single keys), `writes`, `reads`, `leases`;
-`translate` stands between the words of the log and those of the client.
+Where to start reading: `desk` (the context of one call), `plain` (single keys), `writes`, `reads`, `leases`.
+`translate` converts between log operations and client calls.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Everything that can go wrong in a simulated cluster: one declaration per kind, by family.
+"""The faults of a simulated cluster: one declaration per kind, by family.
 
 `catalogue` holds the list; each family adds to it when it is imported, which happens here.
 
-Where to start reading: `catalogue`, then by what is hurt: `links`, `bandwidth`, `partitions`, `processes`, `disks`,
-`elections`, `members`, `rivals`, `wrong_states`, `copies` (late ones) and `strangers`.
+Where to start reading: `catalogue`, then by target: `links`, `bandwidth`, `partitions`, `processes`, `disks`,
+`elections`, `members`, `rivals`, `wrong_states`, `copies` (late duplicates) and `strangers`.
 """
 
 from __future__ import annotations

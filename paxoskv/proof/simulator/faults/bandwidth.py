@@ -12,9 +12,7 @@ _VALUE_TAKES_S = (0.01, 0.08, 0.3, 1.0)
 """The largest value keeps a link busy for so long: as 1 MiB does at 100, 12.5, 3 and 1 MB/s."""
 
 
-@fault(
-    BANDWIDTH, "S32 P46", "links between nodes carry so much a second, one less than the others, and values are large"
-)
+@fault(BANDWIDTH, "S32 P46", "links between nodes have limited, unequal bandwidth, and values are large")
 def bandwidth(scene: Scene, rng: Random) -> None:
     """From now on, also when everything is healed: a link of 1 MB/s is in order."""
     value_bytes = scene.cluster.nodes[scene.ids[0]].config.value_bytes_max

@@ -8,7 +8,7 @@ from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.scene import Scene
 
 
-@fault("rude client", "S28", "a client sends the same write to several nodes, again and again, and its copies late")
+@fault("rude client", "S28", "a client sends duplicates of a write to several nodes, some of them late")
 def rude_client(scene: Scene, rng: Random) -> None:
     """Every copy gets the same answer, or none (P25)."""
     scene.rude(rng)

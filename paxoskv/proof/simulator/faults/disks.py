@@ -45,7 +45,7 @@ def little_room(scene: Scene, rng: Random) -> None:
     scene.later(rng.choice((0.2, 1.0, 4.0)), lambda: setattr(disk, "room", ROOM_BYTES))
 
 
-@fault("write error", "S16", "a write fails with EIO; the data is there after all, or not")
+@fault("write error", "S16", "a write fails with EIO, but may have stored the data")
 def write_error(scene: Scene, rng: Random) -> None:
     """The process ends without a word; the next start looks at what is there (P6)."""
     scene.disk(rng).failing = rng.choice(("EIO", "false"))
@@ -95,7 +95,7 @@ def flipped(content: int | bytes, rng: Random) -> int | bytes:
     return bytes(damaged)
 
 
-@fault("rotten checkpoint", "S12", "a bit flips in the newest whole state on a disk", per_minute=12)
+@fault("rotten checkpoint", "S12", "a bit flips in the newest checkpoint", per_minute=12)
 def rotten_checkpoint(scene: Scene, rng: Random) -> None:
     """The one before it, and the journal after that, are as good; if that is gone too, the node must not guess."""
     disk = _disk_with_a_state_to_lose(scene, rng)
@@ -103,7 +103,7 @@ def rotten_checkpoint(scene: Scene, rng: Random) -> None:
         disk.files[NEWEST] = bytes(flipped(disk.files[NEWEST], rng))
 
 
-@fault("bad sector", "S12", "a part of a whole state on a disk cannot be read", per_minute=12)
+@fault("bad sector", "S12", "part of a checkpoint cannot be read", per_minute=12)
 def bad_sector(scene: Scene, rng: Random) -> None:
     """The same, but for what the disk says; the older state is needed by nobody as long as the newest one is sound."""
     disk = _disk_with_a_state_to_lose(scene, rng)

@@ -24,7 +24,12 @@ _PROMISE = codec.TAGS[Promise]
 _LEARN = codec.TAGS[Learn]
 
 
-@fault("late promises", "S3", "a leader comes and goes; a rival out of its reach hears promises late", per_minute=30)
+@fault(
+    "late promises",
+    "S3",
+    "a leader's links flap, and a rival that it cannot reach receives promises late",
+    per_minute=30,
+)
 def late_promises(scene: Scene, rng: Random) -> None:
     """What a promise says may have been overtaken when the rival stands again under another ballot (P11, P31).
 
@@ -64,9 +69,7 @@ def _trade_places(leader: SimulatedNode, rival: SimulatedNode, timeout_s: float)
         rival.process.set_clock(ahead_s=timeout_s)
 
 
-@fault(
-    "hasty restart", "P24", "those who acknowledge a leader die, and forget what they have acknowledged", per_minute=15
-)
+@fault("hasty restart", "P24", "nodes that acknowledged a leader crash and forget that they did", per_minute=15)
 def hasty_restart(scene: Scene, rng: Random) -> None:
     """The others do not hear the leader, and wait for consent; they have it as soon as somebody is back."""
     leader = scene.leader()
@@ -87,7 +90,7 @@ def hasty_restart(scene: Scene, rng: Random) -> None:
     scene.later(strike_s + timeout_s * rng.uniform(1.0, 4.0), lambda: scene.restore(around))
 
 
-@fault("transfers", "P37", "several times in a row somebody wants another node to lead", per_minute=30)
+@fault("transfers", "P37", "several leadership transfers are requested in a row", per_minute=30)
 def transfers(scene: Scene, rng: Random) -> None:
     """Whatever comes of it, writes go on, and no read is older than it may be (P24).
 

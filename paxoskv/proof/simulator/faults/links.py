@@ -119,7 +119,7 @@ def _play(scene: Scene, link: Link, rng: Random) -> None:
     scene.later(after_s, again)
 
 
-@fault("garbage", "H1", "bytes that are no frames, or frames that are no messages, arrive at a node", per_minute=10)
+@fault("garbage", "H1", "a node receives invalid frames or messages", per_minute=10)
 def garbage(scene: Scene, rng: Random) -> None:
     """On an established connection, as a broken peer or client would send them."""
     for transport in list(scene.network.transports):

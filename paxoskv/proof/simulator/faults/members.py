@@ -41,7 +41,7 @@ class _Outcome:
         """Nothing waits."""
 
 
-@fault(MEMBERS, "S33 P17", "other nodes decide from now on, perhaps with quorums of another size")
+@fault(MEMBERS, "S33 P17", "the voters change, possibly with a different quorum size")
 def members(scene: Scene, rng: Random) -> None:
     """Whoever leads proposes it; what comes of that the log tells. Who decides no more stays: it may once again."""
     leader = scene.leader()
@@ -50,7 +50,7 @@ def members(scene: Scene, rng: Random) -> None:
         propose(scene, leader, voters, rng.choice((0, 0, rng.randint(1, len(voters)))))
 
 
-@fault(REPLACEMENT, "S36 P17", "a new node takes the place of a member, whose machine is gone for good")
+@fault(REPLACEMENT, "S36 P17", "a new node replaces a permanently lost member")
 def replacement(scene: Scene, rng: Random) -> None:
     """Mostly of one that is broken, if there is any; of the others one may break down before."""
     nodes = list(scene.cluster.nodes.values())

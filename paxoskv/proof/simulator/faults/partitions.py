@@ -46,7 +46,7 @@ def split(scene: Scene, rng: Random) -> None:
     _cut_for_a_while(scene, rng, [link for link in scene.network.links(ids) if (link.frm in left) != (link.to in left)])
 
 
-@fault("one way", "S6", "one node can send and not hear, or hear and not send")
+@fault("one way", "S6", "one node can send but not receive, or the reverse")
 def one_way(scene: Scene, rng: Random) -> None:
     """It must neither lead nor depose for ever (P21)."""
     node, deaf = scene.victim(rng).node, rng.random() < 0.5
@@ -61,7 +61,7 @@ def random_links(scene: Scene, rng: Random) -> None:
     _cut_for_a_while(scene, rng, [link for link in scene.network.links(scene.ids) if rng.random() < share])
 
 
-@fault("quorum loss", "S7", "everybody reaches one node only, which does not lead (P20a)")
+@fault("quorum loss", "S7", "all nodes can reach only one follower (P20a)")
 def quorum_loss(scene: Scene, rng: Random) -> None:
     """The leader is alive, and seen, but has no quorum."""
     ids = scene.ids
@@ -99,7 +99,7 @@ def bridge(scene: Scene, rng: Random) -> None:
     _keep(scene, rng, _both(_around(ids, middle)) | _both(inside))
 
 
-@fault("ring", "S7", "everybody hears two neighbours only")
+@fault("ring", "S7", "each node reaches only its two neighbours")
 def ring(scene: Scene, rng: Random) -> None:
     """With three nodes nothing is cut, so one direction of the ring is."""
     ids = list(scene.ids)

@@ -24,7 +24,7 @@ def kill(scene: Scene, rng: Random) -> None:
     _kill_and_restart(scene, rng, scene.victim(rng))
 
 
-@fault("power loss", "S8", "a machine loses power: nobody is told, nothing refuses")
+@fault("power loss", "S8", "a machine loses power, so connections are neither closed nor refused")
 def power_loss(scene: Scene, rng: Random) -> None:
     """Peers find out by silence alone (R22)."""
     _kill_and_restart(scene, rng, scene.victim(rng), reset=False)

@@ -20,7 +20,7 @@ _ACCEPT = codec.TAGS[Accept]
 _PREPARE = codec.TAGS[Prepare]
 
 
-@fault(RIVALS, "S37 P17 P24", "members change, and the former ones, who are not told, elect a leader of their own")
+@fault(RIVALS, "S37 P17 P24", "after a membership change, former members that missed it elect a second leader")
 def rivals(scene: Scene, rng: Random) -> None:
     """Two nodes lead different members, and both are heard by some who decide from now on.
 

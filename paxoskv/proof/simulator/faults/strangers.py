@@ -61,13 +61,13 @@ def _card(scene: Scene, rng: Random, **changed: Any) -> bytes:
     return frame(Hello(**{**fields, **changed}).encode())
 
 
-@fault("wrong cluster", "S27", "a node of another cluster introduces itself", per_minute=10)
+@fault("wrong cluster", "S27", "a node of another cluster connects", per_minute=10)
 def wrong_cluster(scene: Scene, rng: Random) -> None:
     """It is told so, and nothing else happens."""
     _knock(scene, rng, PEER_PORT, _card(scene, rng, cluster="another cluster"))
 
 
-@fault("second self", "S27", "somebody introduces himself under the number of a member, or to the wrong node")
+@fault("second self", "S27", "a connection claims a member's number, or addresses the wrong node")
 def second_self(scene: Scene, rng: Random) -> None:
     """A number belongs to one incarnation; a node that every peer has met cannot be played."""
     if all(scene.cluster.is_known_to_all(node) for node in scene.cluster.nodes.values()):
@@ -75,7 +75,7 @@ def second_self(scene: Scene, rng: Random) -> None:
         _knock(scene, rng, PEER_PORT, _card(scene, rng, **changed))
 
 
-@fault("wrong founding", "S35", "a founder that began with another state introduces itself", per_minute=10)
+@fault("wrong founding", "S35", "a founding member with a different initial state connects", per_minute=10)
 def wrong_founding(scene: Scene, rng: Random) -> None:
     """It has met other lives of all members, and knows other members. Whoever believed it would end, or be alone."""
     known = {node: Life("one of its cluster", 1 << 40) for node in scene.ids}
@@ -93,16 +93,16 @@ def other_version(scene: Scene, rng: Random) -> None:
         _knock(scene, rng, CLIENT_PORT, frame(encode(MAGIC, PROTOCOL + 1)))
 
 
-@fault("wrong port", "S27", "a client calls at the peers' port, or a peer at the clients'", per_minute=10)
+@fault("wrong port", "S27", "a client connects to the peer port, or a peer to the client port", per_minute=10)
 def wrong_port(scene: Scene, rng: Random) -> None:
-    """Each port names the mistake."""
+    """Send a client's hello to the peer port, or the reverse. The node must refuse it."""
     if rng.random() < 0.5:
         _knock(scene, rng, PEER_PORT, frame(encode(MAGIC, PROTOCOL)))
     else:
         _knock(scene, rng, CLIENT_PORT, _card(scene, rng))
 
 
-@fault("silent stranger", "H5", "somebody connects and says nothing, or half a hello", per_minute=10)
+@fault("silent stranger", "H5", "a connection sends nothing, or half a hello", per_minute=10)
 def silent(scene: Scene, rng: Random) -> None:
     """The connection ends when its time is over."""
     hello = frame(encode(MAGIC, PROTOCOL))

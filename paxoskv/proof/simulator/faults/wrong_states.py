@@ -12,7 +12,7 @@ from paxoskv.storage.checkpoints import WRONG
 LOOK_S = 0.1
 
 
-@fault("wrong state", "S34", "the applied state of a node is not that of the others any more", per_minute=6)
+@fault("wrong state", "S34", "a node's applied state diverges from the others", per_minute=6)
 def wrong_state(scene: Scene, rng: Random) -> None:
     """Its digest shows it at once, its answers only when the node has noticed: from then on it must not give any.
 

@@ -1,9 +1,9 @@
-"""A network that can be broken: one small proxy per directed link, in a process of their own.
+"""A faulty network: one small proxy per directed link, all in a separate process.
 
-Node 1 dials the proxy `1>2` instead of node 2 (the setting `routes`), clients dial `c>2`. What travels from 1 to 2 is
-treated as the direction `1>2` says, what comes back on the same connection as `2>1` says. The proxies cut the stream
-at frames, so that a frame can be lost, late, doubled, overtaken or damaged while its neighbours are whole.
+Node 1 connects to the proxy `1>2` instead of node 2, through the `routes` setting. Clients connect to `c>2`. The faults
+of direction `1>2` apply to data from 1 to 2, and those of `2>1` to replies on the same connection. The proxies split
+the stream into frames, so they can drop, delay, duplicate, reorder or corrupt a single frame.
 
-`disturbance` (what can be done to a frame), `wire` (one direction of one connection), `link` (one listener),
-`process` (the proxies' process) and `network` (its face to the owner of the cluster).
+Where to start reading: `disturbance` (the faults), `wire` (one direction of a connection), `link` (one listener),
+`process` (the proxy process), `network` (the control interface).
 """

@@ -1,8 +1,8 @@
-"""Faults of the disk and the clock, put under one node without any privilege.
+"""Injects disk and clock faults into one node, without privileges.
 
-A small C library (shim.c, compiled when a run begins) is loaded into the node's process by LD_PRELOAD. It makes syncs
-slow, hang or fail, writes fail, clocks jump or run fast, and can kill the process at the k-th sync. Orders go through a
-page of shared memory, one per node, so that they take effect at once and need no answer from the node.
+A small C library, shim.c, is compiled at the start of a run and loaded with LD_PRELOAD. It can delay, hang or fail
+syncs, fail writes, shift or speed up clocks, and kill the process at the k-th sync. It is controlled through one page
+of shared memory per node, so commands take effect immediately and need no reply.
 
-Start with `page` (what can be ordered), then `compiled` (compiling, and proving that it works here), then shim.c.
+Start with `page` (the commands), then `compiled` (the build and its self-test), then shim.c.
 """

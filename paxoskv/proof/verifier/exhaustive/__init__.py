@@ -1,8 +1,8 @@
-"""Not at random but every one: a kill at each sync, a flip of each byte.
+"""Exhaustive crash and corruption tests.
 
-`syncs` kills a node when it begins its k-th sync, for every k of a scripted life, and takes from its disk what had not
-been synced. `flips` flips every byte of every file of a stopped node. Both count what came of it.
+`syncs` kills a node at its k-th sync, for every k of a scripted run, and discards its unsynced data. `flips` corrupts
+every byte of every file of a stopped node. Both count the outcomes.
 
-Where to start reading: `syncs` with `crash` (what a power failure leaves), `flips` with `flip` (one of them), `opening`
-(how a directory is judged).
+Where to start reading: `syncs` with `crash` (simulates a power failure), `flips` with `flip` (one corrupted byte),
+`opening` (checks a directory).
 """

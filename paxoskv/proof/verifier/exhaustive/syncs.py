@@ -49,8 +49,8 @@ _CLUSTER_SEED = 1
 class Tally:
     """What the exhaustive run has shown so far.
 
-    syncs: of the whole script. points: syncs at which the victim died. unreached: syncs that did not come this time,
-    since more was written together. restarts: one per point and kind of loss.
+    syncs: of the whole script. points: syncs at which the victim died. unreached: syncs skipped because writes
+    were batched. restarts: one per point and kind of loss.
     acknowledged: writes that had to be found again, over all restarts. violations: in words.
     """
 

@@ -38,7 +38,7 @@ async def _hung_fsync(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 @fault(
     "fsync-error",
-    "the syncs of a node fail with EIO: it has to end",
+    "a node's syncs fail with EIO, and it must exit",
     "R8 S16 P6",
     Lane.NODES,
     needs=SHIM,
@@ -53,7 +53,7 @@ async def _fsync_error(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 @fault(
     "write-error",
-    "the writes of a node fail with EIO: it has to end",
+    "a node's writes fail with EIO, and it must exit",
     "R9 S16 P6",
     Lane.NODES,
     needs=SHIM,
@@ -68,7 +68,7 @@ async def _write_error(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 @fault(
     "disk-full",
-    "a node's disk or quota takes no more writes, later it does again",
+    "a node's disk or quota is full for a while",
     "R11 S17 P9",
     Lane.NODES,
     needs=SHIM,
@@ -85,7 +85,7 @@ async def _disk_full(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 @fault(
     "disk-full-all",
-    "all disks take no more writes, later they do again",
+    "all disks are full for a while",
     "R11 S17 P9",
     Lane.NODES,
     needs=SHIM,

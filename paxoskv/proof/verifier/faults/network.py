@@ -90,7 +90,7 @@ async def _partition_halves(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 @fault(
     "partition-oneway",
-    "cut one directed link: the one is not heard, but hears",
+    "cut a link in one direction",
     "R18 S6 P21",
     Lane.LINKS,
     hold_s=RECOVERY_S,
@@ -102,7 +102,7 @@ async def _partition_oneway(stage: Stage, random: Random) -> AsyncIterator[str]:
         yield f"{whence} to {whither}"
 
 
-@fault("deaf", "one node sends to all and hears nobody", "R18 S6 P21", Lane.LINKS, hold_s=RECOVERY_S)
+@fault("deaf", "one node can send but not receive", "R18 S6 P21", Lane.LINKS, hold_s=RECOVERY_S)
 async def _deaf(stage: Stage, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     async with disturbed(stage, [(other, node) for other in stage.others(node)], CUTS[0]):
@@ -222,7 +222,7 @@ async def _corrupt(stage: Stage, random: Random) -> AsyncIterator[str]:
         yield f"{wish.corrupt:.1%} of all frames"
 
 
-@fault("clog", "what one node says passes at 8 kB/s", "R21 P33 P22", Lane.LINKS)
+@fault("clog", "one node's outgoing traffic is limited to 8 kB/s", "R21 P33 P22", Lane.LINKS)
 async def _clog(stage: Stage, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     async with disturbed(stage, [(node, other) for other in stage.others(node)], Disturbance(bytes_per_s=8000)):

@@ -19,7 +19,7 @@ TRY_TIMEOUT_S = 1.0
 
 @fault(
     "upgrade",
-    "run the next version on one node after the other, one of which goes back meanwhile, and use what is new",
+    "upgrade the nodes one at a time, downgrade one in between, and use a new feature",
     "R27 P35",
     Lane.NODES,
     hold_s=(0, 0),
