@@ -101,7 +101,7 @@ class Api:
 
     def __init__(self, node: Node, refusal: str = "") -> None:
         self.grpc = Server(self.dispatch, {path for path, route in ROUTES.items() if route.method.has_requests})
-        self._backend = Backend(node)
+        self._backend = Backend(node, self.grpc.pacer)
         self._refusal = refusal
         self._is_ready = False
         self._tasks: dict[asyncio.Task[None], Context] = {}

@@ -139,6 +139,7 @@ async def add_user(context: Context, request: m.AuthUserAddRequest) -> bytes:
 async def get_user(context: Context, request: m.NameRequest) -> m.RolesResponse:
     """Answer UserGet. Users may look at themselves."""
     await context.fresh()
+    context.check_login()
     if request.name != context.user:
         context.check_admin()
     return m.RolesResponse(roles=sorted(map(swapped, _user(context.machine.rights, request.name).roles)))
@@ -197,6 +198,7 @@ async def add_role(context: Context, request: m.NameRequest) -> bytes:
 async def get_role(context: Context, request: m.RoleRequest) -> m.AuthRoleGetResponse:
     """Answer RoleGet. Users may look at their own roles."""
     await context.fresh()
+    context.check_login()
     known = context.machine.rights
     if context.user not in known.users or swapped(request.role) not in known.users[context.user].roles:
         context.check_admin()

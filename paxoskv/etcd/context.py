@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, Protocol
 from paxoskv.etcd import errors
 from paxoskv.etcd.messages import ResponseHeader
 from paxoskv.etcd.writes import Command, Write, Writes, retry
+from paxoskv.grpc.pacer import Pacer
 from paxoskv.grpc.protobuf import BadMessage, encode, varint
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.history import Compacted, FutureRevision
@@ -30,7 +31,7 @@ log = logging.getLogger(__name__)
 FIELDS_MAX = 20_000
 """Fields in one request. The largest transaction has a few thousand; this many take some milliseconds (P42)."""
 SCANS_MAX = 4
-"""Reads of many keys at the same time. Each holds its whole response in memory."""
+"""Large reads at the same time, and as many small ones. Each holds its whole response in memory."""
 
 
 class Peer(Protocol):
@@ -67,15 +68,16 @@ class Backend:
     term: the round of the latest leader, as the last header told it.
     """
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, pacer: Pacer) -> None:
         self.node = node
+        self.pacer = pacer
         self.service = node.service
         self.engine = node.parts.engine
         self.machine = self.engine.machine
         self.clients = node.parts.clients
         self.writes = Writes(self._send, self._deliver)
         self.written_slot = 0
-        self.scans = asyncio.Semaphore(SCANS_MAX)
+        self.large_scans, self.small_scans = asyncio.Semaphore(SCANS_MAX), asyncio.Semaphore(SCANS_MAX)
         self.hashing = ThreadPoolExecutor(1, "passwords")
         self._cluster_id = int.from_bytes(blake2b(node.status.cluster.encode(), digest_size=8).digest())
         self._is_closed = False

@@ -88,9 +88,9 @@ async def _delete_large(context: Context, request: DeleteRangeRequest) -> bytes:
         return response
     try:
         await context.fresh()
-        async with scanning(context) as scan:
+        async with scanning(context, count) as scan:
             found = await scan.select(Query(*interval(request.key, request.range_end), limit=0, revision=revision - 1))
-            return response + await scan.encode(responses.prev_kvs, found.records)
+            return await scan.encode(response, responses.prev_kvs, found.records)
     except (RpcError, Compacted) as error:
         raise errors.own(Code.UNKNOWN, f"{count} keys were deleted, but cannot be returned: {error}") from None
 

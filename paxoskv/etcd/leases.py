@@ -75,7 +75,7 @@ async def _renew(context: Context, leases: list[int]) -> tuple[bytes, dict[int, 
 async def time_to_live(context: Context, request: m.LeaseTimeToLiveRequest) -> bytes:
     """Answer LeaseTimeToLive."""
     await context.fresh()
-    async with scanning(context) as scan:
+    async with scanning(context, len(context.machine.leased(_number(request.ID))) * request.keys) as scan:
         lease, header = _number(request.ID), context.header()
         if (view := context.machine.lease(lease)) is None:
             return header + encode(m.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1))
@@ -93,7 +93,7 @@ async def time_to_live(context: Context, request: m.LeaseTimeToLiveRequest) -> b
 async def list_leases(context: Context, _: object) -> bytes:
     """Answer LeaseLeases."""
     await context.fresh()
-    async with scanning(context) as scan:
+    async with scanning(context, context.machine.leases) as scan:
         parts, after = [context.header()], 0
         while page := context.machine.lease_ids(after, _PAGE):
             parts.append(encode(m.LeaseLeasesResponse(leases=[m.LeaseId(signed(lease)) for lease in page])))

@@ -13,7 +13,7 @@ from functools import partial
 from paxoskv.etcd import errors, leases, messages as m, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.keys import put_command, refusal
-from paxoskv.etcd.ranges import interval, scanning
+from paxoskv.etcd.ranges import interval, keys_of, scanning
 from paxoskv.etcd.responses import Found
 from paxoskv.etcd.watch import Watcher
 from paxoskv.etcd.writes import Command
@@ -114,7 +114,7 @@ async def _find(context: Context, name: bytes, before: int = 0) -> tuple[int, Fo
     query = Query(
         *_candidates(name), limit=1, descending=bool(before), created=(0, max(before - 1, 0)), order=ops.BY_CREATED
     )
-    async with scanning(context) as scan:
+    async with scanning(context, keys_of(context, query)) as scan:
         found = await scan.select(query)
     return found.revision, found.records[0] if found.records and before != 1 else None
 

@@ -93,7 +93,7 @@ async def hash_keys(context: Context, request: m.HashKVRequest) -> bytes:
     machine = context.machine
     await context.fresh(is_serializable=request.revision <= machine.revision)
     context.check_admin()
-    async with scanning(context):
+    async with scanning(context, machine.keys):
         check_revision(context, request.revision)
         header, revision, checksum = context.header(), max(request.revision, 0) or machine.revision, 0
         start: bytes | None = b""

@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
+from itertools import islice
 
 from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.messages import RangeRequest, SortOrder, SortTarget
 from paxoskv.etcd.responses import Found
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.kv.queries import Query, Selection, Shape, select
+from paxoskv.kv.history import Compacted
+from paxoskv.kv.queries import Query, Selection, Shape, emptying, select
 from paxoskv.net import protocol
 
 RESPONSE_BYTES_MAX = 512 << 20
 _TURN_KEYS_MAX = 2_000
 _TURN_BYTES_MAX = 4 << 20
+_SCAN_S, KEY_S, _BYTE_S = 100e-6, 2e-6, 2e-9
+"""Estimated time for a call, for a key that it looks at, and for a byte of its response."""
 
 
 def interval(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
@@ -89,21 +93,30 @@ def _answer_get(context: Context, key: bytes, error: RpcError | None) -> None:
 
 async def _read_many(context: Context, request: RangeRequest, query: Query) -> bytes:
     await context.fresh(request.serializable)
-    async with scanning(context) as scan:
-        header, revision = context.header(), context.machine.revision
-        check_revision(context, query.revision)
-        return header + await scan.read(query_of(request, revision))
+    async with scanning(context, keys_of(context, query)) as scan:
+        return await scan.read(context.header(), request, context.machine.revision)
+
+
+def keys_of(context: Context, query: Query) -> int:
+    """Return about how many keys a query looks at."""
+    keys = context.machine.store.count(query.start, query.end)
+    return keys if query.scans_all else min(keys, query.limit or keys)
 
 
 @asynccontextmanager
-async def scanning(context: Context) -> AsyncIterator[Scan]:
-    """Wait until the client has room and it is this call's turn to read many keys (H5, P42)."""
+async def scanning(context: Context, keys: int) -> AsyncIterator[Scan]:
+    """Wait until the client has room and it is this call's turn to read about so many keys (H5, P42).
+
+    Small reads have their own queue, so they never wait for the end of large ones. Raises: RpcError.
+    """
+    backend = context.backend
     while True:
         await context.writable()
-        async with context.backend.scans:
-            await asyncio.sleep(0)  # or all calls that wait would read within one turn of the event loop
+        async with backend.large_scans if keys > _TURN_KEYS_MAX else backend.small_scans:
+            await backend.pacer.reserve(_SCAN_S)
             if context.call.is_writable:
-                context.backend.clients.served[protocol.RANGE] += 1
+                context.check_login()  # this node may have lagged when the call arrived
+                backend.clients.served[protocol.RANGE] += 1
                 yield Scan(context)
                 return
 
@@ -124,20 +137,33 @@ class Scan:
         steps = select(machine.store, query)
         while (selection := next(steps)) is None:
             await self.count(0, _TURN_KEYS_MAX)
+        await self.count(0, min(keys_of(self._context, query), _TURN_KEYS_MAX))
         return selection
 
-    async def read(self, query: Query) -> bytes:
-        """Return a `RangeResponse` without its header. Raises: RpcError, Compacted."""
-        found = await self.select(query)
-        await self.count(0, min(found.total, _TURN_KEYS_MAX))
-        return await self.encode(responses.kvs, found.records) + responses.counted(found.total, found.more)
+    async def read(self, header: bytes, request: RangeRequest, revision: int = 0) -> bytes:
+        """Return a `RangeResponse`. revision: to read at, unless the request names one. Raises: RpcError, Compacted."""
+        check_revision(self._context, request.revision)
+        query = query_of(request, revision)
+        try:
+            found = await self.select(query)
+        except Compacted:
+            if request.revision > 0:
+                raise
+            # The client named no revision, so it does not expect "compacted". It repeats a read after this code.
+            raise errors.own(Code.UNAVAILABLE, "the history was compacted during the read: try again") from None
+        return await self.encode(header, responses.kvs, found.records, responses.counted(found.total, found.more))
 
-    async def encode(self, encoder: Callable[[Iterable[Found]], bytes], found: Sequence[Found]) -> bytes:
-        """Return many keys in their encoding. Raises: RpcError."""
-        parts, step = [], 32
-        for at in range(0, len(found), step):
-            parts.append(encoder(found[at : at + step]))
-            await self.count(len(parts[-1]), step)
+    async def encode(
+        self, head: bytes, encoder: Callable[[Iterable[Found]], bytes], found: list[Found], tail: bytes = b""
+    ) -> bytes:
+        """Return a response with many keys, and empty `found`. Raises: RpcError."""
+        parts, rest = [head], emptying(found)
+        while some := list(islice(rest, 32)):
+            parts.append(encoder(some))
+            await self.count(len(parts[-1]), len(some))
+        parts.append(tail)
+        if sum(map(len, parts)) > _TURN_BYTES_MAX:
+            return await asyncio.to_thread(b"".join, parts)  # which releases the GIL while it copies
         return b"".join(parts)
 
     async def count(self, size_bytes: int, keys: int) -> None:
@@ -146,6 +172,7 @@ class Scan:
         if self._bytes > RESPONSE_BYTES_MAX:
             text = f"the response would have more than {RESPONSE_BYTES_MAX} bytes: read in pages, with a limit"
             raise errors.own(Code.RESOURCE_EXHAUSTED, text)
+        await self._context.backend.pacer.reserve(keys * KEY_S + size_bytes * _BYTE_S)
         self._turn_bytes += size_bytes + keys * (_TURN_BYTES_MAX // _TURN_KEYS_MAX)
         if self._turn_bytes >= _TURN_BYTES_MAX:
             self._turn_bytes = 0

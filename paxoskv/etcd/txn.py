@@ -10,7 +10,7 @@ from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.keys import delete_command, put_command, refusal
 from paxoskv.etcd.messages import Compare, RangeRequest, RequestOp, TxnRequest
-from paxoskv.etcd.ranges import check_revision, interval, is_plain_get, query_of, scanning
+from paxoskv.etcd.ranges import KEY_S, interval, is_plain_get, keys_of, query_of, scanning
 from paxoskv.etcd.writes import Command
 from paxoskv.grpc.protobuf import MASK_64
 from paxoskv.grpc.status import Code
@@ -22,6 +22,7 @@ from paxoskv.kv.replies import APPLIED
 OPERATIONS_MAX = 128
 """In the longest list of a transaction. A nested transaction has what is left."""
 
+_OPERATION_S = 10e-6
 _TARGETS = (ops.VERSION, ops.CREATED, ops.MODIFIED, ops.VALUE, ops.LEASE)
 _RELATIONS = (ops.EQUAL, ops.GREATER, ops.LESS, ops.NOT_EQUAL)
 _RANGE, _PUT, _DELETE, _TXN = range(1, 5)
@@ -32,8 +33,10 @@ Interval = tuple[bytes, bytes]
 
 async def transact(context: Context, request: TxnRequest) -> bytes:
     """Answer Txn."""
-    command = translate(request)
     operations = list(_operations(request))
+    if len(operations) > OPERATIONS_MAX:  # with nesting there may be thousands
+        await context.backend.pacer.reserve(len(operations) * _OPERATION_S)
+    command = translate(request)
     ranges = [one.request_range for one in operations if one.request_range]
     if len(ranges) == len(operations):
         return await _read(context, request, command[1], ranges)
@@ -143,18 +146,19 @@ def _written_by(one: RequestOp) -> tuple[set[bytes], list[Interval]]:
 async def _read(context: Context, request: TxnRequest, compares: list[Any], ranges: list[RangeRequest]) -> bytes:
     """Answer a transaction that only reads, from one revision."""
     await context.fresh(bool(ranges) and all(one.serializable for one in ranges))
-    async with scanning(context) as scan:
-        store, header = context.machine.store, context.header()
+    async with scanning(context, _keys_of_all(context, ranges)) as scan:
+        store = context.machine.store
         compared = [interval(one.key, one.range_end) for one in request.compare]
+        keys = sum(store.count(*bounds) for bounds in compared)
+        await context.backend.pacer.reserve(keys * KEY_S)  # compares cannot pause: they see one state
+        header = context.header()
         for bounds in (*compared, *(interval(one.key, one.range_end) for one in ranges)):
             context.check_read(*bounds)
-        if sum(store.count(*bounds) for bounds in compared) > BULK_KEYS_MAX:
+        if keys > BULK_KEYS_MAX:
             raise errors.own(Code.RESOURCE_EXHAUSTED, f"a transaction compares at most {BULK_KEYS_MAX} keys")
         succeeded, revision = all(holds(store, compare) for compare in compares), store.revision
-        results = []
-        for one in ranges[: len(request.success)] if succeeded else ranges[len(request.success) :]:
-            check_revision(context, one.revision)
-            results.append((_RANGE, responses.inner_header(revision) + await scan.read(query_of(one, revision))))
+        branch = ranges[: len(request.success)] if succeeded else ranges[len(request.success) :]
+        results = [(_RANGE, await scan.read(responses.inner_header(revision), one, revision)) for one in branch]
         return responses.txn(header, succeeded, results)
 
 
@@ -167,10 +171,12 @@ async def _read_past(context: Context, ranges: list[RangeRequest]) -> dict[int, 
     if not ranges:
         return {}
     await context.fresh()
-    async with scanning(context) as scan:
-        for one in ranges:
-            check_revision(context, one.revision)
-        return {id(one): await scan.read(query_of(one)) for one in ranges}
+    async with scanning(context, _keys_of_all(context, ranges)) as scan:
+        return {id(one): await scan.read(b"", one) for one in ranges}
+
+
+def _keys_of_all(context: Context, ranges: list[RangeRequest]) -> int:
+    return sum(keys_of(context, query_of(one)) for one in ranges)
 
 
 # The response

@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import partial
+from functools import lru_cache, partial
 from time import monotonic
 from typing import Any, Self
 
@@ -127,6 +127,7 @@ class _Stream(Watcher):
             return
         options = protocol.PREVIOUS * request.prev_kv | sum({_FILTERS.get(one, 0) for one in request.filters})
         self._number += 1
+        request.start_revision = request.start_revision or self.context.machine.revision + 1
         try:
             self.watches.begin(self, self._number, start, end, request.start_revision, options)
         except TooManyWatches as error:
@@ -182,10 +183,11 @@ class _Stream(Watcher):
     def _on_synced(self, revision: int) -> None:
         # A client resumes after this revision, so it must not be below an event that was sent, or a watch's start.
         revision = max(revision, self._told_revision)
-        if all(one.request.start_revision <= revision + 1 for one in self._by_number.values()):
+        start = max((one.request.start_revision for one in self._by_number.values()), default=0)
+        if start <= revision + 1:
             self._respond(WatchResponse(None, NO_WATCH), revision)
         requests, self._progress_requests = self._progress_requests, 0
-        if requests > 1:
+        if requests > 1 or revision < start - 1 <= self.context.machine.revision:  # or a watch began meanwhile
             asyncio.get_running_loop().call_soon(self.request_progress)
 
     # What the node tells
@@ -201,15 +203,10 @@ class _Stream(Watcher):
         else:
             self._end(number, reason=_reason(self.context.denial()))
 
-    def _on_events(self, last: int, changes: Sequence[Change], numbers: Sequence[int]) -> None:
+    def _on_events(self, last: int, changes: tuple[Change, ...], numbers: Sequence[int]) -> None:
         """Send the events up to the revision `last`. A later revision is not complete yet, and waits for its rest."""
         with_previous = self._by_number[numbers[0]].request.prev_kv
-        complete: list[bytes] = []
-        unfinished: list[bytes] = []
-        for revision, events in changes:
-            (complete if revision <= last else unfinished).extend(
-                [responses.event(revision, one, with_previous) for one in events]
-            )
+        complete, unfinished = _encoded(last, changes, with_previous)
         header, now_s = self.context.backend.header(last), monotonic()
         self._told_revision = max(self._told_revision, last)
         for number in numbers:
@@ -225,6 +222,8 @@ class _Stream(Watcher):
         self._send()
 
     def _on_progress(self, revision: int) -> None:
+        if revision < self._told_revision:  # one watch is behind; the others would repeat events after a reconnect
+            return
         now_s = monotonic()
         for one in self._by_number.values():
             is_due = one.request.progress_notify and now_s - one.told_s >= PROGRESS_S
@@ -259,6 +258,18 @@ class _Stream(Watcher):
         self._send()
         if not self._queue:
             self.resume()
+
+
+@lru_cache(1)  # all streams that watch the same keys are told one after the other
+def _encoded(last: int, changes: tuple[Change, ...], with_previous: bool) -> tuple[list[bytes], list[bytes]]:
+    """Return the events up to the revision `last`, and the later ones."""
+    complete: list[bytes] = []
+    unfinished: list[bytes] = []
+    for revision, events in changes:
+        (complete if revision <= last else unfinished).extend(
+            [responses.event(revision, one, with_previous) for one in events]
+        )
+    return complete, unfinished
 
 
 def _messages(head: bytes, parts: list[list[bytes]], may_fragment: bool) -> Iterator[bytes]:

@@ -356,7 +356,14 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
     def send_message(self, stream: S, message: bytes) -> None:
         """Send a gRPC message. What the windows do not allow yet is queued."""
         self.messages_sent += 1
-        data = MESSAGE_HEAD.pack(0, len(message)) + message
+        head = MESSAGE_HEAD.pack(0, len(message))
+        if len(message) > TURN_WRITE_BYTES_MAX:  # a copy of it would hold up the event loop
+            self._send_data(stream, head)
+            self._send_data(stream, message)
+        else:
+            self._send_data(stream, head + message)
+
+    def _send_data(self, stream: S, data: bytes) -> None:
         rest = memoryview(data) if stream in self._blocked else self._send_allowed(stream, memoryview(data))
         if rest and not self.transport.is_closing():
             self._blocked.setdefault(stream, deque()).append(rest)

@@ -6,11 +6,11 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Generator, Iterator
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from heapq import merge, nlargest, nsmallest
-from itertools import accumulate, islice
+from itertools import accumulate, chain, islice
 from typing import Any, NamedTuple, TypeVar
 
 from paxoskv.kv.operations import (
@@ -147,29 +147,76 @@ def select(store: Store, query: Query) -> Iterator[Selection | None]:
 
     Raises: Compacted, FutureRevision.
     """
-    page = read(store, counting := Query(query.start, query.end, revision=query.revision, shape=Shape.COUNT))
-    total = page.count
-    while page.resume is not None:
-        yield None
-        page = read(store, counting.after(page))
-        total += page.count
-    records: list[tuple[bytes, Record]] = []
+    revision = query.revision or store.revision
+    total = yield from _count(store, Query(query.start, query.end, revision=revision, scan_max=query.scan_max))
+    pages: list[list[tuple[bytes, Record]]] = []
     limit, matches = query.limit or total, 0
-    step = replace(query, revision=page.revision, limit=limit + 1)  # one more shows whether the limit cuts anything
+    step = replace(query, revision=revision, limit=limit + 1)  # one more shows whether the limit cuts anything
     while query.shape is not Shape.COUNT:
         page = read(store, step)
-        records += page.records
+        pages.append(page.records)
         matches += page.count
         if page.resume is None or (query.order == BY_KEY and matches > limit):
             break
-        if len(records) > 2 * limit:
-            records = _first(records, query, tuple)
+        if sum(map(len, pages)) > 2 * limit:
+            pages = [(yield from _joined(pages, query))]
         step = step.after(page)
         yield None
-    records = _first(records, query, tuple)
-    if query.order == BY_VALUE and query.shape is Shape.KEYS:
-        records = [(key, (b"", *record[1:])) for key, record in records]
-    yield Selection(page.revision, total, matches > limit, records)
+    records = yield from _joined(pages, query, drops_values=query.order == BY_VALUE and query.shape is Shape.KEYS)
+    yield Selection(revision, total, matches > limit, records)
+
+
+def _count(store: Store, query: Query) -> Generator[None, None, int]:
+    """Return how many keys the interval had at the revision of the query. Yield where the store may change.
+
+    It looks at the keys or at the changes since then, whichever are fewer. Kubernetes asks for this with every page.
+    """
+    start, end, revision, present = query.start, query.end, query.revision, store.revision
+    store.history.check(revision, present)
+    total = store.count(start, end)
+    if total < present - revision:
+        page = read(store, counting := replace(query, shape=Shape.COUNT))
+        total = page.count
+        while page.resume is not None:
+            yield None
+            page = read(store, counting.after(page))
+            total += page.count
+        return total
+    while revision < present:
+        left, changes, revision = query.scan_max, store.history.walk(revision + 1, present), present
+        for changed, events in changes:
+            for key, packed, before in events:
+                if start <= key and (not end or key < end):
+                    total += (packed is None) - (before is None)
+            if (left := left - len(events)) <= 0:
+                revision = changed
+                yield None
+                break
+    return total
+
+
+def _joined(
+    pages: list[list[tuple[bytes, Record]]], query: Query, drops_values: bool = False
+) -> Generator[None, None, list[tuple[bytes, Record]]]:
+    """Return the first `limit` records of sorted pages, and empty those. Yield after each page's worth."""
+    rest: Iterator[tuple[bytes, Record]] = chain.from_iterable(map(emptying, pages))
+    if query.order != BY_KEY:
+        place = _SORTED_FIELD[query.order]
+        rest = iter(merge(*map(emptying, pages), key=lambda one: one[1][place], reverse=query.descending))
+    rest = islice(rest, query.limit or None)
+    records: list[tuple[bytes, Record]] = []
+    while part := list(islice(rest, query.scan_max)):
+        if records:
+            yield None
+        records += [(key, (b"", *record[1:])) for key, record in part] if drops_values else part
+    return records
+
+
+def emptying(items: list[T]) -> Iterator[T]:
+    """Yield the items of a list and remove them. Freeing all records of a large range at once takes too long (P42)."""
+    items.reverse()
+    while items:
+        yield items.pop()
 
 
 def read(store: Store, query: Query) -> Page:
@@ -219,15 +266,11 @@ def scan(store: Store, query: Query) -> tuple[list[Packed], bytes | None]:
 
 def ordered(found: list[Packed], query: Query) -> list[Packed]:
     """Return the first `limit` records of a scan in the order of the query."""
-    return _first(found, query, unpack if query.order == BY_VALUE else header)
-
-
-def _first(found: list[tuple[bytes, T]], query: Query, fields: Callable[[T], Sequence[Any]]) -> list[tuple[bytes, T]]:
-    """Sort stably and apply the limit. fields: returns those of a record, at the places that `Record` has them."""
     limit = query.limit or len(found)
     if query.order == BY_KEY:
         return found[:limit]
     place, first = _SORTED_FIELD[query.order], nlargest if query.descending else nsmallest
+    fields = unpack if query.order == BY_VALUE else header
     return first(limit, found, key=lambda one: fields(one[1])[place])
 
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any
 
 import msgspec
@@ -16,6 +18,7 @@ from paxoskv.etcd import errors
 from paxoskv.etcd.api import ROUTES, Api
 from paxoskv.etcd.context import FIELDS_MAX
 from paxoskv.etcd.methods import Method
+from paxoskv.grpc.pacer import Pacer
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import from_json, transcode
 from paxoskv.grpc.server import STUCK_S
@@ -25,7 +28,10 @@ BODY_BYTES_MAX = 3 << 20
 """The largest request fits, in base64."""
 BODIES_BYTES_MAX = 256 << 20
 """Of all open requests together (P33)."""
+RESPONSES_BYTES_MAX = 256 << 20
+"""While clients have yet to read this much, further large responses fail (H5)."""
 BODY_S = 30.0
+_SLICE_S = 0.002
 _QUEUED_BYTES_MAX = 256 << 10
 
 _METHODS = {url: route.method for route in ROUTES.values() for url in route.method.urls.split()}
@@ -53,7 +59,8 @@ class Gateway:
 
     def __init__(self, api: Api) -> None:
         self._api = api
-        self._bodies_bytes = 0
+        self._bodies_bytes = self._responses_bytes = 0
+        self._pacer = api.grpc.pacer
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
         """Answer one request. The path of the method is in `match_info`."""
@@ -63,17 +70,39 @@ class Gateway:
         body, call = bytearray(), _JsonCall(request, method.path)
         try:
             await self._read(request, body)
+            if self._api.grpc.is_leaving:  # the node may end between applying a write and answering it
+                raise errors.stopped()
             call.requests.extend(parse(method, body))
             self._api.dispatch(call, method.path.encode(), b"" if method.has_requests else call.requests.popleft())
             response = await call.next_response()
             if method.has_responses:
-                return await _stream(request, method, call, response)
-            return json_response(await _document(method, response or b""))
+                return await _stream(request, method, call, response, self._pacer)
+            if response is not None and len(response) > _QUEUED_BYTES_MAX:
+                return await self._send_large(request, method, response)
+            return json_response(await _document(method, response or b"", self._pacer))
         except RpcError as error:
             return failure(error)
         finally:
             self._bodies_bytes -= len(body)
             call.cancel()
+
+    async def _send_large(self, request: web.Request, method: Method[Any, Any], message: bytes) -> web.StreamResponse:
+        if self._responses_bytes > RESPONSES_BYTES_MAX:
+            raise errors.own(Code.UNAVAILABLE, "the response was dropped: too many large ones wait for their clients")
+        response = web.StreamResponse(headers={"Content-Type": "application/json"})
+        self._responses_bytes += len(message)
+        try:
+            body = memoryview(msgspec.json.encode(await _document(method, message, self._pacer)))
+            response.content_length = len(body)
+            with _disconnecting(request):
+                await response.prepare(request)
+                for at in range(0, len(body), _QUEUED_BYTES_MAX):
+                    async with asyncio.timeout(STUCK_S):
+                        await response.write(body[at : at + _QUEUED_BYTES_MAX])
+                    await asyncio.sleep(0)
+        finally:
+            self._responses_bytes -= len(message)
+        return response
 
     async def _read(self, request: web.Request, body: bytearray) -> None:
         try:
@@ -106,11 +135,22 @@ def parse(method: Method[Any, Any], body: bytes | bytearray) -> list[bytes]:
     return requests or [b""]
 
 
-async def _document(method: Method[Any, Any], response: bytes) -> dict[str, Any]:
+async def _document(method: Method[Any, Any], response: bytes, pacer: Pacer) -> dict[str, Any]:
     document: dict[str, Any] = {}
     for _ in transcode(method.response, response, document):
+        for items in document.values():
+            if type(items) is list:
+                _encode_new(items)
         await asyncio.sleep(0)
+        await pacer.reserve(_SLICE_S)
     return document
+
+
+def _encode_new(items: list[Any]) -> None:
+    """Replace the items that were added to a list by their JSON. It takes less memory, and no time at the end."""
+    at = bisect_left(items, True, key=lambda item: type(item) is not msgspec.Raw)
+    if at < len(items):
+        items[at:] = [msgspec.Raw(msgspec.json.encode(items[at:])[1:-1])]
 
 
 def json_response(document: dict[str, Any], status: int = 200) -> web.Response:
@@ -126,7 +166,7 @@ def failure(error: RpcError) -> web.Response:
 
 
 async def _stream(
-    request: web.Request, method: Method[Any, Any], call: _JsonCall, message: bytes | None
+    request: web.Request, method: Method[Any, Any], call: _JsonCall, message: bytes | None, pacer: Pacer
 ) -> web.StreamResponse:
     """Send each response as one line in one chunk: some clients parse chunks, not lines."""
     response = web.StreamResponse(headers={"Content-Type": "application/json"})
@@ -135,19 +175,26 @@ async def _stream(
         async with asyncio.timeout(STUCK_S):
             await response.write(msgspec.json.encode(document) + b"\n")
 
-    try:
+    with _disconnecting(request):
         await response.prepare(request)
         try:
             while message is not None:
-                await send({"result": await _document(method, message)})
+                await send({"result": await _document(method, message, pacer)})
                 message = await call.next_response()
         except RpcError as error:
             status = _STATUSES.get(error.code, 500)
             await send({"error": {"grpc_code": error.code, "http_code": status, "message": error.message}})
-    except (TimeoutError, ConnectionError):  # the client has gone, or reads nothing
+    return response
+
+
+@contextmanager
+def _disconnecting(request: web.Request) -> Iterator[None]:
+    """Close the connection if the client has gone, or reads nothing."""
+    try:
+        yield
+    except (TimeoutError, ConnectionError):
         if request.transport is not None:
             request.transport.abort()
-    return response
 
 
 class _JsonCall:

@@ -7,6 +7,7 @@ import pytest
 import paxoskv
 from paxoskv.etcd import client, messages as m, methods
 from paxoskv.etcd.api import ROUTES
+from paxoskv.etcd.context import Context
 from paxoskv.net import passwords
 from tests.certificates import Certificates
 from tests.etcd.conftest import Etcd, dial, error_of
@@ -143,3 +144,15 @@ async def test_a_certificate_is_required_and_names_the_user_of_grpc_only(config,
             assert await error_of(ana.put(b"b")) == DENIED
         async with browser.session.post("/v3/kv/range", json={"key": "YS9r"}) as answer:
             assert (await answer.json())["error"] == "etcdserver: user name is empty"
+
+
+@pytest.mark.parametrize("call", [(methods.LEASES,), (methods.USER_GET, "ana"), (methods.ROLE_GET, "admin")])
+async def test_a_read_checks_the_login_again_when_the_node_has_caught_up(etcd, ana, monkeypatch, call):
+    fresh = Context.fresh
+
+    async def catch_up(context):
+        monkeypatch.setattr(Context, "fresh", fresh)
+        await etcd(methods.USER_PASSWORD, "ana", "another")
+
+    monkeypatch.setattr(Context, "fresh", catch_up)
+    assert await error_of(ana(*call)) == "UNAUTHENTICATED invalid auth token"

@@ -9,6 +9,7 @@ from hypothesis import given, strategies as st
 from paxoskv.etcd import messages as m, methods
 from paxoskv.grpc.protobuf import decode
 from paxoskv.grpc.protojson import to_json
+from paxoskv.grpc.server import Server
 from paxoskv.grpc.status import RpcError
 from paxoskv.web.gateway import parse
 from tests.etcd.conftest import error_of
@@ -108,3 +109,9 @@ def test_any_body_is_parsed_or_refused(pieces, frame):
     except RpcError:
         return
     assert [decode(m.WatchRequest, one) for one in requests]
+
+
+async def test_a_node_that_shuts_down_takes_no_more_writes(http, kv, monkeypatch):
+    monkeypatch.setattr(Server, "is_leaving", property(lambda _: True, lambda *_: None), raising=False)
+    assert (await post(http, "/v3/kv/put", {"key": "aw=="}))[0] == 503
+    assert (await kv.get("k")).entry is None

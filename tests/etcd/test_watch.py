@@ -1,5 +1,7 @@
 """The Watch service: every change once and in order, and no revision that runs ahead of the events (P29)."""
 
+import asyncio
+
 from paxoskv.etcd import messages as m, watch
 from paxoskv.etcd.methods import COMPACT, DELETE_RANGE
 from paxoskv.node import watches
@@ -82,3 +84,19 @@ async def test_a_large_revision_comes_in_one_message_or_in_marked_fragments(etcd
             await stream.receive()
             told = [await stream.receive() for _ in expected]
             assert [(len(one.events), one.fragment) for one in told] == expected
+
+
+async def test_progress_never_falls_back_while_another_watch_catches_up(etcd, monkeypatch):
+    monkeypatch.setattr(watch, "PROGRESS_S", 0)
+    monkeypatch.setattr(watches, "SYNC_PROGRESS_S", 0)
+    monkeypatch.setattr("paxoskv.node.watch_groups.STRETCH_REVISIONS_MAX", 1)
+    with etcd.watch(b"k", progress_notify=True) as stream:
+        await stream.receive()
+        await asyncio.gather(*(etcd.put(b"other") for _ in range(1000)))
+        revision = await etcd.put(b"k")
+        while not (await stream.receive()).events:
+            pass
+        stream.send(m.WatchRequest(m.WatchCreateRequest(b"late", start_revision=1)))
+        stream.send(PROGRESS)
+        while (response := await stream.receive()).watch_id != -1:
+            assert response.header.revision == revision

@@ -1,0 +1,81 @@
+"""Large reads neither hold up other calls nor fill the memory (H5, P42)."""
+
+import asyncio
+from random import Random
+
+import pytest
+
+from paxoskv.etcd import ranges
+from paxoskv.etcd.context import SCANS_MAX
+from paxoskv.etcd.methods import COMPACT
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.queries import Query, select
+from paxoskv.kv.store import Store
+from paxoskv.web import gateway
+from tests.etcd.conftest import error_of
+from tests.support import eventually
+
+
+def test_a_page_of_the_past_is_counted_without_looking_at_every_key():
+    store, random = Store(KvLimits()), Random(1)
+    for number in range(0, 1000, 2):
+        store.put(b"%03d" % number, b"")
+
+    def disturb():
+        key = b"%03d" % random.randrange(1000)
+        return store.delete(key) or store.put(key, b"")
+
+    for _ in range(60):
+        disturb()
+    steps = [step or disturb() for step in select(store, Query(b"100", b"900", limit=2, revision=500, scan_max=7))]
+    assert (steps[-1].total, len(steps) < 12) == (400, True)
+
+
+@pytest.fixture
+async def paused(etcd, monkeypatch):
+    """Reads of all keys count as large. They pause while they are in the returned list."""
+    queries = []
+
+    def pausing(store, query):
+        if not query.end:
+            queries.append(query)
+        while query in queries:
+            yield None
+        yield from select(store, query)
+
+    monkeypatch.setattr(ranges, "select", pausing)
+    monkeypatch.setattr(ranges, "_TURN_KEYS_MAX", 1)
+    await asyncio.gather(etcd.put(b"a"), etcd.put(b"b"))
+    return queries
+
+
+async def test_a_small_read_passes_large_ones(etcd, paused):
+    large = asyncio.gather(*(etcd.keys() for _ in range(SCANS_MAX)))
+    await eventually(lambda: len(paused) == SCANS_MAX, 20)
+    assert await asyncio.wait_for(etcd.keys(b"a", b"b"), 20) == [b"a"]
+    paused.clear()
+    await large
+
+
+async def test_a_read_of_the_present_can_be_repeated_if_compaction_overtakes_it(etcd, paused):
+    errors = asyncio.gather(error_of(etcd.keys()), error_of(etcd.keys(revision=3)))
+    await eventually(lambda: len(paused) == 2, 20)
+    await etcd.put(b"a")
+    await etcd(COMPACT, await etcd.put(b"a"))
+    paused.clear()
+    assert [error.split()[0] for error in await errors] == ["UNAVAILABLE", "OUT_OF_RANGE"]
+
+
+async def test_json_responses_that_nobody_reads_are_bounded(etcd, http, monkeypatch):
+    monkeypatch.setattr(gateway, "RESPONSES_BYTES_MAX", 1 << 20)
+    for number in range(16):
+        await etcd.put(b"%d" % number, bytes(1 << 20))
+
+    async def is_served():
+        async with http.post("/v3/kv/range", json={"key": "MA=="}) as answer:
+            return "kvs" in await answer.json()
+
+    async with http.post("/v3/kv/range", json={"key": "AA==", "range_end": "AA=="}) as unread:
+        assert not await is_served()
+        assert len((await unread.json())["kvs"]) == 16
+    await eventually(is_served, 20)
