@@ -44,7 +44,6 @@ async def _administer(context: Context) -> Rights:
 async def _change(context: Context, *action: object, conflict: Callable[[], RpcError] = errors.user_not_found) -> bytes:
     """Apply an action, also on this node. conflict: the error if a name is missing or taken. Raises: RpcError."""
     code = (await context.attempt((GOVERN, action)))[0]
-    await context.fresh(is_serializable=True)
     if code in (NO_SUCH_USER, ALREADY_EXISTS):
         raise conflict()
     if code == DENIED:

@@ -64,7 +64,6 @@ class Call(Protocol):
 class Backend:
     """What all calls on one node share.
 
-    written_slot: of the latest write that was answered here. A follower that lags may not have applied it yet.
     term: the round of the latest leader, as the last header told it.
     """
 
@@ -76,7 +75,6 @@ class Backend:
         self.machine = self.engine.machine
         self.clients = node.parts.clients
         self.writes = Writes(self._send, self._deliver)
-        self.written_slot = 0
         self.large_scans, self.small_scans = asyncio.Semaphore(SCANS_MAX), asyncio.Semaphore(SCANS_MAX)
         self.hashing = ThreadPoolExecutor(1, "passwords")
         self._cluster_id = int.from_bytes(blake2b(node.status.cluster.encode(), digest_size=8).digest())
@@ -97,7 +95,7 @@ class Backend:
     def _deliver(self, write: Write, reply: Reply) -> None:
         """End a write when this node has applied it too, as etcd does: its watches and serializable reads show it.
 
-        A follower would learn of the commit with the next heartbeat. A linearizable read makes it ask at once.
+        A follower that lags catches up through a linearizable read.
         """
         if self.engine.leads or reply[2] <= self.machine.applied_slot:
             write.end(reply)
@@ -200,7 +198,7 @@ class Context:
     def when_fresh(self, is_serializable: bool, on_outcome: Callable[[RpcError | None], None]) -> None:
         """Call `on_outcome` once the state has every acknowledged write, and the client has room for a response.
 
-        is_serializable: only the writes that were answered on this node count, and only while a leader can be asked.
+        is_serializable: the state of this node is enough, however old it is.
         """
         _Barrier(self, is_serializable, on_outcome).send()
 
@@ -232,11 +230,9 @@ class Context:
             write.send()
 
     def acknowledge(self, reply: Reply) -> bytes:
-        """Note that a write is answered on this node. Return the header of its response."""
+        """Count a write that is answered on this node. Return the header of its response."""
         backend = self.backend
         backend.clients.served[protocol.WRITE] += 1
-        if reply[2] > backend.written_slot:
-            backend.written_slot = reply[2]
         return backend.header(reply[1])
 
     async def attempt(self, command: Command, has_session: bool = True) -> Reply:
@@ -292,13 +288,8 @@ class _Barrier:
         self._began_s = monotonic()
 
     def send(self) -> None:
-        backend = self._context.backend
-        is_local = self._is_serializable and (
-            backend.machine.applied_slot >= backend.written_slot or backend.engine.replica.leader is None
-        )
-        backend.service.reads.read(
-            protocol.STALE if is_local else protocol.LINEARIZABLE, 0, self._serve, Waiter(self, 1)
-        )
+        mode = protocol.STALE if self._is_serializable else protocol.LINEARIZABLE
+        self._context.backend.service.reads.read(mode, 0, self._serve, Waiter(self, 1))
 
     def _serve(self, _: object = None) -> None:
         if self._context.call.is_writable:

@@ -48,7 +48,7 @@ def _answer_put(context: Context, request: PutRequest, outcome: Reply | RpcError
         return
     header = context.acknowledge(outcome)
     if outcome[0] != APPLIED:
-        context.when_fresh(True, lambda _: context.fail(refusal(context, outcome, [request])))
+        context.fail(refusal(context, outcome, [request]))
     else:
         context.call.finish(responses.with_key(header, request.key, outcome[3]) if request.prev_kv else header)
 

@@ -65,7 +65,6 @@ async def _renew(context: Context, leases: list[int]) -> tuple[bytes, dict[int, 
     context.check_login()
     _, revision, _, ttls_ms = await context.write((KEEP_ALIVE, leases), has_session=False)
     if not all(ttls_ms):  # the store answers the same for a lease that is gone and for one that is not the user's
-        await context.fresh(is_serializable=True)
         for lease in (lease for lease, ttl_ms in zip(leases, ttls_ms, strict=True) if not ttl_ms):
             if context.machine.lease(lease) is not None and not context.machine.may_use_lease(context.user, lease):
                 raise context.denial()

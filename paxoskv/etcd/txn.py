@@ -44,7 +44,6 @@ async def transact(context: Context, request: TxnRequest) -> bytes:
     past = await _read_past(context, [one for one in ranges if one.revision > 0])
     reply = await context.attempt(command)
     if reply[0] != APPLIED:
-        await context.fresh(is_serializable=True)
         raise refusal(context, reply, [one.request_put for one in operations if one.request_put])
     _, revision, _, succeeded, results = reply[:5]
     before = revision - _has_written(request, succeeded, results)
