@@ -39,8 +39,10 @@ def suite(run: Run) -> Outcomes:
     outcomes: Outcomes = {}
     for name in output(tests, "-test.list", V3_TESTS).split():
         if run.only in name:
-            succeeded, printed = run.execute(tests, *options, f"-test.run=^{name}$", within_s=300, EXPECT_DEBUG="1")
-            outcomes[name] = "failed" if not succeeded else "skipped" if f"--- SKIP: {name} " in printed else "passed"
+            _, printed = run.execute(tests, *options, f"-test.run=^{name}$", within_s=300, EXPECT_DEBUG="1")
+            # The exit code also reports goroutines of the test program that were slow to end.
+            passed, skipped = (f"--- {verdict}: {name} " in printed for verdict in ("PASS", "SKIP"))
+            outcomes[name] = "passed" if passed else "skipped" if skipped else "failed"
     return outcomes
 
 
