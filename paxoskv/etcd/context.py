@@ -198,7 +198,7 @@ class Context:
     def when_fresh(self, is_serializable: bool, on_outcome: Callable[[RpcError | None], None]) -> None:
         """Call `on_outcome` once the state has every acknowledged write, and the client has room for a response.
 
-        is_serializable: the state of this node is enough, however old it is.
+        is_serializable: the state of this node is enough, if it has been current once since the start.
         """
         _Barrier(self, is_serializable, on_outcome).send()
 
@@ -288,8 +288,10 @@ class _Barrier:
         self._began_s = monotonic()
 
     def send(self) -> None:
-        mode = protocol.STALE if self._is_serializable else protocol.LINEARIZABLE
-        self._context.backend.service.reads.read(mode, 0, self._serve, Waiter(self, 1))
+        service = self._context.backend.service
+        # After a crash, the state may lack writes that this very node has acknowledged.
+        is_local = self._is_serializable and service.freshness.age_ms() is not None
+        service.reads.read(protocol.STALE if is_local else protocol.LINEARIZABLE, 0, self._serve, Waiter(self, 1))
 
     def _serve(self, _: object = None) -> None:
         if self._context.call.is_writable:

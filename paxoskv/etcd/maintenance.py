@@ -42,8 +42,6 @@ async def list_members(context: Context, request: m.MemberListRequest) -> bytes:
 async def status(context: Context, _: object) -> bytes:
     """Answer Status. The size is that of the keys and their history in memory."""
     backend, machine = context.backend, context.machine
-    if backend.engine.distrusted is None:
-        await context.fresh(is_serializable=True)
     replica, header = backend.engine.replica, context.header()
     size_bytes = max(1, machine.store.size_bytes + machine.store.history.size_bytes)
     problems = [errors.no_leader().message if replica.leader is None else None, backend.node.status.gauges["error"]()]

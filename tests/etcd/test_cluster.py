@@ -103,3 +103,22 @@ async def test_a_follower_with_and_without_a_quorum(cluster):
             assert await error_of(stream.receive()) == await error_of(etcd.put(b"k")) == "UNAVAILABLE no leader"
         channel.metadata.clear()
         assert await etcd.keys(serializable=True) == [b"k", b"last"], "it has applied what it acknowledged"
+
+
+async def test_a_restarted_node_catches_up_before_its_first_serializable_read(cluster):
+    follower, other = await cluster.followers()
+    for node, key in (follower, b"a"), (other, b"b"):
+        async with await dial(address(node)) as channel:
+            await Etcd(channel).put(key)
+            await Etcd(channel).put(key)
+        node.kill()
+    (last,) = (node for node in cluster if node.runs)
+    last.pause()
+    follower.start()
+    await follower.serves()
+    async with await dial(address(follower)) as channel:
+        keys = asyncio.create_task(Etcd(channel).keys(serializable=True))
+        for _ in range(3):  # the read has arrived by then
+            assert (await Etcd(channel)(methods.STATUS)).leader == 0
+        last.resume()
+        assert await keys == [b"a", b"b"]
