@@ -77,16 +77,34 @@ class DiskRoom:
         """
         if not await self._has_room(self._checkpointer.written_bytes):
             for _ in range(2):
-                if not self._checkpointer.written_bytes or not await self._checkpointer.save(rest_share=0):
+                if not self._checkpointer.written_bytes or not await self._save():
                     break
             if not await self._has_room(0):
-                needed = self._checkpointer.needed_bytes
-                self._decide(
-                    f"{needed / 1e6:.1f} MB are reserved for the next checkpoint: disk full, free space in"
-                    f" {self._folder.directory} or raise the quota"
-                )
+                self._hold_back()
                 return
         self._decide(None)
+
+    async def _save(self) -> bool:
+        """Write a checkpoint. Votes go on meanwhile, but must not use up the room for the next one."""
+        guard = asyncio.create_task(self._guard(), name="room during a checkpoint")
+        try:
+            return await self._checkpointer.save(rest_share=0)
+        finally:
+            if not guard.cancel():
+                guard.result()
+
+    async def _guard(self) -> None:
+        while not self._is_held:
+            await self._writer.grown(self._slack_bytes // LOOKS_PER_SLACK)
+            if not await self._has_room(0):
+                self._hold_back()
+
+    def _hold_back(self) -> None:
+        needed = self._checkpointer.needed_bytes
+        self._decide(
+            f"{needed / 1e6:.1f} MB are reserved for the next checkpoint: disk full, free space in"
+            f" {self._folder.directory} or raise the quota"
+        )
 
     async def _has_room(self, growth_bytes: int) -> bool:
         """Whether a checkpoint fits on the disk when the journal has grown by so much, or that need not grow."""

@@ -52,7 +52,8 @@ async def test_writes_stop_while_a_checkpoint_has_room_and_go_on_when_there_is_m
     """What is there stays readable; a status and the error name the disk."""
     async with cluster, cluster.connect(timeout_s=3.0) as kv:
         disk = Path(f"/proc/{cluster[1].running.pid}/root{cluster[1].directory}")
-        (disk / "of somebody else").write_bytes(bytes(DISK_BYTES // 3))
+        # What is freed later has to hold three checkpoints of as many keys as the rest of the disk can take.
+        (disk / "of somebody else").write_bytes(bytes(DISK_BYTES // 2))
         keys, refusal = 0, None
         while refusal is None:
             with suppress(OutcomeUnknown, Unavailable):

@@ -151,3 +151,17 @@ async def test_a_real_directory_knows_its_disk(tmp_path):
     assert 0 < free <= total
     with pytest.raises(Exception, match="nowhere"):
         await asyncio.wait_for(Folder(tmp_path / "nowhere").space(), 10)
+
+
+async def test_votes_stop_if_they_use_up_the_room_while_a_checkpoint_is_written():
+    disk = Disk(free=ENOUGH, written=50 * MB)
+
+    async def save(rest_share):
+        disk.free, disk.written_bytes = ENOUGH - 1, 0
+        await eventually(lambda: disk.told, 10, "votes that are held back")
+        disk.free = 2 * ENOUGH
+        return True
+
+    disk.save = save
+    await disk.room.look()
+    assert [reason is None for reason in disk.told] == [False, True]
