@@ -422,7 +422,7 @@ async def test_state_machine_that_stays_without_room_is_overloaded(
     monkeypatch.setattr("paxoskv.client.session.backoff_s", lambda attempts, random: 60.0)
     node.always[name] = reply(code)
     async with client.connect(node.endpoint, timeout_s=1.0) as kv:
-        with pytest.raises(Overloaded, match="1,024 writes" if name == "put" else r"sessions_max .* \(10,000 "):
+        with pytest.raises(Overloaded, match="1,024 writes" if name == "put" else r"sessions_max \(10,000 "):
             await kv.put("k", "v")
 
 
