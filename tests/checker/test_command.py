@@ -156,7 +156,7 @@ def test_a_file_that_is_no_history_names_the_line(check: Check, history: Write) 
     path.write_bytes(path.read_bytes()[:-20])
     outcome = check(path)
     assert (outcome.code, outcome.out) == (2, "")
-    assert outcome.err.startswith(f"paxoskv: {path} is not a valid history: line 6: no JSON")
+    assert outcome.err.startswith(f"paxoskv: {path} is not a valid history: line 6: invalid JSON")
     document = check(path, "-o", "json").document
     assert document["code"] == "bad_history"
     assert "line 6" in document["error"]

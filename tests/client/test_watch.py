@@ -153,8 +153,8 @@ async def test_without_any_other_call_a_lost_watch_finds_another_node(trio: list
 
 
 async def test_a_node_that_is_behind_tells_nothing_twice(trio: list[FakeNode]) -> None:
-    """P29: no time travel. The second node has not applied yet what the first one has told."""
-    trio[1].told_revision = 1
+    """P29: no time travel. The other nodes have not applied yet what the first one has told."""
+    trio[1].told_revision = trio[2].told_revision = 1
     async with client.connect(endpoints(trio)) as kv, kv.watch("") as watch:
         for value in ("1", "2", "3"):
             await kv.put("k", value)
@@ -165,8 +165,9 @@ async def test_a_node_that_is_behind_tells_nothing_twice(trio: list[FakeNode]) -
         await kv.put("k", "4")
         with pytest.raises(TimeoutError):
             await watch.next(0.05)
-        trio[1].told_revision = None
-        trio[1].feed()
+        for node in trio[1:]:
+            node.told_revision = None
+            node.feed()
         assert (await watch.next(PATIENCE_S)).value == b"4"
 
 

@@ -31,6 +31,7 @@ class Desk:
         self.advanced, self.told, self.ended = 0, 0, list[NodeFailure]()
         self.statuses: list[int] = []
         anything: Any = SimpleNamespace(advance=self._advance, tell_settled=self._tell)
+        anything.read = lambda mode, least, serve, waiter: serve(waiter)
         self.changes = MemberChanges(
             engine,  # type: ignore[arg-type]
             anything,
