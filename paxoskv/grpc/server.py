@@ -26,6 +26,12 @@ RESERVED_BYTES = 256 << 10
 """Each connection may use this much even when others have used up the limit of the server."""
 SERVER_BLOCKED_BYTES_MAX = 1 << 30
 """Bytes of responses that wait for their clients. Beyond that, the client with the most is disconnected (H5)."""
+PING_PAUSE_S = 0.05
+"""A ping that follows another one within this time is answered when the time is over.
+
+To measure the link, Go's client sends a ping with every piece of data that it receives, unless one is unanswered.
+Answering at once would double the system calls on both sides.
+"""
 HANDSHAKE_S = 15.0
 STUCK_S = 60.0
 """A client that reads nothing for this long, while answers wait for it, is disconnected (H5)."""
@@ -92,6 +98,8 @@ class ServerConnection(http2.Connection["ServerCall"]):
         super().__init__(http2.PREFACE, server.pacer)
         self.server = server
         self.request_bytes = 0
+        self._next_pong_s = 0.0
+        self._pings: list[bytes] = []
         self._timer = self.loop.call_later(HANDSHAKE_S, self._check_handshake)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -137,6 +145,21 @@ class ServerConnection(http2.Connection["ServerCall"]):
     def _check_handshake(self) -> None:
         if not self.has_settings:
             self.close(f"no SETTINGS within {HANDSHAKE_S:g} s", http2.PROTOCOL_ERROR)
+
+    def on_ping(self, payload: bytes) -> None:
+        self._pings.append(payload)
+        if len(self._pings) > 1:
+            return
+        if (pause_s := self._next_pong_s - self.loop.time()) > 0:
+            self.loop.call_later(pause_s, self._answer_pings)
+        else:
+            self._answer_pings()
+
+    def _answer_pings(self) -> None:
+        self._next_pong_s = self.loop.time() + PING_PAUSE_S
+        for payload in self._pings:
+            super().on_ping(payload)
+        self._pings.clear()
 
     @property
     def last_accepted(self) -> int:

@@ -13,6 +13,7 @@ from paxoskv.grpc.http2 import CONTINUATION, DATA, END_HEADERS, END_STREAM, HEAD
 from paxoskv.grpc.pacer import TURN_S
 from paxoskv.grpc.server import ServerConnection
 from scripts.fuzz.grpc import Pipe, framed, request_headers
+from tests.support import eventually
 
 HELLO = http2.PREFACE + frame(SETTINGS, 0, 0)
 WINDOWS = (0, 100, 65_535)
@@ -237,6 +238,12 @@ async def test_a_ping_and_an_empty_last_frame_with_every_call_are_no_flood(serve
         request = frame(DATA, 0, stream, framed(b"")) + frame(DATA, END_STREAM, stream)
         await raw.feed(opening(stream, path) + request + frame(PING, 0, 0, bytes(8)))
     assert raw.connection.closed_because is None
+
+
+async def test_pings_in_quick_succession_are_all_answered_in_order(server):
+    payloads = [b"%8d" % number for number in range(3)]
+    raw = await Raw(server).feed(HELLO + b"".join(frame(PING, 0, 0, payload) for payload in payloads))
+    await eventually(lambda: b"".join(frame(PING, http2.ACK, 0, payload) for payload in payloads) in raw.pipe.written)
 
 
 async def most_in_a_turn(counter, total):
