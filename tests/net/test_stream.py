@@ -193,7 +193,7 @@ async def test_who_says_nothing_is_told_so_in_time(house: House, monkeypatch: py
     wire, _ = await house.pair()
     hello = frame(protocol.encode("hello there, how are you"))
     dripping = asyncio.create_task(_drip(wire, hello))
-    assert await wire.until_closed() == [("refused", "no hello within 0.1 s")]
+    assert await asyncio.wait_for(wire.until_closed(), 20) == [("refused", "no hello within 0.1 s")]
     dripping.cancel()
 
 
