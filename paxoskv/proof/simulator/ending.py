@@ -118,7 +118,10 @@ class Ending:
             machines = [node.machine for node in trusted]
             slots = {machine.applied_slot for machine in machines if machine is not None}
             is_even = None not in machines and slots == {max(scene.judge.applied_slot, *slots)}
-            return is_even and (not any(node.disk.has_wrong_state for node in trusted) or not _can_tell(trusted))
+            # A leader applies each slot first, so the oracle has no digest yet by which to see that it is right again.
+            right = {node.machine.digest() for node in trusted if node.machine and not node.disk.has_wrong_state}
+            are_right = all(machine is not None and machine.digest() in right for machine in machines)
+            return is_even and (are_right or not _can_tell(trusted))
 
         if not self._wait(LEVEL_S, is_level):
             slots = {node.node: node.machine.applied_slot if node.machine else "down" for node in trusted}
