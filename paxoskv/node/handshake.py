@@ -158,7 +158,9 @@ class Handshake:
         """
         if hello.cluster == self._identity.cluster and hello.node != self._identity.node:
             self.founders.check(hello.node, None if hello.founding is None else Founding(*hello.founding))
-            if hello.roll is not None:
+            # A node that has just joined has no state to compare. It can still tell a member from a stranger.
+            is_stranger = self.incarnation(hello.node) not in (None, hello.incarnation)
+            if hello.roll is not None and not (is_stranger and self.founders.own() is None):
                 self.roster.hear(hello.roll)
         self._check(hello, expected)
         for node, life in ((hello.node, hello.life), *hello.known.items()):

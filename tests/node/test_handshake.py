@@ -439,3 +439,10 @@ async def test_a_member_that_was_away_still_finds_out_what_this_node_has_lost() 
     await desk.handshake.admit(replace(TWO, known={1: Life("life-1", 9)}))
     await desk.refusal(replace(TWO, node=3, incarnation="life-3", known={1: Life("life-1", 11)}))
     assert [type(failure) for failure in desk.failures] == [Quarantined]
+
+
+async def test_a_node_without_a_state_takes_no_members_from_a_stranger():
+    """P50: it cannot compare founding states yet, and would drop all its real peers."""
+    desk = Desk({2: "life-2"})
+    await desk.refusal(replace(TWO, incarnation="another", roll=Roll(1 << 40, 99, ((99, VOTER, "b:1", ""),))))
+    assert sorted(desk.handshake.roster.addresses) == [1, 2, 3]
