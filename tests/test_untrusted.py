@@ -131,3 +131,9 @@ def test_words_of_others_are_one_line_of_bounded_length() -> None:
     assert prose("not now: try node 2") == "not now: try node 2"
     assert prose("a\r\nb\x1b[2J") == r"a\x0d\x0ab\x1b[2J"
     assert len(prose("x" * 1_000_000)) < PROSE_CHARS_MAX + 50
+
+
+def test_a_complete_array_with_one_item_too_many_is_refused():
+    assert len(protocol.decode(msgpack.packb([0] * ITEMS_MAX), ITEMS_MAX)) == ITEMS_MAX
+    with pytest.raises(protocol.ProtocolError):
+        protocol.decode(msgpack.packb([0] * (ITEMS_MAX + 1)), ITEMS_MAX)

@@ -27,6 +27,12 @@ async def test_the_last_node_refuses_and_serves_again_when_another_returns(clust
         await kv.put("k", "v")
     await cluster.agreement()
     last, *dead = cluster
+    async with plain_client(last.client_port) as client:
+
+        async def knows_its_age():  # in a new cluster, that takes a few heartbeats
+            return (await client.done(protocol.GET, protocol.STALE, b"k"))[-1] is not None
+
+        await eventually(knows_its_age, 20)
     cluster.kill(*(node.number for node in dead))
     await _knows_no_leader(last)
     async with cluster.connect(TIMEOUT_S) as kv:
