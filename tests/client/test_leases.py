@@ -174,16 +174,18 @@ async def test_a_block_holds_a_lease(node: FakeNode) -> None:
             _ = kv.lease(1).id
 
 
-async def test_renewals_of_many_leases_travel_together(node: FakeNode) -> None:
+async def test_renewals_of_many_leases_travel_together(node: FakeNode, clock: Clock) -> None:
     async with client.connect(node.endpoint) as kv:
-        leases = [kv.lease(0.6) for _ in range(100)]
+        leases = [kv.lease(LONG_S) for _ in range(100)]
         await asyncio.gather(*(lease.__aenter__() for lease in leases))
+        clock.now_s += LONG_S / 2
+        wake(kv)
 
         def renewed() -> set[int]:
             return {lease for fields in map(decoded, node.received("keep_alive")) for lease in fields}
 
         await eventually(lambda: renewed() == set(range(1, 101)), PATIENCE_S)
-        assert len(node.received("keep_alive")) < 50
+        assert len(node.received("keep_alive")) == 1
         await asyncio.gather(*(lease.end() for lease in leases))
         assert not any([lease async for lease in kv.leases()])
 
