@@ -21,6 +21,14 @@ SETTINGS = {"election_timeout_s": 1.0, "election_jitter_s": 0.5}
 """A machine busy with other tests lets a node stand still for longer than the default timeout now and then."""
 
 
+async def only_threads(before: set[threading.Thread]) -> None:
+    """Wait until all newer threads have ended.
+
+    In Python 3.11, asyncio waits for each child process in a thread. That thread ends just after it reports the exit.
+    """
+    await eventually(lambda: set(threading.enumerate()) <= before, PATIENCE_S)
+
+
 @pytest.fixture(scope="module")
 def shared() -> Iterator[testing.Cluster]:
     """Three nodes for all tests of this module."""
@@ -166,7 +174,7 @@ async def test_async_with_gives_the_asyncio_face_and_leaves_nothing(
         assert "serving" in cluster.log(1)
         assert os.listdir(tmp_path)
     assert os.listdir(tmp_path) == []
-    assert set(threading.enumerate()) <= threads
+    await only_threads(threads)
     with pytest.raises(RuntimeError, match="entered once"):
         await opening.__aenter__()
     with pytest.raises(RuntimeError, match="the cluster is closed"):
@@ -190,7 +198,7 @@ def test_settings_that_a_node_refuses_are_told_with_its_words() -> None:
     threads = set(threading.enumerate())
     with pytest.raises(ValueError, match="unknown setting colour"):
         testing.cluster(1, settings={"colour": "blue"}).__enter__()
-    assert set(threading.enumerate()) <= threads
+    asyncio.run(only_threads(threads))
 
 
 def test_without_a_compiler_disks_cannot_be_slowed_and_the_reason_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
