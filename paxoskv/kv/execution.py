@@ -233,19 +233,18 @@ def _delete_range(change: Change, operation: schema.DeleteRange) -> tuple[Any, .
 
 
 def _range(change: Change, operation: schema.Range) -> tuple[int, int, tuple[Found, ...]]:
-    total = change.count(operation.start, operation.end)
     query = Query.of(operation, scan_max=change.keys_left)
     if query.shape is Shape.COUNT:
-        return total, 0, ()
+        return change.count(operation.start, operation.end), 0, ()
     told: list[Found] = []
-    found, _ = scan(change.store, query)
+    found, following = scan(change.store, query)
     change.spend(len(found))
     for key, packed in found:
         shown = unpack_bare(packed) if query.shape is Shape.KEYS else lend(packed)
         if not change.has_room(key, shown):
             break
         told.append((key, shown))
-    return len(told), int(total > len(told)), tuple(told)
+    return len(told), int(following is not None or len(told) < len(found)), tuple(told)
 
 
 def _range_with(change: Change, operation: schema.RangeWith) -> tuple[Any, ...]:

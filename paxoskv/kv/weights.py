@@ -55,7 +55,7 @@ def _interval(store: Store, operation: schema.Range | schema.DeleteRange) -> flo
     return min(found, operation.limit or found) / VISITS_PER_MS
 
 
-def _range_with(store: Store, operation: schema.RangeWith) -> float:
+def _range(store: Store, operation: schema.Range) -> float:
     scanned = store.count(operation.start, operation.end) if Query.of(operation).scans_all else 0
     return _interval(store, operation) + scanned / COMPARES_PER_MS
 
@@ -90,8 +90,8 @@ _WEIGHTS: dict[int, Callable[[Store, Any], float]] = {
     APPEND: _copying,
     PUT_WITH: _put_with,
     DELETE_RANGE: _interval,
-    RANGE: _interval,
-    RANGE_WITH: _range_with,
+    RANGE: _range,
+    RANGE_WITH: _range,
     REVOKE: _revoke,
     KEEP_ALIVE: _keep_alive,
     GOVERN: lambda _, __: GOVERN_MS,
