@@ -1,8 +1,8 @@
-"""The audit log: who asked for what, from where, and what came of it; never a value, a password or a token.
+"""The audit log: which user requested what, from which address, and with what outcome.
 
-The node that is asked tells it, a line for each request that only administrators may make, and for each write if it is
-told to (`asked`, `write`). Besides, every node tells whose rights have changed, when that takes effect there
-(`RightsAudit`). These lines are written whatever `log_level` is.
+It never contains a value, a password or a token. The node that receives a request logs it: every request that needs an
+administrator, and every write if `audit_writes` is set. In addition, every node logs each change of rights when it
+applies that change (`RightsAudit`). These lines are written regardless of `log_level`.
 """
 
 from __future__ import annotations
@@ -77,50 +77,50 @@ _WISHES = {
     membership.QUORUM: "set quorum",
 }
 _CHANGE_ITEMS = 5
-"""Of a request to change members, after its number."""
+"""The number of items in a request to change members, not counting its kind and number."""
 
 _REPLIES = {APPLIED: "ok", COMPARE_FAILED: "compare_failed", DENIED: "denied", NO_SUCH_USER: "not_found"}
-"""What the codes of replies are called; all others are "refused"."""
+"""The names of reply codes. All other codes are logged as "refused"."""
 
 _UNTOLD = (OPEN_SESSION, CLOSE_SESSION, KEEP_ALIVE, FIRST_REVISION, GOVERN)
-"""Commands that change nothing of a user's, or are told anyway."""
+"""Commands that change no user data, or that are logged separately."""
 
 
 LEVEL_MS = 1_000
-"""A node that knows what was decided so long ago is level: what it carries out now is news."""
+"""A node whose state is at most this old counts as caught up, so the changes that it applies are recent."""
 
 UNTOLD_MAX = 1_000
 
 LINE_CHARS_MAX = 16 << 10
-"""What a line names at most, a longer key aside; further lines name the rest."""
+"""The most characters of keys in one line, unless a single key is longer. The rest goes into further lines."""
 
 KEYS_BYTES_MAX = 2 * BOUND_BYTES_MAX + len("[, )")
-"""Of a key, or of a range with both of its bounds."""
+"""The length of a key, or of a range with both of its bounds."""
 
 
 class RightsAudit:
-    """Tells each change of rights that was tried, once this node knows whether it is news.
+    """Logs each attempted change of rights, once this node knows whether the change is recent.
 
-    A node that is new, or was away, carries out old changes one after the other. They are told when it is level, with
-    `at_latest`: the log counts the time since, but not that in which nobody could write.
-    age_ms: how old is what the node knows, None if it was never level.
+    A node that is new or was down applies old changes while it catches up. It logs them when it has caught up, with the
+    field `at_latest`. That is an upper bound, because log time does not advance while the cluster cannot write.
+    age_ms: returns the age of the node's state, or None if the node has never caught up.
     """
 
     def __init__(self, machine: Machine, age_ms: Callable[[], int | None]) -> None:
         self._machine = machine
         self._age_ms = age_ms
         self._untold: deque[tuple[int, str | None, Action, int]] = deque()
-        machine.rights.trail.clear()  # of what the journal has, which was told before the restart
+        machine.rights.trail.clear()  # changes replayed from the journal were logged before the restart
 
     def on_applied(self) -> None:
-        """Changes were tried in the slot that was applied just now."""
+        """Record the changes that were attempted in the slot that was just applied."""
         trail = self._machine.rights.trail
         while trail:
             self._untold.append((self._machine.now_ms, *trail.popleft()))
         self.tell()
 
     def tell(self) -> None:
-        """Log what was tried, unless it is too early."""
+        """Log the recorded changes, unless the node is still catching up."""
         age_ms = self._age_ms() if self._untold else None
         if (age_ms is None or age_ms > LEVEL_MS) and len(self._untold) < UNTOLD_MAX:
             return
@@ -135,13 +135,13 @@ class RightsAudit:
 
 
 def _harmless(action: Action) -> list[Any]:
-    """Return what a change is about, without passwords."""
+    """Return the arguments of a change, without passwords."""
     kind, *arguments = action
     return arguments[: 1 if kind in WITH_VERIFIER else None]
 
 
 def asked(waiter: Waiter, action: str, on: Iterable[Any], is_write: bool = True) -> Waiter:
-    """Return who waits instead, so that a line tells the outcome; a peer that passes something on has told it.
+    """Return a waiter that also logs the outcome. A forwarded request is logged by the node that forwarded it.
 
     is_write: the answer ends with the reply of the state machine.
     """
@@ -153,13 +153,13 @@ def asked(waiter: Waiter, action: str, on: Iterable[Any], is_write: bool = True)
 
 
 def administering(waiter: Waiter, request: tuple[Any, ...]) -> Waiter:
-    """Do the same for a request that only administrators may make, unless it changes and copies nothing."""
+    """Audit a request that needs an administrator, unless it neither changes nor copies anything."""
     kind, _, *more = request
     if kind == protocol.TRANSFER:
         return asked(waiter, "transfer", more, is_write=False)
     if kind == protocol.BACKUP:
         return asked(waiter, "backup", (), is_write=False)
-    if kind != protocol.CHANGE or len(more) != _CHANGE_ITEMS or more[-1]:  # it was only to be rehearsed
+    if kind != protocol.CHANGE or len(more) != _CHANGE_ITEMS or more[-1]:  # a dry run
         return waiter
     wish, *whom = more[:-1]
     action = _WISHES.get(wish, "change members") if type(wish) is int else "change members"
@@ -167,12 +167,12 @@ def administering(waiter: Waiter, request: tuple[Any, ...]) -> Waiter:
 
 
 def governing(waiter: Waiter, action: Action) -> Waiter:
-    """Do the same for a change of users or roles."""
+    """Audit a change of users or roles."""
     return asked(waiter, _WORDS[action[0]], _harmless(action))
 
 
 def writing(waiter: Waiter, command: bytes) -> Waiter:
-    """Do the same for a write of a client, whatever it has sent."""
+    """Audit a client's write, even a malformed one."""
     try:
         fields = decode_command(command)
     except BadCommand:
@@ -181,7 +181,7 @@ def writing(waiter: Waiter, command: bytes) -> Waiter:
 
 
 def _written(command: Command) -> Iterator[Any]:
-    """Yield the keys and ranges that a command may write, or the lease or revision that it is about."""
+    """Yield the keys and ranges that a command may write, or the lease or revision that it refers to."""
     for access, start, end in command.needs():
         if access == WRITE:
             yield start if end == start + b"\0" else b"[%b, %b)" % (start, end)
@@ -190,7 +190,7 @@ def _written(command: Command) -> Iterator[Any]:
 
 
 def _text(part: Any) -> str:
-    """Return a name, a number or a key as text: whole, unless it is so long that it can only be refused."""
+    """Return a name, number or key as text. It is truncated only if it is too long to be valid."""
     if type(part) is bytes:
         text = part.decode(errors="backslashreplace")
         return text if len(part) <= KEYS_BYTES_MAX else cut(text)
@@ -198,7 +198,7 @@ def _text(part: Any) -> str:
 
 
 def _portions(texts: Iterable[str]) -> list[Whole]:
-    """Return what each line names, in order."""
+    """Split the texts into one list per log line, keeping their order."""
     portions, size = [Whole()], 0
     for text in texts:
         if portions[-1] and size + len(text) > LINE_CHARS_MAX:
@@ -210,7 +210,7 @@ def _portions(texts: Iterable[str]) -> list[Whole]:
 
 
 class _AuditedSink:
-    """Passes an answer on to the client that waits for it, and tells what it says. on: see `_portions`."""
+    """Passes an answer on to the client, and logs its outcome. on: see `_portions`."""
 
     def __init__(self, sink: Sink, told: dict[str, Any], on: list[Whole], is_write: bool) -> None:
         self._sink = sink

@@ -1,4 +1,4 @@
-"""Gives whole states to clients: one is copied for each that asks, and sent part by part as the client takes them."""
+"""Serves backups: copies the state for each client, and sends the copy in parts as the client requests them."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.folder import HeldFile, Unreadable
 
 BACKUPS_MAX = 4
-"""At a time: each takes as much room on the disk as a checkpoint."""
+"""The most concurrent backups. Each needs as much disk space as a checkpoint."""
 
 PATIENCE_S = 60.0
-"""After so long without a question the client is taken for gone."""
+"""A backup is abandoned when its client has requested no part for this long."""
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 class Backups:
     """Answers BACKUP and PART.
 
-    copy: writes the present state into a file. spawn: runs a task of the node.
+    copy: writes the current state to a file. spawn: starts a supervised task.
     """
 
     def __init__(
@@ -58,8 +58,8 @@ class Backups:
         return partial(self._reads.read, request[2], 0, self._begin, waiter)
 
     def _begin(self, waiter: Waiter) -> None:
-        """The state is as fresh as was asked for."""
-        if not self._reads.may_copy(waiter):  # what was known when the request came may have been older
+        """Start a backup. The state is now as fresh as the client requested."""
+        if not self._reads.may_copy(waiter):  # the rights may have changed since the request arrived
             return
         if len(self._asked) == BACKUPS_MAX:
             waiter.fail(protocol.OVERLOADED, f"{BACKUPS_MAX} backups of this node are under way: wait for one")
@@ -69,7 +69,7 @@ class Backups:
         self._spawn(self._serve(self._newest, waiter), f"backup {self._newest}")
 
     async def _serve(self, backup: int, waiter: Waiter) -> None:
-        """Copy the state, and send it until the client has all of it, or asks no more. Raises: StorageError."""
+        """Copy the state, and send it until the client has all of it or stops asking. Raises: StorageError."""
         try:
             file = await self._copy()
         except DiskFull as error:
@@ -109,9 +109,9 @@ class Backups:
             asked.put_nowait((waiter, offset))
 
     async def _send(self, file: HeldFile, waiter: Waiter, offset: int) -> int:
-        """Send the part that was asked for, and return where it ends; wait with it while the client does not read.
+        """Send the requested part once the connection is writable, and return the offset of its end.
 
-        If the disk cannot read it, nothing more will come of this backup: return the end of the file.
+        If the disk cannot read the part, return the size of the file, which ends the backup.
         """
         if not waiter.sink.is_writable:
             room = asyncio.Event()

@@ -1,4 +1,4 @@
-"""Reads chosen slots back from the journal, for peers that are far behind and for ourselves after damage (P5)."""
+"""Reads chosen slots from the journal, for peers that are far behind and for this node after damage (P5)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 
 class CatchUp:
-    """Serves one load per node at a time: catching up never crowds out the votes of today (P22)."""
+    """Serves one load per node at a time, so that catching up cannot starve current votes (P22)."""
 
     def __init__(
         self, journal: Journal, replica: Replica, send: Callable[[int, Message], None], supervisor: Supervisor
@@ -31,11 +31,11 @@ class CatchUp:
         self._busy: set[int] = set()
 
     def connect(self, engine: Engine) -> None:
-        """Name who hears what the journal tells ourselves, and what it cannot read; before the first load."""
+        """Set the engine that receives this node's own loads and reports of damage. Call this before the first load."""
         self._engine = engine
 
     def load(self, load: Load) -> None:
-        """Send the slots to the peer when they are read; a request too many is lost, the peer asks again."""
+        """Send the slots to the peer. A request during another load is dropped, and the peer repeats it."""
         if load.to not in self._busy:
             self._busy.add(load.to)
             self._supervisor.spawn(self._serve(load), f"catch-up of node {load.to}")

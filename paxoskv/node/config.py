@@ -1,4 +1,4 @@
-"""The configuration of one node: every setting with its default, its bounds and what it must go with."""
+"""The configuration of one node: every setting, with its default, its bounds and its constraints."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ HTTP_PORT_BASE = 7500
 NO_HTTP = "none"
 _ANY_HOST = ("0.0.0.0", "::")
 _MISSPELT_CUTOFF = 0.9
-"""A letter or two: other programs have variables of this prefix too, such as those of a service in Kubernetes."""
+"""Allows a typo of one or two letters. Other programs, such as Kubernetes, also set variables with this prefix."""
 ENVELOPE_BYTES_MAX = 1 << 16
-"""What frame, command and batch headers add to keys and values, generously."""
+"""A generous upper bound on what frame, command and batch headers add to keys and values."""
 SMALL_VALUE_BYTES_MAX = 1 << 20
-"""The default of `value_bytes_max` where other settings leave no room for more. Those of version 0.1.0 rely on it."""
+"""The default of `value_bytes_max` if other settings leave no room for more. Configurations of 0.1.0 rely on it."""
 
 
 def _setting(
@@ -43,19 +43,19 @@ def _setting(
     most: float | None = None,
     choices: tuple[str, ...] = (),
 ) -> dict[str, Setting]:
-    """Return the metadata of a field: how its setting is written."""
+    """Return the metadata of a field, which describes its setting."""
     return {"setting": Setting(key, kind, text, least, most, choices)}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
-    """Everything one server has to be told. Addresses are texts `host:port`; times are seconds.
+    """The settings of one server. Addresses are strings of the form `host:port`. Times are in seconds.
 
     cluster: the founding members, node -> address of its peer port.
-    routes: node -> address at which this node reaches that member, who may be yet to come: a tunnel, a port mapped by
-        NAT, a proxy.
-    listen_client, listen_peer, advertise_client: filled in from `node` and `cluster` when empty.
-    Raises: ConfigError, naming the setting and what to write instead.
+    routes: node -> address at which this node reaches that member, such as a tunnel, a NAT port or a proxy. The member
+    need not exist yet.
+    listen_client, listen_peer, advertise_client: derived from `node` and `cluster` when empty.
+    Raises: ConfigError, which names the setting and says how to correct it.
     """
 
     node: int = field(metadata=_setting("node", int, "this node's number in the cluster list", least=1, most=NODE_MAX))
@@ -297,7 +297,7 @@ class NodeConfig:
 
     @property
     def has_joined(self) -> bool:
-        """Whether this node is none of the founders."""
+        """Whether this node joined later, as opposed to being a founding member."""
         return bool(self.join)
 
     @property
@@ -307,7 +307,7 @@ class NodeConfig:
 
     @property
     def birth(self) -> dict[str, Any]:
-        """What the founders have agreed on, by the keys of the settings: a later member has to go by it too."""
+        """The cluster-wide settings, by key. A member that joins later must use them too."""
         agreed: dict[str, Any] = {
             "cluster": ",".join(f"{node}={address}" for node, address in sorted(self.cluster.items())),
             "cluster_token": self.cluster_token,
@@ -324,14 +324,14 @@ class NodeConfig:
 
     @property
     def http_address(self) -> str | None:
-        """Where HTTP is served, None for nowhere."""
+        """The address of the HTTP port, or None if there is none."""
         if self.listen_http == NO_HTTP:
             return None
         return self.listen_http or f"127.0.0.1:{HTTP_PORT_BASE + self.node}"
 
     @property
     def etcd_url(self) -> str:
-        """Where etcd's clients reach this node, "" if their API is not served."""
+        """The URL at which etcd clients reach this node, or "" if the etcd API is not served."""
         address = self.http_address
         if address is None or self.etcd_api == "off":
             return ""
@@ -364,12 +364,12 @@ class NodeConfig:
 
     @property
     def lease(self) -> LeaseTerms:
-        """What the members have agreed on about leases for reads."""
+        """The cluster-wide terms of read leases."""
         return LeaseTerms(self.lease_s, self.clock_drift_max) if self.lease_reads else NO_LEASES
 
     @property
     def tls(self) -> Terms | None:
-        """What the node has to know of TLS, None if it speaks plain text."""
+        """The node's TLS settings, or None if it does not use TLS."""
         if self.tls_cert is None or self.tls_key is None or self.tls_ca is None:
             return None
         return Terms(
@@ -382,12 +382,12 @@ class NodeConfig:
 
     @property
     def cluster_id(self) -> str:
-        """Identity of the cluster: whatever all members must agree on, in whichever order they list it (P34).
+        """A hash of everything that all members must agree on, independent of the order of the member list (P34).
 
-        The limits that decide what a command does are part of it, since replicas with different ones would diverge
-        (P26). So are leases for reads, where they are granted: a node that waits less than the leader counts on, or
-        less than it has granted in an earlier life, would make reads stale (P24). Routes are not: they are each node's
-        own view of the network.
+        It includes the limits that affect the result of a command, because replicas with different limits would diverge
+        (P26). It includes the terms of read leases if these are enabled: a node that waits for less time than the
+        leader expects, or than it granted before a restart, would allow stale reads (P24). It does not include routes,
+        which are each node's own view of the network.
         """
         limits = self.kv_limits
         agreed: list[Any] = [
@@ -457,7 +457,7 @@ class NodeConfig:
             )
 
     def _check_leases(self) -> None:
-        """A lease is renewed in time, and is over before an election would begin anyway (P24)."""
+        """Check that a lease is renewed before it expires, and expires before an election would start (P24)."""
         if self.lease_reads and not 2 * self.heartbeat_s <= self.lease_s <= self.election_timeout_s:
             raise ConfigError(
                 f"lease_s {self.lease_s:g} is not between 2 times heartbeat_s {self.heartbeat_s:g} and "
@@ -490,7 +490,7 @@ def settings() -> dict[str, Setting]:
 
 
 def load(flags: Mapping[str, str | bool | None], environ: Mapping[str, str], file: Path | None = None) -> NodeConfig:
-    """Return the configuration made of flags over environment over file; see `given`. Raises: ConfigError."""
+    """Return the configuration. Flags override the environment, which overrides the file. Raises: ConfigError."""
     return made(given(flags, environ, file), file)
 
 
@@ -517,7 +517,7 @@ def given(
 
 
 def made(values: Mapping[str, Any], file: Path | None = None) -> NodeConfig:
-    """Return the configuration with these values. file: where some may be from. Raises: ConfigError."""
+    """Return the configuration with these values. file: is named in errors. Raises: ConfigError."""
     _require(values)
     try:
         return NodeConfig(**values)
@@ -528,7 +528,7 @@ def made(values: Mapping[str, Any], file: Path | None = None) -> NodeConfig:
 
 
 def misspelt(environ: Mapping[str, str]) -> Iterator[str]:
-    """Yield a line for each variable that nearly has the name of a setting, and so would be ignored in silence."""
+    """Yield a warning for each variable whose name is close to that of a setting, and would be silently ignored."""
     known = {setting.variable for setting in settings().values()}
     for name in sorted(environ.keys() - known):
         if name.startswith(VARIABLE_PREFIX) and (meant := get_close_matches(name, known, 1, _MISSPELT_CUTOFF)):
@@ -536,7 +536,7 @@ def misspelt(environ: Mapping[str, str]) -> Iterator[str]:
 
 
 def _require(values: Mapping[str, Any]) -> None:
-    """Raises: ConfigError if a setting without a default was given nowhere."""
+    """Raises: ConfigError if a setting without a default is missing."""
     for item in fields(NodeConfig):
         setting: Setting = item.metadata["setting"]
         if item.default is MISSING and item.default_factory is MISSING and item.name not in values:
@@ -547,7 +547,7 @@ def _require(values: Mapping[str, Any]) -> None:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether only this machine reaches a host of this name or address."""
+    """Return whether a host name or address is reachable only from this machine."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:

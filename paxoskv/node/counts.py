@@ -1,4 +1,4 @@
-"""What a node has seen of its cluster since it started, in numbers: elections, leaders, and how far its peers are."""
+"""Counters of a node since its start: elections, leader changes and round-trip times to its peers."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from paxoskv.paxos.settings import Role
 
 
 class Counts:
-    """elections: in which this node stood. leader_changes: how often one became the leader, be it the same one again.
+    """What a node has counted about its cluster.
 
-    leader_since_s: when the present one became known here, or the last one was lost.
-    round_trips: of heartbeats, by peer.
+    elections: those in which this node was a candidate. leader_changes: how often a node became leader, including the
+    same node again. leader_since_s: when this node learned of the current leader, or lost the last one.
+    round_trips: heartbeat round-trip times, by peer.
     """
 
     def __init__(self, now: float) -> None:
@@ -32,6 +33,6 @@ class Counts:
             self.leader_changes += leader is not None
 
     def on_ack(self, peer: NodeId, began_s: float | None, now: float) -> None:
-        """A heartbeat that left at `began_s` was answered."""
+        """Record the answer to a heartbeat that was sent at `began_s`."""
         if began_s is not None:
             self.round_trips[peer].record_s(now - began_s)

@@ -1,4 +1,4 @@
-"""The certificates of a node: read at the start, and again whenever their files change."""
+"""The certificates of a node. They are read at startup, and again whenever their files change."""
 
 from __future__ import annotations
 
@@ -33,23 +33,24 @@ from paxoskv.node.host import SPARE, SPARE_OF_PEERS, has_files_left
 log = logging.getLogger(__name__)
 
 LOOK_S = 1.0
-"""How often the files are looked at. They are read when two looks have found them the same, so not half written."""
+"""The interval between checks of the files. They are read once two checks agree, so that none is half written."""
 SOON_S = 14 * 86_400
-"""A certificate that ends so soon is worth a warning, once a day."""
+"""A certificate that expires within this time causes a daily warning."""
 AUTHORITY_SOON_S = 60 * 86_400
-"""The same for an authority: to exchange it takes longer, since everybody needs new certificates."""
+"""The same for a CA. Replacing a CA takes longer, because all nodes and clients need new certificates."""
 _REMIND_S = 86_400
 
 MEMBERS_HOST = "members.paxoskv.internal"
-"""What a node asks for at the port for clients of another one, where the authorities of clients are others: there it
-gets in with its own certificate, to ask how the other one is."""
+"""The server name that a node sends to the client port of a peer when clients have a separate CA. With this name the
+peer accepts the node's own certificate, so that the node can request the peer's status."""
 
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """What a node is told about TLS. clients_ca: the authorities of clients. clients: whether they need certificates.
+    """The TLS settings of a node.
 
-    host: as which clients address this node.
+    clients_ca: the CAs of clients. clients: whether clients need certificates. host: the name by which clients address
+    this node.
     """
 
     node: int
@@ -61,10 +62,11 @@ class Terms:
 
 @dataclass(frozen=True, slots=True)
 class _Loaded:
-    """The contexts that new connections use. cluster: whose node the certificate names.
+    """The TLS contexts for new connections.
 
-    expires_s: when the certificate ends, in Unix time. authorities: see `authorities_in`.
-    believed: all that is in the files for peers and for clients; the certificate of a single client counts there, too.
+    cluster: the cluster that the certificate names. expires_s: when the certificate expires, in Unix time. authorities:
+    see `authorities_in`. believed: every certificate in the CA files for peers and for clients, including certificates
+    of single clients.
     """
 
     for_peers: ssl.SSLContext
@@ -78,14 +80,14 @@ class _Loaded:
 
     @property
     def contexts(self) -> tuple[ssl.SSLContext, ...]:
-        """All of them."""
+        """All four contexts."""
         return self.for_peers, self.for_clients, self.for_probes, self.dialling
 
 
 class Credentials:
-    """What the ports of a node serve with, and what it dials its peers with. Raises: BadCertificates.
+    """The TLS contexts with which a node accepts connections and dials its peers. Raises: BadCertificates.
 
-    peers: how it knows them. asking: what it dials the ports for clients with.
+    peers: verifies the names of peers. asking: the context for dialling the client ports of peers.
     """
 
     def __init__(self, terms: Terms) -> None:
@@ -97,7 +99,7 @@ class Credentials:
         self.peers = PeerNames(
             LiveClient(lambda: self._loaded.dialling),
             self._loaded.cluster,
-            partial(self._certified.add, has_end=False),  # a renewal that was forgotten must not end the whole cluster
+            partial(self._certified.add, has_end=False),  # a forgotten renewal must not stop the whole cluster
         )
         self.asking = self.peers.dialling
         if terms.clients_ca != terms.files:
@@ -106,22 +108,22 @@ class Credentials:
 
     @property
     def days_left(self) -> int:
-        """For how long the certificate is valid."""
+        """The days until the certificate expires."""
         return _days_until(self._loaded.expires_s)
 
     @property
     def authorities(self) -> Mapping[bytes, float]:
-        """Who is believed here, and until when, in Unix time."""
+        """The trusted CAs and their expiry times, in Unix time."""
         return self._loaded.authorities
 
     @property
     def authority_days_left(self) -> int:
-        """For how long all authorities are valid that are believed here."""
+        """The days until the first trusted CA expires."""
         return _days_until(self.ends["authority"])
 
     @property
     def ends(self) -> Mapping[str, float]:
-        """When the node's certificate ends, and the first of the authorities that are still valid, in Unix time."""
+        """The expiry times of the node's certificate and of the first CA that is still valid, in Unix time."""
         ends_s, now_s = self.authorities.values(), time.time()
         valid = [end_s for end_s in ends_s if end_s > now_s]
         return {"node": self._loaded.expires_s, "authority": min(valid or ends_s, default=self._loaded.expires_s)}
@@ -134,11 +136,11 @@ class Credentials:
         make: Callable[[], asyncio.BaseProtocol],
         backlog: int,
     ) -> TlsServer:
-        """Open a port that speaks TLS.
+        """Open a TLS port.
 
-        whom: who connects to it: "peers", whose certificates have rules of their own, "clients", or "probes", who need
-        no certificate: what they may ask without one is decided elsewhere.
-        plain_answer: the last and only words to somebody who speaks plain text. make: see `TlsServer`.
+        whom: "peers", whose certificates have their own rules; "clients"; or "probes", which need no certificate. What
+        a probe may request without one is decided elsewhere.
+        plain_answer: sent to a client that does not use TLS, before its connection is closed. make: see `TlsServer`.
         """
         context = LiveServer(
             lambda: cast(ssl.SSLContext, getattr(self._loaded, f"for_{whom}")),
@@ -146,16 +148,16 @@ class Credentials:
             partial(_on_failure, whom),
         )
         has_room = partial(has_files_left, SPARE_OF_PEERS if whom == "peers" else SPARE)
-        # Peers are looked after once they have said who they are.
+        # A peer's connection is tracked only after the peer has identified itself.
         on_connected = self._certified.add if whom != "peers" else lambda transport: None
         timeout_s = ANSWER_S_MAX if whom == "peers" else HANDSHAKE_TIMEOUT_S
         return TlsServer(sock, make, context, backlog, has_room, on_connected, timeout_s)
 
     async def watch(self, look_s: float = LOOK_S) -> None:
-        """Take up renewed files, and end connections whose certificates count no more, until cancelled.
+        """Load renewed files, and close connections whose certificates are no longer valid, until cancelled.
 
-        Those that are refused are read again and again: they may become right without being written, by `chmod` or
-        when the clock is set.
+        Rejected files are read again at every check, because `chmod` or setting the clock can make them valid without a
+        write.
         """
         seen, problem = self._stamp, ""
         while True:
@@ -175,7 +177,7 @@ class Credentials:
             self._remind()
 
     async def _renew(self) -> str:
-        """Take up the files as they are; return what is wrong with them, "" if nothing is."""
+        """Load the files. Return the problem with them, or "" if there is none."""
         try:
             loaded = await asyncio.to_thread(_load, self._terms)
             if loaded.cluster != self._loaded.cluster:
@@ -209,7 +211,7 @@ class Credentials:
 
 
 def _load(terms: Terms) -> _Loaded:
-    """Read all files, and try the certificate in both of its roles. Raises: BadCertificates."""
+    """Read all files, and test the certificate as both server and client. Raises: BadCertificates."""
     believed = certificates_in(terms.files.ca), certificates_in(terms.clients_ca.ca)
     for_peers, for_clients = server_side(terms.files), server_side(terms.clients_ca, terms.clients)
     dialling = client_side(terms.files)
@@ -231,12 +233,12 @@ def _load(terms: Terms) -> _Loaded:
 
 
 def _withdrawn(before: _Loaded, now: _Loaded) -> set[bytes]:
-    """Return what was believed at a port, and is not any more; at another one it may still be."""
+    """Return the certificates that a port no longer trusts. Another port may still trust them."""
     return {gone for former, present in zip(before.believed, now.believed, strict=True) for gone in former - present}
 
 
 def authorities_in(context: ssl.SSLContext) -> dict[bytes, float]:
-    """Return the authorities that a context believes, and when each of them ends, in Unix time."""
+    """Return the CAs that a context trusts, with their expiry times in Unix time."""
     ends = map(_end_of, context.get_ca_certs())
     return dict(zip(context.get_ca_certs(binary_form=True), ends, strict=True))
 
@@ -246,7 +248,7 @@ def _days_until(end_s: float) -> int:
 
 
 def _check_host(terms: Terms, serving: ssl.SSLContext) -> None:
-    """Warn if clients will refuse this node: they look for the host that they connect to."""
+    """Warn if clients will reject this node because its certificate lacks the host that they connect to."""
     try:
         certificate_of(serving, client_side(Files(terms.files.ca)), terms.host)
     except BadCertificates as error:

@@ -1,8 +1,8 @@
-"""What the members say of their states, and who is right where they differ: pure, the acting is `divergence` (P49).
+"""Compares the state digests of the members, without I/O. `divergence` acts on the result (P49).
 
-Nodes under load are rarely at the same slot, so each tells the digests of several of its last ones, and of some far
-back: one that was away is compared before it has caught up. One command that was carried out differently changes all
-digests from there on: where two nodes agree, they have always agreed.
+Nodes under load are rarely at the same slot, so each sends the digests of several recent slots. It also sends some old
+ones, so that a node that was down can be compared before it has caught up. A command that was applied differently
+changes all later digests. So two nodes that agree at one slot agree at all earlier slots.
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from paxoskv.kv.machine import MARKS_MAX, Machine
 from paxoskv.paxos.ballot import NodeId, Slot
 
 FEATURE: Final = "digests"
-"""Whoever has announced it is told digests, and may be asked for a checkpoint (P35)."""
+"""A peer that has announced this feature receives digests, and may be asked for a checkpoint (P35)."""
 
 DIGEST_CHARS: Final = 16
 
 HEARD_S = 5.0
-"""Who has said nothing for so long will confirm nothing soon."""
+"""A peer that has sent no digests for this long is not expected to confirm a state soon."""
 
 TOLD_MAX = 16
-"""Of the last digests, so many are told at a time: those of the last seconds."""
+"""The number of recent digests in one message. They cover the last few seconds."""
 
 Marks = Mapping[Slot, str]
 
 
 class Verdict(NamedTuple):
-    """What the members said of one slot.
+    """The result of comparing the digests of one slot.
 
-    groups: who said the same, the one with the most members first. majority: the group that has more than half of all
-    members, empty if there is none.
+    groups: the nodes, grouped by digest, the group with the most members first. majority: the group that has more than
+    half of all members, or empty if there is none.
     """
 
     slot: Slot
@@ -40,11 +40,12 @@ class Verdict(NamedTuple):
 
 
 class Digests:
-    """Of one node, and what it was told of those of the others. members: who decides now; nobody else counts.
+    """The digests of this node and those received from its peers. members: the current voters; other nodes are ignored.
 
-    confirmed_slot: up to here another member has the same state.
-    is_suspect: the state here is not that of the majority, or nobody can say whether it is: until that is settled it
-    must not become a checkpoint, replace one, or be given to anybody, and no vote may be forgotten for its sake.
+    confirmed_slot: another member is known to have the same state up to this slot.
+    is_suspect: this node's state differs from the majority's, or there is no majority. Until that is resolved, the
+    state must not be written as a checkpoint, replace one, or be sent to anyone, and the journal must not be trimmed on
+    its account.
     """
 
     def __init__(
@@ -60,9 +61,9 @@ class Digests:
         self._heard_s: dict[NodeId, float] = {}
 
     def hear(self, peer: NodeId, marks: Marks) -> None:
-        """A peer tells digests; what it said of the same slots before does not count any more.
+        """Record a peer's digests, replacing its earlier ones for the same slots.
 
-        One that tells none knows that its state is wrong, and whatever it has said before does not count either.
+        A peer that sends no digests knows that its state is wrong, so all its earlier digests are discarded.
         """
         before = self._told.get(peer, {}) if marks else {}
         self._told[peer] = {**{slot: before[slot] for slot in sorted(before)[-MARKS_MAX:]}, **marks}
@@ -70,23 +71,23 @@ class Digests:
 
     @property
     def own(self) -> Marks:
-        """Those of the state here, as far as it remembers them."""
+        """The digests that this node's state machine still holds."""
         return {**self._machine.milestones, **self._machine.marks}
 
     def to_tell(self) -> Marks:
-        """Return what the others are told: the last ones, and as many as they take of those far back."""
+        """Return the digests to send: the recent ones, and as many old ones as a peer accepts."""
         milestones, marks = self._machine.milestones, list(self._machine.marks.items())[-TOLD_MAX:]
         return {**dict(sorted(milestones.items())[TOLD_MAX - MARKS_MAX :]), **dict(marks)}
 
     def can_be_confirmed(self, asker: NodeId = 0) -> bool:
-        """Whether another member than `asker` has spoken lately, and so may soon confirm what is new here."""
+        """Return whether a member other than `asker` has sent digests recently, and so may soon confirm a new state."""
         return any(peer != asker and self._clock() - at_s < HEARD_S for peer, at_s in self._heard_s.items())
 
     def judge(self) -> Verdict | None:
-        """Compare; return who is right at the newest slot that tells anything, None if nobody differs.
+        """Return the verdict for the newest slot that is conclusive, or None if no node differs.
 
-        None too while a majority agrees with us, or too few have spoken. An older slot decides where at a newer one
-        not everybody has spoken yet.
+        A slot is conclusive if a majority has the same digest for it. Without such a slot, the newest slot with a
+        difference is returned.
         """
         self._confirm()
         own = self.own
@@ -100,11 +101,11 @@ class Digests:
         return undecided
 
     def is_confirmed(self, slot: Slot) -> bool:
-        """Whether another member has had the state that was here at `slot`, or there is no other one."""
+        """Return whether another member had the same state at `slot`, or there is no other member."""
         return slot <= self.confirmed_slot or not set(self._members()) - {self._node}
 
     def agreed_slot(self, peer: NodeId) -> Slot:
-        """Return the last slot at which a peer is known to have had the state that was here, 0 without any."""
+        """Return the last slot at which a peer is known to have had the same state as this node, or 0."""
         own = self.own
         return max((slot for slot, mark in self._told.get(peer, {}).items() if own.get(slot) == mark), default=0)
 
@@ -112,7 +113,7 @@ class Digests:
         self.confirmed_slot = max(self.confirmed_slot, *map(self.agreed_slot, self._told), 0)
 
     def _verdict(self, slot: Slot, own: str) -> Verdict:
-        """Return what was said of a slot. Who is no member may differ from the majority, and is never a part of one."""
+        """Compare the digests of a slot. A non-member can differ from the majority, but never counts towards it."""
         members = set(self._members())
         by_digest: dict[str, list[NodeId]] = {own: [self._node]}
         for peer, told in sorted(self._told.items()):
@@ -125,5 +126,5 @@ class Digests:
 
 
 def named(nodes: Collection[NodeId]) -> str:
-    """Return how to call some nodes."""
+    """Return a phrase such as "nodes 1, 2"."""
     return f"node{'s' * (len(nodes) > 1)} {', '.join(map(str, sorted(nodes)))}"

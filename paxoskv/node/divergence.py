@@ -1,12 +1,11 @@
-"""Compares the state here with those of the other members all the time, and takes a wrong one out of service (P49).
+"""Continuously compares this node's state with its peers', and takes a wrong state out of service (P49).
 
-A node whose state is not that of the majority goes on voting: its promises and votes are as good as ever, only what it
-made of the log is wrong. It neither leads nor answers reads, gives its state to nobody, and loads that of a member of
-the majority; then it serves again. Without a majority nobody knows who is right: then everything stays as it is, for
-a person to decide.
+A node whose state differs from the majority's keeps voting. Its promises and votes are still valid, and only the result
+of applying the log is wrong. It does not lead, answer reads or send its state to anyone. It loads the state of a member
+of the majority, and then serves again. If there is no majority, nothing is changed and an operator has to decide.
 
-A node that began with another state than the majority is out of service too, but does not load theirs: what it has may
-be the only copy of a backup (P50).
+A node that was founded with a different state than the majority is also out of service. It does not load the majority's
+state, because its own may be the only copy of a backup (P50).
 """
 
 from __future__ import annotations
@@ -28,30 +27,29 @@ from paxoskv.storage.errors import DiskFull
 TELL_S = 1.0
 
 DISPUTE_S = 5.0
-"""After so long nobody is waited for any more who could make a majority."""
+"""A disagreement without a majority is reported as an error after this time."""
 
 log = logging.getLogger(__name__)
 
 
 class Peers(Protocol):
-    """The mesh, as far as it matters here."""
+    """The part of the mesh that this module uses."""
 
     @property
     def connected(self) -> list[int]:
-        """The peers to which frames leave just now."""
+        """The peers to which frames can be sent now."""
 
     def tell_digests(self, marks: Mapping[Slot, str], needed_slot: Slot) -> None:
-        """Tell the digests of slots to all peers that know what they are."""
+        """Send digests to all peers that support them."""
 
 
 class Divergence:
-    """Tells and hears digests, and acts on what they show.
+    """Sends and receives digests, and acts on differences.
 
-    fetch: takes over the state of a peer, unless that is under way. on_wrong: the state here turned out to be wrong,
-    and whoever was told of it has to go. clock: monotonic seconds.
-
-    What is told: the digests of the last slots and 0; or, from a node whose state is wrong, none, and the slot from
-    which on a checkpoint is of use to it.
+    fetch: starts copying the state of a peer, unless a copy is in progress. on_wrong: called when this node's state is
+    found to be wrong; clients that have seen it must be disconnected. clock: monotonic seconds.
+    A message holds recent digests and 0. From a node whose state is wrong, it holds no digests and the oldest slot of
+    which that node can use a checkpoint.
     """
 
     def __init__(
@@ -84,20 +82,20 @@ class Divergence:
         self._is_noted = False
 
     def begin(self) -> None:
-        """Go on where the last process has ended; before anybody is served."""
+        """Stay out of service if the state was wrong before the restart. Call this before serving clients."""
         if self._checkpoints.wrong:
             log.warning("the state here was wrong before the restart")
             self._withdraw(self._checkpoints.wrong)
             self._is_noted = True
 
     def hear(self, peer: NodeId, marks: Mapping[Slot, str], needed_slot: Slot) -> None:
-        """A peer tells its digests, or that its state is wrong and what it needs."""
+        """Receive a peer's digests, or its request for a checkpoint because its state is wrong."""
         self._digests.hear(peer, marks)
         if needed_slot:
             self._checkpointer.on_needed(needed_slot)
 
     def error(self) -> str | None:
-        """Return what is wrong with the state here, None if nothing is known to be."""
+        """Return the known problem with this node's state, or None."""
         error = self._engine.distrusted or self._founders.error()
         if error is not None:
             return error
@@ -111,7 +109,7 @@ class Divergence:
         )
 
     async def run(self) -> None:
-        """Compare from time to time, until cancelled. Raises: StorageError."""
+        """Compare the states periodically, until cancelled. Raises: StorageError."""
         while True:
             await asyncio.sleep(TELL_S)
             if self._stands_apart():
@@ -122,10 +120,10 @@ class Divergence:
                 await self._recover()
 
     def _stands_apart(self) -> bool:
-        """Whether a majority began with another state, or has another log; then nobody is told anything of ours.
+        """Return whether a majority has a different founding state or log. If so, this node sends no digests.
 
-        A node with another log must not start again: it would learn what it lacks from the others, write over what it
-        alone has, and teach them the rest (P51).
+        A node with a different log must not restart. It would fetch its missing slots from the others, overwrite the
+        slots that only it has, and send them the rest (P51).
         """
         estranged = self._engine.replica.estranged
         if (self._founders.is_alone or estranged is not None) != self._is_apart:
@@ -139,7 +137,7 @@ class Divergence:
         return self._is_apart
 
     def _compare(self) -> None:
-        """Tell the others how things are here, and look at what they have told."""
+        """Send this node's digests, and compare them with those received."""
         self._engine.machine.mark()
         self._peers.tell_digests(self._digests.to_tell(), 0)
         verdict, me = self._digests.judge(), self._engine.replica.node
@@ -177,11 +175,11 @@ class Divergence:
         self._on_wrong(reason)
 
     async def _recover(self) -> None:
-        """Note durably that no checkpoint here may be relied on, and ask one peer after the other for a right one."""
+        """Durably mark the local checkpoints as wrong, and ask the peers in turn for a correct one."""
         if not self._is_noted:
             try:
                 await self._checkpoints.condemn(self._engine.distrusted or "")
-            except DiskFull as error:  # nor is there room for another state
+            except DiskFull as error:  # then there is no room for a peer's state either
                 log.error("cannot record on disk that this node's state is wrong", extra={"reason": str(error)})
                 return
             self._is_noted = True

@@ -1,4 +1,4 @@
-"""Why a node's process ends, and with which code."""
+"""The reasons why a node's process exits, and their exit codes."""
 
 from __future__ import annotations
 
@@ -17,47 +17,47 @@ from paxoskv.storage.errors import (
 
 OK = 0
 USAGE = 2
-"""The operator has to change something: a flag, a file, the Python."""
+"""The operator has to change a flag, a file or the Python installation."""
 QUARANTINED = 5
-"""The directory is damaged, or not this node's: it must not vote. The message names the remedy."""
+"""The directory is damaged or belongs to another node, so the node must not vote. The message names the remedy."""
 JOURNAL_FAILED = 6
-"""The disk failed under the journal (P6): nothing more was promised; a restart checks what is there."""
+"""The journal's disk failed (P6). Nothing was promised after the failure, and a restart checks the journal."""
 NOT_YET = 75
-"""What a start needs is not there yet, or still in use: an address, a port, a name, the directory with the journal, its
-certificate, the time of day, space on the disk.
-The same start may succeed later without anybody's doing, so a service manager tries again (EX_TEMPFAIL of sysexits)."""
+"""Something that the node needs is missing or in use: an address, a port, a host name, the data directory, a
+certificate, the correct time or disk space. The same start may succeed later, so a service manager should retry
+(EX_TEMPFAIL of sysexits)."""
 BUG = 70
-"""A task died of an error that nobody foresaw (P38): better no node than half a node."""
+"""A task failed with an unexpected error (P38). The node stops instead of running with a part missing."""
 
 
 class NodeFailure(Exception):
-    """The node has to end with `code`; the message is for the operator."""
+    """The node has to exit with `code`. The message is for the operator."""
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)
         self.code = code
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Arrive in another process as it was, instead of being made anew with the message alone."""
+        """Pickle with all attributes. By default the exception would be rebuilt from its message alone."""
         return Exception.__new__, (type(self), *self.args), self.__dict__
 
 
 class Quarantined(NodeFailure):
-    """Peers know that this node has lost something it had said. It stays out, whoever runs next time (P3, P4)."""
+    """Peers know that this node has lost data that it had acknowledged. It stays out, even after a restart (P3, P4)."""
 
     def __init__(self, message: str) -> None:
         super().__init__(QUARANTINED, message)
 
 
 class Removed(NodeFailure):
-    """This node is no member any more, and nobody needs it: it has done its work, and is not to be started again."""
+    """This node was removed from the cluster and is no longer needed. It must not be restarted."""
 
     def __init__(self, message: str) -> None:
         super().__init__(OK, message)
 
 
 def as_failure(error: StorageError | BadBatch) -> NodeFailure:
-    """Translate what the storage says, or the log, at the start or in any task, into an exit code."""
+    """Translate an error of the storage or the log, at startup or in any task, into an exit code."""
     match error:
         case BadBatch():
             return NodeFailure(USAGE, str(error))

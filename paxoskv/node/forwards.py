@@ -1,4 +1,4 @@
-"""Forwarding: writes that arrived at a follower, on their way to the leader and back."""
+"""Forwards writes from a follower to the leader, and returns the answers."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ PUT_ANSWERS = shapes.put_answer_shape(FORWARDED)
 Send = Callable[[int, int, bytes], bool]
 
 TIMEOUT_S = 5.0
-"""A write that the leader has not answered for so long is lost, or its answer is: what loses single frames without
-breaking a connection must not make us wait for ever (P31, P33)."""
+"""A forwarded write that has no answer after this time counts as lost. A network can drop single frames without
+breaking the connection, and the write must not wait forever (P31, P33)."""
 
 _NUMBER_BITS = 62
 
 
 class _Entry(Struct):
-    """A write on its way. since_s: when it left."""
+    """A forwarded write. since_s: when it was sent."""
 
     leader: int
     size_bytes: int
@@ -40,9 +40,9 @@ class _Entry(Struct):
 
 
 class Forwards:
-    """Sends each command to the leader once, never twice: repeating is the client's right, under its own number.
+    """Sends each command to the leader exactly once. Only the client retries, with its own request number.
 
-    send: (leader, number, command) -> whether the link took it. clock: monotonic seconds.
+    send: (leader, number, command) -> whether the link accepted it. clock: monotonic seconds.
     """
 
     def __init__(self, send: Send, bytes_max: int, clock: Callable[[], float] = time.monotonic) -> None:
@@ -50,7 +50,7 @@ class Forwards:
         self._bytes_max = bytes_max
         self._clock = clock
         self.bytes_in_flight = 0
-        self._number = random.getrandbits(_NUMBER_BITS)  # an answer to our former process must find nobody (P31)
+        self._number = random.getrandbits(_NUMBER_BITS)  # an answer from before a restart must match no write (P31)
         self._open: dict[int, _Entry] = {}
 
     def submit(self, leader: int, command: bytes, waiter: Waiter) -> None:
@@ -66,7 +66,7 @@ class Forwards:
         self._open[self._number] = _Entry(leader, len(command), waiter, self._clock())
 
     def on_answer(self, leader: int, number: int, fields: tuple[Any, ...]) -> None:
-        """The leader answered; a late or repeated answer finds nobody (P31)."""
+        """Pass on the leader's answer. A late or repeated answer is ignored (P31)."""
         entry = self._open.get(number)
         if entry is None or entry.leader != leader:
             return
@@ -75,7 +75,7 @@ class Forwards:
         entry.waiter.sink.answer(entry.waiter.number, *fields)
 
     def on_timer(self) -> None:
-        """Give up what has been on its way for too long; the oldest come first."""
+        """Fail the writes that have timed out, oldest first."""
         before_s = self._clock() - TIMEOUT_S
         while self._open:
             number, oldest = next(iter(self._open.items()))
@@ -84,11 +84,11 @@ class Forwards:
             self._fail([number])
 
     def fail_others(self, leader: int | None) -> None:
-        """`leader` leads now: nobody else will answer any more."""
+        """Fail the writes that were sent to any node but the new leader."""
         self._fail([number for number, entry in self._open.items() if entry.leader != leader])
 
     def fail_peer(self, peer: int) -> None:
-        """A connection with `peer` broke: what it was sent, or its answer, may not have arrived."""
+        """Fail the writes sent to `peer`. Its connection broke, so they or their answers may be lost."""
         self._fail([number for number, entry in self._open.items() if entry.leader == peer])
 
     def _fail(self, numbers: list[int]) -> None:

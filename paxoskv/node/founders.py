@@ -1,8 +1,8 @@
-"""Which members began with the same state as this node, and who is wrong where they differ (P50).
+"""Tracks which members were founded with the same state as this node (P50).
 
-Whoever began with another one has another log: its slots are not ours, whatever their numbers. So the two do not talk
-to each other, and neither counts for the other. Nobody is ended for it: of two that differ neither can tell who is
-right, and those that agree may be a quorum.
+A member with a different founding state has a different log, even where the slot numbers match. Two such nodes refuse
+each other's connections, and neither counts towards the other's quorum. Neither is stopped: they cannot know which of
+them is right, and the nodes that agree may form a quorum.
 """
 
 from __future__ import annotations
@@ -24,9 +24,10 @@ log = logging.getLogger(__name__)
 
 
 class Founders:
-    """own: the state that this node's log continues, None while it has just joined and has no state.
+    """The founding states of the voters.
 
-    voters: who decides now; nobody else makes a majority.
+    own: returns the state that this node's log starts from, or None if the node has just joined and has no state.
+    voters: returns the current voters. Only they count towards a majority.
     """
 
     def __init__(
@@ -38,9 +39,9 @@ class Founders:
         self._told: dict[NodeId, Founding] = {}
 
     def check(self, peer: NodeId, theirs: Founding | None) -> None:
-        """A member introduces itself. theirs: None if it cannot say.
+        """Check the founding state in a member's hello. theirs: None if the member does not know it.
 
-        Raises: Refused, if it began with another state; also if it cannot say, and most others differ from this node.
+        Raises: Refused, if the states differ, or if `theirs` is None and a majority differs from this node.
         """
         mine, known = self.own(), self.others
         if theirs is None:
@@ -56,10 +57,10 @@ class Founders:
             raise Refused(f"node {peer} began with {theirs}, node {self._node} with {mine}. {REMEDY}")
 
     def agreed(self, agreed_slot: Callable[[NodeId], Slot]) -> Founding | None:
-        """Return what this node's log began with, as the one knows it best whose log is the same.
+        """Return the best-known founding state among the nodes with the same log. None if this node has no state.
 
-        So the members of a cluster that an earlier version has founded come to name the same state. agreed_slot: tells
-        at which slot a peer last had the state that was here. None while this node has no state.
+        This lets the members of a cluster founded by an earlier version converge on the same value.
+        agreed_slot: returns the last slot at which a peer had the same state as this node.
         """
         best = self.own()
         for peer, theirs in self._told.items():
@@ -71,17 +72,17 @@ class Founders:
 
     @property
     def others(self) -> list[NodeId]:
-        """The voters that are known to have begun with another state than this node."""
+        """The voters that are known to have a different founding state than this node."""
         mine = self.own()
         return [] if mine is None else sorted(self._voters_with(mine.contradicts))
 
     @property
     def is_alone(self) -> bool:
-        """Whether a majority began with one state, and this node with another one."""
+        """Whether a majority shares one founding state, and this node has a different one."""
         return any(self._is_majority(self._told[node]) for node in self.others)
 
     def error(self) -> str | None:
-        """Return what is wrong here: None if nothing is, or if a majority began as this node did."""
+        """Return the problem, or None if there is none or if a majority has this node's founding state."""
         mine, others = self.own(), self.others
         if mine is None or not others or self._is_majority(mine):
             return None
@@ -97,7 +98,7 @@ class Founders:
         return 2 * len(agreeing) > len(self._voters())
 
     def _voters_with(self, holds: Callable[[Founding], bool]) -> list[NodeId]:
-        """Return the voters, this node among them, of whose founding state something holds."""
+        """Return the voters, including this node, whose founding state satisfies `holds`."""
         mine = self.own()
         told = self._told if mine is None else {**self._told, self._node: mine}
         return [node for node in self._voters() if node in told and holds(told[node])]

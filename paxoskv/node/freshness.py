@@ -1,4 +1,4 @@
-"""Staleness: how old is what a node knows, the age that its local answers carry."""
+"""The age of a node's applied state, which is reported with stale reads."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ _WORDS_KEPT = 64
 
 
 class Freshness:
-    """Dates the applied state by the leader's word.
+    """Determines when the applied state was last known to be complete.
 
-    A follower knew all that was committed when it last heard, from a leader with a quorum, of a commit slot that it has
-    applied since. A leader knew it when its last round trip with a quorum began. clock: the engine's.
+    A follower's state was complete when it received a heartbeat from a leader with a quorum, provided that it has since
+    applied the commit slot in that heartbeat. A leader's state was complete when its last round trip with a quorum
+    began. clock: the engine's clock.
     """
 
     def __init__(self, engine: Engine, clock: Callable[[], float]) -> None:
@@ -27,7 +28,7 @@ class Freshness:
         self._applied_s = clock()
 
     def on_heartbeat(self, beat: Heartbeat) -> None:
-        """The core has taken a heartbeat: note the word of the leader it follows, and of nobody else."""
+        """Record the commit slot of a heartbeat that the core has accepted, if it comes from the current leader."""
         if not beat.connected or beat.ballot != self._engine.ballot:
             return
         if self._words and self._words[-1][0] == beat.commit_slot:
@@ -39,7 +40,7 @@ class Freshness:
         self._applied_s = self._clock()
 
     def look(self) -> None:
-        """Note when the applied state was the newest: from time to time, for a leader forgets peers that are gone."""
+        """Update the time of freshness. Call this periodically, because a leader forgets peers that are gone."""
         applied_slot = self._engine.machine.applied_slot
         while self._words and self._words[0][0] <= applied_slot:
             self._note(self._words.popleft()[1])
@@ -48,12 +49,12 @@ class Freshness:
             self._note(reached_s)
 
     def age_ms(self) -> int | None:
-        """Return how long ago the applied state was all that was committed, None if it never was since the start."""
+        """Return how long ago the applied state was last complete, or None if it has not been since the start."""
         self.look()
         return None if self._fresh_s is None else max(0, int((self._clock() - self._fresh_s) * 1000))
 
     def since_applied_ms(self) -> int:
-        """Return how long ago a slot was applied here last: log time has stood still since."""
+        """Return how long ago the last slot was applied. Log time has not advanced since."""
         return max(0, int((self._clock() - self._applied_s) * 1000))
 
     def _note(self, fresh_s: float) -> None:

@@ -1,4 +1,4 @@
-"""The handshake between nodes: which of them to believe, and what is remembered of each (P3, P4, P34)."""
+"""The handshake between nodes: which peers are accepted, and what is remembered about each (P3, P4, P34)."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ FEATURES: frozenset[str] = gate.FEATURES | {
     tolerance.FEATURE,
     BUNDLES,
 }
-"""What this version understands beyond the protocol of peers, by name; a name is never used again (P35)."""
+"""The names of the optional features that this version supports. A name is never reused (P35)."""
 
 REPLACE_REMEDY = (
     "its directory was emptied, swapped or restored, so its promises are lost. It must not rejoin under this number:"
@@ -48,17 +48,17 @@ UPGRADE_REMEDY = "upgrade it, because the log contains commands that need this"
 log = logging.getLogger(__name__)
 
 SAVE_S = 5.0
-"""How often new sequence numbers become durable: a few seconds are lost if all nodes die at once."""
+"""The interval at which peers' sequence numbers are saved. A few seconds of them are lost if all nodes die at once."""
 
 Save = Callable[[Mapping[int, PeerRecord]], Awaitable[None]]
 
 
 class Handshake:
-    """Compares hellos with what is known of the members, and remembers every incarnation that was met.
+    """Checks hellos against what is known about the members, and remembers every incarnation that it meets.
 
-    roster: who they are. memory: what is known of the others. seq: tells the durable sequence number of our journal.
-    fail: ends the node. features: what this node understands. founding: the state that its log continues, None as long
-    as it has none. needed: what commands in the log take, so that whoever does not understand it could not apply them.
+    roster: the members. memory: what is known about the peers. seq: returns the durable sequence number of our journal.
+    fail: stops the node. features: those that this node supports. founding: returns the state that the log starts from,
+    or None while the node has no state. needed: returns the features that commands in the log require.
     """
 
     def __init__(
@@ -86,12 +86,12 @@ class Handshake:
         self.seq = seq
         self.client_endpoints: dict[int, str] = {identity.node: client_endpoint}
         self.etcd_urls: dict[int, str] = {identity.node: ""}
-        self._vouchers: set[tuple[int, str | None]] = set()  # lives of others that have found nothing missing here
+        self._vouchers: set[tuple[int, str | None]] = set()  # peer incarnations that have found no data missing here
         self._refused_by: set[int] = set()
         self._features: dict[int, frozenset[str]] = {identity.node: frozenset(features)}
 
     def hello(self, to_node: int) -> Hello:
-        """Return how this node introduces itself."""
+        """Return this node's hello."""
         me = self._identity
         known = self.memory.lives().items()
         met = {node: life for node, life in known if node in self.roster and life.incarnation == self.incarnation(node)}
@@ -112,17 +112,17 @@ class Handshake:
         )
 
     def all_understand(self, feature: str) -> bool:
-        """Whether every member has announced `feature` to this process, the latest word of each counts (P35).
+        """Return whether every member has announced `feature` in its latest hello to this process (P35).
 
-        Only then may it be put into the log: a member that is away may come back as the version that it was.
+        Only then may the feature be used in the log, because a member that is down may come back with its old version.
         """
         return all(self.understands(member.node, feature) for member in self.roster.members)
 
     def who_lacks(self, feature: str) -> tuple[int, bool] | None:
-        """Return a member that has not announced `feature`, and whether it has announced anything; None if all have.
+        """Return a member that has not announced `feature` and whether it has sent any hello, or None if all have.
 
-        Once it stands in the log, nobody need be asked: a member that is away has understood it, and whoever comes
-        without is refused.
+        A feature that the log already uses needs no check. A member that is down has supported it, and a node without
+        it is refused.
         """
         if feature in self.needed():
             return None
@@ -130,7 +130,7 @@ class Handshake:
         return min(((node, self.has_spoken(node)) for node in lacking), key=lambda one: not one[1], default=None)
 
     def has_spoken(self, node: int) -> bool:
-        """Whether a member has announced anything to this process."""
+        """Return whether a member has sent a hello to this process."""
         return node in self._features
 
     def understands(self, node: int, feature: str) -> bool:
@@ -138,23 +138,22 @@ class Handshake:
         return feature in self._features.get(node, ())
 
     def incarnation(self, node: int) -> str | None:
-        """Return which life of a node takes part, None if nobody has met one.
+        """Return the incarnation of a node that takes part in the cluster, or None if none is known.
 
-        The log's word comes before our own memory: another directory may have introduced itself to us alone, before we
-        knew which one was given a vote (P3, P17).
+        The log takes precedence over our own records. Another directory may have sent a hello to us alone, before we
+        learned which one became a voter (P3, P17).
         """
         if node == self._identity.node:
             return self._identity.incarnation
         return self.roster.incarnation(node) or self.memory.incarnation(node)
 
     async def admit(self, hello: Hello, expected: int | None = None) -> None:
-        """Believe `hello`, and remember the lives it tells of before anything else happens.
+        """Accept a hello, after durably recording the incarnations that it names.
 
-        expected: the node that we dialled, whose hello is its welcome; None for the hello of one that dialled us.
+        expected: the node that we dialled, if the hello is its reply. None if the other node dialled us.
+        Everything in the hello of a node with a different founding state is ignored, including its member list and the
+        incarnations that it has met (P50).
         Raises: Refused, with the reason for the other side.
-
-        Nothing counts that somebody says who began with another state: neither who the members are, nor which lives it
-        has met (P50).
         """
         if hello.cluster == self._identity.cluster and hello.node != self._identity.node:
             self.founders.check(hello.node, None if hello.founding is None else Founding(*hello.founding))
@@ -173,9 +172,9 @@ class Handshake:
         self._features[hello.node] = hello.features
 
     async def _remember(self, node: int, incarnation: str) -> None:
-        """Keep a life durably.
+        """Record an incarnation durably.
 
-        Raises: Refused on a full disk: without a memory of its lives a node cannot be told from its successor.
+        Raises: Refused if the disk is full. Without the record, a node could not be distinguished from its successor.
         """
         try:
             await self.memory.meet(node, incarnation)
@@ -185,7 +184,7 @@ class Handshake:
             ) from error
 
     def _learn(self, hello: Hello, expected: int | None) -> None:
-        """Take over the numbers in a hello that is believed."""
+        """Record the sequence numbers in an accepted hello."""
         if expected is None:
             self.memory.note(hello.node, hello.seq)
         for node, life in ((hello.node, hello.life), *hello.known.items()):
@@ -193,10 +192,10 @@ class Handshake:
                 self.memory.hear(node, life)
 
     def on_refused(self, peer: int, reason: str) -> None:
-        """A peer has refused our hello, because it remembers more of this node, or because that is no member any more.
+        """Handle a peer's refusal: it remembers more of this node than the node does, or the node was removed.
 
-        Where it had found nothing missing before, it takes half of the members to say so: one may be a copy of the peer
-        that has come to its address.
+        If that peer has accepted this node before, half of the members have to refuse. A single refusal may come from a
+        copy of the peer that now runs at its address.
         """
         self._refused_by.add(peer)
         is_copy = (peer, self.incarnation(peer)) in self._vouchers
@@ -204,7 +203,7 @@ class Handshake:
             self.on_forgotten(peer, reason)
 
     def on_forgotten(self, peer: int, reason: str) -> None:
-        """A peer remembers more of this node than this node itself: it must not vote, and says so (P3, P4)."""
+        """Stop this node. A peer remembers more of it than it does itself, so it must not vote (P3, P4)."""
         me = self._identity
         self._fail(Quarantined(f"node {peer} refuses node {me.node} of cluster {me.cluster}: {reason}"))
 
@@ -231,9 +230,10 @@ class Handshake:
         self._check_own_memory(hello)
 
     def _check_memory_of(self, hello: Hello, expected: int | None) -> None:
-        """Does the other node remember as much of itself as we do?
+        """Check that the other node remembers as much of itself as we do.
 
-        Its number is compared only in a hello: a welcome may be overtaken by later words on the node's own connection.
+        The sequence number is compared only if the other node dialled us. Its reply to our hello can be overtaken by
+        later messages on its own connection.
         """
         known = self.incarnation(hello.node)
         if known is not None and known != hello.incarnation:
@@ -244,11 +244,11 @@ class Handshake:
             raise Refused(rolled_back(hello.node, hello.seq, seen), hello.life)
 
     def _check_own_memory(self, hello: Hello) -> None:
-        """Do we remember as much of ourselves as the other node does? Whatever it was told of us is older than now.
+        """Check that we remember as much of ourselves as the other node does. Its knowledge of us is never ahead.
 
-        What we have lost we had lost before this process began. So a member that has found nothing missing since then
-        cannot know better later: that is somebody who runs on a copy of its directory, and is turned away. Otherwise
-        one clone of a cluster that ran ahead would end all members that it reaches.
+        Data can only have been lost before this process started. So a member that has found nothing missing since then
+        cannot find something later. If it does, it runs on a copied directory and is refused. Otherwise one clone of a
+        cluster that has run ahead could stop every member that it reaches.
         """
         me, own = self._identity, hello.known.get(self._identity.node)
         if own is None:
@@ -270,23 +270,23 @@ class Handshake:
             raise Refused(f"node {me.node} has lost a part of its journal and is stopping")
 
     def _remedy_for(self, node: int) -> str:
-        """Return what to do about a lost directory: nobody has to be put in the place of who is no member any more."""
+        """Return the remedy for a lost directory. A node that was removed needs no replacement."""
         return REPLACE_REMEDY if any(node == member.node for member in self.roster.members) else REMOVED_REMEDY
 
 
 def rolled_back(node: int, seq: int, seen: int) -> str:
-    """Return how to call the loss of what `node` had written after transaction `seq`."""
+    """Return the message for a node that has lost what it wrote after transaction `seq`."""
     return f"node {node} is at transaction {seq} of its journal, though it had announced {seen}: {REPLACE_REMEDY}"
 
 
 class PeerMemory:
-    """What a node remembers of its peers: which life of each it has met, and how far that life had got.
+    """The incarnation of each peer that this node has met, and its highest known sequence number.
 
-    A life is durable before it is believed, a number soon.
-
-    known: what is durable at the start. save: makes records durable.
-    A number is *seen* if its node announced it to us itself, on its own connection, in the order of its deeds. It is
-    *told* if a third node passed it on, which may overtake the node's own words: then it only counts for what we tell.
+    An incarnation is saved before it is accepted. Sequence numbers are saved periodically.
+    known: the saved records at startup. save: writes records durably.
+    A number is *seen* if the peer itself announced it on its own connection, where messages arrive in order. It is
+    *told* if a third node passed it on. A told number can overtake the peer's own messages, so it is only passed on,
+    and never checked.
     """
 
     def __init__(self, known: Mapping[int, PeerRecord], save: Save) -> None:
@@ -298,37 +298,38 @@ class PeerMemory:
         self._meeting: dict[int, asyncio.Task[None]] = {}
 
     def incarnation(self, node: int) -> str | None:
-        """Return the life of `node` that is believed, None if it was never met."""
+        """Return the accepted incarnation of `node`, or None if it was never met."""
         return self._incarnations.get(node)
 
     def has_met(self, node: int) -> bool:
-        """Whether a life of `node` is durably known."""
+        """Return whether an incarnation of `node` is saved."""
         return node in self._saved
 
     def seen(self, node: int) -> int:
-        """Return the highest number that `node` has announced to us, in any of its process's lives."""
+        """Return the highest number that `node` has announced to us, across all its restarts."""
         return self._seen.get(node, 0)
 
     def note(self, node: int, seq: int) -> None:
-        """`node` itself says that `seq` is durable there."""
+        """Record that `node` itself has announced `seq` as durable."""
         if seq > self._seen.get(node, 0):
             self._seen[node] = seq
 
     def hear(self, node: int, life: Life) -> None:
-        """Somebody else says so; it counts only for the life that we know."""
+        """Record a number that another node has passed on, if it belongs to the accepted incarnation."""
         if self._incarnations.get(node) == life.incarnation and life.seq > self._told.get(node, 0):
             self._told[node] = life.seq
 
     def lives(self) -> dict[int, Life]:
-        """Return everything we know, to tell it to others."""
+        """Return all known incarnations and numbers, for a hello."""
         return {node: Life(incarnation, self._highest(node)) for node, incarnation in self._incarnations.items()}
 
     async def meet(self, node: int, incarnation: str) -> None:
-        """Believe a life of a node that was never met; durable when this returns.
+        """Accept the first incarnation of a node. It is durable when this returns.
 
-        While one is being written, no other one is believed, and whoever comes waits for the same write. It goes on
-        when its callers have lost their patience: a slow disk must not leave a life that only memory knows.
-        Raises: DiskFull, and nothing is believed; any other StorageError.
+        While the record is being written, no other incarnation is accepted, and other callers wait for the same write.
+        The write continues if its callers are cancelled, so that a slow disk cannot leave an incarnation only in
+        memory.
+        Raises: DiskFull, in which case nothing is accepted; any other StorageError.
         """
         if node not in self._meeting:
             self._incarnations[node] = incarnation
@@ -339,13 +340,13 @@ class PeerMemory:
         meeting.result()
 
     async def run(self) -> None:
-        """Keep what is durable nearly up to date, until cancelled. Raises: StorageError."""
+        """Save the sequence numbers periodically, until cancelled. Raises: StorageError."""
         while True:
             await asyncio.sleep(SAVE_S)
             await self.save()
 
     async def save(self) -> None:
-        """Make the numbers durable that have grown; a full disk may wait. Raises: StorageError."""
+        """Save the numbers that have grown. On a full disk they are saved later. Raises: StorageError."""
         saved, lives = self._saved, self.lives()
         grown = {node: PeerRecord(*lives[node]) for node in saved if lives[node].seq > saved[node].seq}
         if not grown:
@@ -373,6 +374,6 @@ class PeerMemory:
 
 
 def _look_at(meeting: asyncio.Task[None]) -> None:
-    """A failure that nobody waits for any more: a full disk is met again, a broken one ends the journal's writer."""
+    """Retrieve an error that has no waiter left. A full disk is noticed again, and a broken one stops the writer."""
     if not meeting.cancelled():
         meeting.exception()

@@ -1,11 +1,11 @@
-"""How a new member begins: it asks one of the others what its number is, and what the founders had agreed on (P34).
+"""Joins a cluster: a new member asks an existing one for its number and the cluster-wide settings (P34).
 
-What it is told stays in its directory, so that nobody need be asked at later starts. The cluster decides who joins: a
-node whose address was not added waits until it is.
+The answer is saved in the data directory, so later starts need not ask. The cluster decides which nodes join: a node
+waits until its address has been added.
 
-With the setting `rejoin` a member whose directory is lost begins in the same way, under a new number. It asks again and
-again; each time the leader takes the next step that is possible. So nothing has to be remembered here, and whatever is
-interrupted goes on.
+With the setting `rejoin`, a member whose directory is lost joins in the same way, under a new number. It repeats its
+request, and each time the leader takes the next possible step. So the node keeps no state, and an interrupted rejoin
+resumes by itself.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ RETRY_S = 0.5
 
 
 class Joined(NamedTuple):
-    """What a new member was told. birth: settings by key. roll: the members at that time."""
+    """The answer to a new member. birth: the cluster-wide settings, by key. roll: the members at that time."""
 
     node: int
     birth: dict[str, Any]
@@ -47,7 +47,7 @@ class Joined(NamedTuple):
 
 
 def kept(directory: Path) -> Joined | None:
-    """Return what the node of a directory was told when it joined, None if it did not. Raises: ConfigError."""
+    """Return the saved answer to a node's join request, or None if the node did not join. Raises: ConfigError."""
     file = directory / FILE_NAME
     try:
         content = json.loads(file.read_bytes())
@@ -61,9 +61,10 @@ def kept(directory: Path) -> Joined | None:
 
 
 class Wanted(NamedTuple):
-    """How a node asks to join. through: the peer addresses of members. node: its number, 0 if it was not told one.
+    """A request to join.
 
-    has_lost: it was a member at this address, and its directory is lost. founded_at: or at this one, "" for no other.
+    through: the peer addresses of members. node: the number of this node, or 0 if none was given. has_lost: the node
+    was a member at this address and has lost its directory. founded_at: its address in the cluster list, or "".
     """
 
     address: str
@@ -73,14 +74,14 @@ class Wanted(NamedTuple):
     founded_at: str = ""
 
     def encode(self) -> bytes:
-        """Return the payload of the question."""
+        """Return the payload of the request."""
         if self.has_lost:
             return encode(PEER_MAGIC, REJOIN, self.address)
         return encode(PEER_MAGIC, JOIN, self.address, self.node)
 
 
 Waiting = Callable[[Mapping[str, Any]], AbstractAsyncContextManager[None]]
-"""What goes on while a node with these settings waits."""
+"""A context that is open while a node with these settings waits to join."""
 
 
 def join(
@@ -89,13 +90,13 @@ def join(
     tell: Callable[[str], None],
     waiting: Waiting = lambda values: nullcontext(),
 ) -> dict[str, Any]:
-    """Let a node with these settings join, if that is what they say and it has not; return what `completed` does.
+    """Join the cluster if the settings require it and the node has not joined yet. Return the result of `completed`.
 
-    tell: called with why it still waits, when that changes. Raises: ConfigError; StorageError.
+    tell: called with the reason for waiting whenever it changes. Raises: ConfigError; StorageError.
     """
     wanted = _wanted(values)
     if wanted is not None:
-        with DirectoryLock(values["directory"]):  # so that it is one process that waits, and others find it
+        with DirectoryLock(values["directory"]):  # only one process waits, and other commands can find it
             joined = asyncio.run(_wait(wanted, values, tell, waiting))
             if joined is not None:
                 _keep(values["directory"], joined)
@@ -103,7 +104,7 @@ def join(
 
 
 def _wanted(values: Mapping[str, Any]) -> Wanted | None:
-    """Return how a node has to ask, None if it can start. Raises: ConfigError; StorageError."""
+    """Return the request that a node has to send, or None if it can start. Raises: ConfigError; StorageError."""
     if "directory" not in values or kept(values["directory"]) is not None:
         return None
     through = tuple(map(str.strip, values["join"].split(","))) if values.get("join") else ()
@@ -117,7 +118,7 @@ def _wanted(values: Mapping[str, Any]) -> Wanted | None:
         return None
     founders, address = dict(values.get("cluster", {})), values.get("listen_peer", "")
     founded_at = founders.pop(values.get("node", 0), "")
-    if founded_at and (not address or parse_address(address)[0] in ("0.0.0.0", "::")):  # nobody is dialled there
+    if founded_at and (not address or parse_address(address)[0] in ("0.0.0.0", "::")):  # a wildcard cannot be dialled
         address = founded_at
     if not address:
         raise ConfigError("listen_peer is not set: with --rejoin, a node that is not in the cluster list needs it")
@@ -127,9 +128,9 @@ def _wanted(values: Mapping[str, Any]) -> Wanted | None:
 
 
 def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dict[str, Any]:
-    """Return the settings of a node by name: `values`, and if it has joined, what it was told. Raises: ConfigError."""
+    """Return `values`, plus the settings that the node received if it has joined. Raises: ConfigError."""
     joined = kept(values["directory"]) if "directory" in values else None
-    own_number = {"node", "join"} if values.get("rejoin") else set()  # those of its first life, and how it began
+    own_number = {"node", "join"} if values.get("rejoin") else set()  # these describe its first incarnation
     if joined is None:
         return {name: value for name, value in values.items() if name != "join" or not own_number}
     values = {name: value for name, value in values.items() if name not in own_number}
@@ -150,7 +151,7 @@ def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dic
 
 
 def _keep(directory: Path, joined: Joined) -> None:
-    """Make it durable before the node says anything."""
+    """Save the answer durably, before the node talks to any peer."""
     draft = directory / f"{FILE_NAME}.new"
     with usable(directory):
         fd = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, FILE_MODE)
@@ -169,9 +170,9 @@ async def _wait(
 
 
 async def _wait_for_answer(wanted: Wanted, values: Mapping[str, Any], tell: Callable[[str], None]) -> Joined | None:
-    """Ask one member after the other until one answers; None if the lost directory has come back meanwhile.
+    """Ask the members in turn until one answers. Return None if the lost directory has reappeared.
 
-    Raises: ConfigError, if that would be in vain.
+    Raises: ConfigError, if waiting cannot help.
     """
     told: dict[str, str] = {}
     dialling = await _dialling(values, tell)
@@ -205,12 +206,12 @@ async def _wait_for_answer(wanted: Wanted, values: Mapping[str, Any], tell: Call
 
 
 def _has_come(wanted: Wanted, values: Mapping[str, Any]) -> bool:
-    """Whether a directory that was taken for lost is there after all, as on a disk that was mounted late."""
+    """Return whether a directory that seemed lost has reappeared, as on a disk that was mounted late."""
     return wanted.has_lost and is_born(values["directory"])
 
 
 async def _dialling(values: Mapping[str, Any], tell: Callable[[str], None]) -> ssl.SSLContext | None:
-    """Return how to connect, None for plain text; wait for certificates that are yet to come. Raises: ConfigError."""
+    """Return the TLS context, or None without TLS. Wait for certificates that are missing. Raises: ConfigError."""
     ca, cert, key = (values.get(name) for name in ("tls_ca", "tls_cert", "tls_key"))
     if ca is None or cert is None or key is None:
         return None
@@ -229,14 +230,14 @@ async def _dialling(values: Mapping[str, Any], tell: Callable[[str], None]) -> s
 
     def present() -> ssl.SSLContext:
         context = renewed()
-        context.check_hostname = False  # nodes are known by the name of their node, wherever they are
+        context.check_hostname = False  # a node is identified by its node name, not by its host
         return context
 
     return LiveClient(present)
 
 
 class _NotYet(Exception):
-    """There is no place for this node yet. leader: the address of whom to ask instead, "" if it is not known."""
+    """The cluster has no place for this node yet. leader: the address to ask instead, or "" if it is unknown."""
 
     def __init__(self, reason: str, leader: str) -> None:
         super().__init__(reason)
@@ -244,9 +245,10 @@ class _NotYet(Exception):
 
 
 async def _ask_for_own_place(member: Dialler, wanted: Wanted, is_secure: bool) -> Joined:
-    """Ask, and ask again with the address in the cluster list if no member has the one that is listened on.
+    """Ask with the listening address, and if no member has that, with the address in the cluster list.
 
-    A founder that has moved is known at the latter, one behind NAT or with a name at the former. Raises: as `_ask`.
+    A founder that has moved is known by the first, and one behind NAT or with a host name by the second. Raises: as
+    `_ask`.
     """
     try:
         return await _ask(member, wanted, is_secure)
@@ -270,7 +272,7 @@ async def _ask(member: Dialler, wanted: Wanted, is_secure: bool) -> Joined:
 
 
 class _Question(FrameStream):
-    """One question, and the answer to it."""
+    """A connection for one join request and its answer."""
 
     def __init__(self, question: bytes, is_secure: bool) -> None:
         super().__init__(len(question) + ANSWER_BYTES_MAX)

@@ -1,7 +1,7 @@
-"""Tells a member that comes back from a copy of it, while the member itself is connected (P3).
+"""Distinguishes a member that reconnects from a copy of a member that is still connected (P3).
 
-Somebody runs a copied directory: it knows no less than the original, so nothing in its hello gives it away. But the
-process at the member's address goes on, and answers on the connection that the member has made.
+A node that runs on a copied directory knows as much as the original, so its hello looks valid. But the original process
+is still running at the member's address, and answers a probe on its existing connection.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ from paxoskv.net.link import PeerLink
 from paxoskv.net.protocol import encode
 
 WAIT_S = 0.25
-"""How long the answer may take. A member that comes back has closed its connection, or is silent there: then it
-loses this time, and no more."""
+"""How long to wait for the answer. A member that really reconnects has closed its old connection or is silent on it,
+and is delayed by at most this time."""
 POSITION = 0
-"""Of a mark that asks for nothing else: no value ends there."""
+"""The position of a mark that is only a probe. No value ends at this position."""
 
 
 class LivenessProbes:
-    """Asks peers for a sign of life."""
+    """Probes whether peers are alive."""
 
     def __init__(self) -> None:
         self._awaited: dict[int, asyncio.Future[None]] = {}
 
     async def come(self, peer: int, link: PeerLink | None) -> bool:
-        """Return whether a peer is asked on our link to its address, and answers on the connection that we have."""
+        """Send a probe to a peer's address, and return whether it answers on its existing connection."""
         if link is None or not link.is_up:
             return False
         sign = self._awaited.setdefault(peer, asyncio.get_running_loop().create_future())

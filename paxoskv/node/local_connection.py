@@ -1,6 +1,6 @@
-"""A connection to this node without a socket: its requests take the way of any client's, and its answers come here.
+"""A connection to this node without a socket. Its requests take the same path as those of any client.
 
-What it asks is held against the rights of its user, and told in the audit log, as if it came over the client port.
+They are checked against the user's rights and written to the audit log as if they came through the client port.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from paxoskv.node.service import Service
 
 
 class Failed(Exception):
-    """The node has answered with an error. status: one of `paxoskv.net.protocol`. more: what programs are told."""
+    """The node answered with an error. status: one of `paxoskv.net.protocol`. more: ignored further fields."""
 
     def __init__(self, status: int, message: str, *more: int) -> None:
         super().__init__(message)
@@ -24,11 +24,11 @@ class Failed(Exception):
 
 
 class LocalConnection:
-    """Asks the node. It watches nothing, and so needs no end.
+    """Sends requests to the node. It has no watches, so it does not need to be closed.
 
     Requests are those of `paxoskv.net.protocol`, without their number.
-    user, peername: who asks, None if nobody has logged in, and from where. Another password ends the login: from then
-    on nobody in particular asks.
+    user: the logged-in user, or None. A change of the user's password ends the login, and later requests are anonymous.
+    peername: where the requests come from.
     """
 
     is_writable = True
@@ -42,7 +42,7 @@ class LocalConnection:
 
     @property
     def user(self) -> str | None:
-        """Who asks."""
+        """The logged-in user, or None."""
         return self._user if self._epoch == self._service.rights.epoch_of(self._user) else None
 
     async def ask(self, kind: int, *fields: Any) -> tuple[Any, ...]:
@@ -50,7 +50,7 @@ class LocalConnection:
         return await self._ask(lambda request: self._service.requests.understand(request, self), kind, *fields)
 
     async def log_in(self, logins: Logins, user: str, password: str) -> str:
-        """Become a user whose password this is. Return a token for that user. Raises: Failed."""
+        """Log in with a password, and return a token for the user. Raises: Failed."""
         answer = await self._ask(lambda request: logins.understand(request, self), protocol.LOGIN, user, password)
         return str(answer[0])
 
@@ -71,24 +71,24 @@ class LocalConnection:
             raise Failed(status, *rest)
         return tuple(rest)
 
-    # For the node: this is a `paxoskv.node.watch.Subscriber`
+    # The node calls these, as it does for any `watch_groups.Subscriber`.
 
     def hold(self, work: Callable[[], object]) -> None:
-        """Do `work`, which makes an answer: there is always room for it."""
+        """Run `work` at once, because this connection is always writable."""
         work()
 
     def answer(self, number: int, *fields: Any) -> None:
-        """Take an answer, unless whoever has asked has given up."""
+        """Deliver an answer, unless the caller was cancelled."""
         answer = self._answers.get(number)
         if answer is not None and not answer.done():
             answer.set_result(fields)
 
     def become(self, user: str | None) -> None:
-        """It is known who asks."""
+        """Set the user."""
         self._user, self._epoch = user, self._service.rights.epoch_of(user)
 
     def push(self, payload: bytes) -> None:
-        """Nothing is watched here, and so nothing is told."""
+        """Do nothing, because there are no watches."""
 
     def flush(self) -> None:
-        """Nothing waits on its way."""
+        """Do nothing, because answers are not buffered."""

@@ -1,7 +1,7 @@
-"""How old the log is: the time since its last batch stands in no log, and a new leader needs it all the same (P26).
+"""The time since the last batch. It is not recorded in the log, but a new leader needs it (P26).
 
-An idle leader tells it to its peers, who keep it for the day when one of them leads. Without it, a lease that nobody
-renews would have its time again after every failover.
+An idle leader sends it to its peers, which keep it in case they become leader. Without it, every failover would restore
+the TTL of a lease that is not being renewed.
 """
 
 from __future__ import annotations
@@ -13,22 +13,20 @@ from paxoskv.kv.machine import Machine
 from paxoskv.paxos.ballot import Slot
 
 FEATURE = "resume"
-"""What all members have to understand before the command stands in the log, and before they are told the time (P35).
-
-Once it stands there, whoever does not understand it has stopped: then members that are away need not be asked.
-"""
+"""All members must announce this before the RESUME command enters the log, and before the time is sent to them (P35).
+Once the command is in the log, a member without the feature has stopped, so members that are down need not be asked."""
 
 TELL_S = 0.5
 
 ELAPSED_MS_MAX = 10 * 365 * 86_400_000
-"""More than any session or lease outlives: what a clock or a peer says beyond it never enters the log, whose time is a
-number of 64 bits and has to last (P35)."""
+"""Longer than any session or lease can last. A larger value from a clock or a peer never enters the log, whose time is
+a 64-bit number that must not overflow (P35)."""
 
 
 class LogTime:
-    """The longest time known to have passed since a batch, in the latest slot of which anything is known.
+    """The longest known time since the batch in the latest known slot.
 
-    all_understand: whether all members have announced a feature. tell: tells all peers a slot and the time since.
+    all_understand: whether all members have announced a feature. tell: sends a slot and the time since to all peers.
     """
 
     def __init__(
@@ -40,17 +38,17 @@ class LogTime:
         self._known: tuple[Slot, int] = (0, 0)
 
     def hear(self, slot: Slot, elapsed_ms: int) -> None:
-        """The log has stood still since the batch in `slot`, for so long at least. What comes late changes nothing."""
+        """Record that the log has been idle for at least this long since `slot`. Older reports are ignored."""
         self._known = max(self._known, (slot, min(elapsed_ms, ELAPSED_MS_MAX)))
 
     def say(self, slot: Slot, elapsed_ms: int) -> None:
-        """The same, as the leader knows it: it may lead again, or one of its peers."""
+        """Record the leader's own measurement, and send it to the peers. Any of them may lead next."""
         self.hear(slot, elapsed_ms)
         if self._is_understood():
             self._tell(slot, elapsed_ms)
 
     def first_command(self) -> bytes:
-        """Return what a leadership begins with, since nobody could renew a lease while nobody led (P18)."""
+        """Return the first command of a new leader. Leases could not be renewed while there was no leader (P18)."""
         return resume(*self._known) if self._is_understood() else extend()
 
     def _is_understood(self) -> bool:

@@ -1,4 +1,4 @@
-"""Who a client is: by password, by the token that it got for one, or by the name in its certificate."""
+"""Authenticates clients by password, by token, or by the name in their certificate."""
 
 from __future__ import annotations
 
@@ -24,22 +24,22 @@ from paxoskv.untrusted import unpack
 log = logging.getLogger(__name__)
 
 FEATURE = "users"
-"""What leaders of earlier versions want all members to have announced before they let the first user be made (P35)."""
+"""Leaders of earlier versions create the first user only when all members have announced this (P35)."""
 
 TOKEN_PREFIX = "pxt1."
-"""What tokens begin with, and passwords do not."""
+"""The prefix of every token. No password may start with it."""
 TOKEN_S = 12 * 3600
-"""For how long a token is good, by the clocks of the nodes. Another password ends it at once."""
+"""How long a token is valid, by the clocks of the nodes. A change of password invalidates it at once."""
 SECRET_CHARS_MAX = 1024
 
 CHECKING_MAX = 2
-"""Passwords checked at a time, each on a thread and with 32 MiB."""
+"""The most passwords checked concurrently. Each check takes a thread and 32 MiB."""
 WAITING_MAX = 256
-"""Passwords that may wait for that; beyond, whoever comes has to come again."""
+"""The most passwords that wait to be checked. Further clients have to retry."""
 PASSWORDS_MAX = 2
-"""Of one user that are valid at the same time."""
+"""The most passwords of one user that are valid at the same time."""
 FAILURE_PAUSE_S = 1.0
-"""How long a wrong password waits for its answer: guessing is slow, and nobody else waits."""
+"""The delay before a wrong password is answered. It slows down guessing without delaying other clients."""
 
 WRONG = "wrong user or password, or the token has expired: log in again"
 
@@ -50,18 +50,18 @@ class Visitor(Sink, Protocol):
     peername: str
 
     def become(self, user: str) -> None:
-        """It is known who the client is."""
+        """Set the authenticated user."""
 
 
 WhenFresh = Callable[[Callable[[Waiter], object], Waiter], object]
-"""Calls a function once the state here has all that was acknowledged before, or fails the waiter."""
+"""Calls a function once this node has applied all acknowledged writes, or fails the waiter."""
 
 
 class Logins:
-    """Checks passwords and tokens. rights: the present ones. now_s: Unix time.
+    """Checks passwords and tokens. rights: returns the current rights. now_s: Unix time.
 
-    when_fresh: asked before anybody is refused. A node that is behind may not have heard of a new password yet, and a
-    client believes a refusal: it asks no other node.
+    when_fresh: called before any refusal. A node that is behind may not know a new password yet, and a client that is
+    refused does not try another node.
     """
 
     def __init__(
@@ -77,10 +77,10 @@ class Logins:
         self._tasks: set[asyncio.Task[None]] = set()
         self._key = os.urandom(_SIGNATURE_BYTES)
         self._checked: dict[tuple[str, bytes], bytes] = {}
-        """By user and digest of a password that was right: what it was checked with."""
+        """(user, digest of a correct password) -> the verifier that it matched."""
 
     def understand(self, request: tuple[Any, ...], visitor: Visitor) -> Act | None:
-        """Return what to do about `[LOGIN, number, user, secret]`. Raises: ProtocolError."""
+        """Return the action for `[LOGIN, number, user, secret]`. Raises: ProtocolError."""
         _, number, user, secret = items(request, 4)
         if not 0 < len(text(user)) <= NAME_CHARS_MAX or not 0 < len(text(secret)) <= SECRET_CHARS_MAX:
             visitor.answer(number, protocol.DENIED, "the user name, password or token has an invalid length", 0, 1)
@@ -93,7 +93,7 @@ class Logins:
                 self._accept(visitor, number, user)
             else:
                 self._doubt(visitor, number, user, secret, self._rights().changes)
-        elif self._was_right(user, secret):  # so whoever knows it waits for nobody who guesses
+        elif self._was_right(user, secret):  # a known password does not wait behind guesses
             self._accept(visitor, number, user)
         elif len(self._tasks) >= WAITING_MAX:
             visitor.answer(number, protocol.OVERLOADED, "too many passwords are being checked", 1000)
@@ -103,10 +103,10 @@ class Logins:
             task.add_done_callback(self._tasks.discard)
 
     async def _check(self, visitor: Visitor, number: int, user: str, password: str) -> None:
-        """Check a password on a thread, since that takes a while.
+        """Check a password in a thread, because the check is slow.
 
-        Many processes log in at once with the same password, when all of them are started: it is checked for the first.
-        A wrong one is answered after a fixed time: checking takes longer for some users than for others.
+        When many processes log in at once with the same password, it is checked only for the first. A wrong password is
+        answered after a fixed time, because the check takes longer for some users than for others.
         """
         async with self._turns:
             began_s = time.monotonic()
@@ -125,7 +125,7 @@ class Logins:
         self._doubt(visitor, number, user, password, changes)
 
     def _was_right(self, user: str, password: str) -> bool:
-        """Whether a password was checked before, and nothing has changed since."""
+        """Return whether a password was accepted before and has not changed since."""
         known = self._rights().users.get(user)
         return known is not None and self._checked.get(self._proof(user, password)) == known.verifier
 
@@ -133,7 +133,7 @@ class Logins:
         return user, hmac.digest(self._key, password.encode(), "sha256")
 
     def _doubt(self, visitor: Visitor, number: int, user: str, secret: str, changes: int) -> None:
-        """Refuse a secret that was wrong after so many changes of rights, unless there are more: then look again."""
+        """Refuse a secret, or check it again if the rights have changed since they were at version `changes`."""
 
         def refuse(_: Waiter) -> None:
             if self._rights().changes != changes:
@@ -149,12 +149,12 @@ class Logins:
         visitor.answer(number, protocol.OK, self._token(user))
 
     async def close(self) -> None:
-        """End what is under way."""
+        """Cancel the checks in progress."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    # Tokens: [user, epoch, end] and a signature, which every node can check and none has to remember
+    # A token is [user, epoch, expiry] and a signature. Every node can check it, and none has to store it.
 
     def _token(self, user: str) -> str:
         rights = self._rights()
@@ -162,7 +162,7 @@ class Logins:
         return TOKEN_PREFIX + urlsafe_b64encode(claim + self._signature(claim)).decode()
 
     def user_of(self, token: str) -> str | None:
-        """Return whose token that is, None if it does not count, or not any more."""
+        """Return the user of a token, or None if the token is invalid or has expired."""
         try:
             raw = urlsafe_b64decode(token.removeprefix(TOKEN_PREFIX))
         except ValueError:

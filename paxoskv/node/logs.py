@@ -1,11 +1,11 @@
-"""Structured logs that cannot stop the node (P36).
+"""Structured logging that cannot block the node (P36).
 
-A log call formats its line, puts it in a bounded queue and returns; one daemon thread writes the lines to standard
-error. If nobody reads there (a blocked pipe), the queue fills, further records are dropped and counted, and the first
-line that finds room again is preceded by the count. The process's end waits for the writer only for `FLUSH_S`.
+A log call formats its line, puts it in a bounded queue and returns. One daemon thread writes the lines to standard
+error. If that blocks, as on a pipe that is not read, the queue fills and further records are dropped. Their count is
+written before the next line that fits. At exit, the process waits at most `FLUSH_S` for the writer.
 
-Fields are given as `log.info("became leader", extra={"ballot": ballot})`, never woven into the message: the message
-stays the same text every time, so that it can be searched for.
+Pass fields as in `log.info("became leader", extra={"ballot": ballot})`, and never format them into the message. The
+message then stays constant and can be searched for.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from typing import Any
 
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 LINES_MAX = 4_096
-"""Lines that wait for the writer; what comes when so many wait is dropped."""
+"""The capacity of the queue. Further lines are dropped."""
 TEXT_CHARS_MAX = 2_048
 """Longest message or value of a field; the rest is cut off."""
 TRACEBACK_CHARS_MAX = 8_192
-"""Longest traceback; its end, which names the error, is what stays."""
+"""Longest traceback. Its end, which names the error, is kept."""
 ITEMS_MAX = 32
 """Most items of a list or tuple given as a field that are written as a list."""
 FLUSH_S = 1.0
@@ -41,12 +41,12 @@ Fields = dict[str, Any]
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime"}
 _PLAIN_WORD = re.compile(r"[\w.:/@+-]+")
 _SEPARATORS = {code: f"\\u{code:04x}" for code in (*range(127, 160), 0x2028, 0x2029)}
-"""What JSON leaves as it is, and some readers take for the end of a line or a command to the terminal."""
+"""Characters that JSON does not escape, but that some readers treat as line ends or terminal commands."""
 _CONTROL = {code: f"\\x{code:02x}" for code in range(32)} | _SEPARATORS | {10: "\\n", 13: "\\r", 9: "\\t"}
 
 
 class Whole(list[str]):
-    """Texts that are all written, to the last character. Whoever makes such a field sees to its length."""
+    """A list of strings that is logged without truncation. The caller must limit its length."""
 
 
 @contextmanager
@@ -105,7 +105,7 @@ class LogPipe(QueueHandler):
         self._thread.start()
 
     def stop(self) -> None:
-        """Write what is queued, for `FLUSH_S` at most; a writer that is blocked ends with the process."""
+        """Write the queued lines, for at most `FLUSH_S`. A blocked writer ends with the process."""
         deadline = time.monotonic() + FLUSH_S
         try:
             if report := self._report():
@@ -116,7 +116,7 @@ class LogPipe(QueueHandler):
         self._thread.join(max(0.0, deadline - time.monotonic()))
 
     def prepare(self, record: logging.LogRecord) -> bytes:
-        """Make the whole line in the caller's thread: what the record refers to may change afterwards."""
+        """Format the line in the caller's thread, because the objects that the record refers to may change later."""
         return self._encode(fields_of(record, self._node))
 
     def enqueue(self, record: Any) -> None:
@@ -131,7 +131,7 @@ class LogPipe(QueueHandler):
             self._unreported = 0
 
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802 - a hook of logging, named there
-        """Report a log call that cannot be formatted by its place, through the same queue."""
+        """Log the location of a call that cannot be formatted, through the same queue."""
         broken = logging.makeLogRecord({"name": record.name, "levelno": logging.ERROR, "levelname": "ERROR"})
         broken.msg = f"broken log call at {record.pathname}:{record.lineno}: {str(record.msg)[:TEXT_CHARS_MAX]!r}"
         self.enqueue(self._encode(fields_of(broken, self._node)))
@@ -140,7 +140,7 @@ class LogPipe(QueueHandler):
         return (self._render(fields) + "\n").encode(errors="backslashreplace")
 
     def _report(self) -> bytes:
-        """Return the line that tells how many records are missing at this place, or nothing."""
+        """Return the line that reports how many records were dropped here, or b""."""
         if not self._unreported:
             return b""
         record = logging.makeLogRecord({"name": __name__, "levelno": logging.WARNING, "levelname": "WARNING"})
@@ -148,11 +148,11 @@ class LogPipe(QueueHandler):
         return self._encode(fields_of(record, self._node) | {"count": self._unreported})
 
     def _write_lines(self) -> None:
-        """Body of the thread: write until told to end, whatever becomes of the reader."""
+        """Write lines until stopped, even if the reader has gone. This is the body of the thread."""
         while (line := self._lines.get()) is not None:
             try:
                 write_all(self._fd, line)
-            except OSError:  # the reader has gone: nobody is left to tell but `dropped`
+            except OSError:  # the reader has gone, so the error can only be counted
                 self._dropped += 1
 
 
@@ -169,7 +169,7 @@ def write_all(fd: int, data: bytes) -> None:
 
 
 def fields_of(record: logging.LogRecord, node: int | None) -> Fields:
-    """Return the fields of `record` in the order of printing; an extra field never hides one of ours."""
+    """Return the fields of `record` in printing order. An extra field never overwrites a standard one."""
     base = {
         "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
         "level": record.levelname.lower(),
@@ -187,7 +187,7 @@ def fields_of(record: logging.LogRecord, node: int | None) -> Fields:
 
 
 def plain(value: object) -> Any:
-    """Return `value` as JSON can hold it, and not longer than a log should."""
+    """Return `value` in a form that JSON can hold, truncated to a length that suits a log."""
     if value is None or isinstance(value, bool | int | float):
         return value
     if isinstance(value, Whole):
@@ -208,7 +208,7 @@ def render_json(fields: Fields) -> str:
 
 
 def render_text(fields: Fields) -> str:
-    """Render `time LEVEL [node] logger: message key=value ...`, a traceback below; nothing can forge another line."""
+    """Render `time LEVEL [node] logger: message key=value ...` and any traceback. No value can forge another line."""
     rest = dict(fields)
     traceback = rest.pop("traceback", "")
     node = f" n{rest.pop('node')}" if "node" in rest else ""

@@ -1,9 +1,9 @@
-"""Members on this node: it tells who they are, changes them where it leads, and ends when it was removed (P17).
+"""Lists the members, changes them on the leader, and stops this node when it has been removed (P17).
 
-A change rules from some slots after its own on, and has *settled* when a phase-2 quorum of the new members durably
-knows everything before that: from then on nobody needs the former ones. Until then there is no other change, and who
-was removed goes on. Whoever does not know yet whether the last change has settled asks the others. The leader meanwhile
-proposes batches with nothing in them: what was chosen becomes durable with the votes after it.
+A change takes effect some slots after its own. It has *settled* when a phase-2 quorum of the new members durably knows
+all slots before that point. After that, the former members are not needed. Until then no other change is made, and a
+removed node keeps running. A node that does not know whether the last change has settled asks its peers. Meanwhile the
+leader proposes empty batches, because the fact that a slot was chosen becomes durable with later votes.
 """
 
 from __future__ import annotations
@@ -50,25 +50,28 @@ log = logging.getLogger(__name__)
 LOOK_S = 0.1
 
 BEHIND_MAX = 256
-"""Who lacks no more slots than this is level in a moment, also under load."""
+"""A member that is at most this many slots behind catches up at once, even under load."""
 
 
 class Links(tolerance.Links, Protocol):
-    """The way to the peers."""
+    """The part of the mesh that this module uses."""
 
     @property
     def connected(self) -> Collection[NodeId]:
-        """Those to which words leave."""
+        """The peers to which frames can be sent now."""
 
     def tell_settled(self, slot: Slot, peer: NodeId | None = None) -> None:
-        """Tell a peer up to where this node durably knows what was chosen; without one all of them, who answer."""
+        """Send a peer the slot up to which this node durably knows the log.
+
+        Without `peer`, send it to all, which reply.
+        """
 
 
 class MemberChanges:
-    """founding: the members as long as there was no change. fail: ends the node.
+    """Serves requests about members, and drives each change until it has settled.
 
-    durable_slot: everything that was chosen up to there is durable here. is_well: whether this node can take part.
-    views: what the members see of one another.
+    founding: the members before the first change. fail: stops the node. durable_slot: returns the slot up to which all
+    chosen values are durable here. is_well: whether this node is healthy. views: which members can reach one another.
     """
 
     def __init__(
@@ -97,10 +100,10 @@ class MemberChanges:
 
     @property
     def handlers(self) -> dict[int, Callable[[tuple[Any, ...], Waiter, Any], Act | None]]:
-        """What answers requests about members."""
+        """The handlers of requests about members."""
         return {protocol.MEMBERS: self._understand_question, protocol.CHANGE: self._understand_wish}
 
-    # How far a change is
+    # The progress of a change
 
     def look(self) -> None:
         """Advance the latest change. To be called every LOOK_S."""
@@ -122,10 +125,10 @@ class MemberChanges:
                     log.warning("two members still share an address", extra={"reason": why_not})
 
     def renew(self, node: NodeId) -> tuple[str, NodeId]:
-        """Somebody at the address of `node` has lost its directory: give its place to a new member.
+        """Replace `node` with a new member, because the process at its address has lost its directory.
 
-        Return why there is none yet, and who leads, 0 if that is not known. Whoever asks again gets nearer to it,
-        whatever was interrupted.
+        Return why the new member does not exist yet, and the leader, or 0 if that is unknown. Each call takes the next
+        step, wherever an earlier attempt was interrupted.
         """
         leader = self._engine.replica.leader or 0
         member = next((one for one in self._known().members if one.node == node), None)
@@ -135,7 +138,7 @@ class MemberChanges:
         return self._own_wish.why_not or f"a new member takes the place of node {node}, whose directory is lost", leader
 
     def _wish(self, wish: Wish) -> None:
-        """Wish for something as a client would."""
+        """Request a change as a client would."""
         self._own_wish = _OwnRequest(is_open=True)
         self._carry_out(wish, False, Waiter(self._own_wish, 0))
 
@@ -146,12 +149,12 @@ class MemberChanges:
         return quorums.is_phase2([node for node in quorums.members if known.get(node, 0) >= last.first_slot - 1])
 
     def on_settled(self, peer: NodeId, slot: Slot, asks: bool) -> None:
-        """A peer durably knows what was chosen up to `slot`, and perhaps wants to hear the same of us."""
+        """Record that a peer durably knows the log up to `slot`, and reply with our own slot if it asks."""
         self._durable[peer] = slot
         if asks:
             self._links.tell_settled(self._durable_slot(), peer)
 
-    # Who they are
+    # Listing the members
 
     def _understand_question(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act:
         _, _, mode = items(request, 3)
@@ -176,10 +179,10 @@ class MemberChanges:
         waiter.sink.answer(waiter.number, *self._reads.header(), *fields)
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
-        """Return the fields of a status that speak of the members.
+        """Return the status fields about members.
 
-        members: all of them, as far as this node knows; `behind` is None for one that it does not hear. members_slot:
-        where the last change was chosen that it knows.
+        members: all members that this node knows of. `behind` is None for one that it cannot reach. members_slot: the
+        slot of the last change that it knows.
         """
         changes = self._engine.machine
         return {
@@ -194,14 +197,14 @@ class MemberChanges:
         return {"node": member.node, "part": part, "address": member.address, "endpoint": endpoint, "behind": behind}
 
     def _seen(self, member: Member) -> tuple[str, int | None]:
-        """Return where the clients of a member connect, "" if it was not heard of, and how many slots it lacks."""
+        """Return a member's client endpoint, or "" if that is unknown, and how many slots the member is behind."""
         replica, now = self._engine.replica, self._engine.clock()
         endpoint = self._handshake.client_endpoints.get(member.node, "")
         if member.node == replica.node:
             return endpoint, 0
         return endpoint, replica.behind(member.node) if replica.hears(member.node, now) else None
 
-    # What is to change
+    # Changing the members
 
     def _understand_wish(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act | None:
         _, _, kind, node, address, other, is_rehearsal = items(request, 7)
@@ -248,14 +251,14 @@ class MemberChanges:
         command = change_members(changes[-1].slot if changes else 0, planned.phase2, planned.members)
         try:
             entry = admit_own(command)
-        except BadCommand as error:  # the wish was checked, so it is what the nodes have said of themselves
+        except BadCommand as error:  # the request was validated, so the fault is in what a node sent in its hello
             waiter.fail(protocol.BAD_REQUEST, str(error), 0)
             return
         outcome = _Outcome(waiter, partial(self._answer, waiter, planned, False))
         self._proposals.submit(entry, Waiter(outcome, waiter.number))
 
     def _why_not_yet(self, known: Known, wish: Wish) -> str | None:
-        """Return what is missing that may come in a moment: who has just joined, or died, is not known to have yet."""
+        """Return a reason to retry that may pass soon. A node that has just joined or died may not be noticed yet."""
         at_its_place = any(one.node == wish.other and one.address == wish.address for one in known.members)
         if wish.kind == ADD and at_its_place and self._is_heard(wish.other):
             return f"node {wish.other} is itself running at {wish.address}: stop it first, or use another address"
@@ -267,7 +270,7 @@ class MemberChanges:
         return f"node {wish.node} {how}: it can become a voter once it has caught up"
 
     def _why_not(self, known: Known, wish: Wish, planned: Planned) -> str | None:
-        """Return what would come of a change that makes sense, if that is a cluster which stands still."""
+        """Return why a valid change would stop the cluster, or None if it would not."""
         if (node := self._who_may_not_follow(known, wish)) is not None:
             return (
                 f"node {node} has not yet announced support for membership changes: start it with this version, or"
@@ -277,12 +280,13 @@ class MemberChanges:
         return why_not_able(planned, able)
 
     def _who_may_not_follow(self, known: Known, wish: Wish) -> NodeId | None:
-        """Return a member that may not understand changes of members, None if the first one may be made (P35).
+        """Return a member that may not support membership changes, or None if the first change is safe (P35).
 
-        Several may be gone for good, and none could be replaced first if the others had to speak. So whoever is silent
-        holds up nothing that makes an end of another silent one; if it comes back as an older version, it stops.
+        Several members may be gone permanently, and none could be replaced if all others had to announce support. So a
+        silent member does not block a change that concerns another silent member. If it comes back with an older
+        version, it stops.
         """
-        if self._engine.machine.members:  # the log tells that all understand
+        if self._engine.machine.members:  # an earlier change proves that all support it
             return None
         handshake, about = self._handshake, (wish.node, wish.other)
         nodes = [member.node for member in known.members]
@@ -294,7 +298,7 @@ class MemberChanges:
         return None
 
     def _is_able(self, node: NodeId) -> bool:
-        """Whether a member could take part in a quorum at once."""
+        """Return whether a member could take part in a quorum at once."""
         replica = self._engine.replica
         behind = 0 if node == replica.node else replica.behind(node)
         return behind is not None and behind <= BEHIND_MAX and self._is_heard(node)
@@ -304,13 +308,13 @@ class MemberChanges:
         return node == replica.node or replica.hears(node, self._engine.clock())
 
     def _with_incarnation(self, member: Member) -> Member:
-        """Name the directory that a member has: with another one it is not the same."""
+        """Add the incarnation of a member's directory. With another directory it is not the same member."""
         own = self._handshake.incarnation(member.node)
         return member if own is None else member._replace(incarnation=own)
 
 
 class _OwnRequest(Sink):
-    """A wish of this node itself. is_open: nobody has answered it yet. why_not: why nothing comes of it."""
+    """A change that this node requested itself. is_open: it has no answer yet. why_not: why it was refused."""
 
     is_writable = True
 
@@ -331,7 +335,7 @@ class _OwnRequest(Sink):
 
 
 class _Outcome(Sink):
-    """Waits for the reply to the command, for who wants to know what has become of a wish."""
+    """Translates the reply to the command into the answer to the request for a change."""
 
     is_writable = True
 

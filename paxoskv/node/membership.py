@@ -1,4 +1,4 @@
-"""Who decides, and what becomes of a wish to change that: pure (P17)."""
+"""Computes the members that result from a requested change, without I/O (P17)."""
 
 from __future__ import annotations
 
@@ -11,24 +11,23 @@ from paxoskv.paxos.configurations import Configuration, Configurations
 from paxoskv.paxos.quorum import QuorumError, Quorums
 
 FEATURE = "changing members"
-"""What all members have to understand before a change of members stands in the log (P35): they follow it."""
+"""All members must announce this before a change of members enters the log, because they have to follow it (P35)."""
 
 ADD: Final = 1
-"""A node at `address` learns everything from now on. node: its number; 0: the next one. other: whose place it is to
-take. If that is the member at the same address, its directory is lost, and both are members until the new one is level.
-"""
+"""Add a learner at `address`. node: its number, or 0 for the next one. other: the member that it will replace. If that
+member has the same address, it has lost its directory, and both are members until the new one has caught up."""
 PROMOTE: Final = 2
-"""The learner `node` decides from now on, and `other` no more, if that is not 0."""
+"""Make the learner `node` a voter, and remove `other` unless that is 0."""
 REMOVE: Final = 3
-"""`node` is no member any more."""
+"""Remove `node`."""
 MOVE: Final = 4
-"""`node` is reached at `address`."""
+"""Change the address of `node` to `address`."""
 QUORUM: Final = 5
-"""So many votes choose a value: `node`; 0: a majority."""
+"""Set the phase-2 quorum to `node`, or to a majority if that is 0."""
 
 
 class Wish(NamedTuple):
-    """What somebody wants to be changed: one of the above, with what it says of the other fields."""
+    """A requested change. kind: one of the constants above, which describe the other fields."""
 
     kind: int
     node: int = 0
@@ -37,7 +36,7 @@ class Wish(NamedTuple):
 
 
 class Known(NamedTuple):
-    """The members that a change begins with; see `Change`."""
+    """The members before a change; see `Change`."""
 
     phase2: int
     highest: int
@@ -45,7 +44,7 @@ class Known(NamedTuple):
 
 
 class Planned(NamedTuple):
-    """What the members are to be. node: the one that it is about."""
+    """The members after a change. node: the member that the change concerns."""
 
     phase2: int
     members: tuple[Member, ...]
@@ -53,16 +52,16 @@ class Planned(NamedTuple):
 
     @property
     def quorums(self) -> Quorums:
-        """Who decides then."""
+        """The quorums after the change."""
         return _quorums(self.phase2, self.members)
 
 
 class Refused(Exception):
-    """The change makes no sense, or would harm; the message says why, and what to do instead."""
+    """The change is invalid or harmful. The message says why, and what to do instead."""
 
 
 def configurations(founding: Configuration, changes: Iterable[Change]) -> Configurations:
-    """Return what the core has to know. founding: who decides as long as there was no change."""
+    """Return the configurations for the core. founding: the configuration before the first change."""
     return Configurations((founding, *map(_configuration, changes)), members.ALPHA)
 
 
@@ -76,10 +75,11 @@ def _quorums(phase2: int, named: Iterable[Member]) -> Quorums:
 
 
 def plan(known: Known, wish: Wish) -> Planned:
-    """Return what a wish makes of the members; the same ones, if it is fulfilled already. Raises: Refused.
+    """Return the members after a change, which are unchanged if it has been made already. Raises: Refused.
 
-    Who was removed before is not named any more; who is removed now is, so that it hears of that. Whoever got no answer
-    asks again, perhaps another leader: that is no new change.
+    Members that were removed earlier are dropped from the list. A member that is removed now stays in it, so that it
+    learns of its removal. A client that got no answer repeats its request, perhaps at another leader, and that must not
+    cause a second change.
     """
     now = {member.node: member for member in known.members if member.part != FORMER}
     phase2, node = known.phase2, wish.node
@@ -108,13 +108,13 @@ def plan(known: Known, wish: Wish) -> Planned:
 
 
 def _add(now: dict[int, Member], highest: int, wish: Wish) -> int:
-    """Add a learner, if it is not there yet; return its number."""
+    """Add a learner unless it exists, and return its number."""
     here = [member.node for member in now.values() if member.address == wish.address]
     there = max(here, default=None)
     if there is None or there != wish.other:
         if there is not None and wish.node in (0, there):
             return there
-        if wish.other:  # whom nobody can replace in the end does not bring in a newcomer either
+        if wish.other:  # add no member for a replacement that cannot be completed
             _check_there(now, wish.other)
         _check_free(now, wish.address)
     node = wish.node or highest + 1
@@ -124,14 +124,14 @@ def _add(now: dict[int, Member], highest: int, wish: Wish) -> int:
         )
     if len(now) >= MEMBERS_MAX or node > NODE_MAX:
         raise Refused(f"a cluster has {MEMBERS_MAX} members at most, with numbers up to {NODE_MAX}")
-    if len(here) > 1 and now[here[-1]].part == LEARNER:  # who loses its directory at each start fills no cluster
+    if len(here) > 1 and now[here[-1]].part == LEARNER:  # repeated losses must not fill up the cluster
         now[here[-1]] = now[here[-1]]._replace(part=FORMER)
     now[node] = Member(node, LEARNER, wish.address, "")
     return node
 
 
 def _promote(now: dict[int, Member], highest: int, wish: Wish) -> None:
-    """Let a learner decide, in the place of another node if there is one; both may have happened already."""
+    """Make a learner a voter, replacing another node if one is named. Both may have happened already."""
     node, other = wish.node, wish.other
     if other == node:
         raise Refused(f"node {node} cannot replace itself: add a new node first")
@@ -165,10 +165,11 @@ def _check_quorums(planned: Planned) -> None:
 
 
 def tidying(named: Iterable[Member], able: Collection[int]) -> Wish | None:
-    """Return the next step towards one member at each address, None if there is nothing to do.
+    """Return the next step towards having one member per address, or None if there is nothing to do.
 
-    Where a directory was lost there are two for a while: whoever is alive there and level stays, with the vote. That
-    may be the former one, if its disk was only late. able: who could take part in a quorum at once.
+    After a directory was lost, two members share an address for a while. The one that is alive and has caught up stays
+    and gets the vote. That can be the old member, if its disk was only mounted late.
+    able: the members that could take part in a quorum at once.
     """
     places: dict[str, list[Member]] = {}
     for member in named:
@@ -186,9 +187,9 @@ def tidying(named: Iterable[Member], able: Collection[int]) -> Wish | None:
 
 
 def why_not_able(planned: Planned, able: Collection[int]) -> str | None:
-    """Return why the cluster would stop if only those in `able` took part, None if it would go on.
+    """Return why the cluster would stop if only the nodes in `able` took part, or None if it would keep working.
 
-    After the change it takes a quorum of the new members to elect a leader, and one to choose a value.
+    After the change, the new members must provide one quorum to elect a leader and one to choose a value.
     """
     quorums = planned.quorums
     missing = [node for node in quorums.members if node not in able]

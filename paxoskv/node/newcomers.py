@@ -1,4 +1,4 @@
-"""What a member answers to a node that does not know who it is: a new member, or one that has lost its directory."""
+"""Answers the join request of a new member, or of a member that has lost its directory."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ OnLost = Callable[[NodeId], tuple[str, NodeId]]
 
 
 def answer(inbound: Inbound, request: Request, handshake: Handshake, birth: Mapping[str, Any], on_lost: OnLost) -> None:
-    """Tell a new member who it is, if it is one.
+    """Send a new member its identity, or refuse it.
 
-    A voter never is: whoever begins with its number has forgotten what it had voted for (P3).
+    A voter is never new. A node that starts afresh under a voter's number would have forgotten its votes (P3).
     """
     roster, member = handshake.roster, handshake.roster.find(request.node, request.address)
     if member is None:
@@ -37,7 +37,7 @@ def answer(inbound: Inbound, request: Request, handshake: Handshake, birth: Mapp
 
 
 def _answer_lost(inbound: Inbound, member: Member, request: Request, handshake: Handshake, on_lost: OnLost) -> None:
-    """Somebody begins anew at the address of a member that had begun: a new number is needed, and a change."""
+    """Handle an empty node at the address of a member that has run before. It needs a new number, and so a change."""
     if not request.has_lost:
         inbound.refuse_peer(
             Refused(

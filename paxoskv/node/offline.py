@@ -1,7 +1,7 @@
-"""What a start would find in a data directory, without a start, and without a change of anything in it.
+"""Reports what a node would find in a data directory at startup, without starting it or changing any file.
 
-The journal is copied, and the copy is opened as a node does it: SQLite would write into one that was not closed. The
-checkpoints are read where they are.
+The journal is copied and the copy is opened, because SQLite writes to a journal that was not closed cleanly. The
+checkpoints are read in place.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from paxoskv.storage.sectors import copy_readable
 
 @dataclass(frozen=True, slots=True)
 class CheckpointFound:
-    """A checkpoint. revision, keys: of its state. problem: what is wrong with it, None if it is sound."""
+    """A checkpoint. revision, keys: those of its state. problem: what is wrong with it, or None if it is intact."""
 
     file: str
     slot: int
@@ -46,11 +46,11 @@ class CheckpointFound:
 
 @dataclass(slots=True)
 class Found:
-    """What is in a directory.
+    """The contents of a directory.
 
-    pid: of the process that uses it now, None if none does. files: their sizes. peers: the others that it has met.
-    journal: what it holds, None if it was not read, or cannot be. machine: the state that a start begins with.
-    problems: what is damaged, each with what it needs. unread: why something was not looked at, None if all was.
+    pid: the process that is using it, or None. files: name -> size. peers: the nodes that it has met. journal: its
+    contents, or None if it was not or cannot be read. machine: the state that the node would start with. problems: each
+    damaged item with its remedy. unread: why a part was not examined, or None if everything was.
     """
 
     directory: Path
@@ -66,17 +66,17 @@ class Found:
 
 
 class ReadOnlyFolder(Folder):
-    """Files that nobody removes: a start clears away what was under way."""
+    """A folder that keeps its files. A real start removes unfinished ones."""
 
     async def remove(self, name: str) -> None:
-        """Leave it."""
+        """Do nothing."""
 
 
 async def examine(directory: Path, configuration: Callable[[int], NodeConfig | None]) -> Found:
-    """Return what is in a directory.
+    """Return the contents of a directory.
 
-    configuration: returns that of a node, if it is known: it says with which limits the state was made.
-    Raises: OSError, if it cannot be read at all, or there is no room for a copy of the journal.
+    configuration: returns a node's configuration, if it is known. It gives the limits under which the state was made.
+    Raises: OSError, if the directory cannot be read at all, or there is no room for a copy of the journal.
     """
     files = _sizes(directory)
     found = Found(directory, holder(directory), files)
@@ -139,7 +139,7 @@ async def look_at(checkpoints: Checkpoints, name: str) -> tuple[CheckpointFound,
 
 
 def copy_journal(directory: Path, copy: Path) -> list[str]:
-    """Copy the journal and its companions; return what the disk cannot read of them. Raises: OSError."""
+    """Copy the journal's files, and return a message for each that the disk cannot fully read. Raises: OSError."""
     unreadable = []
     for path in sorted(directory.glob("journal.*")):
         if path.name != BALLAST_NAME and (lost := copy_readable(path, copy / path.name)):
@@ -148,7 +148,7 @@ def copy_journal(directory: Path, copy: Path) -> list[str]:
 
 
 async def _open(found: Found, checkpoints: Checkpoints, config: NodeConfig, copy: Path) -> None:
-    """Do with a copy of the journal what a start does."""
+    """Recover from a copy of the journal, as a node does at startup."""
     unreadable = await asyncio.to_thread(copy_journal, found.directory, copy)
     found.problems += [f"{problem}. It is treated like damaged data" for problem in unreadable]
     assert found.identity is not None, "whose journal it is was read before"
@@ -170,7 +170,7 @@ async def _open(found: Found, checkpoints: Checkpoints, config: NodeConfig, copy
 
 
 def identity_of(journal: Path) -> Identity:
-    """Return whose journal it is, from the file as it lies there. Raises: JournalCorrupt, UnknownFormat."""
+    """Return the identity in a journal file, ignoring its WAL. Raises: JournalCorrupt, UnknownFormat."""
     try:
         with closing(sqlite3.connect(f"{journal.absolute().as_uri()}?mode=ro&immutable=1", uri=True)) as connection:
             row = connection.execute("SELECT payload, checksum FROM meta WHERE name = 'identity'").fetchone()
@@ -182,7 +182,7 @@ def identity_of(journal: Path) -> Identity:
 
 
 def assumed(identity: Identity, directory: Path) -> NodeConfig:
-    """Return a configuration with the usual limits, of a node that has a peer: what it lacks may be there."""
+    """Return a configuration with the default limits and one peer, so that missing data counts as repairable."""
     peer = 2 if identity.node == 1 else 1
     members = {node: f"127.0.0.1:{7400 + node}" for node in (identity.node, peer)}
     return NodeConfig(node=identity.node, directory=directory, cluster=members)

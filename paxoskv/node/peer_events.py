@@ -1,4 +1,4 @@
-"""What comes from peers, and who of the node hears it."""
+"""The callbacks through which a node receives messages from its peers."""
 
 from __future__ import annotations
 
@@ -22,26 +22,25 @@ class StatePart(NamedTuple):
 
 
 class PeerEvents(NamedTuple):
-    """Who hears what comes from peers.
+    """The callbacks for messages from peers.
 
-    on_message:     a core message; raises Implausible, if no correct peer would send it.
-    on_forward:     a follower passes a client's write on: returns what to do about it, once it is validated.
-    on_forward_all: the same for a bundle of writes; returns None if each has to go through on_forward.
-    on_forwarded:   (peer, number, fields): the leader answers a write that we passed on.
-    on_arriving:    a piece of something large has come: the whole of it is on its way.
-    on_room:        the links may carry more values.
-    on_idle:        (slot, elapsed_ms): the leader says for how long nothing was put into the log since a slot.
-    on_state_asked: (peer, slot, offset): a peer that is far behind wants a part of a checkpoint.
-    on_state_part:  a part of a checkpoint has come.
-    on_transfer_asked: (peer, successor): a peer wants `successor` to lead, or to know whether it could.
-    on_transfer_answered: (peer, successor, why_not): a peer answers that.
-    on_digests:     (peer, digests, slot): a peer compares states, or needs a checkpoint of that slot or a later one.
-    on_settled:     (peer, slot, asks): a peer durably knows what was chosen up to a slot, and perhaps asks the same.
-    on_view:        (peer, nodes): a peer says with whom it could form a quorum.
-    on_lost:        the directory of a member is lost, says who runs at its address; returns why
-                    there is no new one yet, and who leads, 0 if that is not known.
-    on_broken:      a connection with a peer, of either direction, ended: what was under way may be lost.
-    on_gone:        the process of a peer does not exist.
+    on_message: a core message. Raises Implausible if no correct peer would send it.
+    on_forward: a follower forwards a client's write. Validates it, and returns the action to take.
+    on_forward_all: the same for a bundle of writes. Returns None if each has to go through on_forward.
+    on_forwarded: (peer, number, fields): the leader answers a write that this node forwarded.
+    on_arriving: a piece of a large message has arrived, and the rest is on its way.
+    on_room: the links can carry more values.
+    on_idle: (slot, elapsed_ms): the leader reports how long the log has been idle since a slot.
+    on_state_asked: (peer, slot, offset): a peer that is far behind requests a part of a checkpoint.
+    on_state_part: a part of a checkpoint has arrived.
+    on_transfer_asked: (peer, successor): a peer wants `successor` to lead, or asks whether it could.
+    on_transfer_answered: (peer, successor, why_not): the answer to that.
+    on_digests: (peer, digests, slot): a peer compares states, or needs a checkpoint of that slot or a later one.
+    on_settled: (peer, slot, asks): a peer durably knows the log up to a slot, and may ask for our slot.
+    on_view: (peer, nodes): the nodes with which a peer could form a quorum.
+    on_lost: the process at a member's address has lost its directory. See `MemberChanges.renew` for the result.
+    on_broken: a connection to or from a peer ended, so messages in transit may be lost.
+    on_gone: the process of a peer does not exist.
     """
 
     on_message: Callable[[NodeId, Message], None]

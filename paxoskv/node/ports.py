@@ -1,4 +1,4 @@
-"""The ports of a node: bound before anything is opened, and refused with a reason and a remedy."""
+"""Binds the ports of a node before any file is opened, and explains failures with a reason and a remedy."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ OUTGOING = Path("/proc/sys/net/ipv4/ip_local_port_range")
 RESERVED = Path("/proc/sys/net/ipv4/ip_local_reserved_ports")
 
 _PASSING = (errno.EADDRINUSE, errno.EADDRNOTAVAIL, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
-"""Why a port cannot be opened now, and perhaps can be soon."""
+"""Errors after which opening the port may succeed later."""
 
 
 async def bind(address: str, whom: str) -> socket.socket:
-    """Return a bound socket that does not listen yet, so that a port in use is found before anything is opened.
+    """Return a bound socket that does not listen yet, so that a port in use is detected before any file is opened.
 
     Raises: NodeFailure.
     """
@@ -40,7 +40,7 @@ async def bind(address: str, whom: str) -> socket.socket:
 
 
 def cannot_listen(address: str, whom: str, error: OSError) -> NodeFailure:
-    """Say why, and whether it may pass by itself: names and addresses come late when a machine starts."""
+    """Return the failure for a bind error. Some are temporary: names and addresses appear late when a machine boots."""
     is_name = isinstance(error, socket.gaierror)
     may_pass = is_name or error.errno in _PASSING
     match error.errno:
@@ -55,9 +55,9 @@ def cannot_listen(address: str, whom: str, error: OSError) -> NodeFailure:
 
 
 def warning_of(ports: Collection[int]) -> str | None:
-    """Return what to say of ports that the system also gives to outgoing connections, None if there is nothing (Linux).
+    """Return a warning if any port lies in Linux's range of ephemeral ports, or None.
 
-    Such a connection, of any program, may hold the port of a node that is about to start again.
+    An outgoing connection of any program can occupy such a port while the node restarts.
     """
     with suppress(OSError, ValueError):
         first, last = map(int, OUTGOING.read_text().split())

@@ -16,10 +16,8 @@ from paxoskv.node.turns import CallSoon
 Serve = Callable[[Waiter], object]
 
 TIMEOUT_S = 0.8
-"""A node that does not get there in time is cut off or far behind: another one serves better.
-
-Less than the second after which a client takes a silent node for dead, so that it hears why it waited.
-"""
+"""A node that cannot serve a read within this time is cut off or far behind, and the client should try another. It is
+less than the second after which a client considers a silent node dead, so the client receives the reason."""
 
 Scan = Callable[[Waiter], int]
 """Answers the waiter, and returns how many keys it looked at."""
@@ -28,28 +26,28 @@ TURN_KEYS_MAX = 2_000
 
 
 class _Draft:
-    """An answer that is not given yet."""
+    """An answer that has been computed but not sent."""
 
     is_writable = True
     fields: tuple[Any, ...]
 
     def hold(self, work: Callable[[], object]) -> None:
-        """There is always room for a draft."""
+        """Run `work` at once, because a draft is always writable."""
         work()
 
     def answer(self, number: int, *fields: Any) -> None:
-        """Keep what would be answered."""
+        """Store the answer."""
         self.fields = fields
 
     def flush(self) -> None:
-        """Nothing leaves before the answer is given."""
+        """Do nothing, because a draft is not sent."""
 
 
 class ReadGate:
-    """Holds linearizable reads until the core has confirmed that the state is fresh enough for them (a read index).
+    """Holds linearizable reads until the core has confirmed that the state is fresh enough (a read index).
 
-    All reads of one turn share a token, and all tokens that wait for a round share the round. Under a lease of this
-    node they need neither a turn nor a confirmation. times: from the turn of a read to its confirmation.
+    All reads of one turn of the event loop share a token, and all waiting tokens share one round of heartbeats. While
+    this node holds a lease, reads need no confirmation. times: the latency of confirmations.
     """
 
     def __init__(self, engine: Engine, call_soon: CallSoon) -> None:
@@ -75,7 +73,7 @@ class ReadGate:
             self.submit(serve, waiter)
 
     def on_reads(self, ready: list[int], failed: list[int]) -> None:
-        """The core has decided about tokens."""
+        """Serve the reads whose tokens the core has confirmed, and fail those that it has given up."""
         for token in ready:
             since_s, reads = self._held.pop(token)
             self.times.record_s(self._engine.clock() - since_s, len(reads))
@@ -86,7 +84,7 @@ class ReadGate:
                 waiter.unavailable("no leader could confirm the read: retry, or read stale")
 
     def _serve_leased(self, serve: Serve, waiter: Waiter) -> None:
-        """Compute, then look at the lease, then reply: it may have run out meanwhile, or this process stood still."""
+        """Compute the answer, check the lease, then reply. The lease may have expired meanwhile, as during a pause."""
         draft = _Draft()
         serve(Waiter(draft, waiter.number))
         if self._engine.has_lease():
@@ -110,7 +108,7 @@ class _Entry(NamedTuple):
 
 
 class RevisionWaits:
-    """Holds reads back until this node has applied a revision: "read your writes" through any node.
+    """Holds reads until this node has applied a revision, which gives "read your writes" through any node.
 
     clock: monotonic seconds.
     """
@@ -121,7 +119,7 @@ class RevisionWaits:
         self._number = 0
         self._open: dict[int, _Entry] = {}
         self._order: list[tuple[int, int]] = []
-        """A heap of (revision, number); numbers that are not open any more were given up."""
+        """A heap of (revision, number). A number that is no longer in `_open` has timed out."""
 
     def submit(self, least: int, serve: Serve, waiter: Waiter) -> None:
         """Call `serve(waiter)` once revision `least` is applied, or fail the waiter."""
@@ -140,7 +138,7 @@ class RevisionWaits:
                 entry.waiter.serve(entry.serve)
 
     def on_timer(self) -> None:
-        """Give up what has waited for too long; the oldest come first."""
+        """Fail the reads that have timed out, oldest first."""
         before_s = self._clock() - TIMEOUT_S
         while self._open:
             number, oldest = next(iter(self._open.items()))
@@ -155,9 +153,9 @@ class RevisionWaits:
 
 
 class Scans:
-    """Carries out reads of many keys that are allowed to read by now, so that nothing else waits for them (P42).
+    """Runs confirmed reads of many keys in small steps, so that they do not block the event loop (P42).
 
-    One after the other, TURN_KEYS_MAX keys' worth in one turn, and the one beyond.
+    Scans run in order. A turn ends with the scan that brings it to TURN_KEYS_MAX keys.
     call_soon: runs a function at the end of this turn of the event loop.
     """
 
@@ -167,7 +165,7 @@ class Scans:
         self._is_due = False
 
     def submit(self, scan: Scan, waiter: Waiter) -> None:
-        """Call `scan(waiter)` when it is its turn, and there is room for its answer (H5)."""
+        """Queue `scan(waiter)`. It runs only while the connection has room for its answer (H5)."""
         self._queue.append((scan, waiter))
         self._run_soon()
 

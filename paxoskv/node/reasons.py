@@ -1,4 +1,4 @@
-"""Remembers why the core has refused something, put it off or given it up: for `paxoskv member explain` and the log."""
+"""Records why the core refused, postponed or abandoned something, for `paxoskv member explain` and the log."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from paxoskv.paxos.effects import Note
 log = logging.getLogger(__name__)
 
 REPEAT_S = 1.0
-"""An unchanged note is logged once in this time: the core repeats some notes at every tick."""
+"""An unchanged note is logged at most once in this time, because the core repeats some notes at every tick."""
 
 
 @dataclass(slots=True)
 class _Case:
-    """How often there was this reason, and when and about what it was the last time."""
+    """How often a reason occurred, and the time and subject of its last occurrence."""
 
     count: int = 0
     latest_s: float = 0.0
@@ -26,14 +26,14 @@ class _Case:
 
 
 class Reasons:
-    """The latest case of each reason. There are few reasons, so this stays small. clock: seconds."""
+    """The latest occurrence of each reason. There are few reasons, so this stays small. clock: seconds."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._cases: dict[str, _Case] = {}
 
     def remember(self, notes: Iterable[Note]) -> None:
-        """Take the notes of one step of the core."""
+        """Record the notes of one step of the core."""
         for note in notes:
             case = self._cases.setdefault(note.reason, _Case())
             case.count += 1
@@ -43,7 +43,7 @@ class Reasons:
                 log.debug(note.reason, extra={"about": note.about} if note.about else None)
 
     def report(self) -> list[dict[str, Any]]:
-        """Return them for a status, the latest first. ago_s: when that was; count: since the start of the node."""
+        """Return the reasons, latest first. ago_s: the age of the last case. count: since the node started."""
         now = self._clock()
         latest = sorted(self._cases.items(), key=lambda item: item[1].latest_s, reverse=True)
         return [

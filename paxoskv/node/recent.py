@@ -1,4 +1,4 @@
-"""How the last minutes of a node were: a sample every few seconds, for its status and for curves."""
+"""Samples a node's activity every few seconds, for its status and the charts on its page."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ SAMPLES = 300
 
 SYNC_SAMPLES = 30
 SYNCS_MIN = 100
-"""So many syncs of the last minute tell how fast a disk is; of fewer the slowest is an accident."""
+"""The fewest syncs in the last minute from which a percentile is meaningful."""
 
 
 class Sample(NamedTuple):
-    """What happened in a step, and how it stood at its end; None for the time of what did not happen.
+    """The activity in one step, and the resource use at its end. A latency is None if there was no such operation.
 
-    fsync_p99_ms: of the last minute.
+    fsync_p99_ms: covers the last minute.
     """
 
     writes_per_s: float
@@ -40,7 +40,7 @@ class Sample(NamedTuple):
 
 
 class Times(NamedTuple):
-    """How long writes, linearizable reads, and synced transactions of the journal have taken so far."""
+    """The latencies so far of writes, linearizable reads and synced journal transactions."""
 
     writes: Histogram
     reads: Histogram
@@ -48,7 +48,7 @@ class Times(NamedTuple):
 
 
 class Recent:
-    """Samples of one node. totals: returns how many writes it knows of, and reads it has answered. clock: seconds."""
+    """The samples of one node. totals: returns the number of writes applied and of reads answered. clock: seconds."""
 
     def __init__(
         self, directory: Path, totals: Callable[[], tuple[int, int]], times: Times, clock: Callable[[], float]
@@ -62,7 +62,7 @@ class Recent:
         self._former = self._now()
 
     async def run(self) -> None:
-        """Take a sample after every step, until cancelled. What a node that starts catches up with is not counted."""
+        """Take a sample after every step, until cancelled. The first step, in which the node catches up, is skipped."""
         await asyncio.sleep(STEP_S)
         self._former = self._now()
         while True:
@@ -93,11 +93,11 @@ class Recent:
         )
 
     def series(self) -> dict[str, list[Any]]:
-        """Return the samples, the oldest first, by what was measured."""
+        """Return the samples by field name, oldest first."""
         return {name: [getattr(sample, name) for sample in self._samples] for name in Sample._fields}
 
     def gauges(self) -> Mapping[str, Callable[[], Any]]:
-        """Return the fields of a status that tell the last sample; None before there is one."""
+        """Return the status fields for the latest sample. They are None before the first one."""
         return {name: partial(self._latest, name) for name in Sample._fields}
 
     def _latest(self, name: str) -> Any:
@@ -114,19 +114,19 @@ class Recent:
 
 
 class _News:
-    """What is recorded in a histogram from one look to the next."""
+    """The values that a histogram has gained since it was last read."""
 
     def __init__(self, histogram: Histogram) -> None:
         self._histogram = histogram
         self._seen: Counter[int] = Counter()
 
     def since_last(self) -> Histogram:
-        """Return what is new."""
+        """Return the new values."""
         recent = self._histogram.since(self._seen)
         self._seen = self._histogram.copy().counts
         return recent
 
 
 def _percentiles(recent: Histogram) -> tuple[float, float] | tuple[None, None]:
-    """Return in ms what half of the latencies, and 99 % of them, were not above; None if there were none."""
+    """Return the median and the 99th percentile in ms, or None for both if there are no values."""
     return (recent.percentile_ms(50), recent.percentile_ms(99)) if recent.count else (None, None)

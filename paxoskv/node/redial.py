@@ -1,7 +1,7 @@
-"""Dead links: connections that stand, and on which nothing comes of what is sent (P21, R22).
+"""Detects dead links: connections that stay open although nothing gets through (P21, R22).
 
-A damaged length in a header lets the other side wait for megabytes that nobody sends; something between the nodes may
-swallow what it has acknowledged. TCP notices none of that. What does is the core: no round trip comes back.
+A damaged length in a header makes the receiver wait for megabytes that are never sent. A middlebox can drop data that
+it has acknowledged. TCP notices neither, but the core sees that no heartbeat is answered.
 """
 
 from __future__ import annotations
@@ -10,30 +10,30 @@ from collections.abc import Callable, Collection
 from typing import Protocol
 
 SILENCE_S = 3.0
-"""So long a link may stand without a round trip of heartbeats, beside the time in which two of them leave."""
+"""A link is redialled after this time, plus two heartbeat intervals, without an answer to a heartbeat."""
 
 LOOK_S = 0.5
 
 
 class Links(Protocol):
-    """The mesh, as far as it matters here."""
+    """The part of the mesh that this module uses."""
 
     @property
     def peers(self) -> Collection[int]:
-        """All to which there are links."""
+        """All peers that have a link."""
 
     @property
     def connected(self) -> list[int]:
-        """The peers to which frames leave just now."""
+        """The peers to which frames can be sent now."""
 
     def redial(self, peer: int, reason: str) -> None:
         """Drop the connection to a peer and make a new one."""
 
 
 class Redial:
-    """Has a link dialled anew that is up and proves useless.
+    """Redials a link that is connected but carries nothing.
 
-    hears: whether round trips with a peer come back. clock: monotonic seconds. heartbeat_s: between two heartbeats.
+    hears: whether a peer answers heartbeats. clock: monotonic seconds. heartbeat_s: the heartbeat interval.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class Redial:
         self._fine_s: dict[int, float] = {}
 
     def look(self) -> None:
-        """Reset what has been up and silent for too long. To be called every LOOK_S."""
+        """Redial the links that have been connected and silent for too long. To be called every LOOK_S."""
         now, connected = self._clock(), self._links.connected
         self._fine_s = {peer: self._fine_s.get(peer, now) for peer in self._links.peers}
         for peer, fine_s in self._fine_s.items():

@@ -1,7 +1,7 @@
-"""The best state that can be made of what one node has left, whatever of it is damaged: for `recover`.
+"""Builds the best possible state from one node's directory, however damaged it is, for `paxoskv recover`.
 
-It begins with the newest checkpoint that can be read whole, or with nothing if the journal has every slot, and goes on
-with the votes after it. It ends before the first one that is needed and cannot be read: later writes may build on that.
+It starts from the newest intact checkpoint, or from an empty state if the journal has every slot, and applies the votes
+after it. It stops at the first needed vote that cannot be read, because later writes may depend on that vote.
 """
 
 from __future__ import annotations
@@ -33,17 +33,17 @@ _ELSEWHERE = "Recover from another survivor, or restore a backup"
 
 
 class NothingLeft(Exception):
-    """No state can be made of what is there. The message says why, and what to do."""
+    """No state can be built from the directory. The message says why, and what to do."""
 
 
 @dataclass(slots=True)
 class Rescued:
-    """A state, and how good it is.
+    """A recovered state, and how complete it is.
 
-    identity: of the node. promised: no lower than any ballot under which something in the state was chosen.
-    chosen_slot: up to here it was surely chosen. kept: later slots that may have been, and are in the state.
-    left_out: what is damaged, and was not needed. missing: what is not in the state although it may have been
-    acknowledged, and why; "" if nothing is known to be missing.
+    identity: that of the node. promised: at least as high as every ballot under which a part of the state was chosen.
+    chosen_slot: all slots up to here were certainly chosen. kept: later slots that may have been chosen, and are in the
+    state. left_out: damaged items that were not needed. missing: writes that may have been acknowledged but are not in
+    the state, and why; "" if none are known.
     """
 
     machine: Machine
@@ -56,7 +56,7 @@ class Rescued:
 
 
 async def rescue(directory: Path, configuration: Callable[[int], NodeConfig | None]) -> Rescued:
-    """Return the best state that can be made of what is in `directory`, where nothing is changed.
+    """Return the best state that can be built from `directory`, without changing any file in it.
 
     configuration: as for `offline.examine`.
     Raises: NothingLeft; OSError, if there is no room for a copy of the journal.
@@ -82,7 +82,7 @@ async def rescue(directory: Path, configuration: Callable[[int], NodeConfig | No
         if not rescued.machine.applied_slot:
             reasons = "; ".join([*rescued.left_out, rescued.missing]) or "it is empty"
             raise NothingLeft(f"{directory} has no state that can be read: {reasons}. {_ELSEWHERE}")
-        if unread is not None and not rescued.missing:  # nothing in the log tells where it has ended
+        if unread is not None and not rescued.missing:  # the log does not record where it ended
             rescued.missing = f"perhaps the latest slots, since {unread}"
         reason = reason_of_quarantine(directory)
         if reason is not None and not rescued.missing:
@@ -93,7 +93,7 @@ async def rescue(directory: Path, configuration: Callable[[int], NodeConfig | No
 def _identify(
     directory: Path, copy: Path, configuration: Callable[[int], NodeConfig | None], flaws: list[str]
 ) -> tuple[Identity, NodeConfig]:
-    """Return whose directory it is, from the journal or else from the configuration, and with which limits it ran."""
+    """Return the directory's identity, from the journal or else from the configuration, and the node's limits."""
     try:
         identity = identity_of(copy / JOURNAL_NAME)
         return identity, configuration(identity.node) or assumed(identity, directory)
@@ -110,7 +110,7 @@ def _identify(
 async def _load_newest(
     checkpoints: Checkpoints, found: list[CheckpointFound], rescued: Rescued, limits: KvLimits
 ) -> None:
-    """Begin with the newest checkpoint that is sound, if there is one."""
+    """Load the newest intact checkpoint, if there is one."""
     for one in sorted(found, key=lambda one: -one.slot):
         if one.problem is not None:
             rescued.left_out.append(one.problem)
@@ -129,7 +129,7 @@ async def _load_newest(
 def _go_on(rescued: Rescued, journal: Remains, checkpoint_slot: Slot) -> None:
     """Apply the votes that follow the state, up to the first one that is missing.
 
-    checkpoint_slot: of the newest checkpoint, sound or not: the journal begins after it at most.
+    checkpoint_slot: the slot of the newest checkpoint, intact or not. The journal is trimmed no further than that.
     """
     machine = rescued.machine
     begin = machine.applied_slot
@@ -156,10 +156,9 @@ def _go_on(rescued: Rescued, journal: Remains, checkpoint_slot: Slot) -> None:
 
 
 def _apply(rescued: Rescued, journal: Remains, known_slot: Slot) -> str:
-    """Apply votes in their order; return why it ends before the last one, "" if it does not.
+    """Apply votes in order. Return why that stopped before the last vote, or "" if it did not.
 
-    A later slot in which this node has not voted, and which is not known to be chosen, does nothing, as after an
-    election.
+    A slot in which this node has not voted, and which is not known to be chosen, is a no-op, as after an election.
     """
     machine = rescued.machine
     for slot, record in journal.votes(machine.applied_slot):

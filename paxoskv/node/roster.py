@@ -1,7 +1,8 @@
-"""Who belongs to the cluster and how to reach them, as far as this node knows (P17).
+"""The members of the cluster and their addresses, as far as this node knows (P17).
 
-The log says it. Whoever is behind, or has just joined, is also told by others: that decides nothing, it only lets nodes
-find each other. Without it, a node that was away while all others were replaced would take them all for strangers.
+The log defines the members. A node that is behind or has just joined also receives the list from its peers. That list
+affects no decision, and only lets nodes find each other. Without it, a node that was down while all others were
+replaced would refuse them all.
 """
 
 from __future__ import annotations
@@ -13,9 +14,10 @@ from paxoskv.net.peering import Roll
 
 
 class Roster:
-    """founders: node -> address. told: what another member has said before this node first started.
+    """The member list.
 
-    on_changed: called when somebody has come, has gone, or has moved.
+    founders: node -> address. told: the list that this node received when it joined. on_changed: called when a member
+    was added, removed or moved.
     """
 
     def __init__(self, founders: Mapping[int, str], told: Roll | None = None) -> None:
@@ -28,7 +30,7 @@ class Roster:
 
     @property
     def logged(self) -> Roll:
-        """All members after the last change that the state here has seen."""
+        """The members after the last change that this node has applied."""
         if not self._changes:
             return self._founders
         last = self._changes[-1]
@@ -36,24 +38,24 @@ class Roster:
 
     @property
     def logged_members(self) -> tuple[Member, ...]:
-        """Those of `logged`."""
+        """The members of `logged`."""
         return tuple(map(Member._make, self.logged.members))
 
     @property
     def latest(self) -> Roll:
-        """The same after the last change that anybody has told of."""
+        """The members after the last change that this node has applied or heard of."""
         return max(self.logged, self._told, key=lambda roll: roll.slot)
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """Those of today, without who was removed."""
+        """The current members, without removed ones."""
         return self._members
 
     @property
     def addresses(self) -> dict[int, str]:
-        """Where to reach everybody to whom there may be something to say: who was just removed, too.
+        """The addresses of all nodes that may need messages, including those that were just removed.
 
-        But not who has left its address to another member: its directory was lost.
+        A former member whose address another member has taken over is left out, because its directory was lost.
         """
         known = [member for change in self._changes for member in change.members] + [*self.latest.members]
         today = {member.node: member.address for member in self.members}
@@ -64,25 +66,25 @@ class Roster:
         return node in self.addresses
 
     def find(self, node: int, address: str) -> Member | None:
-        """Return the member of that number, or with 0 the one at that address, the latest if there are two."""
+        """Return the member with that number, or if it is 0, the newest member at that address."""
         found = [one for one in self.members if node in (0, one.node) and (node or one.address == address)]
         return found[-1] if found else None
 
     def incarnation(self, node: int) -> str | None:
-        """Return which life of a member takes part, None if the log does not say."""
+        """Return the incarnation of a member, or None if the log does not record it."""
         return next((one.incarnation for one in self.members if one.node == node), None) or None
 
     def was_removed(self, node: int) -> bool:
-        """Whether a node that is no member once was one, or was passed over: it will never be one."""
+        """Return whether a node's number was removed or skipped, so that it can never be a member."""
         return node not in self and 0 < node <= self.latest.highest
 
     def follow(self, changes: Sequence[Change]) -> None:
-        """The state here has come to other changes."""
+        """Adopt the changes that this node has applied."""
         self._changes = tuple(changes)
         self._update()
 
     def hear(self, roll: Roll) -> None:
-        """Another node says this."""
+        """Adopt a peer's member list if it is newer."""
         if roll.slot > self.latest.slot:
             self._told = roll
             self._update()

@@ -1,4 +1,4 @@
-"""The scrubber: verifies the whole journal again and again, slowly, while the node runs (P5)."""
+"""The scrubber slowly verifies the whole journal at intervals while the node runs (P5)."""
 
 from __future__ import annotations
 
@@ -13,16 +13,17 @@ from paxoskv.storage.inspection import ROWS_MAX
 from paxoskv.storage.journal import Journal
 
 PAUSE_S = 0.1
-"""Between two looks of `ROWS_MAX` rows: a few hundred rows a second, and a commit waits for one look at most."""
+"""The pause between two reads of `ROWS_MAX` rows. This gives a few hundred rows a second, and a commit waits for at
+most one read."""
 
 log = logging.getLogger(__name__)
 
 
 class Scrubber:
-    """Sweeps over the journal every `interval_s`, and has damaged records written anew.
+    """Sweeps the journal every `interval_s`, and has damaged records rewritten.
 
-    on_damaged: has votes of these slots written anew, from memory or from peers. clock: monotonic seconds.
-    rows: how many were verified. mended: damaged rows that are no votes, written anew from memory.
+    on_damaged: rewrites the votes of these slots, from memory or from peers. clock: monotonic seconds.
+    rows: how many rows were verified. mended: damaged rows other than votes that were rewritten from memory.
     """
 
     def __init__(
@@ -41,13 +42,13 @@ class Scrubber:
         self.mended = 0
 
     async def run(self) -> None:
-        """Sweep until cancelled; the start has just verified everything. Raises: StorageError."""
+        """Sweep until cancelled. Startup has just verified everything, so wait first. Raises: StorageError."""
         while True:
             await asyncio.sleep(self._interval_s)
             await self.sweep()
 
     async def sweep(self) -> None:
-        """Verify every row once; what is damaged is reported as soon as it is found. Raises: StorageError."""
+        """Verify every row once, and report damage as soon as it is found. Raises: StorageError."""
         await self._journal.forget_cached()
         await self._mend_facts()
         slot: Slot | None = 1
@@ -62,7 +63,7 @@ class Scrubber:
         self._swept_s = self._clock()
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
-        """Return the fields of a status. last_scrub_s: seconds since a sweep ended, None if none has yet."""
+        """Return the status fields. last_scrub_s: seconds since the last sweep ended, or None if none has."""
         return {
             "scrubbed_rows": lambda: self.rows,
             "last_scrub_s": lambda: None if self._swept_s is None else round(self._clock() - self._swept_s, 1),

@@ -1,4 +1,4 @@
-"""One running server: wires core, state machine, journal and network to the event loop, and takes them down again."""
+"""Starts and stops one server, and connects its core, state machine, journal and network to the event loop."""
 
 from __future__ import annotations
 
@@ -76,15 +76,15 @@ VIEW_S = 0.25
 DRAIN_TIMEOUT_S = 1.0
 HAND_OVER_TIMEOUT_S = 1.0
 ENDPOINTS_TOLD_MAX = 12
-"""So many, however long, fit into the first frame that a client takes."""
+"""This many endpoints of any length fit into the first frame that a client accepts."""
 BACKLOG = 4096
-"""Connections that may wait to be accepted: after a failover all clients come at once, and whoever finds no place tries
-again after a second. The kernel's own limit, net.core.somaxconn, is mostly the same."""
+"""The listen backlog. After a failover all clients connect at once, and one that finds the backlog full retries only
+after a second. The kernel's limit, net.core.somaxconn, is usually the same."""
 
 
 Door = Callable[[NodeConfig, Credentials | None], AbstractAsyncContextManager[Callable[["Node"], None]]]
-"""Another port, for another protocol than ours: a block in which it is open, from before the state is loaded until the
-node has ended. It gives what is called with the node just before that serves."""
+"""An additional port for another protocol. It is a context that is entered before the state is loaded and left after
+the node has stopped. It yields a function that is called with the node just before the node starts serving."""
 
 _TLS_ONLY = "this port speaks TLS, and was addressed in plain text"
 _WANTS_TLS = {
@@ -93,7 +93,7 @@ _WANTS_TLS = {
         protocol.encode(protocol.MAGIC, 0, f"{_TLS_ONLY}: connect with ssl=, or --ca", protocol.WANTS_TLS)
     ),
 }
-"""The last words to somebody who speaks plain text to a port with TLS."""
+"""What a TLS port sends to a client that does not use TLS, before it closes the connection."""
 
 
 async def serve(
@@ -102,10 +102,10 @@ async def serve(
     on_loaded: Callable[[], None] = lambda: None,
     doors: Iterable[Door] = (),
 ) -> None:
-    """Run one node until `stop` is set, then finish what is in flight and take everything down in order (P37).
+    """Run one node until `stop` is set, then finish the requests in flight and shut down in order (P37).
 
-    It takes the running loop for its own, and reports what goes wrong in it as its failure.
-    on_loaded: called when the state is in memory, before anything is served. doors: further ports.
+    The node takes over the running event loop: any error in the loop stops the node.
+    on_loaded: called when the state is in memory, before anything is served. doors: additional ports.
     Raises: NodeFailure, with the exit code and the reason.
     """
     config = replace(config, connections_max=room_for(config.connections_max))
@@ -150,7 +150,7 @@ async def serve(
 
 
 class Parts(NamedTuple):
-    """Those parts of a node at which others may look, to see what they have counted."""
+    """The parts of a node whose counters other packages may read."""
 
     engine: Engine
     writer: JournalWriter
@@ -160,13 +160,14 @@ class Parts(NamedTuple):
 
 
 class Node:
-    """The parts of a running node, and the order in which they begin and end.
+    """The parts of a running node, and the order in which they start and stop.
 
-    replica, machine: as of the durable commit slot. clock: monotonic seconds. core_clock: the one the replica was made
-    with; where leases are granted it counts the time in which the machine is suspended, the time of the log does not.
-    told: who the members are, as a node has heard that joined later. watchdog, recent: measure the loop, and all that
-    is done, once somebody runs them. service: what serves the clients. status: what the node tells.
-    on_state_replaced, before_retiring: for other ports, whose clients have to reconnect then.
+    replica, machine: as of the durable commit slot. clock: monotonic seconds. core_clock: the replica's clock. With
+    read leases it also counts the time in which the machine is suspended, which log time does not. told: the member
+    list that the node received if it joined later.
+    watchdog, recent: measure the event loop and the node's activity; the caller runs them. service: serves the clients.
+    status: answers STATUS.
+    on_state_replaced, before_retiring: callbacks for other ports, whose clients have to reconnect at these moments.
     """
 
     _credentials: Credentials | None = None
@@ -232,7 +233,7 @@ class Node:
         mesh.connect(service.peer_events(self._checkpointer, self._transfer, self._divergence, self._changes))
 
     def _introduce(self, journal: Journal, machine: Machine) -> Handshake:
-        """Return who tells the others who this node is, and knows whom of them to believe."""
+        """Create the handshake with peers."""
         config = self._config
         return Handshake(
             journal.identity,
@@ -246,7 +247,7 @@ class Node:
         )
 
     def _serve_clients(self, journal: Journal) -> Clients:
-        """Return what has the connections of clients."""
+        """Create the registry of client connections."""
         config, service = self._config, self.service
         if config.audit_writes:
             service.requests.audit_writes()
@@ -263,7 +264,7 @@ class Node:
         return clients
 
     def _member_changes(self, journal: Journal) -> MemberChanges:
-        """Return what tells and changes who the members are."""
+        """Create the part that lists and changes the members."""
         service, handshake = self.service, self._mesh.handshake
         founders = Known(self._config.phase2_quorum or 0, max(self._config.cluster), self._roster.logged_members)
         changes = MemberChanges(
@@ -282,7 +283,7 @@ class Node:
         return changes
 
     def _keep_states(self, journal: Journal, checkpoints: Checkpoints, clock: Callable[[], float]) -> None:
-        """Make those who write whole states, fetch them from peers, and compare them."""
+        """Create the parts that write checkpoints, fetch states from peers, and compare states."""
         config, engine, mesh = self._config, self._engine, self._mesh
         digests = Digests(config.node, lambda: engine.replica.members, engine.machine, clock)
         self._checkpointer = Checkpointer(
@@ -304,34 +305,34 @@ class Node:
 
     @property
     def parts(self) -> Parts:
-        """Where this node counts what it does."""
+        """The parts that hold this node's counters."""
         return Parts(self._engine, self._writer, self._mesh, self._clients, self._checkpointer)
 
     @property
     def certificate_ends(self) -> Mapping[str, float]:
-        """When certificates end, see `Credentials.ends`; none without TLS."""
+        """The expiry times of the certificates, see `Credentials.ends`. Empty without TLS."""
         return {} if self._credentials is None else self._credentials.ends
 
     @property
     def endpoints(self) -> dict[int, str]:
-        """Where the clients of every member connect, "" for one that has not been heard of."""
+        """The client endpoint of every member, or "" for a member that has not sent a hello."""
         known = self._mesh.handshake.client_endpoints
         return {member.node: known.get(member.node, "") for member in self._roster.members}
 
     @property
     def _peers(self) -> dict[int, tuple[str, int]]:
-        """Where to reach everybody else from here."""
+        """The addresses at which this node reaches its peers."""
         routes, addresses = self._config.routes, self._roster.addresses
-        own = addresses.get(self._config.node)  # also that of the member whose place this one takes, for a while
+        own = addresses.get(self._config.node)  # for a while, also that of the member that this node replaces
         others = [node for node, address in addresses.items() if node != self._config.node and address != own]
         return {node: parse_address(routes.get(node, addresses[node])) for node in others}
 
     async def start(
         self, client_socket: socket.socket, peer_socket: socket.socket, credentials: Credentials | None = None
     ) -> None:
-        """Begin to write, to listen, to dial and to let time pass.
+        """Start the journal writer, the listeners, the links to peers and the timers.
 
-        credentials: what to serve and to dial with; None if everybody speaks plain text.
+        credentials: the certificates, or None without TLS.
         """
         self._divergence.begin()
         self._supervisor.spawn(self._writer.run(), "journal writer")
@@ -367,7 +368,7 @@ class Node:
             raise cannot_listen(address, whom, error) from error
 
     async def retire(self) -> None:
-        """Finish or fail what is in flight, and hand leadership over without a silence."""
+        """Finish or fail the requests in flight, and hand leadership over without a gap."""
         log.info("shutting down")
         self._stop_listening()
         for drain in self.before_retiring:
@@ -392,7 +393,7 @@ class Node:
             log.warning("shutting down without saving the latest progress of peers")
 
     async def close(self) -> None:
-        """End every task, the writer last and only when it has written what it was given."""
+        """End every task. The writer first writes everything that it was given."""
         self._stop_listening()
         await self._clients.logins.close()
         await self._writer.close()
@@ -414,24 +415,24 @@ class Node:
         return ticker
 
     def _on_taken(self) -> None:
-        """This node has taken over the state of a peer: its watches could not be told what lies between."""
+        """Disconnect clients after loading a peer's state, because their watches would miss the changes in between."""
         self._dismiss("this node was far behind, and has caught up")
-        self.service.watches.end_denied()  # those of the page stay, and users may have changed
+        self.service.watches.end_denied()  # the web page's watches stay, and users may have changed
 
     def _dismiss(self, reason: str) -> None:
-        """The state here is wrong or was replaced: clients have to connect again."""
+        """Disconnect all clients, because the state is wrong or was replaced."""
         self._clients.close(reason)
         for tell in self.on_state_replaced:
             tell()
 
     def _leader(self) -> tuple[int, str, list[str]]:
-        """The known leader, 0 if there is none, and where its clients connect; and those of all members (P17)."""
+        """Return the leader or 0, its client endpoint, and the client endpoints of all members (P17)."""
         leader = self._engine.replica.leader or 0
         everywhere = [endpoint for endpoint in self.endpoints.values() if endpoint]
         return leader, self._mesh.handshake.client_endpoints.get(leader, ""), everywhere[:ENDPOINTS_TOLD_MAX]
 
     def _on_members(self, changes: tuple[Change, ...]) -> None:
-        """The members have changed: reach them, and let clients know where they may turn to."""
+        """Connect to the new members, and send their endpoints to the clients."""
         self._roster.follow(changes)
         self._clients.on_leader()
 
@@ -462,7 +463,7 @@ class Node:
 
 
 def replica_arguments(config: NodeConfig, journal: Journal) -> tuple[Settings, Log, Ballot]:
-    """Return what a `Replica` begins with: its settings, and the log and the promise that the journal holds."""
+    """Return the initial settings of a `Replica`, and the log and the promise from the journal."""
     recovered = journal.recovered
     timing = Timing(config.heartbeat_s, config.election_timeout_s, config.election_jitter_s)
     settings = Settings(config.node, config.quorums, timing, config.window, config.lease, members.ALPHA)
@@ -475,13 +476,13 @@ def replica_arguments(config: NodeConfig, journal: Journal) -> tuple[Settings, L
 async def recover(
     config: NodeConfig, journal: Journal, checkpoints: Checkpoints, new: Callable[[], Machine]
 ) -> Machine:
-    """Return a machine at the durable commit slot: the newest checkpoint, and the journal after it.
+    """Return a state machine at the durable commit slot, built from the newest checkpoint and the journal after it.
 
-    Nothing is served before it is there (P37). new: makes a machine. Raises: JournalCorrupt; StorageError.
+    Nothing is served before this returns (P37). new: creates a machine. Raises: JournalCorrupt; StorageError.
     """
     machine = await load(checkpoints, journal, new)
     found, before = journal.recovered, machine.applied_slot
-    # Its last vote counts too: alone, whoever votes for a value chooses it.
+    # The last vote counts too, because in a cluster of one a vote chooses its value.
     if len(config.cluster) == 1 and not journal.peers and found.faulty:
         raise JournalCorrupt(
             f"the chosen value in slot {found.faulty[0]} is damaged or lost, and this node has no peer to fetch it"
@@ -500,7 +501,7 @@ async def recover(
 
 
 def _read_certificates(config: NodeConfig) -> Credentials | None:
-    """Return what the node serves with, None if that is plain text. Raises: NodeFailure."""
+    """Return the node's certificates, or None without TLS. Raises: NodeFailure."""
     try:
         return None if config.tls is None else Credentials(config.tls)
     except BadCertificates as error:

@@ -1,4 +1,4 @@
-"""What serves clients on one node, wired: who of it hears what the engine's steps bring about, and what peers say."""
+"""Connects the parts that serve clients, and dispatches the engine's events and the peers' messages to them."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.paxos.messages import Heartbeat, HeartbeatAck, Message
 
 LOOK_S = 0.05
-"""Between two looks at what may take tenths of a second."""
+"""The interval between checks of timeouts that last tenths of a second or more."""
 
 log = logging.getLogger(__name__)
 
 
 class Bounds(NamedTuple):
-    """bytes_in_flight_max: of open writes. watches_max, own_watches_max: on this node, and on one connection."""
+    """bytes_in_flight_max: of pending writes. watches_max, own_watches_max: per node, and per connection."""
 
     bytes_in_flight_max: int
     watches_max: int
@@ -47,12 +47,11 @@ class Bounds(NamedTuple):
 
 
 class Service:
-    """The parts that serve clients, and who of them hears what the engine's steps bring about (`EngineEvents`).
+    """The parts that serve clients. It implements `EngineEvents` by dispatching to them.
 
-    links: to the peers. has_room: see Proposals. status: makes the answer to STATUS. clock:
-    monotonic seconds, of the time that the log counts; ages are told by the clock of the core, which knows when a round
-    trip began. on_leader: called when another leader is known, or none. counts: what it has seen of the cluster.
-    on_rights: called when users or roles have changed.
+    links: to the peers. has_room: see Proposals. status: returns the answer to STATUS. clock: monotonic seconds, for
+    log time. Ages use the core's clock instead, which also times round trips. on_leader: called when the known leader
+    changes or is lost. counts: elections and round trips. on_rights: called when users or roles have changed.
     """
 
     def __init__(
@@ -93,15 +92,15 @@ class Service:
 
     @property
     def rights(self) -> Rights:
-        """Users and roles as they are now."""
+        """The current users and roles."""
         return self._engine.machine.rights
 
     @property
     def bytes_in_flight(self) -> int:
-        """Of writes that are accepted and not answered."""
+        """The bytes of writes that are accepted but not yet answered."""
         return self.proposals.bytes_in_flight + self.forwards.bytes_in_flight
 
-    # What the engine's steps bring about
+    # Events from the engine
 
     def on_role(self) -> None:
         """The role or the known leader changed; called before anything newly chosen is applied."""
@@ -126,7 +125,7 @@ class Service:
         """A slot was applied."""
         self.freshness.on_applied()
         self.proposals.on_applied(slot, replies)
-        if self._engine.machine.rights.trail:  # before any watch is told what its user may not see any more
+        if self._engine.machine.rights.trail:  # before a watch receives what its user may no longer read
             self._trail.on_applied()
             self.watches.end_denied()
             self.on_rights()
@@ -156,12 +155,12 @@ class Service:
         """Return how long `on_timer` can wait. Only writes and expiry need it within milliseconds."""
         return self.proposals.idle_s()
 
-    # What peers say
+    # Messages from peers
 
     def peer_events(
         self, checkpointer: Checkpointer, transfer: StateTransfer, divergence: Divergence, changes: MemberChanges
     ) -> PeerEvents:
-        """Return who hears what comes from peers."""
+        """Return the callbacks for messages from peers."""
         return PeerEvents(
             on_message=self._on_message,
             on_forward=self.requests.write_forwarded,

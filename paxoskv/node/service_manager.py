@@ -1,7 +1,7 @@
-"""What systemd hears of a node, or whoever else has started it with NOTIFY_SOCKET: sd_notify(3).
+"""Notifies systemd, or any other manager that sets NOTIFY_SOCKET. See sd_notify(3).
 
-READY when clients are served, STOPPING when the node has been told to end, a sign of life in between, and more time for
-what may take long: to load a large state, and to wait until the cluster wants a new member.
+The node sends READY when it serves clients, STOPPING when it is asked to stop, and watchdog keepalives in between. It
+extends the start timeout while it loads a large state or waits to join a cluster.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 TOLD_S = 5.0
-"""How often more time is asked for."""
+"""The interval at which the start timeout is extended."""
 EXTENSION_S = 30.0
 ALONE_S = 10.0
-"""A node that finds no quorum for so long counts as started: the others may be started after it, or be dead."""
+"""A node that finds no quorum for this long counts as started, because its peers may start later or be dead."""
 LOOK_S = 0.05
 
 
 class ServiceManager:
-    """Who has started this process, as its environment tells; perhaps nobody who listens."""
+    """The service manager named in the environment, if there is one."""
 
     def __init__(self, environ: Mapping[str, str] = os.environ) -> None:
         self._address = environ.get("NOTIFY_SOCKET", "")
@@ -43,11 +43,11 @@ class ServiceManager:
 
     @property
     def listens(self) -> bool:
-        """Whether anybody wants to be told anything."""
+        """Whether there is a service manager to notify."""
         return bool(self._address)
 
     def tell(self, **fields: object) -> None:
-        """Send a message, such as READY=1. One that cannot be sent is logged: whoever waits for it will say more."""
+        """Send a message such as READY=1. A failure is only logged, because the manager reports its own timeout."""
         if not self._address:
             return
         address = "\0" + self._address[1:] if self._address.startswith("@") else self._address
@@ -61,7 +61,7 @@ class ServiceManager:
 
     @asynccontextmanager
     async def patience(self, status: str) -> AsyncIterator[None]:
-        """Ask for more time as long as the block lasts, and the event loop lives. status: what is going on."""
+        """Keep extending the timeout while the block runs and the event loop is alive. status: the current activity."""
         task = asyncio.create_task(self._ask_for_time(status), name="patience of the service manager")
         try:
             yield
@@ -74,7 +74,7 @@ class ServiceManager:
             await asyncio.sleep(TOLD_S)
 
     async def watch(self) -> None:
-        """Give signs of life, if they are expected, until cancelled."""
+        """Send watchdog keepalives, if the manager expects them, until cancelled."""
         while self.watchdog_s:
             self.tell(WATCHDOG=1)
             await asyncio.sleep(self.watchdog_s / 3)
@@ -82,7 +82,7 @@ class ServiceManager:
 
 @asynccontextmanager
 async def announced(config: NodeConfig, credentials: Credentials | None) -> AsyncIterator[Callable[[Node], None]]:
-    """Tell the service manager how far a node is; a `Door` that opens no port."""
+    """Report the node's progress to the service manager. This is a `Door` that opens no port."""
     manager = ServiceManager()
     if not manager.listens:
         yield lambda node: None
@@ -105,13 +105,13 @@ async def announced(config: NodeConfig, credentials: Credentials | None) -> Asyn
 
 
 async def _is_served(node: Node) -> bool:
-    """Wait until a linearizable read comes through; return whether one has within `ALONE_S`."""
+    """Wait for a linearizable read to succeed, and return whether one did within `ALONE_S`."""
     with suppress(TimeoutError):
         async with asyncio.timeout(ALONE_S):
             while True:
                 if await _Read.of(node):
                     return True
-                await asyncio.sleep(LOOK_S)  # refused at once, as where nobody leads
+                await asyncio.sleep(LOOK_S)  # the read was refused at once, for example without a leader
     return False
 
 

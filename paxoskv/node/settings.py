@@ -1,4 +1,4 @@
-"""One setting of a node: what it is called everywhere, how it is read, and what it may be."""
+"""One setting of a node: its names, how it is parsed, and its valid values."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _FALSE = ("0", "false", "no", "off", "")
 
 
 class ConfigError(ValueError):
-    """A setting is unknown, malformed, out of range, or does not go with another one (H18)."""
+    """A setting is unknown, malformed, out of range, or conflicts with another one (H18)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class Setting:
     def from_text(self, text: str) -> Any:
         """Return the value written as `text` on the command line or in the environment.
 
-        Raises: ConfigError, without the place, which the caller knows.
+        Raises: ConfigError, without the origin of the text, which the caller adds.
         """
         if self.kind is bool:
             return self._flag_from_text(text)
@@ -66,7 +66,7 @@ class Setting:
         return value
 
     def from_toml(self, value: object) -> Any:
-        """Return the value that a TOML file gives with a type of its own. Raises: ConfigError."""
+        """Return the setting's value for a typed value from a TOML file. Raises: ConfigError."""
         if self.kind in (Path, dict):
             return self.from_text(value) if isinstance(value, str) else self._refuse(value)
         if self.kind is float and type(value) is int:
@@ -86,7 +86,7 @@ class Setting:
                 self._refuse(value)
 
     def expected(self) -> str:
-        """Return what may be written, for messages and for help."""
+        """Describe the valid values, for messages and help."""
         if self.choices:
             return "one of " + ", ".join(self.choices)
         if self.kind in (int, float):
@@ -125,7 +125,7 @@ def read_toml(file: Path, settings: Iterable[Setting]) -> dict[str, Any]:
         raise ConfigError(f"{file}: {error}") from None
     try:
         content = tomllib.loads(text)
-    except (ValueError, RecursionError) as error:  # also numbers of thousands of digits, and nesting as deep (H18)
+    except (ValueError, RecursionError) as error:  # also numbers with thousands of digits, and very deep nesting (H18)
         raise ConfigError(f"{file} is not TOML: {error}{quotes_hint(text)}") from None
     known = {setting.key: setting for setting in settings}
     if unknown := sorted(content.keys() - known.keys()):

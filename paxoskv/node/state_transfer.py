@@ -1,7 +1,7 @@
-"""Snapshots from peers: takes over the whole state of one when the slots that come next are trimmed (P15, P16).
+"""Copies the whole state from a peer when the slots that this node needs next have been trimmed (P15, P16).
 
-And when the state here is wrong (P49): then it takes the place of ours although ours has come further. The log is right
-all the same, so what lies between is applied to it again.
+It does the same when this node's state is wrong (P49). The peer's state then replaces ours even if it is older. The log
+is still correct, so the slots in between are applied again.
 """
 
 from __future__ import annotations
@@ -25,32 +25,33 @@ from paxoskv.storage.journal import Journal
 from paxoskv.storage.pieces import Head
 
 APPLIED_BYTES = 64 << 10
-"""So much is applied in one turn of the loop."""
+"""The bytes applied in one turn of the event loop."""
 RETRY_S = 0.01
 
 ANSWER_S = 2.0
-"""After so long a part is asked for again."""
+"""A part is requested again after this time."""
 TRIES_MAX = 10
-"""A peer that has not answered so many times in a row is given up; whoever is still behind asks the next one."""
+"""A transfer is abandoned after this many unanswered requests in a row. A node that is still behind tries another peer.
+"""
 
 log = logging.getLogger(__name__)
 
 
 class _Unusable(Exception):
-    """What came is of no use; the message says why."""
+    """The received state cannot be used. The message says why."""
 
 
 class Asker(Protocol):
-    """The mesh, as far as it matters here."""
+    """The part of the mesh that this module uses."""
 
     def ask_state(self, peer: int, slot: Slot, offset: int) -> bool:
         """Ask a peer for a part of a checkpoint; return whether there is a connection to it."""
 
 
 class StateTransfer:
-    """Fetches one state at a time, a part after the other, so that the peer's votes and heartbeats pass it.
+    """Fetches one state at a time, part by part, so that the peer's votes and heartbeats can pass in between.
 
-    on_taken: called when this node goes on from the state of a peer, before anybody is told anything of it.
+    on_taken: called when this node switches to a peer's state, before any client sees that state.
     """
 
     def __init__(
@@ -74,17 +75,17 @@ class StateTransfer:
         self._parts: asyncio.Queue[StatePart] = asyncio.Queue()
 
     def on_behind(self, peer: NodeId) -> None:
-        """The slots that come next here are gone at `peer`, or what came of them here is wrong and right there."""
+        """Fetch the state of `peer`, because it has trimmed the slots that we need or because our state is wrong."""
         if self._peer is None and self._behind.empty():
             self._behind.put_nowait(peer)
 
     def on_part(self, peer: NodeId, part: StatePart) -> None:
-        """A part has come; of another peer, or late, it means nothing."""
+        """Accept a part, unless it comes from another peer or the transfer is over."""
         if peer == self._peer:
             self._parts.put_nowait(part)
 
     async def run(self) -> None:
-        """Take over a state whenever that is needed, until cancelled. Raises: StorageError."""
+        """Fetch a state whenever one is needed, until cancelled. Raises: StorageError."""
         while True:
             self._peer = await self._behind.get()
             self._parts = asyncio.Queue()
@@ -110,7 +111,7 @@ class StateTransfer:
             log.info("continuing from the state of a peer", extra={"peer": peer, "slot": head.slot})
 
     async def _correct(self, peer: NodeId) -> None:
-        """Put the state of a peer in the place of ours, on the disk before anybody is told anything of it."""
+        """Replace our state with a peer's. It is durable before any client sees it."""
         log.warning("copying the state of a peer, because ours is wrong", extra={"peer": peer})
         machine, head = await self._fetched_from(peer)
         if head.slot < self._journal.compacted_slot:
@@ -144,14 +145,14 @@ class StateTransfer:
         await asyncio.sleep(0 if votes else RETRY_S)
 
     async def _go_on_from(self, machine: Machine, head: Head) -> None:
-        """Go on from a state that is newer than ours, and durable."""
+        """Switch to a durable state that is newer than ours."""
         self._engine.on_state(machine, head.promised)
         self._on_taken()
         with suppress(DiskFull):  # the next checkpoint trims the rest
             await self._journal.trim(head.slot)
 
     async def _fetched_from(self, peer: NodeId) -> tuple[Machine, Head]:
-        """Return the state of a peer, which is in FETCHED then, and was read from the disk.
+        """Fetch a peer's state into the file FETCHED, and return it as read back from the disk.
 
         Raises: _Unusable, CheckpointDamaged, BadSnapshot.
         """
@@ -162,7 +163,7 @@ class StateTransfer:
         return machine, await self._checkpoints.head(FETCHED)
 
     async def _fetch(self, peer: NodeId) -> None:
-        """Write all parts into a file. If the peer has another checkpoint meanwhile, it is begun anew."""
+        """Write all parts to a file. Start over if the peer has written a new checkpoint meanwhile."""
         await self._folder.remove(FETCHED)
         slot, offset, size = 0, 0, 1
         while offset < size:
@@ -178,7 +179,7 @@ class StateTransfer:
         """Return the next part. Raises: _Unusable, if the peer does not answer, or has none."""
         for tries in range(TRIES_MAX):
             if not self._mesh.ask_state(peer, slot, offset) and tries:
-                raise _Unusable(f"node {peer} is gone")  # others have the same, and a quorum may wait for us
+                raise _Unusable(f"node {peer} is gone")  # other peers have the state, and a quorum may need us
             try:
                 async with asyncio.timeout(ANSWER_S):
                     while True:

@@ -1,4 +1,4 @@
-"""What a node tells about itself: its status, and what is wrong with it, in words for its operator."""
+"""The status and the health of a node, as reported to its operator."""
 
 from __future__ import annotations
 
@@ -59,9 +59,9 @@ class Status:
 
 
 class Health:
-    """Judges the disk and the records on it. A node that is not healthy may still vote and serve what it knows.
+    """Reports problems of the disk, the journal and the state. An unhealthy node may still vote and serve reads.
 
-    state_error: tells what is wrong with the applied state, or with keeping it.
+    state_error: returns the problem with the applied state or with saving it, if there is one.
     """
 
     def __init__(
@@ -77,7 +77,7 @@ class Health:
         return self._state_error() or self._writer.stalled or self._writer.held_back or self._damage()
 
     async def watch(self) -> None:
-        """Log when something goes wrong, and when it is right again, until cancelled."""
+        """Log when the node becomes unhealthy and when it recovers, until cancelled."""
         told: str | None = None
         while True:
             error = self.error()
@@ -89,11 +89,11 @@ class Health:
             await asyncio.sleep(WATCH_S)
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
-        """Return the fields of a status that speak of it.
+        """Return the status fields about health.
 
-        quarantined: never while a node runs; `cluster status` fills it in for one that its peers will not have back.
-        repairing: chosen values are missing here, so that the state stands still until peers have told them.
-        faulty_slots: the first slots whose record is damaged. repaired_rows: those written anew since the start.
+        quarantined: always false in a running node. `cluster status` sets it for a node that its peers refuse.
+        repairing: chosen values are missing here, so the state cannot advance until peers have sent them.
+        faulty_slots: the first slots whose record is damaged. repaired_rows: the rows rewritten since the start.
         """
         replica = self._replica
         return {

@@ -1,4 +1,4 @@
-"""Tasks that must not die unseen (P38)."""
+"""Supervises the node's tasks, so that none can fail unnoticed (P38)."""
 
 from __future__ import annotations
 
@@ -16,18 +16,17 @@ from paxoskv.storage.errors import StorageError
 log = logging.getLogger(__name__)
 
 INFORM_AGAIN_S = 5.0
-"""How soon something that tells how the node does begins anew, when it has failed."""
+"""The delay before a failed monitoring task is restarted."""
 
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
 class Supervisor:
-    """Holds every task of the node; the first failure of any ends the node with its reason."""
+    """Holds every task of the node. The first failure of any task stops the node."""
 
     def __init__(self) -> None:
-        self._tasks: dict[
-            asyncio.Task[Any], None
-        ] = {}  # in the order of their beginning, so that a simulated life repeats itself
+        # A dict keeps the tasks in their starting order, which makes simulations repeatable.
+        self._tasks: dict[asyncio.Task[Any], None] = {}
         self._failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
@@ -37,20 +36,20 @@ class Supervisor:
         task.add_done_callback(self._done)
 
     def inform(self, run: Callable[[], Coroutine[Any, Any, None]], name: str) -> None:
-        """Have `run` tell how the node does; what goes wrong in that is told too, and costs no node."""
+        """Run a monitoring task. If it fails, it is logged and restarted, and the node keeps running."""
         self.spawn(_again_and_again(run, name), name)
 
     def fail(self, error: BaseException) -> None:
-        """End the node because of `error`; only the first one counts."""
+        """Stop the node because of `error`. Only the first error counts."""
         if not self._failure.done():
             self._failure.set_exception(_reason(error))
 
     def on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Exception handler of the loop: an error in a callback is a bug like one in a task.
+        """Handle an exception of the event loop. An error in a callback is a bug, like one in a task.
 
-        Not so a connection that cannot be accepted for want of file descriptors or memory: asyncio tries again. Nor
-        one that did not get past its TLS handshake, which asyncio tells in its debug mode. Nor
-        what came of something given up, such as a name that is looked up for longer than we wait for a connection.
+        Three kinds are only logged. One is a connection that cannot be accepted for lack of file descriptors or memory,
+        which asyncio retries. Another is a failed TLS handshake, which asyncio reports in debug mode. The third is the
+        result of an abandoned future, such as a name lookup that outlasted the connect timeout.
         """
         error = context.get("exception")
         is_shortage = isinstance(error, OSError) and error.errno in _SHORTAGES
@@ -92,7 +91,7 @@ async def _again_and_again(run: Callable[[], Coroutine[Any, Any, None]], name: s
     while True:
         try:
             await run()
-        except Exception as error:  # noqa: BLE001 - of whatever kind: the node serves without it
+        except Exception as error:  # noqa: BLE001 - the node keeps serving after any error in monitoring
             log.error(
                 "a monitoring task failed and will be restarted",
                 extra={"by": name, "reason": f"{type(error).__name__}: {error}"},
@@ -101,7 +100,7 @@ async def _again_and_again(run: Callable[[], Coroutine[Any, Any, None]], name: s
 
 
 def _reason(error: BaseException) -> NodeFailure:
-    """Say with which exit code the node ends; for a bug or a broken invariant keep the traceback for the log."""
+    """Return the failure with the exit code for `error`. For a bug, keep the traceback for the log."""
     if isinstance(error, NodeFailure):
         return error
     if isinstance(error, StorageError | BadBatch):

@@ -1,7 +1,7 @@
-"""How many nodes may fail now: judged by what the voters see of one another, which they tell all the time.
+"""Computes how many nodes can fail now, from the views that the voters regularly send each other.
 
-A node can answer its clients while nobody reaches it, or while it is far behind: it is no help then if another one
-fails. So what counts is who could form a quorum with whom.
+A node can answer its clients while its peers cannot reach it, or while it is far behind. Such a node does not help when
+another one fails. So the computation is based on which nodes could form a quorum together.
 """
 
 from __future__ import annotations
@@ -15,22 +15,22 @@ from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.quorum import Quorums
 
 FEATURE: Final = "views"
-"""Whoever has announced it is told what the others see."""
+"""A peer that has announced this feature receives the views of the others."""
 
 Sight = Mapping[NodeId, Set[NodeId]]
-"""For each member, those that it could form a quorum with; itself need not be among them."""
+"""For each member, the nodes with which it could form a quorum. A member need not list itself."""
 
 REPEAT_EVERY = 10
-"""An unchanged view is sent at every tenth occasion, because a message can get lost."""
+"""An unchanged view is resent every tenth time, because a message can get lost."""
 
 _NOBODY: Set[NodeId] = frozenset()
 
 
 def failure_tolerance(quorums: Quorums, sight: Sight) -> int:
-    """Return how many voters may fail now, whichever they are, such that the others elect a leader and choose values.
+    """Return how many arbitrary voters can fail now while the rest can still elect a leader and choose values.
 
-    Two voters count for each other if both say so. Of k + 1 voters that could lead, one is left when any k fail, and
-    has lost k followers at most. Where many links are missing it may take a few more failures than this.
+    Two voters count as connected if both report it. If k + 1 voters could lead, one of them survives any k failures and
+    loses at most k followers. When many links are missing, the cluster may tolerate a few more failures than this.
     """
     needed, count = max(quorums.phase1, quorums.phase2), len(quorums.members)
     missing = Counter(chain.from_iterable(gaps(quorums.members, sight)))
@@ -39,7 +39,7 @@ def failure_tolerance(quorums: Quorums, sight: Sight) -> int:
 
 
 def gaps(voters: Iterable[NodeId], sight: Sight) -> list[tuple[NodeId, NodeId]]:
-    """Return the pairs of voters that do not count for each other."""
+    """Return the pairs of voters that do not count as connected."""
     ordered = sorted(voters)
     return [
         (one, other)
@@ -50,17 +50,17 @@ def gaps(voters: Iterable[NodeId], sight: Sight) -> list[tuple[NodeId, NodeId]]:
 
 
 class Links(Protocol):
-    """The way to the peers."""
+    """The part of the mesh that this module uses."""
 
     def tell_view(self, seen: Collection[NodeId]) -> None:
-        """Tell all peers with whom this node could form a quorum."""
+        """Send all peers the nodes with which this node could form a quorum."""
 
 
 class Views:
-    """What the members see of one another, as one of them knows it.
+    """The views of all members, as one of them knows them.
 
-    quorums: who decides now. is_able: whether another member could take part in a quorum with this one at once.
-    is_well: whether this node itself could.
+    quorums: returns the current quorums. is_able: whether another member could form a quorum with this node at once.
+    is_well: whether this node is healthy.
     """
 
     def __init__(
@@ -82,7 +82,7 @@ class Views:
 
     @property
     def own(self) -> Set[NodeId]:
-        """With whom this node could form a quorum: with nobody while it is not well."""
+        """The nodes with which this node could form a quorum. Empty while it is unhealthy."""
         if not self._is_well():
             return _NOBODY
         return frozenset(node for node in self._quorums().members if node != self._node and self._is_able(node))
@@ -96,21 +96,21 @@ class Views:
             self._links.tell_view(own)
 
     def hear(self, peer: NodeId, seen: Collection[NodeId]) -> None:
-        """A peer says with whom it could form a quorum."""
+        """Record the nodes with which a peer could form a quorum."""
         self._told[peer] = frozenset(seen)
 
     @property
     def sight(self) -> Sight:
-        """What all see. Who has not said it yet, or is of an older version, is taken to see whom this node sees."""
+        """All views. A member that has sent none, perhaps because it is older, is assumed to have this node's view."""
         own = self.own
         assumed = own | {self._node}
         return {**{node: self._told.get(node, assumed) for node in self._quorums().members}, self._node: own}
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
-        """Return the fields of a status that speak of it.
+        """Return the status fields about failure tolerance.
 
-        failure_tolerance: how many voters may fail now. failure_tolerance_max: how many if all were well and connected.
-        gaps: pairs of voters that do not count for each other.
+        failure_tolerance: how many voters can fail now. failure_tolerance_max: how many could if all were healthy and
+        connected. gaps: the pairs of voters that do not count as connected.
         """
         return {
             "failure_tolerance": lambda: failure_tolerance(self._quorums(), self.sight),

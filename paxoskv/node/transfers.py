@@ -1,8 +1,9 @@
-"""Moving the leadership: because a client asks for it, or because this node ends (P37).
+"""Transfers leadership, at a client's request or because this node is shutting down (P37).
 
-Any node takes the request, and passes it on to the leader. That asks the chosen node whether it could lead, goes on
-meanwhile, and only then hands over, which takes about as long as a write (`paxoskv.paxos.transfer`). Whoever waits sees
-for itself that the other one leads; what the leader says is only why it does not.
+Any node accepts the request and forwards it to the leader. The leader asks the successor whether it could lead, and
+keeps working until it has the answer. Then it hands over, which takes about as long as a write
+(`paxoskv.paxos.transfer`). The node that has the request sees for itself when the successor leads. The leader only
+reports failures.
 """
 
 from __future__ import annotations
@@ -25,17 +26,17 @@ from paxoskv.paxos.ballot import NodeId
 log = logging.getLogger(__name__)
 
 FEATURE = "transfer"
-"""What a node has to understand before it is asked to hand over, or to take over (P35)."""
+"""A node must announce this before it is asked to hand over or to take over (P35)."""
 
 ANSWER_S = 0.5
-"""A peer that has not said for so long whether it could lead is none to hand over to."""
+"""A peer that does not say within this time whether it could lead is not chosen as successor."""
 
 WISH_S = 3.0
-"""A client hears after so long that nothing came of its wish, and may ask again: a word may be lost."""
+"""A request fails after this time, and the client may repeat it. A message may have been lost."""
 
 
 class Links(Protocol):
-    """The way to the peers."""
+    """The part of the mesh that this module uses."""
 
     @property
     def peers(self) -> Collection[NodeId]:
@@ -43,23 +44,23 @@ class Links(Protocol):
 
     @property
     def connected(self) -> Collection[NodeId]:
-        """Those to which words leave."""
+        """The peers to which frames can be sent now."""
 
     def forward(self, leader: NodeId, number: int, command: bytes) -> bool:
-        """Pass a client's write on; return whether a connection took it, and another one can bring the answer."""
+        """Forward a client's write. Return whether it was sent and a connection for the answer exists."""
 
     def understands(self, peer: NodeId, feature: str) -> bool:
-        """Whether a peer has announced a feature."""
+        """Return whether a peer has announced a feature."""
 
     def ask_transfer(self, peer: NodeId, successor: NodeId) -> None:
         """Ask a leader to hand over to `successor`, or `successor` itself whether it could lead."""
 
     def answer_transfer(self, peer: NodeId, successor: NodeId, why_not: str) -> None:
-        """Answer that: "" is yes."""
+        """Answer `ask_transfer`. An empty `why_not` means yes."""
 
 
 class _Wish(NamedTuple):
-    """A client of this node wants `successor` to lead. leader: who was asked to hand over."""
+    """A client's request that `successor` should lead. leader: the node that was asked to hand over."""
 
     successor: NodeId
     leader: NodeId
@@ -68,7 +69,7 @@ class _Wish(NamedTuple):
 
 
 class _Attempt:
-    """What this leader does to get somebody of `asked` to lead. trying: who is taking over just now."""
+    """A leader's attempt to hand over to one of `asked`. trying: the node that is taking over now."""
 
     def __init__(self, asked: Collection[NodeId], until_s: float) -> None:
         self.asked = set(asked)
@@ -78,12 +79,12 @@ class _Attempt:
         self.why_not: dict[NodeId, str] = {}
 
     def may_bring(self, successor: NodeId) -> bool:
-        """Whether `successor` may still come to lead by it."""
+        """Return whether this attempt can still make `successor` the leader."""
         return successor == self.trying or successor in self.asked or successor in self.able
 
 
 class Transfers:
-    """Who wants whom to lead, and what has come of it."""
+    """The pending requests for a transfer of leadership, and the leader's current attempt."""
 
     def __init__(self, engine: Engine, links: Links, clock: Callable[[], float]) -> None:
         self._engine = engine
@@ -98,7 +99,7 @@ class Transfers:
     # Clients
 
     def understand(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act:
-        """Return how a client's wish is met. Raises: ProtocolError."""
+        """Return the action for a TRANSFER request. Raises: ProtocolError."""
         if len(request) != 3:
             raise ProtocolError(f"a transfer has 3 items, not {len(request)}")
         return partial(self._wish, number(request[2]), waiter)
@@ -125,7 +126,7 @@ class Transfers:
     # Peers
 
     def on_asked(self, peer: NodeId, successor: NodeId) -> None:
-        """A peer asks whether we could lead, or, since a client has asked it, that we hand over."""
+        """Handle a peer that asks whether this node could lead, or that forwards a client's request to hand over."""
         replica = self._engine.replica
         if successor == replica.node:
             why_not = "it is shutting down" if self._is_leaving else replica.why_not_leading(self._engine.clock())
@@ -137,7 +138,7 @@ class Transfers:
             self._begin([successor])
 
     def on_answered(self, peer: NodeId, successor: NodeId, why_not: str) -> None:
-        """A peer could lead, or why it could not; or the leader says why it does not hand over."""
+        """Handle a peer's answer to whether it could lead, or the leader's reason for not handing over."""
         attempt = self._attempt
         if not self._engine.leads:
             self._refuse(successor, peer, why_not)
@@ -155,7 +156,7 @@ class Transfers:
         for wish in self._take(lambda wish: wish.leader == peer):
             wish.waiter.unavailable(f"the connection with node {peer}, which leads, has just ended")
 
-    # What happens here
+    # Local events
 
     def on_role(self) -> None:
         """The role or the known leader changed."""
@@ -183,7 +184,7 @@ class Transfers:
                 wish.waiter.unavailable(f"no news of the transfer to node {wish.successor} for {WISH_S:g} s")
 
     async def give_away(self) -> None:
-        """Lead no more: let any peer do so that can; return when one does, or when none can."""
+        """Hand over to any peer that can lead. Return when one leads, or when none can."""
         self._is_leaving, is_tried = True, not self._links.peers
         while self._engine.leads and not is_tried:
             self._settled.clear()
@@ -195,7 +196,7 @@ class Transfers:
     # The leader
 
     def _begin(self, successors: Collection[NodeId]) -> None:
-        """Ask who of them could lead. One attempt at a time."""
+        """Ask the successors whether they could lead. Only one attempt runs at a time."""
         if self._attempt is not None:
             others = [successor for successor in successors if not self._attempt.may_bring(successor)]
             self._end_wishes(dict.fromkeys(others, "another node is taking over just now"))
@@ -210,7 +211,7 @@ class Transfers:
         self._go_on(attempt)
 
     def _go_on(self, attempt: _Attempt) -> None:
-        """Hand over to the next one that can lead; without one, say why."""
+        """Hand over to the next node that can lead, or report why there is none."""
         if self._engine.replica.successor is not None:
             return
         if attempt.trying is not None:
@@ -228,20 +229,20 @@ class Transfers:
             self._settled.set()
 
     def _end_wishes(self, why_not: dict[NodeId, str]) -> None:
-        """Tell those who wanted one of these nodes to lead why it does not."""
+        """Fail the local and forwarded requests for these successors, each with its reason."""
         for successor, reason in why_not.items():
             self._refuse(successor, self._engine.replica.node, reason)
             for peer in self._asking.pop(successor, ()):
                 self._links.answer_transfer(peer, successor, reason)
 
     def _refuse(self, successor: NodeId, leader: NodeId, why_not: str) -> None:
-        """Tell clients of this node why `leader`, whom they asked for `successor`, does not hand over."""
+        """Fail the requests of this node's clients that asked `leader` to hand over to `successor`."""
         for wish in self._take(lambda wish: (wish.successor, wish.leader) == (successor, leader)):
             text = f"node {successor} cannot take over: {why_not}. Node {leader} remains the leader"
             wish.waiter.fail(protocol.NOT_TRANSFERRED, text, 0)
 
     def _take(self, is_due: Callable[[_Wish], bool]) -> list[_Wish]:
-        """Return the wishes that are about to be answered, and keep the others."""
+        """Remove and return the requests that match."""
         due = [wish for wish in self._wishes if is_due(wish)]
         self._wishes = [wish for wish in self._wishes if not is_due(wish)]
         return due

@@ -1,7 +1,7 @@
-"""Fan-out to watches, by what they watch and how far they have been told: all is encoded once for all of them.
+"""Groups watches by their keys and their position in the history, so that each event is encoded once per group.
 
-A watch belongs to its connection (`Subscription`), to the watches of the same keys (`Group`), and to those that stand
-at the same place of the history (`Cohort`), or that have to catch up with them (`UnsyncedWatches`).
+A watch belongs to its connection (`Subscription`), to the watches of the same keys (`Group`), and to the watches at the
+same position in the history (`Cohort`). Watches that are behind catch up in `UnsyncedWatches`.
 """
 
 from __future__ import annotations
@@ -20,37 +20,35 @@ from paxoskv.node.answers import Sink
 from paxoskv.node.watch_index import WatchIndex
 
 Position = tuple[int, int]
-"""A place in the history: a revision, and the index of one of its events."""
+"""A position in the history: a revision, and the index of one of its events."""
 
 PlacedEvent = tuple[int, int, Event]
-"""An event and its place: revision, index, event."""
+"""An event and its position: revision, index, event."""
 
 _REVISION = itemgetter(0)
 _EVENT_BYTES = 48
-"""What an event takes in a frame beside its key and its values."""
+"""The bytes that an event takes in a frame, apart from its key and values."""
 
 STRETCH_REVISIONS_MAX = 1_000
 STRETCH_BYTES_MAX = 512 << 10
-"""Keys and values of a stretch, which is told in one turn of the loop and in one frame; one event may be larger.
-
-Where many connections watch the same they share these bytes, so that a turn stays short (P42).
-"""
+"""The most bytes of keys and values in a stretch, which is sent in one turn of the loop and in one frame. A single
+event may be larger. Connections that watch the same keys share this budget, so that a turn stays short (P42)."""
 STRETCH_BYTES_MIN = 4 << 10
-"""For each, however many they are: a frame has its cost too."""
+"""The smallest share of a connection, because each frame also has a fixed cost."""
 
 
 class Subscriber(Sink, Protocol):
-    """A connection that can be told what it did not ask for."""
+    """A connection that can receive unrequested messages."""
 
     def push(self, payload: bytes) -> None:
         """Send a payload that answers no request."""
 
 
 class Subscription:
-    """What one connection watches.
+    """The watches of one connection.
 
-    watches: by their number. behind: how many of them are not level with the state. stalled: those of them that wait
-    until the connection has room. syncs: who waits until everything up to a revision is told.
+    watches: by number. behind: how many of them have not caught up. stalled: those that wait for the connection to
+    become writable. syncs: callbacks that wait until all events up to a revision are sent.
     """
 
     __slots__ = ("behind", "sink", "stalled", "syncs", "watches")
@@ -64,10 +62,10 @@ class Subscription:
 
 
 class Watch:
-    """Keys of start <= key < end, watched by one connection.
+    """A watch of the keys start <= key < end, on one connection.
 
-    position: nothing before it is told to it. cohort, group: those it is told the history with, None while it waits.
-    is_behind: whether its place is not that of the state.
+    position: no event before it is sent to this watch. cohort, group: where it receives its events, or None while it
+    waits. is_behind: whether it has yet to catch up with the state.
     """
 
     __slots__ = ("cohort", "end", "group", "is_behind", "number", "options", "position", "start", "subscription")
@@ -87,7 +85,7 @@ class Watch:
 
     @property
     def place(self) -> Position:
-        """Where it has to go on: all before it is told, or was never asked for."""
+        """The position of the next event. All earlier ones were sent, or were not requested."""
         return self.position if self.cohort is None else max(self.position, self.cohort.position)
 
     @property
@@ -97,10 +95,10 @@ class Watch:
 
 
 class Stretch(NamedTuple):
-    """A piece of the history, from the place `begin` to right before `end`.
+    """A piece of the history, from the position `begin` up to but excluding `end`.
 
-    events: those that somebody watches, and the groups that do.
-    unfinished: keys of the revision of `begin` that were told before, if `end` is beyond that revision.
+    events: those that are watched, each with the groups that watch it.
+    unfinished: the keys of the revision of `begin` that were sent earlier, if `end` is beyond that revision.
     """
 
     begin: Position
@@ -110,14 +108,14 @@ class Stretch(NamedTuple):
 
     @property
     def last(self) -> int:
-        """The last revision that is told whole once this is."""
+        """The last revision that is complete once this stretch is sent."""
         return self.end[0] - 1
 
 
 class Group:
-    """The watches of one cohort that watch the same, by their connections, each of which is told once for all it has.
+    """The watches of one cohort that have the same keys and options. Each connection gets one message for all of them.
 
-    noted: events for them in the stretch that is being told.
+    noted: their events in the stretch that is being sent.
     """
 
     __slots__ = ("connections", "end", "noted", "options", "start")
@@ -131,16 +129,16 @@ class Group:
 
     @property
     def watches(self) -> list[Watch]:
-        """All who are in it."""
+        """All watches in the group."""
         return [watch for watches in self.connections.values() for watch in watches]
 
     def add(self, watch: Watch) -> None:
-        """Take a watch in."""
+        """Add a watch."""
         watch.group = self
         self.connections.setdefault(watch.subscription, {})[watch] = None
 
     def remove(self, watch: Watch) -> None:
-        """Let a watch go that is in it."""
+        """Remove a watch that is in the group."""
         watch.group = None
         watches = self.connections[watch.subscription]
         del watches[watch]
@@ -148,15 +146,15 @@ class Group:
             del self.connections[watch.subscription]
 
     def note(self, told: PlacedEvent) -> None:
-        """Take an event of a key that is watched, unless its kind is not wanted."""
+        """Collect an event of a watched key, unless the options filter out its kind."""
         unwanted = protocol.NO_DELETE if told[2][1] is None else protocol.NO_PUT
         if not self.options & unwanted:
             self.noted.append(told)
 
     def tell(self, stretch: Stretch, finishes: bool) -> list[Watch]:
-        """Tell all watches what was noted; return those that have no room for it.
+        """Send the collected events, and return the watches whose connections are not writable.
 
-        finishes: a revision ends here of which a part may have been told: even nothing more has to be said (P29).
+        finishes: a revision ends here that may have been sent in part, so even an empty message has to be sent (P29).
         """
         noted, self.noted = self.noted, []
         fallen: list[Watch] = []
@@ -177,7 +175,7 @@ class Group:
         return fallen
 
     def _encode_from(self, place: Position, noted: list[PlacedEvent], stretch: Stretch, finishes: bool) -> bytes | None:
-        """Return what the watches are told that stand at `place`, in the stretch or after it; None if nothing."""
+        """Return the message for the watches at `place`, which is in or after the stretch, or None if there is none."""
         if place >= stretch.end:
             return None
         own = [told for told in noted if told[:2] >= place]
@@ -185,7 +183,7 @@ class Group:
         return self._encode(own, stretch.last) if own or finishes or is_half_told else None
 
     def _encode(self, noted: list[PlacedEvent], last: int) -> bytes:
-        """Return what watches are told, without their numbers."""
+        """Encode a message for watches, without their numbers."""
         with_previous = self.options & protocol.PREVIOUS
         changes = [
             (revision, [event if with_previous else _without_previous(event) for _, _, event in events])
@@ -195,7 +193,7 @@ class Group:
 
 
 def _without_previous(event: Event) -> Event:
-    """Return an event for watches that did not ask what was there before: they only learn whether the key expired."""
+    """Strip the previous value from an event, keeping only whether the key expired."""
     key, record, previous = event
     if record is None and previous is not None and has_expired(previous[LEASE]):
         return key, None, (b"", *previous[1:])
@@ -203,7 +201,7 @@ def _without_previous(event: Event) -> Event:
 
 
 def _by_place(watches: Iterable[Watch], begin: Position) -> dict[Position, list[Watch]]:
-    """Sort watches by where they have to go on in a stretch that begins at `begin`."""
+    """Group watches by the position at which they continue in a stretch that starts at `begin`."""
     places: dict[Position, list[Watch]] = {}
     for watch in watches:
         places.setdefault(max(watch.position, begin), []).append(watch)
@@ -211,15 +209,16 @@ def _by_place(watches: Iterable[Watch], begin: Position) -> dict[Position, list[
 
 
 def event_bytes(event: Event) -> int:
-    """Return about how many bytes of a frame an event takes."""
+    """Return the approximate size of an event in a frame."""
     key, record, previous = event
     return len(key) + (len(record[0]) if record else 0) + (len(previous[0]) if previous else 0) + _EVENT_BYTES
 
 
 class Cohort:
-    """Watches that stand at one place of the history, and move on together.
+    """Watches that are at the same position in the history and advance together.
 
-    position: everything before it is told to every watch in here, except what comes before its own position."""
+    position: every watch has received all events before it, except those before the watch's own position.
+    """
 
     def __init__(self, position: Position) -> None:
         self.position = position
@@ -231,18 +230,18 @@ class Cohort:
 
     @property
     def watches(self) -> list[Watch]:
-        """All who are in it."""
+        """All watches in the cohort."""
         return [watch for group in self._index.groups() for watch in group.watches]
 
     def join(self, watch: Watch) -> None:
-        """Take a watch whose position is not before the cohort's."""
+        """Add a watch whose position is not before the cohort's."""
         watch.cohort = self
         group = self._index.group(watch.start, watch.end, watch.options)
         group.add(watch)
         self._crowd = max(self._crowd, len(group.connections))
 
     def leave(self, watch: Watch) -> None:
-        """Let a watch go, its position where it has to go on."""
+        """Remove a watch, and set its position to where it has to continue."""
         group = watch.group
         assert group is not None, f"watch {watch.number} is in no cohort"
         group.remove(watch)
@@ -254,13 +253,14 @@ class Cohort:
             self._crowd = 1
 
     def overtaken(self, compacted_revision: int) -> list[Watch]:
-        """Return the watches that would miss something, since the history begins after `compacted_revision`."""
+        """Return the watches that would miss events, because the history starts after `compacted_revision`."""
         return [watch for watch in self.watches if watch.place[0] <= compacted_revision]
 
     def tell(self, machine: Machine, last: int) -> list[Watch]:
-        """Tell the next stretch of the history, up to the revision `last` at most.
+        """Send the next stretch of the history, at most up to the revision `last`.
 
-        Returns those who had no room and left. Raises: Compacted, if the history begins after the position.
+        Return the watches that left because their connections are not writable. Raises: Compacted, if the history
+        starts after the position.
         """
         share = max(STRETCH_BYTES_MIN, STRETCH_BYTES_MAX // self._crowd)
         stretch = cut(machine, self.position, last, min(share, STRETCH_BYTES_MAX), self._index.watching)
@@ -271,7 +271,7 @@ class Cohort:
         return fallen
 
     def _note(self, stretch: Stretch) -> dict[Group, bool]:
-        """Give every event to the groups that watch its key; return the groups to be told, and whether in any case."""
+        """Give each event to the groups that watch its key. Return those groups, each with its value of `finishes`."""
         touched: dict[Group, bool] = {}
         for key in stretch.unfinished:
             touched.update(dict.fromkeys(self._index.watching(key), True))
@@ -285,10 +285,12 @@ class Cohort:
 def cut(
     machine: Machine, begin: Position, last: int, bytes_max: int, watching: Callable[[bytes], list[Group]]
 ) -> Stretch:
-    """Return the stretch of the history from `begin` on, at most up to the revision `last`.
+    """Return the stretch of the history from `begin`, at most up to the revision `last`.
 
-    bytes_max: of what `event_bytes` counts; the first event may be larger. watching: returns who watches a key.
-    Records that nobody watches are not read: one command may have deleted 50 MB of them (P42). Raises: Compacted.
+    bytes_max: as counted by `event_bytes`. The first event may be larger. watching: returns the groups that watch a
+    key.
+    Records that are not watched are not read, because one command may have deleted 50 MB of them (P42). Raises:
+    Compacted.
     """
     first = begin[0]
     last = min(last, machine.revision, first + STRETCH_REVISIONS_MAX - 1)
@@ -308,7 +310,7 @@ def cut(
 
 
 def _kept_from(machine: Machine, begin: Position, last: int) -> Iterator[tuple[int, int, KeptEvent]]:
-    """Yield the events from a place on, each with its own."""
+    """Yield the events from a position on, each with its position."""
     first, skipped = begin
     for revision, events in machine.kept_events(first, last):
         for index in range(skipped if revision == first else 0, len(events)):
@@ -316,21 +318,20 @@ def _kept_from(machine: Machine, begin: Position, last: int) -> Iterator[tuple[i
 
 
 def _unfinished(machine: Machine, begin: Position) -> Sequence[bytes]:
-    """Return the keys of the events that its revision has before a place."""
+    """Return the keys of the events that precede a position within its revision."""
     revision, skipped = begin
     return [event[0] for _, events in machine.kept_events(revision, revision) for event in events[:skipped]]
 
 
 class UnsyncedWatches:
-    """The watches that are behind: those that begin in the past, and those of connections that are slow to read.
+    """The watches that are behind: those that start in the past, and those on connections that read slowly.
 
-    Brings them level with the others, page by page, one pass over the history for all who wait.
-
-    Who has no room waits for it, and costs nothing but its place in the history (P33). cohort: those in the pass.
+    They catch up page by page, in one pass over the history for all of them. A watch whose connection is not writable
+    waits, and holds no memory but its position (P33). cohort: the watches in the current pass.
     """
 
     def __init__(self, machine: Machine, step_soon: Callable[[], None]) -> None:
-        """step_soon: has `tell` called soon."""
+        """step_soon: schedules a call of `tell`."""
         self._machine = machine
         self._step_soon = step_soon
         self._waiting: dict[Watch, None] = {}
@@ -338,17 +339,17 @@ class UnsyncedWatches:
 
     @property
     def is_idle(self) -> bool:
-        """Whether there is nothing to do until somebody falls behind, or has room."""
+        """Whether there is nothing to do until a watch falls behind or a connection becomes writable."""
         return not self._waiting and self.cohort is None
 
     def add(self, watch: Watch) -> None:
-        """A watch, in no cohort, is behind."""
+        """Add a watch that is behind and in no cohort."""
         watch.is_behind = True
         watch.subscription.behind += 1
         self._waiting[watch] = None
 
     def remove(self, watch: Watch) -> None:
-        """A watch that is behind ends, or is level now."""
+        """Remove a watch that has ended or caught up."""
         watch.is_behind = False
         watch.subscription.behind -= 1
         self._waiting.pop(watch, None)
@@ -357,7 +358,7 @@ class UnsyncedWatches:
             watch.cohort.leave(watch)
 
     def tell(self, level: Cohort) -> None:
-        """Tell one page, and let those who are level by it join the others. Raises: Compacted."""
+        """Send one page, and move the watches that have caught up to `level`. Raises: Compacted."""
         if self.cohort is None:
             self._gather()
         cohort = self.cohort
@@ -372,7 +373,7 @@ class UnsyncedWatches:
                 level.join(watch)
 
     def _gather(self) -> None:
-        """Begin a pass with all who have room, and let those who do not read wait without being asked."""
+        """Start a pass with all watches on writable connections. The others wait until theirs become writable."""
         waiting, self._waiting = self._waiting, {}
         ready = [watch for watch in waiting if watch.sink.is_writable]
         if ready:

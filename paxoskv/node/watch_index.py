@@ -1,4 +1,4 @@
-"""Finds who watches a key: an index by key, by prefix, and by interval."""
+"""An index that finds the watches of a key: by key, by prefix, and by interval."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Generic, Protocol, TypeVar
 from paxoskv.net import protocol
 
 PREFIX_LENGTHS_MAX = 32
-"""Lengths of prefixes that are looked up one by one; prefixes of further lengths are intervals like others."""
+"""The most prefix lengths that are looked up one by one. Prefixes of further lengths are treated as intervals."""
 
 Key = tuple[bytes, bytes, int]
 
@@ -32,11 +32,11 @@ _Group = TypeVar("_Group", bound=Watched)
 
 
 class WatchIndex(Generic[_Group]):
-    """The groups of watches, by what they watch: one key, a prefix, or any interval.
+    """The groups of watches, indexed by what they watch: one key, a prefix, or any interval.
 
-    A key is looked up as it is, then its beginning of every length that is in use, then in the intervals: a thousand
-    watches of different keys or prefixes cost a write a few look-ups in a dict. new_group: makes one, of its interval
-    and options.
+    A key is looked up as it is, then by its prefix of every length in use, then in the intervals. So a thousand watches
+    of different keys or prefixes cost a write only a few dict lookups. new_group: creates a group from its interval and
+    options.
     """
 
     def __init__(self, new_group: Callable[[bytes, bytes, int], _Group]) -> None:
@@ -52,7 +52,7 @@ class WatchIndex(Generic[_Group]):
         return bool(self._groups)
 
     def group(self, start: bytes, end: bytes, options: int) -> _Group:
-        """Return the group of those who watch exactly this, a new one if there is none."""
+        """Return the group with exactly these keys and options, creating it if necessary."""
         group = self._groups.get((start, end, options))
         if group is None:
             group = self._groups[start, end, options] = self._new_group(start, end, options)
@@ -64,7 +64,7 @@ class WatchIndex(Generic[_Group]):
         return list(self._groups.values())
 
     def drop(self, group: _Group) -> None:
-        """Forget a group that nobody is in any more."""
+        """Remove a group that has become empty."""
         del self._groups[group.start, group.end, group.options]
         if group.end == group.start + b"\0":
             _take_out(self._keys, group.start, group)
@@ -118,10 +118,10 @@ def _take_out(places: dict[bytes, list[_Group]], start: bytes, group: _Group) ->
 
 
 class Intervals(Generic[_Item]):
-    """A set of intervals. Taking one costs O(log n) on average, finding those of a key O(log n ** 2 + found).
+    """A set of intervals. Adding one costs O(log n) amortized, and finding those of a key O(log n ** 2 + found).
 
-    They stand in trees that never change, each larger than the next: a new interval is a tree of one, and trees of
-    about one size become one. What was removed stays in its tree until as much is gone as is left.
+    The intervals are kept in immutable trees of decreasing size. A new interval is a tree of one, and trees of similar
+    size are merged. Removed intervals stay in their trees until they outnumber the live ones.
     """
 
     def __init__(self) -> None:
@@ -133,7 +133,7 @@ class Intervals(Generic[_Item]):
         return len(self._alive)
 
     def add(self, item: _Item) -> None:
-        """Take an interval that was never in the set."""
+        """Add an interval that has never been in the set."""
         self._alive[item] = None
         items = [item]
         while self._trees and len(self._trees[-1].items) <= len(items):
@@ -141,7 +141,7 @@ class Intervals(Generic[_Item]):
         self._trees.append(_Tree(items))
 
     def remove(self, item: _Item) -> None:
-        """Drop an interval that is in the set, for good."""
+        """Remove an interval permanently."""
         del self._alive[item]
         self._dead += 1
         if self._dead > len(self._alive):
@@ -157,9 +157,9 @@ class Intervals(Generic[_Item]):
 
 
 class _Tree(Generic[_Item]):
-    """Intervals ordered by start; the middle of a stretch of them is the root of a tree made of its two halves.
+    """Intervals sorted by start. The middle of each slice is the root of a tree whose subtrees are its two halves.
 
-    tops: for each root the greatest end in its tree, b"" if one of them has no end.
+    tops: for each root, the greatest end in its tree, or b"" if one of its intervals is unbounded.
     """
 
     __slots__ = ("items", "tops")
@@ -185,7 +185,7 @@ class _Tree(Generic[_Item]):
                     found.append(item)
 
     def _raise_top(self, low: int, high: int) -> None:
-        """Set the tops of a stretch, of which none was set."""
+        """Compute the tops of a slice."""
         if low == high:
             return
         root = (low + high) // 2

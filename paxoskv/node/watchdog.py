@@ -1,8 +1,8 @@
-"""A watch over the event loop: how late it runs what is due (P42).
+"""Measures how late the event loop runs its timers (P42).
 
-A loop that stands still sends no heartbeats and answers nobody, so others elect a leader. The watchdog counts the
-ticks of the node's timer that came late; a thread beside it logs where the loop stands while a long stall lasts.
-It only tells; what a leader must confirm after a stall is the business of its leases and read rounds.
+A blocked loop sends no heartbeats and no answers, so the other nodes elect a new leader. The watchdog counts the ticks
+of the node's timer that came late. During a long stall, a separate thread logs the loop's stack. The watchdog only
+reports. Leases and read rounds decide what a leader must confirm after a stall.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ log = logging.getLogger(__name__)
 BUDGET_S = 0.1
 """Lateness that counts as a stall: two heartbeats, a quarter of the shortest election timeout."""
 STACK_AFTER_S = 1.0
-"""Length of a stall from which on its stack is logged, once."""
+"""The stack is logged once when a stall has lasted this long."""
 LOOK_S = 0.5
-"""How often the thread looks."""
+"""The interval between the thread's checks."""
 
 
 class Watchdog:
@@ -80,7 +80,7 @@ class Watchdog:
         overslept_s = now - self._looked - LOOK_S
         self._looked = now
         if overslept_s > self._budget_s:
-            return  # the whole process stood still (SIGSTOP, a suspended machine): the stack would show nothing
+            return  # the whole process was paused (SIGSTOP, a suspended machine), so the stack is of no use
         if now - due > self._stack_after_s and due != self._told_of:
             self._told_of = due
             fields = {"stall_ms": round((now - due) * 1_000, 1), "stack": stack_of(loop_thread)}

@@ -1,9 +1,9 @@
-"""Feeds the watches of a node from its applied log: in order, all of it, nothing twice, and at little cost to writes.
+"""Feeds the watches of a node from its applied log: in order, without gaps or duplicates, and at little cost to writes.
 
-Most watches are level: they stand at the end of the history and are told together what a turn of the loop brings. The
-others catch up with them, see `UnsyncedWatches`. If the history has moved on before one could be told, it ends with
-COMPACTED (P29): memory is never spent on those who do not read (P33). Telling leaves half of the loop's time to writes,
-see `Throttle`, and a connection is told once for all its watches of the same keys, see `Group`.
+Most watches are *level*: they are at the end of the history, and together receive the events of each turn of the loop.
+The others catch up with them, see `UnsyncedWatches`. If the history is compacted before a watch has received it, the
+watch ends with COMPACTED (P29). No memory is spent on clients that do not read (P33). Sending leaves half of the loop's
+time to writes, see `Throttle`. A connection gets one message for all its watches of the same keys, see `Group`.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from paxoskv.node.watch_groups import Cohort, Subscriber, Subscription, Unsynced
 
 PROGRESS_S = 2.0
 PROGRESS_REVISIONS_MIN = 64
-"""Between two marks, however short the history is."""
+"""The fewest revisions between two progress messages, however short the history is."""
 SYNC_PROGRESS_S = 0.25
-"""Who waits for the answer to a sync takes a node that says nothing for a second for a dead one."""
+"""A client that waits for a sync considers a node dead if it is silent for a second."""
 
 
 class TooManyWatches(Exception):
@@ -67,15 +67,15 @@ class Watches:
 
     @property
     def behind(self) -> int:
-        """How many watches are not level with the state."""
+        """The number of watches that have not caught up with the state."""
         return sum(subscription.behind for subscription in self._subscriptions.values())
 
-    # What connections want
+    # Requests from connections
 
     def begin(self, sink: Subscriber, number: int, start: bytes, end: bytes, from_revision: int, options: int) -> None:
-        """Let a connection watch start <= key < end from a revision on; 0 is after the present one.
+        """Start a watch of start <= key < end at a revision. 0 means the revision after the current one.
 
-        Raises: Compacted, TooManyWatches; ProtocolError if the connection has a watch of this number.
+        Raises: Compacted, TooManyWatches; ProtocolError if the connection has a watch with this number.
         """
         subscription = self._subscriptions.get(sink) or Subscription(sink)
         self._check_room(subscription, number)
@@ -103,7 +103,7 @@ class Watches:
         return watch is not None
 
     def sync(self, sink: Subscriber, revision: int, answer: Callable[[], None]) -> None:
-        """Call `answer` once the watches of a connection have been told everything up to `revision`, if ever."""
+        """Call `answer` once the watches of a connection have received everything up to `revision`."""
         subscription = self._subscriptions.get(sink)
         if subscription is None:
             answer()
@@ -113,7 +113,7 @@ class Watches:
         self._throttle.run_soon()
 
     def end_denied(self) -> None:
-        """Users or roles have changed: end the watches of those who may not read all of that any more."""
+        """End the watches whose users may no longer read all their keys. Call this when users or roles have changed."""
         rights = self._machine.rights
         for subscription in list(self._subscriptions.values()):
             user = Waiter(subscription.sink, 0).user
@@ -123,7 +123,7 @@ class Watches:
                     subscription.sink.push(protocol.encode(watch.number, protocol.DENIED, denial(user), 0))
 
     def forget(self, sink: Subscriber) -> None:
-        """A connection is gone, and its watches with it."""
+        """End the watches of a connection that has closed."""
         subscription = self._subscriptions.get(sink)
         if subscription is not None:
             self._syncing.pop(subscription, None)
@@ -151,7 +151,7 @@ class Watches:
         if not subscription.watches and not subscription.syncs:
             del self._subscriptions[subscription.sink]
 
-    # What makes them move
+    # Sending events
 
     def on_applied(self) -> None:
         """A slot was applied."""
@@ -166,7 +166,7 @@ class Watches:
             self._reassure()
 
     def _step(self) -> None:
-        """Tell one page to those who are level, and one to those who are not."""
+        """Send one page to the level watches, and one to those that are behind."""
         if self._level:
             self._tell_level()
         else:
@@ -195,7 +195,7 @@ class Watches:
             self._end_overtaken(self._late.cohort, compacted)
 
     def _end_overtaken(self, cohort: Cohort, compacted: Compacted) -> None:
-        """The history has overtaken a cohort: those who would miss something end, and know it."""
+        """End the watches of a cohort that would miss compacted events, and send them COMPACTED."""
         revision = compacted.compacted_revision
         rest = protocol.encode_part(protocol.COMPACTED, f"the watch was too slow: {compacted}", 0, revision)
         for watch in cohort.overtaken(revision):
@@ -203,7 +203,7 @@ class Watches:
             watch.sink.push(protocol.complete(watch.number, rest, 4))
         cohort.position = (revision + 1, 0)
 
-    # How far connections have been told
+    # Progress messages
 
     def _is_told(self, subscription: Subscription, revision: int) -> bool:
         return not subscription.behind and (not subscription.watches or self._level.position[0] > revision)
@@ -219,10 +219,10 @@ class Watches:
             del self._syncing[subscription]
 
     def _is_mark_due(self) -> bool:
-        """Whether the last mark is as close to the end of the history as to the present.
+        """Return whether the last progress message is as close to the oldest revision in the history as to the newest.
 
-        Who resumes from it would soon find it compacted, though nothing it watches has changed (P29). A node that
-        starts again remembers no more than its snapshot tells.
+        A client that resumes from it would soon find it compacted, although none of its keys has changed (P29). A
+        restarted node has only the history that is in its snapshot.
         """
         if self._machine.told_bytes - self._marked_bytes >= EVENT_BYTES_MAX // 4:
             return True
@@ -230,7 +230,7 @@ class Watches:
         return told - self._marked >= max(PROGRESS_REVISIONS_MIN, min(self._marked - compacted, EVENTS_MAX // 4))
 
     def _mark(self) -> None:
-        """Tell the connections that are level how far they have been told."""
+        """Send a progress message to the connections that are level."""
         self._marked, self._marked_s = self._level.position[0] - 1, self._clock()
         self._marked_bytes = self._machine.told_bytes
         payload = protocol.encode(0, protocol.PROGRESS, self._marked, self._freshness.age_ms())
@@ -239,9 +239,10 @@ class Watches:
                 sink.push(payload)
 
     def _reassure(self) -> None:
-        """Tell the connections that wait for a sync how far they have been told, though it is not all yet.
+        """Send a progress message to the connections that wait for a sync.
 
-        Those that are behind in a large piece of history, in which little is for them, would hear nothing else.
+        A connection that is catching up through a long history with few matching events would otherwise receive
+        nothing.
         """
         self._reassured_s, age_ms = self._clock(), self._freshness.age_ms()
         for subscription in self._syncing:
@@ -253,11 +254,10 @@ class Watches:
 
 
 class Throttle:
-    """Runs a piece of work at the end of the turn in which it is wanted, and rests after it for as long as it took.
+    """Runs work at the end of the turn in which it is requested, then pauses for as long as the work took.
 
-    So the work takes half of the event loop's time at most, and what waits for the loop, writes above all, waits for
-    one piece at most. What is wanted during the rest gathers, and is done in one larger and cheaper piece.
-    clock: monotonic seconds.
+    So the work takes at most half of the event loop's time, and a write waits for at most one run. Requests during the
+    pause accumulate, and are served in one larger and cheaper run. clock: monotonic seconds.
     """
 
     def __init__(self, work: Callable[[], None], turns: Turns, clock: Callable[[], float]) -> None:
@@ -269,7 +269,7 @@ class Throttle:
         self._rests_until_s = 0.0
 
     def run_soon(self) -> None:
-        """There is something to do; the work itself may say so as well."""
+        """Request a run. The work itself may call this too."""
         self._is_wanted = True
         if not self._is_due:
             self._schedule()
