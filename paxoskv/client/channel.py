@@ -24,7 +24,7 @@ from paxoskv.net.shapes import Messages
 from paxoskv.packing import pack
 
 _REFUSALS_BEFORE_LEAVING = 3
-"""Attempts of one request that a node may call unavailable before another node is asked."""
+"""The client leaves a node that has answered this many attempts of one request with "unavailable"."""
 
 _HELPLESS = (protocol.UNAVAILABLE, protocol.DISK_FULL)
 
@@ -35,7 +35,7 @@ _ALLOWED = (
     f"unless the nodes are configured otherwise, at most {_LIMITS.value_bytes_max} are allowed in a value, "
     f"{_LIMITS.key_bytes_max} in a key and {_LIMITS.command_bytes_max} in a transaction"
 )
-"""What to say of a request that no frame can hold: nodes allow less than a frame, and only they know how much."""
+"""For the error of a request that fits into no frame. The real limits are lower, and known only to the nodes."""
 
 _FRESH_S = 1.0
 """A node whose progress is no older counts as in touch with the others."""
@@ -44,11 +44,12 @@ _FRESH_S = 1.0
 class Channel:
     """The requests of a client, and the connection they use now.
 
-    silence_s: a connection that owes answers and brings nothing for so long is given up (a paused node, R22); for
-    longer where it took longer to be welcomed, since answers may take so long, too.
+    silence_s: a connection that owes answers and is silent for this long is closed (a paused node, R22). If the
+    welcome took longer, that time is used instead, because answers may be as slow.
     in_flight_max: requests sent and unanswered; further ones wait here, their deadlines running, urgent ones first.
     attention: set when the navigator has something to do. trouble: why there is no connection.
-    streams: the watches, which go on where requests go on.
+    is_failing: requests have been refused or have timed out at this node for `silence_s`. The navigator resets it.
+    streams: the watches, which use the same connection as the requests.
     closed_because: why it takes no more requests and watches, "" while it does.
     """
 
@@ -56,6 +57,8 @@ class Channel:
         self.connection: Connection | None = None
         self.attention = asyncio.Event()
         self.trouble = "no connection was made yet"
+        self.is_failing = False
+        self._failing_since_s: float | None = None
         self._silence_s_min = self._silence_s = silence_s
         self._in_flight_max = in_flight_max
         self._random = random
@@ -131,15 +134,16 @@ class Channel:
     # For the navigator
 
     def refuse(self, error: PaxoskvError) -> None:
-        """End every request and watch, since no node will serve them; further ones are taken."""
+        """End every request and watch, because no node will serve them. New ones are still accepted."""
         for request in list(self._open.values()):
             self._finish(request, request.refuse(error))
         self._waiting.clear()
         self.streams.fail_all(error)
 
     def adopt(self, connection: Connection) -> None:
-        """Go on with `connection`; what the one before still owes is asked again here."""
+        """Switch to `connection`, and resend the requests that the previous one has not answered."""
         before, self.connection = self.connection, connection
+        self.is_failing, self._failing_since_s = False, None
         self._silence_s = max(self._silence_s_min, connection.greeting_s)
         self.streams.lose()
         self._take_back()
@@ -158,9 +162,11 @@ class Channel:
     # Listener of connections
 
     def on_answer(self, connection: Connection, number: int, status: int, answer: tuple[Any, ...]) -> None:
-        """Take an answer; a late one finds nobody (P31)."""
+        """Handle an answer. A late one is ignored (P31)."""
         request = self._open.get(number)
         if request is None and connection is self.connection:
+            if status == protocol.OVERLOADED:  # a watch leaves the node by itself after other refusals
+                self._note_failure()
             self.streams.on_answer(connection, number, status, answer)
             self._go_on()
             return
@@ -199,12 +205,12 @@ class Channel:
             self.attention.set()
 
     def on_events(self, connection: Connection, answer: tuple[Any, ...]) -> None:
-        """Watches were told changes; those of a connection that was left are told elsewhere."""
+        """Pass events to the watches. Events on an old connection are ignored: the new one repeats them."""
         if connection is self.connection:
             self.streams.on_events(answer)
 
     def on_progress(self, connection: Connection, revision: int, age_s: float | None) -> None:
-        """Nothing that the watches should know happened up to `revision`, beyond what they were told."""
+        """The watches have received all their events up to `revision`."""
         if connection is self.connection:
             self.streams.on_progress(revision, age_s is not None and age_s <= _FRESH_S)
 
@@ -215,7 +221,7 @@ class Channel:
             self.streams.pump()
 
     def on_lost(self, connection: Connection, reason: str) -> None:
-        """Ask again elsewhere what this connection still owes; nothing to do for one that was left before."""
+        """Queue the unanswered requests for the next connection. The loss of an old connection is ignored."""
         if connection is not self.connection:
             return
         self.connection = None
@@ -268,7 +274,7 @@ class Channel:
                 self._send_or_wait(request)
 
     def _take_back(self) -> None:
-        """Queue again, first, whatever is in flight; what nobody waits for any more is dropped."""
+        """Put the requests in flight at the front of the queue, except those whose callers have given up."""
         lost = [request for request in self._open.values() if request.in_flight]
         self._in_flight = 0
         for request in reversed(lost):
@@ -318,6 +324,21 @@ class Channel:
         helpless = refusal.status in _HELPLESS and request.retries % _REFUSALS_BEFORE_LEAVING == 0
         if helpless or refusal.status == protocol.SHUTTING_DOWN:
             self.leave(refusal.message)
+        else:
+            self._note_failure()
+
+    def _note_failure(self) -> None:
+        """Have the navigator check a node at which attempts keep failing, at most once in `silence_s`.
+
+        Successes do not reset the time: a node that is cut off still answers stale reads.
+        """
+        now_s = self._loop.time()
+        if self._failing_since_s is None:
+            self._failing_since_s = now_s
+        elif now_s - self._failing_since_s >= self._silence_s:
+            self._failing_since_s = now_s
+            self.is_failing = True
+            self.attention.set()
 
     def _retry(self, request: Request) -> None:
         request.timer = None
@@ -352,6 +373,7 @@ class Channel:
             if request.in_flight and connection is not None:
                 self._in_flight -= 1
                 connection.owing_s = now_s
+                self._note_failure()
             self._finish(request, request.give_up(self._why_overdue()))
         self._waiting = deque(request for request in self._waiting if not request.outcome.done())
         self._pump()

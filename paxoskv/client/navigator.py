@@ -19,22 +19,22 @@ _LEADER_PAUSE_S = 1.0
 _LEADER_PAUSE_S_MAX = 30.0
 
 _MORE_PATIENCE = 4
-"""So much longer the next attempts may take when nobody has welcomed us in time."""
+"""The dial timeout grows by this factor when no node has sent its welcome in time."""
 LOGIN_S = 2.0
-"""So much longer a node may take that checks a password: if all were asked, all would be busy with it."""
+"""Extra time for a node to check a password. Dialling the other nodes meanwhile would keep all of them busy."""
 
 STRANGERS_S = 10.0
-"""For so long nodes of ours may be away while others answer at some of their addresses."""
+"""How long the client waits for its cluster while nodes of another cluster answer at some of its addresses."""
 
 _SPARE = 3
-"""So much longer an attempt may take than the last one that worked."""
+"""The dial timeout is this multiple of the time that the last successful attempt took."""
 
 
 class Navigator:
     """Keeps the channel connected while it is busy, and moves it to the leader.
 
-    dial_timeout_s, dial_timeout_s_max: for one attempt to connect, greetings included: at first, and where the network
-    or our own event loop is so slow that all of them fail. entrance: how to get in.
+    dial_timeout_s: the initial timeout of one attempt to connect, including the handshake. It grows up to
+    dial_timeout_s_max if all attempts fail because the network or the event loop is slow. entrance: TLS and login.
     cluster: fixed by the first welcome. A node of another one is refused, since its sessions mean nothing here (P34).
     """
 
@@ -61,7 +61,7 @@ class Navigator:
         self._diallers: dict[Endpoint, Dialler] = {}
         self._trying: dict[asyncio.Task[Connection | None], Endpoint] = {}
         self._refusals: list[LoginFailed] = []
-        """What a node has said that speaks for all of them."""
+        """Failed logins that every other node would refuse too."""
 
     async def enter(self, timeout_s: float) -> None:
         """Make the first connection, to the leader if it is known.
@@ -88,6 +88,8 @@ class Navigator:
         while True:
             if self._channel.connection is None:
                 await self._reconnect()
+            elif self._channel.is_failing:
+                await self._check_with_another(self._channel.connection)
             reached = await self._go_to_leader()
             try:
                 async with asyncio.timeout(None if reached else pause_s):
@@ -105,10 +107,10 @@ class Navigator:
             await connection.wait_gone()
 
     async def _reconnect(self) -> None:
-        """Connect to some node, as long as anybody waits for it. No pause before the first try after good service.
+        """Connect to any node, while a request or watch is open. If the last node worked, the first try has no pause.
 
-        Where no node will ever serve us, nobody waits in vain: all requests and watches end with the reason. Whoever
-        asks again has it tried again.
+        If no node will ever accept this client, all requests and watches fail with the reason. The next request
+        starts a new attempt.
         """
         last = self._last
         failures = 0 if last is None or last.proven else 1
@@ -123,11 +125,10 @@ class Navigator:
         await self._give_up()
 
     async def _connect_to_any(self) -> bool:
-        """Try every candidate once more; return whether one took us.
+        """Try every candidate once more; return whether one accepted the connection.
 
-        A silent one holds up the next for no longer than attempts take at first, and may still answer beside it, in
-        the next round too: nodes to which a crowd comes answer one after the other, and who hangs up and comes again
-        stands at the end of the line.
+        A silent candidate delays the next one by the initial dial timeout at most. Its attempt stays open, also
+        during the next round: a crowded node answers in order of arrival, so a new attempt would wait even longer.
         """
         waiting = self._candidates()
         login_s = LOGIN_S if self._entrance.login else 0.0
@@ -164,7 +165,7 @@ class Navigator:
         return False
 
     async def _give_up(self) -> None:
-        """End all attempts that are under way, so that whoever closes the client finds nothing left."""
+        """Cancel all open attempts and wait for them, so that a closed client leaves no task behind."""
         trying = list(self._trying)
         self._trying.clear()
         for task in trying:
@@ -173,8 +174,25 @@ class Navigator:
         if trying:
             await asyncio.wait(trying)
 
+    async def _check_with_another(self, failing: Connection) -> None:
+        """Ask another node who leads, and move there if it knows a leader other than the failing node (P20).
+
+        A node that is cut off may not know it, and then looks like an overloaded leader. The client must not leave a
+        real leader: it would resend its writes, add to the load, and no longer know that they were not applied.
+        """
+        self._channel.is_failing = False
+        endpoint = next((one for one in self._candidates() if one != failing.endpoint), None)
+        if endpoint is None or (other := await self._dial(endpoint, self._dial_timeout_s)) is None:
+            return
+        if other.leader and failing.node not in (other.node, other.leader):
+            self._note(failing.endpoint, Unavailable(f"{failing.endpoint}: requests keep failing"))
+            self._take(other)
+        else:
+            other.abort("the client stays with its node")
+            self._note(endpoint, Unavailable(f"{endpoint}: knows no other leader"))  # the next check asks another one
+
     async def _go_to_leader(self) -> bool:
-        """Move to the leader, if the present node names another. Return whether nothing is left to be wished."""
+        """Move to the leader, if the present node names another. Return False if the move has to be tried again."""
         endpoint = self._leader_elsewhere()
         if endpoint is None:
             return True
@@ -188,7 +206,7 @@ class Navigator:
         return connection.leader_endpoint
 
     async def _connect(self, endpoint: Endpoint) -> bool:
-        """Dial one node, and go on with it; return whether that worked."""
+        """Dial one node and switch to it; return whether that worked."""
         return self._take(await self._dial(endpoint, self._dial_timeout_s))
 
     async def _dial(self, endpoint: Endpoint, timeout_s: float) -> Connection | None:
@@ -206,7 +224,7 @@ class Navigator:
         return connection
 
     def _take(self, connection: Connection | None) -> bool:
-        """Hand a connection to the channel, if one was made and is good for anything; return whether it is."""
+        """Hand a connection to the channel, if there is one and it is usable; return whether that happened."""
         if connection is None:
             return False
         try:
@@ -221,7 +239,7 @@ class Navigator:
         return True
 
     def _allow_s(self, timeout_s: float) -> None:
-        """Let the next attempts to connect take so long, within the bounds."""
+        """Set the dial timeout, within its bounds."""
         self._dial_timeout_s = min(max(timeout_s, self._dial_timeout_s_min), self._dial_timeout_s_max)
 
     def _check(self, connection: Connection) -> None:
@@ -250,8 +268,8 @@ class Navigator:
         """Return where to try, in order: the leader last heard of, the listed nodes after the one just left, and
         those that are members by now.
 
-        Nodes that failed or were left come after the others, the one for which that is longest ago first. So a few
-        nodes that take every connection and can do nothing else do not hold us among them for ever.
+        Nodes that failed or were left come last, the oldest failure first. The client therefore cannot circle for
+        ever among a few nodes that accept connections but serve nothing.
         """
         last = self._last
         known = list(self._endpoints)

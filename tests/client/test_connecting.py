@@ -15,6 +15,7 @@ from paxoskv.errors import ProtocolMismatch, Unavailable
 from paxoskv.net import protocol
 from paxoskv.net.dialling import Target
 from paxoskv.net.frames import frame
+from paxoskv.net.patience import Patience
 from tests.client.fake import FakeConnection, FakeNode, Request, hold, raw, refuse, serve
 from tests.support import PortLease, eventually
 
@@ -109,10 +110,8 @@ async def test_a_long_silence_of_all_nodes_is_over_soon_after_they_answer(
 
 
 @pytest.mark.asyncio_client
-async def test_whoever_is_far_away_gets_a_connection_and_answers(
-    node: FakeNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """So does whoever is busy: its attempts get longer when none of them is welcomed in time."""
+async def test_a_distant_client_gets_a_connection_and_answers(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The same holds for a client whose event loop is busy."""
     loop, welcome = asyncio.get_running_loop(), node.on_hello
 
     def answer_late(connection: FakeConnection, request: Request) -> None:
@@ -125,10 +124,31 @@ async def test_whoever_is_far_away_gets_a_connection_and_answers(
     assert len(node.received("get")) == 1, "a connection is given up for a silence that is longer than its greeting"
 
 
+@pytest.mark.asyncio_client
+async def test_each_round_without_a_welcome_waits_longer_than_the_last(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """P20: at a constant rate, the attempts of many clients would pile up at a slow node."""
+    waits_s: list[float] = []
+
+    def patience(wait_s: float) -> Patience:
+        waits_s.append(wait_s)
+        return Patience(wait_s)
+
+    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 0.01)
+    monkeypatch.setattr("paxoskv.client.navigator.Patience", patience)
+    node.greeting = b""
+    entering = asyncio.create_task(client.connect(node.endpoint, timeout_s=PATIENCE_S).open())
+    await eventually(lambda: len(waits_s) >= 3, PATIENCE_S)
+    entering.cancel()
+    await asyncio.wait([entering])
+    assert waits_s[:3] == pytest.approx([0.005, 0.02, 0.08])
+
+
 async def test_a_silent_address_of_a_host_does_not_hide_the_others(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It takes connections, and nobody is there who says anything."""
+    """The address accepts connections, but never answers."""
     hosts = [Target(socket.AF_INET, (host, node.port)) for host in ("127.0.0.2", "127.0.0.1")]
     monkeypatch.setattr("paxoskv.net.dialling._resolve", lambda host, port: hosts)
     with socket.socket() as silent:

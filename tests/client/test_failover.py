@@ -14,10 +14,10 @@ from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.channel import Channel
 from paxoskv.client.client import SILENCE_S_MAX
 from paxoskv.client.connection import Connection, dial
-from paxoskv.errors import ProtocolMismatch, Unavailable
+from paxoskv.errors import Overloaded, ProtocolMismatch, Unavailable
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, frame
-from tests.client.fake import FakeNode, drop, hold, refuse
+from tests.client.fake import Action, FakeNode, drop, fake_cluster, hold, refuse
 from tests.support import eventually
 
 pytestmark = pytest.mark.usefixtures("each_client")
@@ -216,6 +216,74 @@ async def test_node_without_a_quorum_is_left_even_for_nodes_that_were_down_befor
         cut_off.always["put"] = cut_off.always["open"] = refuse(protocol.UNAVAILABLE)
         await kv.put("k", "v")
     assert any(other.received("put") for other in others)
+
+
+@pytest.fixture
+def short_silence(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The client checks a failing node after 50 ms, and never leaves it for its silence."""
+
+    def look(connection: Connection) -> None:
+        connection.heard_s = asyncio.get_running_loop().time()
+
+    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 0.05)
+    monkeypatch.setattr(Connection, "look_whether_it_takes", look)
+
+
+FAILURES = {
+    "overloaded": refuse(protocol.OVERLOADED),
+    "outcome unknown": refuse(protocol.OUTCOME_UNKNOWN),
+    "a status of a newer node": refuse(19),
+    "unavailable once a call": refuse(protocol.UNAVAILABLE, retry_after_ms=1000),
+    "no answer": hold,
+}
+
+
+@pytest.mark.asyncio_client
+@pytest.mark.usefixtures("short_silence")
+@pytest.mark.parametrize("failure", FAILURES.values(), ids=FAILURES.keys())
+async def test_deposed_leader_that_keeps_failing_is_left(failure: Action) -> None:
+    """P20: the old leader and one follower are cut off and do not know it. They still answer some requests."""
+    async with fake_cluster(5) as nodes, client.connect(endpoints(nodes), timeout_s=PATIENCE_S) as kv:
+        deposed, _, *majority = nodes
+        deposed.always["get"] = failure
+        for node in majority:
+            node.point_to(majority[-1])
+        async with asyncio.timeout(PATIENCE_S):
+            while not majority[-1].received("get"):
+                await kv.put("k", "v")
+                with suppress(Overloaded, Unavailable):
+                    await kv.with_timeout(0.02).get("k")
+
+
+@pytest.mark.asyncio_client
+@pytest.mark.usefixtures("short_silence")
+async def test_deposed_leader_that_keeps_refusing_a_watch_is_left(trio: list[FakeNode]) -> None:
+    deposed, *majority = trio
+    async with client.connect(endpoints(trio), timeout_s=PATIENCE_S) as kv:
+        deposed.always["watch"] = refuse(protocol.OVERLOADED)
+        for node in majority:
+            node.point_to(majority[0])
+        async with kv.watch("k"):
+            await eventually(lambda: majority[0].received("watch"), PATIENCE_S)
+
+
+@pytest.mark.asyncio_client
+@pytest.mark.usefixtures("short_silence")
+async def test_overloaded_leader_keeps_its_client(trio: list[FakeNode]) -> None:
+    """One follower confirms the leader, the other knows none. A move would send the writes in flight twice."""
+    leader, *followers = trio
+    async with client.connect(endpoints(trio), timeout_s=PATIENCE_S) as kv:
+        await kv.get("k")
+        accepted = leader.accepted
+        followers[1].leader = 0
+        leader.always["put"] = refuse(protocol.OVERLOADED)
+        put = asyncio.create_task(kv.put("k", "v"))
+        await eventually(lambda: all(node.accepted > 2 for node in followers), PATIENCE_S)
+        del leader.always["put"]
+        await put
+        await eventually(lambda: not any(node.connections for node in followers))
+    assert leader.accepted == accepted
+    assert not any(node.payloads for node in followers)
 
 
 async def test_node_that_shuts_down_is_left_at_once(trio: list[FakeNode]) -> None:
