@@ -70,12 +70,11 @@ PURE_STDLIB = {
     "struct",
     "types",
     "typing",
-    "zlib",
 }
 """No clock, no randomness, no input or output, no state of the process."""
 PURE_PACKAGES = {
     "paxos": PURE_STDLIB,
-    "kv": PURE_STDLIB | {"msgpack", "msgspec", "sortedcontainers"},
+    "kv": PURE_STDLIB | {"msgpack", "msgspec", "sortedcontainers", "zlib_ng"},
     "packing": PURE_STDLIB | {"msgspec"},
     "untrusted": PURE_STDLIB | {"gc", "msgpack"},  # of gc only what tells the items of a tuple
 }

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from zlib import crc32
+
+from zlib_ng.zlib_ng import crc32
 
 from paxoskv.etcd import errors, messages as m, responses
 from paxoskv.etcd.context import Context

@@ -8,7 +8,8 @@ Nothing here depends on the process, the platform or PYTHONHASHSEED (P26, P44).
 from __future__ import annotations
 
 from struct import Struct
-from zlib import crc32
+
+from zlib_ng.zlib_ng import crc32
 
 MASK = (1 << 64) - 1
 """Reduces modulo 2**64; a mask of the sum of a few digests is enough, they need none of their own."""

@@ -30,7 +30,8 @@ from hashlib import blake2b
 from itertools import chain, islice
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
-from zlib import crc32
+
+from zlib_ng.zlib_ng import crc32
 
 from paxoskv.kv.digest import mix
 from paxoskv.kv.operations import ETCD, BadCommand

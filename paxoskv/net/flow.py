@@ -12,7 +12,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Hashable, Sequence
-from zlib import crc32
+
+from zlib_ng.zlib_ng import crc32
 
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX, frame
 from paxoskv.net.protocol import ProtocolError, encode

@@ -7,7 +7,8 @@ the payload is kept, so a frame of 2 GiB costs nothing (P32, H2); a flipped bit 
 from __future__ import annotations
 
 import struct
-from zlib import crc32
+
+from zlib_ng.zlib_ng import crc32
 
 HEADER = struct.Struct(">II")
 HEADER_BYTES = HEADER.size

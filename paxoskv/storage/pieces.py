@@ -9,10 +9,10 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 from contextlib import suppress
-from hashlib import blake2b
 from typing import NamedTuple
 
 from paxoskv.paxos.ballot import Ballot, Slot
+from paxoskv.storage.hashing import Hasher, hasher
 
 PIECE_BYTES_MAX = 64 << 20
 """Of what is written, and of what is read from somebody else: whoever reads a piece has all of it in memory."""
@@ -47,12 +47,14 @@ class _Chain:
 
     def next(self, payload: bytes) -> int:
         """Return the checksum of the next piece."""
-        self._last = blake2b(payload, digest_size=8, key=self._last).digest()
+        digest = self.begin(len(payload))
+        digest.update(payload)
+        self._last = digest.digest()
         return int.from_bytes(self._last, "big")
 
-    def begin(self) -> blake2b:
-        """Return what makes the same of the next piece, part by part."""
-        return blake2b(digest_size=8, key=self._last)
+    def begin(self, size_bytes: int) -> Hasher:
+        """Return a hasher for the next piece, which may be fed in parts. The chain does not advance."""
+        return hasher(self._last, size_bytes)
 
 
 class Framer:
@@ -84,7 +86,7 @@ class LargePiece(NamedTuple):
     offset: int
     length: int
     checksum: int
-    hasher: blake2b
+    hasher: Hasher
 
 
 class Unframer:
@@ -151,7 +153,7 @@ class Unframer:
         if length > PIECE_BYTES_MAX:
             if not self._takes_large:
                 raise PiecesDamaged(f"has a piece of {length} bytes")
-            self.large = LargePiece(at, length, self._checksum, self._chain.begin())
+            self.large = LargePiece(at, length, self._checksum, self._chain.begin(length))
         self._missing, self._next = length, Unframer._take_piece
 
     def _take_piece(self, payload: bytes, at: int, pieces: list[bytes]) -> None:

@@ -12,8 +12,7 @@ from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from paxoskv.paxos.ballot import Ballot, Slot, Vote
-
-CHECKSUM_BYTES = 8
+from paxoskv.storage.hashing import hasher
 
 _VOTE_HEADER = struct.Struct(">5q")
 _PROMISE = struct.Struct(">3q")
@@ -50,13 +49,12 @@ class Seal:
     """
 
     def __init__(self, cluster: str) -> None:
-        self._base = blake2b(digest_size=CHECKSUM_BYTES, key=blake2b(cluster.encode(), digest_size=32).digest())
+        self._key = blake2b(cluster.encode(), digest_size=32).digest()
 
     def checksum(self, kind: bytes, header: bytes, body: bytes = b"") -> int:
         """Return the checksum as SQLite stores it: signed, 64 bit. `header` has a fixed length for its kind."""
-        digest = self._base.copy()
-        digest.update(kind)
-        digest.update(header)
+        digest = hasher(self._key, len(body))
+        digest.update(kind + header)
         digest.update(body)
         return int.from_bytes(digest.digest(), "big", signed=True)
 

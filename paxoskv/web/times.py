@@ -15,7 +15,8 @@ from bisect import bisect_left
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
-from zlib import crc32
+
+from zlib_ng.zlib_ng import crc32
 
 from paxoskv.storage.directory import FILE_MODE
 

@@ -1,0 +1,19 @@
+"""The keyed 64-bit BLAKE2b hash that protects journal rows and checkpoints (P5)."""
+
+from __future__ import annotations
+
+import hashlib
+
+import nacl.hashlib
+
+HASH_BYTES = 8
+SODIUM_BYTES_MIN = 8 << 10
+"""libsodium hashes two to three times as fast as hashlib, but takes longer to begin. Both give the same result."""
+
+Hasher = hashlib.blake2b | nacl.hashlib.blake2b
+
+
+def hasher(key: bytes, size_bytes: int) -> Hasher:
+    """Return the faster implementation for about `size_bytes` of input."""
+    implementation = hashlib.blake2b if size_bytes < SODIUM_BYTES_MIN else nacl.hashlib.blake2b
+    return implementation(digest_size=HASH_BYTES, key=key)
