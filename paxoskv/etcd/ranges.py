@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
+from io import BytesIO
 from itertools import islice
 
 from paxoskv.etcd import errors, responses
@@ -121,6 +122,13 @@ async def scanning(context: Context, keys: int) -> AsyncIterator[Scan]:
                 return
 
 
+async def joined(parts: list[bytes]) -> bytes:
+    """Return the parts of a response as one, without holding up the event loop."""
+    if sum(map(len, parts)) > _TURN_BYTES_MAX:
+        return await asyncio.to_thread(b"".join, parts)  # which releases the GIL while it copies
+    return b"".join(parts)
+
+
 class Scan:
     """Reads and encodes the keys of one response, a slice in each turn of the event loop."""
 
@@ -157,14 +165,12 @@ class Scan:
         self, head: bytes, encoder: Callable[[Iterable[Found]], bytes], found: list[Found], tail: bytes = b""
     ) -> bytes:
         """Return a response with many keys, and empty `found`. Raises: RpcError."""
-        parts, rest = [head], emptying(found)
+        response, rest = BytesIO(), emptying(found)
+        response.write(head)
         while some := list(islice(rest, 32)):
-            parts.append(encoder(some))
-            await self.count(len(parts[-1]), len(some))
-        parts.append(tail)
-        if sum(map(len, parts)) > _TURN_BYTES_MAX:
-            return await asyncio.to_thread(b"".join, parts)  # which releases the GIL while it copies
-        return b"".join(parts)
+            await self.count(response.write(encoder(some)), len(some))
+        response.write(tail)
+        return response.getvalue()  # hands the buffer over: joining a list would need twice the memory
 
     async def count(self, size_bytes: int, keys: int) -> None:
         """Count bytes of the response and keys that were looked at. Give up the turn if it has been long enough."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from paxoskv.grpc.protobuf import delimited, varint
+from paxoskv.grpc.protobuf import delimited, delimited_parts, varint
 from paxoskv.kv.history import Event
 from paxoskv.kv.records import Record, is_deadline
 
@@ -61,9 +61,15 @@ def prev_kvs(found: Iterable[Found]) -> bytes:
     return b"".join([key_value(b"\x1a", key, record) for key, record in found])
 
 
-def txn(header: bytes, succeeded: int, results: Iterable[tuple[int, bytes]]) -> bytes:
-    """Return a `TxnResponse`. results: the field number in `ResponseOp`, and the response, for each operation."""
-    return b"".join([header, b"\x10\x01" if succeeded else b"", *[delimited(3, delimited(*one)) for one in results]])
+def txn(header: bytes, succeeded: int, results: Iterable[tuple[int, list[bytes]]]) -> list[bytes]:
+    """Return a `TxnResponse` in parts, because a result may be too large to copy.
+
+    results: for each operation, the field number in `ResponseOp` and the parts of its response.
+    """
+    parts = [header, b"\x10\x01" if succeeded else b""]
+    for one in results:
+        parts += delimited_parts(3, delimited_parts(*one))
+    return parts
 
 
 def event(revision: int, change: Event, with_previous: bool) -> bytes:

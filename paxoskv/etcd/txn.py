@@ -10,7 +10,7 @@ from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.keys import delete_command, put_command, refusal
 from paxoskv.etcd.messages import Compare, RangeRequest, RequestOp, TxnRequest
-from paxoskv.etcd.ranges import KEY_S, interval, is_plain_get, keys_of, query_of, scanning
+from paxoskv.etcd.ranges import KEY_S, interval, is_plain_get, joined, keys_of, query_of, scanning
 from paxoskv.etcd.writes import Command
 from paxoskv.grpc.protobuf import MASK_64
 from paxoskv.grpc.status import Code
@@ -47,7 +47,8 @@ async def transact(context: Context, request: TxnRequest) -> bytes:
         raise refusal(context, reply, [one.request_put for one in operations if one.request_put])
     _, revision, _, succeeded, results = reply[:5]
     before = revision - _has_written(request, succeeded, results)
-    return _Response(before, revision, past).build(context.backend.header(revision), request, succeeded, results)
+    response = _Response(before, revision, past)
+    return await joined(response.build(context.backend.header(revision), request, succeeded, results))
 
 
 def _operations(request: TxnRequest) -> Iterator[RequestOp]:
@@ -157,8 +158,8 @@ async def _read(context: Context, request: TxnRequest, compares: list[Any], rang
             raise errors.own(Code.RESOURCE_EXHAUSTED, f"a transaction compares at most {BULK_KEYS_MAX} keys")
         succeeded, revision = all(holds(store, compare) for compare in compares), store.revision
         branch = ranges[: len(request.success)] if succeeded else ranges[len(request.success) :]
-        results = [(_RANGE, await scan.read(responses.inner_header(revision), one, revision)) for one in branch]
-        return responses.txn(header, succeeded, results)
+        results = [(_RANGE, [await scan.read(responses.inner_header(revision), one, revision)]) for one in branch]
+        return await joined(responses.txn(header, succeeded, results))
 
 
 async def _read_past(context: Context, ranges: list[RangeRequest]) -> dict[int, bytes]:
@@ -198,24 +199,23 @@ class _Response:
         self._after = responses.inner_header(after)
         self._past = past
 
-    def build(self, header: bytes, request: TxnRequest, succeeded: int, results: Sequence[Any]) -> bytes:
+    def build(self, header: bytes, request: TxnRequest, succeeded: int, results: Sequence[Any]) -> list[bytes]:
         branch = request.success if succeeded else request.failure
         return responses.txn(header, succeeded, map(self._result, branch, results))
 
-    def _result(self, one: RequestOp, result: Any) -> tuple[int, bytes]:
+    def _result(self, one: RequestOp, result: Any) -> tuple[int, list[bytes]]:
         if put := one.request_put:
             self._header = self._after
-            return _PUT, responses.with_key(self._header, put.key, result[1] if put.prev_kv else None)
+            return _PUT, [responses.with_key(self._header, put.key, result[1] if put.prev_kv else None)]
         if read := one.request_range:
             if is_plain_get(read):
-                return _RANGE, responses.single(self._header, read.key, result)
+                return _RANGE, [responses.single(self._header, read.key, result)]
             total, more, found = result
-            return _RANGE, self._header + (
-                self._past.get(id(read)) or responses.kvs(found) + responses.counted(total, more)
-            )
+            body = self._past.get(id(read)) or responses.kvs(found) + responses.counted(total, more)
+            return _RANGE, [self._header, body]
         if one.request_txn:
             return _TXN, self.build(responses.inner_header(0), one.request_txn, *result)
         count, _, found = result
         if count:
             self._header = self._after
-        return _DELETE, responses.deleted(self._header, count) + responses.prev_kvs(found)
+        return _DELETE, [responses.deleted(self._header, count), responses.prev_kvs(found)]

@@ -88,6 +88,11 @@ def delimited(number: int, value: bytes) -> bytes:
     return varint(number << 3 | _DELIMITED) + varint(len(value)) + value
 
 
+def delimited_parts(number: int, parts: list[bytes]) -> list[bytes]:
+    """Return the same field for a value that is in parts, without copying them."""
+    return [varint(number << 3 | _DELIMITED) + varint(sum(map(len, parts))), *parts]
+
+
 def encode(message: Message) -> bytes:
     """Return the bytes of a message. Joining two encodings gives a message with the fields of both."""
     parts = []
@@ -181,7 +186,7 @@ def _merge(message: Message, data: bytes, budget: int, depth: int) -> int:
     return budget
 
 
-def spans(data: bytes) -> Iterator[tuple[int, int, int]]:
+def spans(data: memoryview) -> Iterator[tuple[int, int, int]]:
     """Yield the number of each field of a message that we encoded, and where its value begins and ends."""
     at = 0
     while at < len(data):
@@ -219,7 +224,7 @@ def _packed(kind: Any, data: bytes, budget: int) -> list[int]:
     return numbers
 
 
-def _read_varint(data: bytes, at: int) -> tuple[int, int]:
+def _read_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
     number = 0
     for shift in (0, 7, 14, 21, 28, 35, 42, 49, 56, 63):
         byte = data[at]

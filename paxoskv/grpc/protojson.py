@@ -7,12 +7,16 @@ from base64 import b64decode, b64encode
 from collections.abc import Iterator
 from enum import EnumType
 from functools import cache
+from itertools import groupby
+from operator import itemgetter
 from typing import Any
+
+import msgspec
 
 from paxoskv.grpc.protobuf import DEPTH_MAX, BadMessage, Field, M, Message, UInt32, UInt64, decode, fields_of, spans
 from paxoskv.untrusted import shown
 
-_SLICE_BYTES = 16 << 10
+_SLICE_BYTES = 32 << 10
 _RANGES = {int: range(-(1 << 63), 1 << 63), UInt64: range(1 << 64), UInt32: range(1 << 32)}
 _SURROGATE = re.compile(r"[\ud800-\udfff]")
 _DIGITS = re.compile(r"-?[0-9]{1,20}")
@@ -28,32 +32,44 @@ def to_json(message: Message) -> dict[str, Any]:
     }
 
 
-def transcode(cls: Any, data: bytes, document: dict[str, Any]) -> Iterator[None]:
-    """Fill `document` from an encoded message. Yields between slices, so that a large one need not block the loop."""
-    done = previous = 0
-    if len(data) > _SLICE_BYTES:
-        nested = {field.number: field for field in fields_of(cls) if field.is_message}
-        for number, start, end in spans(data):
-            if end - start > _SLICE_BYTES and (field := nested.get(number)):
-                inner: dict[str, Any] = {}
-                yield from transcode(field.type, data[start:end], inner)
-                _extend(document, to_json(decode(cls, data[done:previous])))
-                _extend(document, {field.name: [inner] if field.is_repeated else inner})
-                done = end
-            elif end - done > _SLICE_BYTES:
-                _extend(document, to_json(decode(cls, data[done:end])))
-                done = end
-                yield
-            previous = end
-    _extend(document, to_json(decode(cls, data[done:])))
+def transcode(cls: Any, data: bytes) -> Iterator[bytes]:
+    """Yield the JSON text of a message that we encoded, in slices. A large one is never in memory as a whole (P42)."""
+    text = bytearray()
+    for piece in _pieces(cls, memoryview(data)):
+        if len(text) >= _SLICE_BYTES:
+            yield bytes(text)
+            text.clear()
+        text += piece
+    yield bytes(text)
 
 
-def _extend(document: dict[str, Any], more: dict[str, Any]) -> None:
-    for name, value in more.items():
-        if type(value) is list:
-            document.setdefault(name, []).extend(value)
+def _pieces(cls: Any, data: memoryview) -> Iterator[bytes]:
+    """Yield the text of one message. The values of a repeated field have to be adjacent in `data`."""
+    if len(data) <= _SLICE_BYTES:
+        yield _text(cls, data)
+        return
+    nested = {field.number: field for field in fields_of(cls) if field.is_message}
+    before, done = b"", 0
+    yield b"{"
+    for number, values in groupby(spans(data), key=itemgetter(0)):
+        if field := nested.get(number):
+            before += b'"%b":%b' % (field.name.encode(), b"[" if field.is_repeated else b"")
+            for _, start, done in values:
+                yield before
+                yield from _pieces(field.type, data[start:done])
+                before = b","
+            if field.is_repeated:
+                yield b"]"
         else:
-            document[name] = value
+            start, done = done, max(end for _, _, end in values)
+            if member := _text(cls, data[start:done])[1:-1]:  # a zero value is left out
+                yield before + member
+                before = b","
+    yield b"}"
+
+
+def _text(cls: Any, data: memoryview) -> bytes:
+    return msgspec.json.encode(to_json(decode(cls, bytes(data))))
 
 
 def _written(field: Field, value: Any) -> Any:

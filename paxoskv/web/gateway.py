@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
@@ -79,7 +78,7 @@ class Gateway:
                 return await _stream(request, method, call, response, self._pacer)
             if response is not None and len(response) > _QUEUED_BYTES_MAX:
                 return await self._send_large(request, method, response)
-            return json_response(await _document(method, response or b"", self._pacer))
+            return web.Response(body=await _json(method, response or b"", self._pacer), content_type="application/json")
         except RpcError as error:
             return failure(error)
         finally:
@@ -92,14 +91,11 @@ class Gateway:
         response = web.StreamResponse(headers={"Content-Type": "application/json"})
         self._responses_bytes += len(message)
         try:
-            body = memoryview(msgspec.json.encode(await _document(method, message, self._pacer)))
-            response.content_length = len(body)
             with _disconnecting(request):
                 await response.prepare(request)
-                for at in range(0, len(body), _QUEUED_BYTES_MAX):
+                async for text in _slices(method, message, self._pacer):
                     async with asyncio.timeout(STUCK_S):
-                        await response.write(body[at : at + _QUEUED_BYTES_MAX])
-                    await asyncio.sleep(0)
+                        await response.write(text)
         finally:
             self._responses_bytes -= len(message)
         return response
@@ -135,22 +131,17 @@ def parse(method: Method[Any, Any], body: bytes | bytearray) -> list[bytes]:
     return requests or [b""]
 
 
-async def _document(method: Method[Any, Any], response: bytes, pacer: Pacer) -> dict[str, Any]:
-    document: dict[str, Any] = {}
-    for _ in transcode(method.response, response, document):
-        for items in document.values():
-            if type(items) is list:
-                _encode_new(items)
-        await asyncio.sleep(0)
-        await pacer.reserve(_SLICE_S)
-    return document
+async def _slices(method: Method[Any, Any], response: bytes, pacer: Pacer) -> AsyncIterator[bytes]:
+    """Yield the JSON of a response. Other work runs between its slices."""
+    for number, text in enumerate(transcode(method.response, response)):
+        if number:
+            await asyncio.sleep(0)
+            await pacer.reserve(_SLICE_S)
+        yield text
 
 
-def _encode_new(items: list[Any]) -> None:
-    """Replace the items that were added to a list by their JSON. It takes less memory, and no time at the end."""
-    at = bisect_left(items, True, key=lambda item: type(item) is not msgspec.Raw)
-    if at < len(items):
-        items[at:] = [msgspec.Raw(msgspec.json.encode(items[at:])[1:-1])]
+async def _json(method: Method[Any, Any], response: bytes, pacer: Pacer) -> bytes:
+    return b"".join([text async for text in _slices(method, response, pacer)])
 
 
 def json_response(document: dict[str, Any], status: int = 200) -> web.Response:
@@ -171,19 +162,20 @@ async def _stream(
     """Send each response as one line in one chunk: some clients parse chunks, not lines."""
     response = web.StreamResponse(headers={"Content-Type": "application/json"})
 
-    async def send(document: dict[str, Any]) -> None:
+    async def send(line: bytes) -> None:
         async with asyncio.timeout(STUCK_S):
-            await response.write(msgspec.json.encode(document) + b"\n")
+            await response.write(line + b"\n")
 
     with _disconnecting(request):
         await response.prepare(request)
         try:
             while message is not None:
-                await send({"result": await _document(method, message, pacer)})
+                await send(b'{"result":%b}' % await _json(method, message, pacer))
                 message = await call.next_response()
         except RpcError as error:
             status = _STATUSES.get(error.code, 500)
-            await send({"error": {"grpc_code": error.code, "http_code": status, "message": error.message}})
+            details = {"grpc_code": error.code, "http_code": status, "message": error.message}
+            await send(msgspec.json.encode({"error": details}))
     return response
 
 

@@ -1,6 +1,7 @@
 """Large reads neither hold up other calls nor fill the memory (H5, P42)."""
 
 import asyncio
+import tracemalloc
 from random import Random
 
 import pytest
@@ -66,6 +67,31 @@ async def test_a_read_of_the_present_can_be_repeated_if_compaction_overtakes_it(
     assert [error.split()[0] for error in await errors] == ["UNAVAILABLE", "OUT_OF_RANGE"]
 
 
+EVERYTHING = {"key": "AA==", "range_end": "AA=="}
+
+
+@pytest.mark.parametrize(
+    ("path", "request_", "copies"),
+    [("range", EVERYTHING, 1), ("txn", {"success": [{"request_range": EVERYTHING}]}, 2)],
+    ids=["range", "txn"],
+)
+async def test_a_large_response_is_not_copied_on_its_way(kv, http, path, request_, copies):
+    """The node holds the encoded response, and never all of its JSON."""
+    keys, value = 2000, bytes(10_000)
+    await kv.put_all({f"{number}": value for number in range(keys)})
+    received_bytes = 0
+    tracemalloc.start()
+    try:
+        async with http.post(f"/v3/kv/{path}", json=request_) as answer:
+            async for chunk in answer.content.iter_any():
+                received_bytes += len(chunk)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert received_bytes > keys * len(value) * 4 / 3
+    assert peak_bytes < (copies + 0.6) * keys * len(value)
+
+
 async def test_json_responses_that_nobody_reads_are_bounded(etcd, http, monkeypatch):
     monkeypatch.setattr(gateway, "RESPONSES_BYTES_MAX", 1 << 20)
     for number in range(16):
@@ -75,7 +101,7 @@ async def test_json_responses_that_nobody_reads_are_bounded(etcd, http, monkeypa
         async with http.post("/v3/kv/range", json={"key": "MA=="}) as answer:
             return "kvs" in await answer.json()
 
-    async with http.post("/v3/kv/range", json={"key": "AA==", "range_end": "AA=="}) as unread:
+    async with http.post("/v3/kv/range", json=EVERYTHING) as unread:
         assert not await is_served()
         assert len((await unread.json())["kvs"]) == 16
     await eventually(is_served, 20)

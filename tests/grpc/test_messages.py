@@ -1,5 +1,6 @@
 """Our messages and their two encodings, compared with Google's protobuf and the descriptors that aetcd ships."""
 
+import json
 from enum import EnumType
 from random import Random
 
@@ -131,12 +132,18 @@ def test_a_wrong_json_value_is_refused_with_the_name_of_its_field(cls, name, val
 
 
 def test_a_large_message_is_transcoded_in_slices():
-    rng, document = Random(1), {}
-    kvs = [m.KeyValue(b"%d" % number, value=bytes(rng.choice((0, 900, 900, 20_000)))) for number in range(99)]
+    rng = Random(1)
+    kvs = [m.KeyValue(b"%d" % number, value=bytes(rng.choice((0, 900, 900, 40_000)))) for number in range(99)]
     page = m.RangeResponse(m.ResponseHeader(1), kvs + [m.KeyValue(bytes(99))] * 900, True, 7)
     txn = m.TxnResponse(m.ResponseHeader(2), True, [m.ResponseOp(page), m.ResponseOp(), m.ResponseOp(page)])
-    assert len(list(transcode(m.TxnResponse, encode(txn), document))) > 4
-    assert document == to_json(txn)
+    slices = list(transcode(m.TxnResponse, encode(txn)))
+    assert b"".join(slices) == json.dumps(to_json(txn), separators=(",", ":")).encode()
+    assert max(map(len, slices)) < 100_000
+
+
+def test_zero_values_of_a_large_message_are_left_out():
+    page = m.RangeResponse(kvs=[m.KeyValue(bytes(99))] * 900)
+    assert json.loads(b"".join(transcode(m.RangeResponse, encode(page) + b"\x20\x00"))) == to_json(page)
 
 
 def test_an_enum_without_a_name_is_written_as_a_number():
