@@ -1,9 +1,9 @@
-"""Which paxoskv this is."""
+"""The version and commit of this package."""
 
 from __future__ import annotations
 
+import os
 from functools import cache
-from pathlib import Path
 
 __version__ = "0.2.0"
 
@@ -12,7 +12,8 @@ __version__ = "0.2.0"
 def commit() -> str | None:
     """Return the commit that the installed wheel was built from, None if that is not known, as in a checkout."""
     try:
-        return Path(__file__).with_name("commit.txt").read_text(encoding="ascii").strip() or None
+        with open(os.path.join(os.path.dirname(__file__), "commit.txt"), encoding="ascii") as file:
+            return file.read().strip() or None
     except (OSError, ValueError):
         return None
 

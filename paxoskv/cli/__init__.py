@@ -13,7 +13,7 @@ Where to start reading: `app` (the list of commands), then `keys` (the simplest 
 - The shell and the manual: `shell`, `prompt`, `docs`.
 - Diagnostics: `looking` (queries all nodes), `status`, `doctor`, `top`, `sysdump`.
 - Nodes and members: `node`, `cluster` and `local`, `transfer`, `member` and `newcomers`.
-- Security: `users`, `roles`, `remembering` (saved logins), `certs`, `authority`.
+- Security: `users`, `roles`, `saved_logins`, `certs`, `authority`.
 - Files: `backup`, `restore`, `recover`, `inspect`, `exporting`, `importing`, `entries`, `foreign`, `from_etcd`.
 - Benchmarks: `bench`, `load`, `tally`.
 - Verification: `simulate`, `verify`, `exhaustive`, `check`.

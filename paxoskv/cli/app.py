@@ -6,16 +6,18 @@ import os
 import sys
 from collections.abc import Sequence
 from importlib import import_module
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
-from click.shell_completion import CompletionItem
 
 from paxoskv.cli import failures, output, signals
 from paxoskv.cli.envfiles import check_variables
 from paxoskv.cli.groups import HelpfulGroup
 from paxoskv.cli.options import root_options
 from paxoskv.version import build
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 
 class Verb(NamedTuple):
@@ -88,6 +90,8 @@ class LazyGroup(HelpfulGroup):
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Return the commands and options that begin with `incomplete`."""
+        from click.shell_completion import CompletionItem
+
         verbs = [(name, verb) for name, verb in sorted(COMMANDS.items()) if name.startswith(incomplete)]
         options = click.Command.shell_complete(self, ctx, incomplete)
         return [*(CompletionItem(name, help=verb.summary) for name, verb in verbs), *options]

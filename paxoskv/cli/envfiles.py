@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping
-from pathlib import Path
 
 import click
 
@@ -52,7 +52,7 @@ def _ignores_space(name: str) -> bool:
 def _has_run(environ: Mapping[str, str]) -> bool:
     from paxoskv.storage.precheck import JOURNAL_NAME  # which few commands need
 
-    return Path(environ.get(f"{_PREFIX}DIR", ""), JOURNAL_NAME).exists()
+    return os.path.exists(os.path.join(environ.get(f"{_PREFIX}DIR", ""), JOURNAL_NAME))
 
 
 def _warn(problem: str) -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from difflib import get_close_matches
-
 import click
 
 from paxoskv.cli.hints import COMMANDS
@@ -19,6 +17,8 @@ class HelpfulGroup(click.Group):
         typed = args[0]
         if ctx.resilient_parsing or typed.startswith("-") or self.get_command(ctx, typed) is not None:
             return super().resolve_command(ctx, args)
+        from difflib import get_close_matches  # imported late, so that correct commands start faster
+
         known = COMMANDS.get(self.name or "", {})
         near = get_close_matches(typed.lower(), [*self.list_commands(ctx), *known], n=1)
         hint = f" Did you mean {ctx.command_path} {known.get(near[0], near[0])}?" if near else ""

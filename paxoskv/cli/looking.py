@@ -63,5 +63,5 @@ def _local(endpoints: list[str]) -> Layout | None:
     with suppress(Failure):  # a damaged file there must not affect commands for other clusters
         found = choices.read(choices.DEFAULT_DIRECTORY)
         if found is not None and found.endpoints == endpoints:
-            return Layout(choices.DEFAULT_DIRECTORY, found)
+            return Layout(Path(choices.DEFAULT_DIRECTORY), found)
     return None

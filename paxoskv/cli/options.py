@@ -9,15 +9,14 @@ import os
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import Any, TextIO, TypeVar, get_args
+from typing import Any, NamedTuple, TextIO, TypeVar, get_args
 
 import click
 
 from paxoskv.cli.access import VARIABLES, Access
 from paxoskv.cli.failures import Failure
 from paxoskv.cli.local import choices
-from paxoskv.cli.remembering import remembered
+from paxoskv.cli.saved_logins import remembered
 from paxoskv.errors import TooLarge
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 
@@ -42,8 +41,7 @@ class Seconds(click.FloatRange):
         return seconds
 
 
-@dataclass(frozen=True, slots=True)
-class ClientOptions:
+class ClientOptions(NamedTuple):
     """What every command that talks to nodes was told. timeout_s: for connecting, and then for each request."""
 
     as_json: bool

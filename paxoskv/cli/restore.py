@@ -83,7 +83,7 @@ def restore_command(
             made, what = {"directory": str(config.directory), "node": config.node}, f"node {config.node}"
             following = "when all nodes are restored, start them without --bootstrap"
         else:
-            layout = _local(backup, directory or DEFAULT_DIRECTORY, nodes, base_port, without_users)
+            layout = _local(backup, directory or Path(DEFAULT_DIRECTORY), nodes, base_port, without_users)
             config = startup.read_config(layout, 1)
             count = len(layout.nodes)
             made, what = {"directory": str(layout.directory), "nodes": count}, count_text(count, "node")

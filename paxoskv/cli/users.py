@@ -14,7 +14,7 @@ from paxoskv.cli.failures import DONE, USAGE, Failure
 from paxoskv.cli.groups import HelpfulGroup
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document, table
-from paxoskv.cli.remembering import forget, remember
+from paxoskv.cli.saved_logins import forget, remember
 from paxoskv.client import Client, users
 from paxoskv.errors import LoginFailed
 from paxoskv.kv import rights
@@ -144,7 +144,7 @@ def login_command(client: ClientOptions, is_over: bool) -> int:
         raise click.UsageError("Give a user name with --user NAME.")
     password = os.environ.get(PASSWORD_VARIABLE) or _ask(f"Password of {client.access.user}")
     access = client.access._replace(token=password)
-    token = perform(ClientOptions(client.as_json, client.endpoints, client.timeout_s, access), _token)
+    token = perform(client._replace(access=access), _token)
     return tell(client, f"logged in as {access.user}, saved in {remember(client.endpoints, str(access.user), token)}")
 
 

@@ -6,7 +6,6 @@ import asyncio
 import weakref
 from collections.abc import AsyncGenerator, Callable, Sequence
 from os import PathLike
-from pathlib import Path
 from random import Random
 from ssl import SSLContext
 from types import TracebackType
@@ -238,6 +237,8 @@ class Client(Store):
         with the bytes received and the total.
         Raises: FileExistsError, OSError; BadRequest if the nodes' version has no backups.
         """
+        from pathlib import Path
+
         from paxoskv.client.backup import Source, fetch  # few programs need it, and SQLite with it
 
         self._wire.now_s()  # refuses another event loop, and a client that was not entered

@@ -7,7 +7,6 @@ from ssl import SSLContext
 from typing import NamedTuple
 
 from paxoskv.errors import BadRequest
-from paxoskv.net.passwords import is_utf8
 
 
 class Login:
@@ -39,6 +38,8 @@ def to_login(user: str | None, password: str | None) -> Login | None:
     """Return what `connect` was given. Raises: BadRequest, TypeError; never with the password in it."""
     if user is None and password is None:
         return None
+    from paxoskv.net.passwords import is_utf8  # imported late, so that commands without a login start faster
+
     if not user or not password:
         raise BadRequest("give both user and password, or neither")
     if not isinstance(user, str) or not isinstance(password, str):

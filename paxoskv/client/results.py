@@ -9,8 +9,7 @@ A revision that a write returned only grows and is never used again: it serves a
 As a condition, a result is false if the call found nothing or changed nothing: `if kv.cas("lock", "me", absent=True):`.
 """
 
-from __future__ import annotations
-
+# No `from __future__ import annotations`: NamedTuple would compile each annotation, which slows down the import.
 from typing import Any, NamedTuple, TypeVar, overload
 
 from paxoskv.client.steps import Operation

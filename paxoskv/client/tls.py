@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import ssl
-from pathlib import Path
 
 from paxoskv.client.arguments import Endpoint
 from paxoskv.errors import (
@@ -39,6 +38,8 @@ def tls_context(
     ca: the authorities whose nodes are believed. cert, key: the client's own certificate, if the nodes want one.
     Files that are renewed count for every connection that is made from then on. Raises: BadRequest, TypeError.
     """
+    from pathlib import Path  # imported late, so that commands without TLS start faster
+
     if (cert is None) != (key is None):
         raise BadRequest("give both a certificate and its key, or neither")
     files = Files(Path(ca), None if cert is None else Path(cert), None if key is None else Path(key))

@@ -26,7 +26,6 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
-from hashlib import blake2b
 from itertools import chain, islice
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
@@ -425,6 +424,8 @@ class Rights:
         return heir
 
     def _secret_for(self, by: bytes) -> bytes:
+        from hashlib import blake2b  # imported late: clients load this module, and never hash
+
         return blake2b(self.secret + by, digest_size=32).digest() if self.secret else b""
 
     def mixed_into(self, history: int) -> int:
@@ -439,6 +440,8 @@ class Rights:
         if not self.changes:
             return ()
         if self._ruled is None:  # not at every change: there may be thousands in a slot, each with all rules to read
+            from hashlib import blake2b
+
             self._ruled = int.from_bytes(blake2b(pack(self._rules()), digest_size=8).digest())
         for (kind, number), owner in islice(self.owners.items(), self._owned_count, None):
             self._owned = mix(mix(self._owned, kind), number) ^ crc32(owner.encode())

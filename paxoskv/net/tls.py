@@ -13,8 +13,10 @@ import ssl
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from pathlib import Path
-from typing import Any, NamedTuple, NoReturn, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Self
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 HANDSHAKE_TIMEOUT_S = 5.0
 """For whoever connects to a server; asyncio itself would wait for a minute."""

@@ -47,6 +47,6 @@ def test_a_damaged_file_is_named_with_the_way_around_it(call: Call, directory: P
     (directory / FILE_NAME).write_bytes(content)
     outcome = call("put", "k", "v", "-o", "json")
     assert (outcome.code, outcome.document["code"]) == (5, "corrupt")
-    assert f"{DEFAULT_DIRECTORY / FILE_NAME} is damaged" in outcome.err
+    assert f"{DEFAULT_DIRECTORY}/{FILE_NAME} is damaged" in outcome.err
     assert "Pass --endpoints to ignore this file" in outcome.err
     assert asked(call, "--endpoints", "127.0.0.1:1") == ["127.0.0.1:1"]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -345,17 +344,6 @@ def test_a_closed_standard_input_is_a_usage_error(
     outcome = call(*arguments)
     assert (outcome.code, outcome.out) == (2, b"")
     assert "Standard input is closed" in outcome.err
-
-
-def test_a_get_does_not_import_the_server() -> None:
-    """Starting a command is quick because it loads only what it needs."""
-    program = (
-        "import sys; from paxoskv.cli import app\n"
-        "app.run(['get', 'k', '--endpoints', '127.0.0.1:1', '--timeout', '0.1'])\n"
-        "print([m for m in ('uvloop', 'aiosqlite', 'paxoskv.node', 'paxoskv.storage') if m in sys.modules])"
-    )
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True, text=True)
-    assert done.stdout == "[]\n"
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
-"""What was chosen when a local cluster was born, and who came and went since, in its cluster.json.
+"""The file cluster.json: the options that a local cluster was created with, and its later membership changes.
 
-Every client may look here: it loads little.
+Every client command reads this file, so the module avoids slow imports such as pathlib.
 """
 
 from __future__ import annotations
@@ -8,17 +8,18 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field, fields
-from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxoskv.cli.access import Access
 from paxoskv.cli.failures import CORRUPT, USAGE, Failure
 from paxoskv.textfiles import to_utf8
 
+if TYPE_CHECKING:
+    from pathlib import Path
+
 FORMAT = 1
 FILE_NAME = "cluster.json"
-DEFAULT_DIRECTORY = Path(".paxoskv")
+DEFAULT_DIRECTORY = ".paxoskv"
 HOST = "127.0.0.1"
 CERTIFICATES = "certs"
 ADMIN = "client-admin"
@@ -30,8 +31,7 @@ BASE_PORT_MIN = 1024
 BASE_PORT_MAX = 65_000
 
 
-@dataclass(frozen=True, slots=True)
-class Choices:
+class Choices(NamedTuple):
     """What the cluster was born with, and its nodes.
 
     nodes: how many founders, with numbers from 1. joined, removed: who came later, and who is gone, ascending.
@@ -45,7 +45,7 @@ class Choices:
     phase2_quorum: int | None
     is_born: bool
     lease_reads: bool = False
-    settings: Mapping[str, bool | int | float | str] = field(default_factory=dict)
+    settings: Mapping[str, bool | int | float | str] = {}
     tls: bool = False
     joined: Sequence[int] = ()
     removed: Sequence[int] = ()
@@ -64,19 +64,20 @@ class Choices:
         """Return the port of a node for clients."""
         return self.base_port + node
 
-    def access(self, directory: Path) -> Access:
+    def access(self, directory: str | Path) -> Access:
         """Return how clients get into the cluster, whose files are in `directory`."""
         if not self.tls:
             return Access()
-        certificates = directory / CERTIFICATES
-        return Access(*(str(certificates / name) for name in ("ca.pem", f"{ADMIN}.pem", f"{ADMIN}.key")))
+        names = "ca.pem", f"{ADMIN}.pem", f"{ADMIN}.key"
+        return Access(*(os.path.join(directory, CERTIFICATES, name) for name in names))
 
 
-def read(directory: Path) -> Choices | None:
+def read(directory: str | Path) -> Choices | None:
     """Return what was chosen in `directory`, None if no cluster was begun there. Raises: Failure for a damaged file."""
-    file = directory / FILE_NAME
+    file = os.path.join(directory, FILE_NAME)
     try:
-        stored = json.loads(to_utf8(file.read_bytes()))
+        with open(file, "rb") as stream:
+            stored = json.loads(to_utf8(stream.read()))
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
@@ -88,7 +89,7 @@ def read(directory: Path) -> Choices | None:
 
 def write(directory: Path, choices: Choices) -> None:
     """Replace cluster.json in one step, durably: a crash leaves the old one or the new one."""
-    write_whole(directory / FILE_NAME, json.dumps({"format": FORMAT, **asdict(choices)}, indent=1))
+    write_whole(directory / FILE_NAME, json.dumps({"format": FORMAT, **choices._asdict()}, indent=1))
 
 
 def write_whole(file: Path, text: str) -> None:
@@ -106,12 +107,12 @@ def write_whole(file: Path, text: str) -> None:
         os.close(fd)
 
 
-def _checked(file: Path, stored: Any) -> Choices:
+def _checked(file: str, stored: Any) -> Choices:
     """Return what cluster.json holds, checked. Raises: Failure."""
     if not isinstance(stored, dict) or stored.pop("format", None) != FORMAT:
         raise _damaged(file, f"not of format {FORMAT}")
     stored = {"lease_reads": False, "settings": {}, "tls": False, "joined": [], "removed": [], **stored}
-    if stored.keys() != {item.name for item in fields(Choices)}:
+    if stored.keys() != set(Choices._fields):
         raise _damaged(file, f"its fields are {sorted(stored)}")
     choices = Choices(**stored)
     quorum = choices.phase2_quorum
@@ -141,7 +142,7 @@ def _is_within(value: object, least: int, most: int) -> bool:
     return type(value) is int and least <= value <= most
 
 
-def _damaged(file: Path, problem: str) -> Failure:
+def _damaged(file: str, problem: str) -> Failure:
     return Failure(
         CORRUPT, "corrupt", f"{file} is damaged: {problem}. Restore it, or remove the directory with the data in it"
     )

@@ -138,7 +138,7 @@ def found(layout: Layout) -> None:
 
 def mark_born(layout: Layout) -> Layout:
     """Note durably that every journal exists."""
-    return _keep(layout, replace(layout.choices, is_born=True))
+    return _keep(layout, layout.choices._replace(is_born=True))
 
 
 def write_configs(layout: Layout) -> None:
@@ -183,17 +183,17 @@ def encrypt(layout: Layout) -> Layout:
             f" with `paxoskv cluster down --dir {layout.directory}`, then start them with --tls",
         )
     certify(layout.directory / CERTIFICATES, layout.nodes)
-    return _keep(layout, replace(layout.choices, tls=True))
+    return _keep(layout, layout.choices._replace(tls=True))
 
 
 def let_in(layout: Layout, node: int) -> Layout:
     """Note durably that a node has come, or is about to."""
-    return _keep(layout, replace(layout.choices, joined=[*layout.choices.joined, node]))
+    return _keep(layout, layout.choices._replace(joined=[*layout.choices.joined, node]))
 
 
 def let_go(layout: Layout, node: int) -> Layout:
     """Remove all files of a node that is gone for good, and note that."""
-    later = _keep(layout, replace(layout.choices, removed=[*layout.choices.removed, node]))
+    later = _keep(layout, layout.choices._replace(removed=[*layout.choices.removed, node]))
     _wipe_node(layout, node)
     return later
 

@@ -7,16 +7,15 @@ import json
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from pathlib import Path
 
 from paxoskv.cli.access import PASSWORD_VARIABLE, Access
 from paxoskv.textfiles import to_utf8
 
 
 def remembered(access: Access, endpoints: str) -> Access:
-    """Return `access` with the token that is kept for the cluster at these endpoints.
+    """Return `access` with the saved token for the cluster at these endpoints.
 
-    It is that of the user whom `access` names, who has no other password, or else of whoever has logged in.
+    If `access` names a user, the token is used only if it is that user's and the environment has no password.
     """
     known = _read()
     user, token = known.get(_kept_for(endpoints, known), (None, None))
@@ -26,8 +25,8 @@ def remembered(access: Access, endpoints: str) -> Access:
     return access._replace(token=token) if is_needed else access
 
 
-def remember(endpoints: str, user: str, token: str) -> Path:
-    """Keep a token; return the file. Raises: OSError."""
+def remember(endpoints: str, user: str, token: str) -> str:
+    """Save a token, and return the path of the file. Raises: OSError."""
     with _changed() as known:
         known[endpoints] = user, token
     return _file()
@@ -62,25 +61,31 @@ def _changed() -> Iterator[dict[str, tuple[str, str]]]:
     A file lock keeps concurrent logins from overwriting each other.
     """
     file = _file()
-    file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with file.with_suffix(".lock").open("w") as lock:
+    stem = file.removesuffix(".json")
+    os.makedirs(os.path.dirname(file), mode=0o700, exist_ok=True)
+    with open(f"{stem}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         known = _read()
         yield known
-        draft = file.with_suffix(f".{os.getpid()}")
+        draft = f"{stem}.{os.getpid()}"
         with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as stream:
             json.dump(known, stream)
-        draft.replace(file)
+        os.replace(draft, file)
 
 
-def _file() -> Path:
-    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "paxoskv" / "logins.json"
+def _file() -> str:
+    """Return the path of the file. Raises: FileNotFoundError if the user has no home directory."""
+    folder = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    if folder == "~/.config":
+        raise FileNotFoundError("there is no home directory: set HOME or XDG_CONFIG_HOME")
+    return os.path.join(folder, "paxoskv", "logins.json")
 
 
 def _read() -> dict[str, tuple[str, str]]:
-    """Return the tokens by endpoints; what cannot be read has none: then nodes ask for a login."""
+    """Return the tokens by endpoints. An unreadable file counts as empty, and nodes then ask for a login."""
     try:
-        known = json.loads(to_utf8(_file().read_bytes()))
+        with open(_file(), "rb") as file:
+            known = json.loads(to_utf8(file.read()))
         return {endpoints: (str(user), str(token)) for endpoints, (user, token) in known.items()}
     except (OSError, RuntimeError, ValueError, TypeError, AttributeError):
         return {}

@@ -1,0 +1,38 @@
+"""The commands that scripts call in loops import only what they need."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+
+import pytest
+
+from tests.cli.conftest import PIPE, Shell, ending
+
+UNNEEDED = {
+    *("paxoskv.node", "paxoskv.paxos", "paxoskv.storage", "paxoskv.web", "paxoskv.kv.machine", "paxoskv.backup"),
+    *("paxoskv.client.recipes", "paxoskv.sync", "paxoskv.launcher", "paxoskv.proof"),
+    *("uvloop", "sortedcontainers", "sqlite3", "cryptography", "click.shell_completion"),
+    *("pathlib", "hashlib", "difflib", "tempfile", "tomllib", "importlib.metadata"),
+}
+
+PROGRAM = """
+import sys, asyncio, click, msgpack, msgspec
+unavoidable = set(sys.modules)
+from paxoskv.__main__ import main
+try:
+    main()
+finally:
+    print(*sys.modules.keys() - unavoidable, file=sys.stderr)
+"""
+
+
+@pytest.mark.parametrize("line", ["get k", "put k w", "delete k", "range k"])
+async def test_a_plain_command_imports_no_heavy_module(shell: Shell, line: str) -> None:
+    shell.seed({b"k": b"v"})
+    arguments = "--endpoints", shell.endpoints, "--timeout", "60", *line.split()
+    process = await asyncio.create_subprocess_exec(sys.executable, "-c", PROGRAM, *arguments, stdout=PIPE, stderr=PIPE)
+    code, _, loaded = await ending(process)
+    assert code == 0, loaded
+    assert "paxoskv.client" in loaded.split()
+    assert UNNEEDED.intersection(loaded.split()) == set()
