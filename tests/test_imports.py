@@ -32,7 +32,7 @@ MAY_IMPORT = {
     "net": {"packing", "paxos", "untrusted"},
     "storage": {"histogram", "paxos", "untrusted", "version"},
     "backup": {"packing", "storage", "kv", "paxos"},
-    "client": {"backup", "net", "kv", "errors", "packing", "untrusted"},
+    "client": {"backup", "garbage", "net", "kv", "errors", "packing", "untrusted"},
     "sync": {"client", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"},
     "web": {"etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "storage", "untrusted"},

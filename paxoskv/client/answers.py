@@ -8,6 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cache
+from itertools import repeat
+from operator import itemgetter
+from struct import unpack
 from types import GenericAlias
 from typing import Annotated, Any, NamedTuple, TypeVar
 
@@ -34,6 +37,7 @@ from paxoskv.kv.schema import KINDS, Found, Number, Record, Unsigned
 from paxoskv.net import protocol
 from paxoskv.net.checks import number, words
 from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.shapes import Columns
 from paxoskv.untrusted import shown
 
 WriteAnswer = tuple[Ballot, replies.Reply]
@@ -43,7 +47,7 @@ GetAnswer = tuple[Any, ...]
 """(ballot, revision, slot, record), and age_s if the node told it. The record is None if the key does not exist."""
 
 RangeAnswer = tuple[Any, ...]
-"""(ballot, revision, slot, ((key, record), ...), count, resume), and age_s if the node told it."""
+"""(ballot, revision, slot, found, count, resume, age_s). `entries` reads `found`."""
 
 T = TypeVar("T")
 
@@ -103,7 +107,7 @@ class _Get(_Read):
 
 
 class _Range(_Read):
-    found: tuple[Found, ...]
+    found: tuple[Found, ...] | Columns
     count: Number
     resume: bytes | None
     age_ms: Number | None = None
@@ -211,8 +215,9 @@ def get_answer(answer: tuple[Any, ...]) -> GetAnswer:
 
 def range_answer(answer: tuple[Any, ...]) -> RangeAnswer:
     """Check the answer to a RANGE."""
-    age_ms = _checked(answer, _Range).age_ms
-    return *answer[2:8], None if age_ms is None else age_ms / 1000
+    page = _checked(answer, _Range)
+    found = page.found if isinstance(page.found, Columns) else answer[5]
+    return *answer[2:5], found, page.count, page.resume, None if page.age_ms is None else page.age_ms / 1000
 
 
 def sync_answer(answer: tuple[Any, ...]) -> SyncAnswer:
@@ -270,9 +275,14 @@ def refusal(answer: tuple[Any, ...]) -> Refusal:
     return Refusal(told.status, words(told.message), told.retry_after_ms / 1000, detail)
 
 
-def entries(found: tuple[Any, ...], scope: bytes) -> tuple[Entry, ...]:
+def entries(found: tuple[Any, ...] | Columns, scope: bytes) -> tuple[Entry, ...]:
     """Return the entries for keys and records that are checked already, with `scope` taken off each key."""
     cut, new = len(scope), tuple.__new__  # the constructor of a named tuple takes twice as long
+    if isinstance(found, Columns):
+        keys = map(itemgetter(slice(cut, None)), found.keys) if cut else found.keys
+        numbers = iter(unpack(f"<{4 * len(found.keys)}Q", found.numbers))
+        rows = zip(keys, found.values, numbers, numbers, numbers, numbers, strict=True)
+        return tuple(map(new, repeat(Entry), rows))
     try:
         return tuple(
             [

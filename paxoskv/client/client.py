@@ -25,6 +25,7 @@ from paxoskv.client.store import Store
 from paxoskv.client.tls import to_context
 from paxoskv.client.wire import WatchKeepalive, Wire
 from paxoskv.errors import BadRequest
+from paxoskv.garbage import expect_buffers
 from paxoskv.net import protocol
 
 SILENCE_S_MAX = 1.0
@@ -36,6 +37,9 @@ and who the next one is."""
 
 GOODBYE_S = 0.3
 """How long it looks for a node, where there is none at hand, just to close the session: that would expire by itself."""
+
+_LARGE_ANSWER_BYTES = 2 << 20
+"""More than a full page of a range, or the largest value."""
 
 
 def connect(
@@ -188,6 +192,7 @@ class Client(Store):
         if wire.loop is not None:
             raise RuntimeError("a client can only be entered once: call connect again")
         wire.enter(asyncio.get_running_loop())
+        expect_buffers(_LARGE_ANSWER_BYTES)
         self._works = works = LoopParts(self._endpoints, self._timeout_s, self._max_in_flight, wire.entrance)
         wire.channel, wire.writer, wire.keepalive = works.channel, works.writer, works.keepalive
         wire.keeper, wire.debts = works.keeper, works.debts

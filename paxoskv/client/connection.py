@@ -144,8 +144,8 @@ class Connection(FrameStream):
             self._listener.on_checked(self, answers.get_answer, checked)
         elif checked := shapes.PUT_ANSWERS.read(payload):
             self._listener.on_checked(self, answers.write_answer, checked)
-        elif checked := shapes.RANGE_ANSWERS.read(payload):
-            self._listener.on_checked(self, answers.range_answer, checked)
+        elif pages := shapes.RANGE_ANSWERS.read(payload) or shapes.AGED_RANGE_ANSWERS.read(payload):
+            self._on_messages(pages)
         else:
             self._on_messages(protocol.decode(payload))
 
@@ -197,7 +197,7 @@ class Connection(FrameStream):
         super().connection_made(transport)
         if self._transport is not None:
             self._transport.set_write_buffer_limits(high=WRITE_BYTES_MAX)
-        self.send(protocol.encode(protocol.MAGIC, protocol.PROTOCOL, [protocol.BUNDLES]))
+        self.send(protocol.encode(protocol.MAGIC, protocol.PROTOCOL, protocol.CLIENT_FEATURES))
 
     def connection_lost(self, error: Exception | None) -> None:
         """Under TLS 1.3 a node that refuses our certificate says so when we believe to be connected."""

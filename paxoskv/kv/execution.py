@@ -35,7 +35,7 @@ from paxoskv.kv.operations import (
     Compare,
 )
 from paxoskv.kv.queries import Query, Shape, ordered, scan
-from paxoskv.kv.records import DEADLINE, HEADER_BYTES, LEASE, VALUE, Record, header, lend, unpack_bare, value_head
+from paxoskv.kv.records import DEADLINE, LEASE, VALUE, Record, header, lend, unpack_bare, value_head
 from paxoskv.kv.replies import (
     KEY_NOT_FOUND,
     NOT_A_NUMBER,
@@ -255,7 +255,7 @@ def _range_with(change: Change, operation: schema.RangeWith) -> tuple[Any, ...]:
     change.spend(bulk=total if query.scans_all else min(total, query.limit or total))
     found, following = scan(change.store, query)
     if query.order == BY_VALUE:
-        change.spend(bulk=sum([len(packed) - HEADER_BYTES for _, packed in found]) // SORTED_BYTES_PER_KEY)
+        change.spend(bulk=found.value_bytes // SORTED_BYTES_PER_KEY)
     chosen = ordered(found, query)
     change.spend(len(chosen))
     show = unpack_bare if query.shape is Shape.KEYS else lend

@@ -9,6 +9,7 @@ from bisect import bisect_right
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass, replace
 from enum import IntEnum
+from functools import cached_property
 from heapq import merge, nlargest, nsmallest
 from itertools import accumulate, chain, islice
 from typing import Any, NamedTuple, TypeVar
@@ -42,9 +43,6 @@ T = TypeVar("T")
 PAGE_KEYS_MAX = 2_000
 """Keys that one page looks at, whether it returns them or not: about 2 ms (P42, H17)."""
 PAGE_BYTES_MAX = 1 << 20
-
-Packed = tuple[bytes, bytes]
-"""A key and its record as the store keeps it."""
 
 _SORTED_FIELD = {BY_VERSION: VERSION, BY_CREATED: CREATED, BY_MODIFIED: MODIFIED, BY_VALUE: VALUE}
 
@@ -117,20 +115,50 @@ class Query:
         return replace(self, start=start, end=end, revision=page.revision)
 
 
+@dataclass(frozen=True)
+class Matches:
+    """Keys and their packed records, in two lists of equal length. A pair for each key would double a scan's cost."""
+
+    keys: list[bytes]
+    packed: list[bytes]
+
+    def __len__(self) -> int:
+        return len(self.keys)
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
+        return zip(self.keys, self.packed, strict=True)
+
+    @cached_property
+    def value_bytes(self) -> int:
+        """The size of all values."""
+        return sum(map(len, self.packed)) - HEADER_BYTES * len(self)
+
+    def first(self, count: int) -> Matches:
+        """Return the first `count` matches."""
+        return self if count >= len(self) else Matches(self.keys[:count], self.packed[:count])
+
+
 @dataclass(frozen=True, slots=True)
 class Page:
     """The answer for one part of the interval. It may be empty although more follows.
 
     revision: the one it was read at; the next page has to be read there too.
-    records: of a sorted query, the first `limit` of this part, which the reader merges with those of other pages. They
-    have their values if they are sorted by them. count: of the keys in this part that pass the filters.
+    matches: of a sorted query, the first `limit` of this part, which the reader merges with those of other pages.
+    count: of the keys in this part that pass the filters.
     resume: None on the last page; else the next `start`, or the next `end` if the query scans backwards.
+    has_values: whether the reader gets the values. It does if it asked for them or sorts by them.
     """
 
     revision: int
-    records: list[tuple[bytes, Record]]
+    matches: Matches
     count: int
     resume: bytes | None
+    has_values: bool = False
+
+    @property
+    def records(self) -> list[tuple[bytes, Record]]:
+        """The matches, unpacked."""
+        return unpack_all(self.matches, self.has_values)
 
 
 class Selection(NamedTuple):
@@ -226,22 +254,22 @@ def read(store: Store, query: Query) -> Page:
     store.history.check(revision, store.revision)
     if query.shape is Shape.COUNT:
         if revision == store.revision and not query.is_filtered:
-            return Page(revision, [], store.count(query.start, query.end), None)
+            return Page(revision, Matches([], []), store.count(query.start, query.end), None)
         found, following = scan(store, replace(query, limit=0))
-        return Page(revision, [], len(found), _resume(following, query))
+        return Page(revision, Matches([], []), len(found), _resume(following, query))
     found, following = scan(store, query)
     has_values = query.shape is Shape.RECORDS or query.order == BY_VALUE
     chosen = found if query.order == BY_VALUE else ordered(found, query)  # to sort values copies all of them
     if _fitting(chosen, has_values, query.bytes_max) < len(chosen):
         count = _fitting(found, has_values, query.bytes_max)
-        found, following = found[:count], found[count][0]
+        found, following = found.first(count), found.keys[count]
         chosen = ordered(found, query)
     elif query.order == BY_VALUE:
         chosen = ordered(found, query)
-    return Page(revision, unpack_all(chosen, has_values), len(found), _resume(following, query))
+    return Page(revision, chosen, len(found), _resume(following, query), has_values)
 
 
-def scan(store: Store, query: Query) -> tuple[list[Packed], bytes | None]:
+def scan(store: Store, query: Query) -> tuple[Matches, bytes | None]:
     """Return the records that pass the filters, in the order of their keys, and the key at which the scan stopped.
 
     It stops after `scan_max` keys, or at the limit if nothing is to be sorted. None: it reached the end.
@@ -250,34 +278,39 @@ def scan(store: Store, query: Query) -> tuple[list[Packed], bytes | None]:
     keys = store.keys_between(query.start, query.end, query.is_backwards)
     is_past = query.revision not in (0, store.revision)
     if not is_past and not query.is_filtered:
-        return store.with_records(list(islice(keys, most))), next(keys, None)
+        present = list(islice(keys, most))
+        return Matches(present, store.packed_of(present)), next(keys, None)
     if is_past:
         gone = store.history.deleted_keys(query.start, query.end, query.is_backwards)
         keys = iter(merge(keys, gone, reverse=query.is_backwards))
-    found: list[Packed] = []
+    found = Matches([], [])
     for key in islice(keys, query.scan_max):
         packed = store.history.packed_at(key, store.packed(key), query.revision) if is_past else store.packed(key)
         if packed is not None and _passes(packed, query):
-            if len(found) == most:
+            if len(found.keys) == most:
                 return found, key
-            found.append((key, packed))
+            found.keys.append(key)
+            found.packed.append(packed)
     return found, next(keys, None)
 
 
-def ordered(found: list[Packed], query: Query) -> list[Packed]:
+def ordered(found: Matches, query: Query) -> Matches:
     """Return the first `limit` records of a scan in the order of the query."""
     limit = query.limit or len(found)
     if query.order == BY_KEY:
-        return found[:limit]
+        return found.first(limit)
     place, first = _SORTED_FIELD[query.order], nlargest if query.descending else nsmallest
     fields = unpack if query.order == BY_VALUE else header
-    return first(limit, found, key=lambda one: fields(one[1])[place])
+    chosen = first(limit, found, key=lambda one: fields(one[1])[place])
+    return Matches([key for key, _ in chosen], [packed for _, packed in chosen])
 
 
-def _fitting(found: list[Packed], has_values: bool, bytes_max: int) -> int:
+def _fitting(found: Matches, has_values: bool, bytes_max: int) -> int:
     """Return how many of the first records fit into a page; one always does."""
+    if sum(map(len, found.keys)) + (found.value_bytes if has_values else 0) <= bytes_max:
+        return len(found)
     sizes = [len(key) + len(packed) - HEADER_BYTES if has_values else len(key) for key, packed in found]
-    return len(found) if sum(sizes) <= bytes_max else max(1, bisect_right(list(accumulate(sizes)), bytes_max))
+    return max(1, bisect_right(list(accumulate(sizes)), bytes_max))
 
 
 def _passes(packed: bytes, query: Query) -> bool:

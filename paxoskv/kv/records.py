@@ -7,6 +7,7 @@ as much as all else about the write. One object also takes less room, and the ga
 from __future__ import annotations
 
 from collections.abc import Iterable
+from operator import itemgetter
 from struct import Struct
 from typing import Final, cast
 
@@ -36,6 +37,11 @@ LENT_BYTES_MIN = 1024
 _HEADER = Struct("<5Q")
 HEADER_BYTES: Final = _HEADER.size
 _numbers = Struct("<8x4Q").unpack_from
+
+value_of: Final = itemgetter(slice(HEADER_BYTES, None))
+"""Returns the value of a packed record."""
+numbers_of: Final = itemgetter(slice(8, HEADER_BYTES))
+"""Returns created, modified, version and lease of a packed record, still packed: 8 bytes each, little-endian."""
 
 _pack_header = _HEADER.pack
 

@@ -379,6 +379,6 @@ class Store:
         stop = self._order.bisect_left(end) if end else len(self._order)
         return max(0, int(stop - self._order.bisect_left(start)))
 
-    def with_records(self, keys: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
-        """Return keys that exist, each with its record as it is kept."""
-        return list(zip(keys, map(self._packed.__getitem__, keys), strict=True))
+    def packed_of(self, keys: Sequence[bytes]) -> list[bytes]:
+        """Return the packed records of keys that exist."""
+        return list(map(self._packed.__getitem__, keys))

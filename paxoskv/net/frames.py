@@ -7,6 +7,7 @@ the payload is kept, so a frame of 2 GiB costs nothing (P32, H2); a flipped bit 
 from __future__ import annotations
 
 import struct
+from io import BytesIO
 
 from zlib_ng.zlib_ng import crc32
 
@@ -47,11 +48,12 @@ def _verified(payload: bytes, checksum: int) -> bytes:
 class FrameReader:
     """Cuts a byte stream into payloads. `frame_bytes_max` may be raised once the other side is known."""
 
-    __slots__ = ("_rest", "frame_bytes_max")
+    __slots__ = ("_header", "_payload", "frame_bytes_max")
 
     def __init__(self, frame_bytes_max: int = HELLO_FRAME_BYTES_MAX) -> None:
         self.frame_bytes_max = frame_bytes_max
-        self._rest = bytearray()
+        self._header = b""  # what has arrived of an incomplete frame
+        self._payload = BytesIO()  # unlike a bytearray, it becomes bytes without another copy
 
     def feed(self, data: bytes) -> list[bytes]:
         """Return the payloads completed by `data`, in order.
@@ -59,12 +61,12 @@ class FrameReader:
         Raises: FrameError, naming what is wrong; payloads before the bad one are lost with the connection.
         """
         payloads, at, end = [], 0, len(data)
-        if self._rest:
+        if self._header:
             at = self._fill(data)
             if self._missing():
                 return []
-            rest, self._rest = self._rest, bytearray()
-            payloads.append(_verified(bytes(memoryview(rest)[HEADER_BYTES:]), _read_header(rest)[1]))
+            payloads.append(_verified(self._payload.getvalue(), _read_header(self._header)[1]))
+            self._header, self._payload = b"", BytesIO()
         while end - at >= HEADER_BYTES:
             length, checksum = _read_header(data, at)
             if not 0 < length <= self.frame_bytes_max:
@@ -75,25 +77,24 @@ class FrameReader:
             payloads.append(_verified(data[at + HEADER_BYTES : stop], checksum))
             at = stop
         if at < end:
-            self._rest += memoryview(data)[at:]
+            self._header = data[at : at + HEADER_BYTES]
+            self._payload.write(memoryview(data)[at + HEADER_BYTES :])
         return payloads
 
     def _fill(self, data: bytes) -> int:
         """Add to the incomplete frame what belongs to it, and copy nothing else (H5). Return the bytes used."""
-        used = 0
-        while used < len(data) and (missing := self._missing()):
-            self._rest += memoryview(data)[used : used + missing]
-            used += missing
-        return used
+        used = HEADER_BYTES - len(self._header)
+        self._header += data[:used]
+        return used + self._payload.write(memoryview(data)[used : used + self._missing()])
 
     def _missing(self) -> int:
         """Return how many bytes the header of the incomplete frame lacks, or else its payload."""
-        if len(self._rest) < HEADER_BYTES:
-            return HEADER_BYTES - len(self._rest)
-        length = int.from_bytes(self._rest[:4], "big")
+        if len(self._header) < HEADER_BYTES:
+            return HEADER_BYTES - len(self._header)
+        length = int.from_bytes(self._header[:4], "big")
         if not 0 < length <= self.frame_bytes_max:
             raise self._bad_length(length)
-        return HEADER_BYTES + length - len(self._rest)
+        return length - self._payload.tell()
 
     def _bad_length(self, length: int) -> FrameError:
         if length >> 16 == TLS_RECORD:

@@ -13,6 +13,11 @@ are none. With BUNDLES, either side may put up to BUNDLE_MAX of the messages bel
     bundle   [message, ...]                         the first item is an array; bundles are not nested
 
 A node validates all requests of a bundle and then carries them out in order. A LOGIN counts for later frames only.
+With COLUMNS, the node may send the `[[key, record], ...]` of a range as a map, which is cheaper to make and to read:
+
+    columns  {"keys": [key, ...], "values": [value, ...], "numbers": bytes}
+
+numbers: created, modified, version and lease of each key in turn, 8 bytes each, little-endian.
 
 Afterwards requests, each with a number the client chooses (from 1, not reused while open), in any depth. Fields in
 braces may be left out from the right, they are 0 then:
@@ -120,6 +125,9 @@ MAGIC = "paxoskv"
 PROTOCOL = 1
 BUNDLES = "bundles"
 """The feature by which a client or a peer announces that it reads bundles."""
+COLUMNS = "columns"
+"""The feature by which a client announces that it reads pages of ranges as columns."""
+CLIENT_FEATURES = (BUNDLES, COLUMNS)
 WANTS_TLS = 1
 """Why a refusal came in plain text: everything else is said under TLS there."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from types import GenericAlias
 from typing import Annotated, Any
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 from msgspec.msgpack import Decoder
 
 from paxoskv.net import protocol
@@ -25,7 +25,26 @@ _Zero = Annotated[int, Meta(ge=0, le=0)]
 """The status OK, and the reply code APPLIED."""
 _Ballot = tuple[_Number, _Number]
 _Record = tuple[bytes, _Number, _Number, _Number, _Number]
-_Page = Annotated[tuple[tuple[bytes, _Record], ...], Meta(max_length=1 << 16)]
+_Column = Annotated[list[bytes], Meta(max_length=1 << 16)]
+
+_NUMBER_BYTES = 8
+_ROW_BYTES = 4 * _NUMBER_BYTES
+
+
+class Columns(Struct, forbid_unknown_fields=True, gc=False):
+    """A page of a range, as `paxoskv.net.protocol` describes it. Raises: ValueError if the fields do not match."""
+
+    keys: _Column
+    values: _Column
+    numbers: bytes
+
+    def __post_init__(self) -> None:
+        count = len(self.keys)
+        if len(self.values) != count or len(self.numbers) != count * _ROW_BYTES:
+            raise ValueError(f"{count} keys have {len(self.values)} values and {len(self.numbers)} bytes of numbers")
+        for place in range(3):  # only the lease, which comes last, may use the highest bit
+            if not self.numbers[(place + 1) * _NUMBER_BYTES - 1 :: _ROW_BYTES].isascii():
+                raise ValueError(f"a revision or version exceeds {NUMBER_MAX}")
 
 
 class Shape:
@@ -67,4 +86,7 @@ GETS = Shape(_exactly(protocol.GET), _Request, _Number, bytes)
 WRITES = command_shape(protocol.WRITE)
 GET_ANSWERS = Shape(_Request, _Zero, _Ballot, _Number, _Number, _Record | None)
 PUT_ANSWERS = put_answer_shape()
-RANGE_ANSWERS = Shape(_Request, _Zero, _Ballot, _Number, _Number, _Page, _Number, bytes | None)
+_RANGE_ANSWER = (_Request, _Zero, _Ballot, _Number, _Number, Columns, _Number, bytes | None)
+RANGE_ANSWERS = Shape(*_RANGE_ANSWER)
+AGED_RANGE_ANSWERS = Shape(*_RANGE_ANSWER, _Number | None)
+"""The answers to stale reads, and to all pages after the first."""

@@ -57,6 +57,7 @@ class ClientStream(FrameStream):
         self._held: deque[Callable[[], object]] = deque()
         self.user: str | None = None
         self.epoch = 0
+        self.reads_columns = False
 
     def on_payload(self, payload: bytes) -> Act | None:
         if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
@@ -171,11 +172,12 @@ class ClientStream(FrameStream):
             raise ProtocolError(f"client speaks protocol {shown(fields[1])}, this node {protocol.PROTOCOL}")
         self._welcomed = True
         self.hello_done(CLIENT_FRAME_BYTES_MAX)
-        if len(fields) > 2 and type(fields[2]) is tuple and protocol.BUNDLES in fields[2]:
-            self.send(self._clients.welcome([protocol.BUNDLES]))
+        announced = fields[2] if len(fields) > 2 and type(fields[2]) is tuple else ()
+        features = [feature for feature in protocol.CLIENT_FEATURES if feature in announced]
+        self.send(self._clients.welcome(features) if features else self._clients.welcome())
+        self.reads_columns = protocol.COLUMNS in features
+        if protocol.BUNDLES in features:
             self.start_bundling()
-        else:
-            self.send(self._clients.welcome())
 
     def _on_alike(self, requests: Messages, understand: Callable[[Messages, ClientStream], Act | None]) -> Act | None:
         """Return what to do about requests of one shape."""

@@ -11,12 +11,13 @@ from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX, Page, Query
-from paxoskv.kv.records import VALUE, is_deadline
+from paxoskv.kv.records import is_deadline, numbers_of, value_of
 from paxoskv.kv.rights import READ
 from paxoskv.kv.schema import RangeWith
 from paxoskv.net import protocol
 from paxoskv.net.checks import blob, lease_number, number
 from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.shapes import Columns
 from paxoskv.net.stream import Act
 from paxoskv.node.answers import RETRY_AFTER_MS, Waiter, denial
 from paxoskv.node.engine import Engine
@@ -169,7 +170,8 @@ class Reads:
             fail_for_revision(error, waiter)
             return 0
         header = self.header(page.revision)
-        waiter.sink.answer(waiter.number, *header, page.records, page.count, page.resume, *self.age(mode))
+        found = _columns(page) if getattr(waiter.sink, "reads_columns", False) else page.records
+        waiter.sink.answer(waiter.number, *header, found, page.count, page.resume, *self.age(mode))
         return _looked_at(query, page)
 
     # Leases
@@ -265,6 +267,13 @@ def _fields(request: Request, least: int, most: int) -> list[Any]:
     return [*request[2:], *[0] * (most - len(request))]
 
 
+def _columns(page: Page) -> Columns:
+    """Return the matches of a page without making a tuple or a number for any of them."""
+    keys, packed = page.matches.keys, page.matches.packed
+    values = list(map(value_of, packed)) if page.has_values else [b""] * len(keys)
+    return Columns(keys, values, b"".join(map(numbers_of, packed)))
+
+
 def _looked_at(query: Query, page: Page) -> int:
     """Return about how many keys a page has looked at, and what it tells, counted in keys of KEY_BYTES.
 
@@ -272,4 +281,4 @@ def _looked_at(query: Query, page: Page) -> int:
     """
     if query.scans_all or query.revision:
         return PAGE_KEYS_MAX
-    return len(page.records) + sum([len(record[VALUE]) for _, record in page.records]) // KEY_BYTES
+    return len(page.matches) + (page.matches.value_bytes // KEY_BYTES if page.has_values else 0)

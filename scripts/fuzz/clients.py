@@ -30,7 +30,7 @@ FRAMES_PER_CONNECTION = 50
 _PARSERS: tuple[Callable[[tuple[Any, ...]], Any], ...] = (
     *map(answers.reply_to, KINDS),
     answers.get_answer,
-    answers.range_answer,
+    lambda answer: answers.entries(answers.range_answer(answer)[3], b"a"),
     answers.lease_answer,
     answers.leases_answer,
     answers.status_answer,

@@ -60,7 +60,8 @@ def _frames(noise: Noise, inputs: int, tally: Tally) -> None:
             for piece in noise.pieces(stream):
                 for payload in reader.feed(piece):
                     demand(payload in payloads, f"payload {payload!r} was never sent", stream)
-                demand(len(reader._rest) <= _READER_BYTES_MAX, "more is kept than one frame", stream)
+                kept_bytes = len(reader._header) + reader._payload.tell()
+                demand(kept_bytes <= _READER_BYTES_MAX, "more is kept than one frame", stream)
         except FrameError:
             tally.count(REFUSED)
         else:
@@ -96,7 +97,7 @@ def _take_batch(value: bytes) -> None:
 _PARSERS: tuple[Callable[[tuple[Any, ...]], object], ...] = (
     *map(answers.reply_to, KINDS),
     answers.get_answer,
-    answers.range_answer,
+    lambda answer: answers.entries(answers.range_answer(answer)[3], b"a"),
     answers.sync_answer,
     answers.lease_answer,
     answers.leases_answer,

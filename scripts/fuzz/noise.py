@@ -87,6 +87,9 @@ class Noise:
             else:
                 self.rng.choice(self._tree_changes)(parts)
             return tuple(parts)
+        if isinstance(value, dict) and value and self.rng.random() < 0.75:
+            name = self.rng.choice(list(value))
+            return value | {name: self.tree(value[name])}
         return self.leaf(value) if self.rng.random() < 0.6 else self.hostile()
 
     def leaf(self, value: Tree) -> Tree:

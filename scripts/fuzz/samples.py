@@ -177,6 +177,7 @@ def bundles(rng: Random, messages: list[Tree]) -> list[Tree]:
 def answers(rng: Random, number: int = 1) -> list[Tree]:
     """Return what a node says to a client, the welcome and a refusal first, then answers to the request `number`."""
     ballot, record = (3, 1), (b"value", 3, 12, 4, 0)
+    columns = {"keys": (b"a", b"b"), "values": (b"value", b""), "numbers": bytes(range(64))}
     single: list[Tree] = [
         (protocol.MAGIC, protocol.PROTOCOL, CLUSTER, NODE, NODE, "127.0.0.1:7301", (), (protocol.BUNDLES,)),
         (protocol.MAGIC, 0, "no"),
@@ -186,6 +187,8 @@ def answers(rng: Random, number: int = 1) -> list[Tree]:
         (number, protocol.OK, ballot, (1, 13, 41, None)),
         (number, protocol.OK, ballot, 12, 40, record),
         (number, protocol.OK, ballot, 12, 40, ((b"a", record), (b"b", record)), 2, None),
+        (number, protocol.OK, ballot, 12, 40, columns, 2, None),
+        (number, protocol.OK, ballot, 12, 40, columns, 2, b"c", 20),
         (0, protocol.EVENTS, 13, ((13, ((b"a", record, None), (b"b", None, record))),), (number,)),
         (number, protocol.COMPACTED, "too slow", 0, 12),
         (0, protocol.PROGRESS, 13, 20),

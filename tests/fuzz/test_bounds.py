@@ -79,10 +79,10 @@ def test_a_frame_that_comes_byte_by_byte_is_kept_not_copied() -> None:
     framed = frame(b"x" * 1000)
     reader = FrameReader()
     reader.feed(framed[:9])
-    kept = reader._rest
+    kept = reader._payload
     for byte in framed[9:-1]:
         assert reader.feed(bytes([byte])) == []
-        assert reader._rest is kept
+        assert reader._payload is kept
     assert reader.feed(framed[-1:]) == [b"x" * 1000]
 
 

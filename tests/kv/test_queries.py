@@ -10,9 +10,11 @@ from hypothesis import given, settings, strategies as st
 from paxoskv.kv import operations as ops
 from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.queries import Page, Query, Shape
+from paxoskv.kv.queries import Matches, Page, Query, Shape
 from paxoskv.kv.records import Record
 from tests.kv.driver import Driver
+
+NOTHING = Matches([], [])
 
 
 def page(
@@ -94,10 +96,10 @@ def test_pages_of_one_revision_do_not_see_later_changes(d: Driver) -> None:
 def test_keys_only_and_count_only(d: Driver) -> None:
     """Without values, or without records; a count of the present needs no visit of the keys."""
     assert page(d, b"c", b"d", shape=Shape.KEYS).records == [(b"c", (b"", 3, 6, 2, 0))]
-    assert page(d, shape=Shape.COUNT, scan_max=1) == Page(8, [], 4, None)
-    assert page(d, b"b", b"e", shape=Shape.COUNT) == Page(8, [], 2, None)
-    assert page(d, b"e", b"a", shape=Shape.COUNT) == Page(8, [], 0, None)
-    assert page(d, shape=Shape.COUNT, revision=6) == Page(6, [], 5, None)
+    assert page(d, shape=Shape.COUNT, scan_max=1) == Page(8, NOTHING, 4, None)
+    assert page(d, b"b", b"e", shape=Shape.COUNT) == Page(8, NOTHING, 2, None)
+    assert page(d, b"e", b"a", shape=Shape.COUNT) == Page(8, NOTHING, 0, None)
+    assert page(d, shape=Shape.COUNT, revision=6) == Page(6, NOTHING, 5, None)
 
 
 def test_filters_on_revisions(d: Driver) -> None:
@@ -113,12 +115,12 @@ def test_filters_on_revisions(d: Driver) -> None:
 
 def test_a_page_looks_at_a_bounded_number_of_keys(d: Driver) -> None:
     """H17: a filter that nothing passes gives empty pages that say where to go on, not a node that stands still."""
-    assert page(d, modified=(99, 0), scan_max=3) == Page(8, [], 0, b"e")
-    assert page(d, b"e", modified=(99, 0), scan_max=3) == Page(8, [], 0, None)
-    assert page(d, modified=(99, 0), scan_max=4) == Page(8, [], 0, None)
-    assert page(d, modified=(99, 0), scan_max=3, descending=True) == Page(8, [], 0, b"a\x00")
-    assert page(d, shape=Shape.COUNT, modified=(1, 5), scan_max=2) == Page(8, [], 1, b"d")
-    assert page(d, shape=Shape.COUNT, revision=6, scan_max=2) == Page(6, [], 2, b"c")
+    assert page(d, modified=(99, 0), scan_max=3) == Page(8, NOTHING, 0, b"e", has_values=True)
+    assert page(d, b"e", modified=(99, 0), scan_max=3) == Page(8, NOTHING, 0, None, has_values=True)
+    assert page(d, modified=(99, 0), scan_max=4) == Page(8, NOTHING, 0, None, has_values=True)
+    assert page(d, modified=(99, 0), scan_max=3, descending=True) == Page(8, NOTHING, 0, b"a\x00", has_values=True)
+    assert page(d, shape=Shape.COUNT, modified=(1, 5), scan_max=2) == Page(8, NOTHING, 1, b"d")
+    assert page(d, shape=Shape.COUNT, revision=6, scan_max=2) == Page(6, NOTHING, 2, b"c")
 
 
 def test_a_page_ends_before_it_exceeds_its_bytes(d: Driver) -> None:

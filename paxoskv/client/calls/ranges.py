@@ -257,9 +257,9 @@ class RangeCalls(Calls):
         return answer
 
     def _page(self, answer: RangeAnswer) -> RangeResult:
-        ballot, revision, slot, found, _, resume, *age_s = answer
+        ballot, revision, slot, found, _, resume, age_s = answer
         continuation = None if resume is None else Continuation(revision, resume)
-        return RangeResult(answers.entries(found, self._prefix), continuation, revision, slot, ballot, *age_s)
+        return RangeResult(answers.entries(found, self._prefix), continuation, revision, slot, ballot, age_s)
 
 
 def _beyond(where: Interval, key: bytes, descending: bool) -> Interval:
