@@ -6,13 +6,17 @@ import asyncio
 import fcntl
 import os
 import random
+import signal
+import sys
 import tempfile
+import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TypeVar
 
+from paxoskv.launcher.detached import state_of
 from paxoskv.launcher.ports import why_taken
 
 T = TypeVar("T")
@@ -47,6 +51,25 @@ async def eventually(
         if left_s < 0:
             raise AssertionError(f"not within {within_s} s: {what or repr(condition)}; last value: {value!r}")
         await asyncio.sleep(POLL_S if within_s - left_s < EAGER_S else SLOW_POLL_S)
+
+
+def wait_for(condition: Callable[[], T | None], within_s: float = 60.0) -> T:
+    """`eventually`, for a test without an event loop."""
+    return asyncio.run(eventually(condition, within_s))
+
+
+async def only_threads(before: set[threading.Thread]) -> None:
+    """Wait until all newer threads have ended. A thread ends just after it has reported its result."""
+    await eventually(lambda: set(threading.enumerate()) <= before, 60.0, "the end of all new threads")
+
+
+def pause(pid: int) -> None:
+    """Send SIGSTOP and wait until it has taken effect. On a busy machine, other threads keep running until then."""
+    os.kill(pid, signal.SIGSTOP)
+    end_s = time.monotonic() + 60.0
+    while sys.platform == "linux" and state_of(pid) != "paused":
+        assert time.monotonic() < end_s, f"process {pid} does not stop"
+        time.sleep(POLL_S)
 
 
 class Clock:

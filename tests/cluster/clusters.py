@@ -23,7 +23,7 @@ from paxoskv.launcher.ports import PEER_PORT_OFFSET
 from paxoskv.launcher.process import THIS, NodeProcess
 from paxoskv.node.config import NO_HTTP, settings
 from tests.cluster.nursery import ForkedProcess
-from tests.support import LOOPBACK, PortLease, eventually
+from tests.support import LOOPBACK, PortLease, eventually, pause
 
 START_TIMEOUT_S = 60.0
 """For starting and for electing: a loaded machine is slow, a broken cluster never gets there."""
@@ -86,8 +86,8 @@ class Node(LocalNode):
         self.process.join()
 
     def pause(self) -> None:
-        """Stop its clock; its connections stay open and silent."""
-        self.send(signal.SIGSTOP)
+        """Stop the process. Its connections stay open and silent."""
+        pause(self.running.pid)
 
     def resume(self) -> None:
         """Let a paused process go on."""
@@ -135,7 +135,7 @@ class Node(LocalNode):
 
 
 class Cluster:
-    """Nodes 1 to `count` of one cluster. Entering starts them and waits for a leader; leaving kills what is left.
+    """Nodes 1 to `count`. Entering starts them and waits until all follow a leader. Leaving kills them.
 
     A node that ended without being told to fails the test; a failing test shows the end of every log.
     flags: for every node, besides `patience`. absent: members that are not started at entry.
@@ -166,7 +166,7 @@ class Cluster:
             self.start(*(node.number for node in present), bootstrap=True)
             for node in present:
                 await node.serves()
-            await self.leader()
+            await self.followers()
         except BaseException:
             self.clean_up()
             raise

@@ -18,6 +18,7 @@ from typing import Any
 
 import paxoskv
 from paxoskv import ops
+from tests.support import pause
 
 KEY = "written"
 LINE_S_MAX = 60.0
@@ -119,7 +120,7 @@ class Holder:
 
     def pause(self) -> None:
         """Let it stand still."""
-        self._process.send_signal(signal.SIGSTOP)
+        pause(self._process.pid)
 
     def resume(self) -> None:
         """Let it go on."""

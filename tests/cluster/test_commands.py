@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from paxoskv.launcher.detached import state_of
 from paxoskv.storage.lockfile import holder
 from tests.cli.conftest import Call, Outcome
 from tests.cluster.clusters import environment, wipe
@@ -145,6 +146,7 @@ async def test_nodes_are_killed_started_paused_and_resumed(shell: Shell) -> None
     assert started.document["pid"] == shell.pid_of(leader) != pid
     assert (await shell.cluster("start", str(leader))).document["done"] == "already runs"
     assert (await shell.cluster("pause", str(leader))).document["done"] == "paused"
+    await eventually(lambda: state_of(shell.pid_of(leader)) == "paused", 60)
     paused = await shell.row(leader)
     assert (paused["process"], paused["healthy"]) == ("paused", False)
     assert (await shell.cluster("resume", str(leader))).document["done"] == "resumed"
@@ -253,7 +255,7 @@ async def test_the_foreground_ends_with_all_its_nodes_when_nobody_reads_it_any_m
         assert process.stdout is not None
         process.stdout._transport.close()  # type: ignore[attr-defined]
         await shell.cluster("kill", "1")
-        await eventually(lambda: [shell.pid_of(node) for node in (1, 2, 3)] == [None] * 3)
+        await eventually(lambda: [shell.pid_of(node) for node in (1, 2, 3)] == [None] * 3, 60)
         assert await process.wait() == 141
 
 
@@ -280,7 +282,7 @@ async def test_the_doctor_names_a_node_that_was_killed_and_how_to_start_it(shell
 
     async def settled() -> Outcome | None:
         seen = await shell("doctor", "--dir", directory, "-o", "json")
-        return seen if seen.code == 1 else None
+        return seen if seen.code == 1 and len(seen.document["problems"]) == 1 else None
 
     seen = await eventually(settled, 60, "a leader among the other two")
     [problem] = seen.document["problems"]

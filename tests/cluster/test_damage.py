@@ -94,12 +94,11 @@ async def test_damage_under_a_running_node_is_found_and_repaired(tmp_path: Path,
             await eventually(lambda: find(file, b"value 0007;"), 20, "a checkpoint of the journal")
             for number in (7, 8, 20):
                 change(file, find(file, b"value %04d;" % number), b"VALUE")
-            await eventually(lambda: repaired_rows(leader, 3), 60, "three rows written anew")
+            assert await leader.wait_for(60, lambda status: status["repaired_rows"] >= 3)
             await kv.put(b"k", b"v")
-        assert "records were damaged since they were written" in leader.said()
-        status = await eventually(partial(repaired, leader), 20, "a repaired leader")
-        assert status["scrubbed_rows"] > 120
-        assert status["last_scrub_s"] is not None
+        await leader.speaks("records were damaged since they were written")
+        await eventually(partial(repaired, leader), 20, "a repaired leader")
+        assert await leader.wait_for(60, lambda now: now["scrubbed_rows"] > 120 and now["last_scrub_s"] is not None)
         assert await leader.stop() == 0
         leader.start()
         await leader.serves()
@@ -117,11 +116,6 @@ def change(file: Path, at: int, data: bytes) -> None:
     with file.open("r+b") as stream:
         stream.seek(at)
         stream.write(data)
-
-
-async def repaired_rows(node: Node, least: int) -> bool:
-    """Whether a node has written so many damaged rows anew."""
-    return bool((await node.status())["repaired_rows"] >= least)
 
 
 def hurt(directory: Path, sql: str) -> None:

@@ -53,7 +53,7 @@ async def test_any_node_serves_any_request(tmp_path: Path, ports: PortLease, cou
         for node in cluster:
             key = b"by/%d" % node.number
             async with plain_client(node.client_port) as client:
-                session = (await client.done(W, commands.open_session()))[1][3]
+                session = await client.open_session()
                 for seq, value in enumerate((b"first", b"second"), 1):
                     await client.done(W, commands.put(session, seq, seq - 1, key, value))
                 *_, record = await client.done(G, LIN, key)
@@ -76,10 +76,8 @@ async def test_any_node_serves_any_request(tmp_path: Path, ports: PortLease, cou
 
 async def test_a_write_that_is_sent_again_anywhere_gets_its_first_reply(cluster: Cluster) -> None:
     """P25: one session and number, whichever node it goes through, at the same time or one after the other."""
-    clients = {node.number: await PlainClient.dial(node.client_port) for node in cluster}
-    for client in clients.values():
-        await client.hello()
-    session = (await clients[1].done(W, commands.open_session()))[1][3]
+    clients = {node.number: await PlainClient.welcomed(node.client_port) for node in cluster}
+    session = await clients[1].open_session()
     for seq in range(1, 31):
         put = commands.put(session, seq, seq - 1, b"k", b"%d" % seq)
         answers = await asyncio.gather(*(client.done(W, put) for client in clients.values()))
@@ -92,9 +90,7 @@ async def test_a_write_that_is_sent_again_anywhere_gets_its_first_reply(cluster:
 
 async def test_a_read_after_a_write_sees_it_on_every_node(cluster: Cluster) -> None:
     async with cluster.connect() as kv:
-        clients = [await PlainClient.dial(node.client_port) for node in cluster]
-        for client in clients:
-            await client.hello()
+        clients = [await PlainClient.welcomed(node.client_port) for node in cluster]
         for number in range(100):
             await kv.put("k", str(number))
             reads = await asyncio.gather(*(client.done(G, LIN, b"k") for client in clients))

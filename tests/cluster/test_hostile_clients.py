@@ -209,9 +209,9 @@ async def test_a_wrong_request_gets_its_answer_and_the_connection_goes_on(
 async def test_a_session_that_nobody_opened_executes_nothing(prey: Prey) -> None:
     async with plain_client((await prey.cluster.leader()).client_port) as client:
         for session in (77, (1 << 63) - 1):
-            status, _, reply = await client.request(W, put(b"nobody", session=session))
-            assert (status, reply[0]) == (protocol.OK, 2), "session expired"
-        assert (await client.request(G, LIN, b"nobody"))[4] is None
+            _, reply = await client.done(W, put(b"nobody", session=session))
+            assert reply[0] == 2, "session expired"
+        assert (await client.done(G, LIN, b"nobody"))[3] is None
 
 
 async def test_a_number_used_twice_at_the_same_time_confuses_only_its_owner(prey: Prey) -> None:
@@ -283,9 +283,7 @@ async def test_connections_beyond_the_limit(tmp_path: Path, ports: PortLease) ->
     """H7: turned away in words; those inside are served, and a place that becomes free is taken."""
     async with Cluster(tmp_path, ports, count=1, flags=["--connections-max", "10"]) as cluster:
         node = cluster[1]
-        inside = [await PlainClient.dial(node.client_port) for _ in range(10)]
-        for client in inside:
-            await client.hello()
+        inside = [await PlainClient.welcomed(node.client_port) for _ in range(10)]
         for _ in range(20):
             async with wire(node.client_port) as surplus:
                 ((magic, zero, reason),) = await surplus.until_closed()
@@ -303,7 +301,7 @@ async def test_clients_that_do_not_fit_below_the_limit_of_open_files(tmp_path: P
     node = cluster[1]
     node.through = ["sh", "-c", 'ulimit -n 120 && exec "$@"', "sh"]
     async with cluster:
-        assert "fewer clients than configured" in node.said()
+        await node.speaks("fewer clients than configured")
         crowd = [await Wire.dial(node.client_port) for _ in range(60)]
         ((magic, zero, reason),) = await crowd[-1].until_closed()
         assert (magic, zero, "serves at most 24 connections" in reason) == (protocol.MAGIC, 0, True)
@@ -319,7 +317,7 @@ async def test_a_node_without_free_file_descriptors_serves_those_it_has(tmp_path
     async with cluster:
         async with plain_client(node.client_port) as inside:
             crowd = [await Wire.dial(node.client_port) for _ in range(100)]
-            session = (await inside.request(W, commands.open_session()))[2][3]
+            session = await inside.open_session()
             assert (await inside.request(W, put(b"k", session=session)))[0] == protocol.OK
             for connection in crowd:
                 await connection.close()

@@ -144,7 +144,7 @@ async def test_more_tiny_leases_than_there_may_be(tmp_path: Path, ports: PortLea
     cluster = Cluster(tmp_path, ports, count=1, flags=["--leases-max", "2000"])
     async with cluster, cluster.connect(PATIENCE_S) as kv:
         for _ in range(20):
-            await asyncio.gather(*(kv.grant(30) for _ in range(100)))
+            await asyncio.gather(*(kv.grant(600) for _ in range(100)))
         with pytest.raises(paxoskv.TooManyLeases):
             await kv.grant(SHORT_S)
         leases = [lease.lease async for lease in kv.leases()]
@@ -163,7 +163,7 @@ async def test_a_session_that_asks_for_large_replies_is_stopped(prey: Prey) -> N
     """H16: what it does not acknowledge the state has to keep, so much and no more."""
     leader = await prey.cluster.leader()
     async with plain_client(leader.client_port) as client:
-        session = (await client.request(protocol.WRITE, commands.open_session()))[2][3]
+        session = await client.open_session()
         put = operations.put_with(b"greedy", b"x" * 100_000, 0, operations.PREVIOUS)
         statuses: list[Any] = []
         for seq in range(1, 200):

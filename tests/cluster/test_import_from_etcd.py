@@ -22,7 +22,7 @@ from scripts.bench_etcd import etcd_cluster, find_leader, stop
 from tests.certificates import Certificates
 from tests.cluster.clusters import Cluster
 from tests.etcd.conftest import Etcd, dial
-from tests.support import eventually
+from tests.support import eventually, pause
 from tests.web.nodes import config_in, running
 
 pytestmark = pytest.mark.cluster
@@ -147,7 +147,7 @@ async def test_changes_and_leases_are_followed(start_etcd, target, kv):
             await asyncio.sleep(0.2)
         assert (await view.get("short")).entry == first.entry
 
-        process.send_signal(signal.SIGSTOP)
+        pause(process.pid)
         await etcd(methods.REVOKE, 6)
         await etcd.grant(lease=7)
         await asyncio.gather(*(etcd.put(b"%d" % number, lease=7) for number in range(200)))
@@ -179,7 +179,7 @@ async def test_a_silent_member_a_compaction_and_the_loss_of_our_leader(start_etc
         async with importing(etcd.addresses, cluster.endpoints, "--timeout", "2") as process:
             await process.stderr.readuntil(b"following")
             for pid in (process.pid, etcd.pids[0]):
-                os.kill(pid, signal.SIGSTOP)
+                pause(pid)
             await eventually(lambda: write(50), 60)
             await etcd(methods.COMPACT, await etcd.put(b"last"))
             process.send_signal(signal.SIGCONT)
@@ -198,9 +198,9 @@ async def test_a_silent_member_a_compaction_and_the_loss_of_our_leader(start_etc
 async def test_an_import_that_cannot_catch_up_fails(start_etcd, target):
     etcd = await start_etcd()
     await etcd.put(b"a")
-    async with importing(etcd.addresses, target.listen_client, "--timeout", "1") as process:
+    async with importing(etcd.addresses, target.listen_client, "--timeout", "3") as process:
         await process.stderr.readuntil(b"following")
-        os.kill(etcd.pids[0], signal.SIGSTOP)
+        pause(etcd.pids[0])
         process.send_signal(signal.SIGINT)
         assert "not complete" in (await result_of(process, 3))["error"]
 

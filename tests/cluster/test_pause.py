@@ -46,9 +46,7 @@ async def test_a_deposed_leader_that_wakes_up_serves_nothing_stale(cluster: Clus
     async with cluster.connect() as kv:
         await kv.put("k", "old")
         leader = await cluster.leader()
-        clients = [await PlainClient.dial(leader.client_port) for _ in range(READERS)]
-        for client in clients:
-            await client.hello()
+        clients = [await PlainClient.welcomed(leader.client_port) for _ in range(READERS)]
         assert [await _read(client) for client in clients] == [b"old"] * READERS
         leader.pause()
         asked = [(client, client.ask(protocol.GET, protocol.LINEARIZABLE, b"k")) for client in clients for _ in "123"]
@@ -68,7 +66,7 @@ async def test_writes_that_wait_at_a_sleeping_leader_happen_once_or_never(cluste
     """Its answers must agree with what is found later: done, or surely not, or unknown."""
     leader = await cluster.leader()
     async with plain_client(leader.client_port) as client:
-        session = (await client.request(protocol.WRITE, commands.open_session()))[2][3]
+        session = await client.open_session()
         leader.pause()
         keys = [b"k%d" % number for number in range(1, 21)]
         asked = [

@@ -32,7 +32,7 @@ async def test_what_is_in_flight_gets_an_answer_or_a_goodbye(cluster: Cluster, n
     """A client whose connection ends after a goodbye knows that the rest is unknown; nothing ends in silence."""
     leader = await cluster.leader()
     async with plain_client(leader.client_port) as client:
-        session = (await client.request(protocol.WRITE, commands.open_session()))[2][3]
+        session = await client.open_session()
         keys = {
             client.ask(protocol.WRITE, commands.put(session, seq, 0, b"k%d" % seq, b"v" * 500)): b"k%d" % seq
             for seq in range(1, IN_FLIGHT + 1)
@@ -58,7 +58,7 @@ async def test_a_node_without_a_quorum_ends_as_well(cluster: Cluster) -> None:
     leader = await cluster.leader()
     followers = await cluster.followers()
     async with plain_client(leader.client_port) as client:
-        session = (await client.request(protocol.WRITE, commands.open_session()))[2][3]
+        session = await client.open_session()
         for node in followers:
             node.pause()
         number = client.ask(protocol.WRITE, commands.put(session, 1, 0, b"k", b"v"))

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from paxoskv.kv import commands
 from paxoskv.net import protocol
 from tests.cluster.clusters import Cluster
 from tests.cluster.wire import PlainClient, plain_client
-from tests.support import eventually
 
 
 async def told(client: PlainClient, watch: int, last: int) -> tuple[list[tuple[int, bytes]], int]:
@@ -60,18 +57,12 @@ async def test_a_lease_outlives_a_leader_and_its_end_is_told_everywhere(cluster:
     leader = await cluster.leader()
     follower = (await cluster.followers())[0]
     async with plain_client(follower.client_port) as client:
-
-        async def ask(kind: int, *fields: Any) -> Any:
-            status, *answer = await client.request(kind, *fields)
-            return answer if status == protocol.OK else None
-
-        session = (await ask(protocol.WRITE, commands.open_session()))[1][3]
-        lease = (await ask(protocol.WRITE, commands.grant(session, 1, 0, 1_500)))[1][3]
-        assert await ask(protocol.WRITE, commands.put(session, 2, 1, b"k", b"v", lease)) is not None
+        session = await client.open_session()
+        lease = (await client.done(protocol.WRITE, commands.grant(session, 1, 0, 3_000)))[1][3]
+        await client.done(protocol.WRITE, commands.put(session, 2, 1, b"k", b"v", lease))
         cluster.kill(leader.number)
-        found = await eventually(lambda: ask(protocol.GET, protocol.LINEARIZABLE, b"k"), 30, "a leader")
-        assert found[3] is not None, "it lives on"
+        assert (await client.done(protocol.GET, protocol.LINEARIZABLE, b"k"))[3] is not None, "it lives on"
         watch = client.ask(protocol.WATCH, b"k", b"k\0", 2, 0)
         assert (await client.answer(watch))[0] == protocol.OK
         assert await told(client, watch, 2) == ([(2, b"k")], 2)
-        assert (await ask(protocol.LEASE, protocol.LINEARIZABLE, lease))[3] is None
+        assert (await client.done(protocol.LEASE, protocol.LINEARIZABLE, lease))[3] is None

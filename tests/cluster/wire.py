@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Self
 
+from paxoskv.kv import commands
 from paxoskv.net import protocol
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX, FrameReader, frame
 from tests.support import LOOPBACK
@@ -109,6 +110,13 @@ class PlainClient(Wire):
 
     number = 0
 
+    @classmethod
+    async def welcomed(cls, port: int) -> Self:
+        """Connect and exchange greetings. The caller has to close the client."""
+        client = await cls.dial(port)
+        await client.hello()
+        return client
+
     async def hello(self) -> tuple[Any, ...]:
         """Exchange greetings; return the welcome."""
         self.send(protocol.MAGIC, protocol.PROTOCOL)
@@ -147,6 +155,10 @@ class PlainClient(Wire):
                 return tuple(rest)
             assert status == protocol.UNAVAILABLE or (kind, status) == (protocol.WRITE, protocol.OUTCOME_UNKNOWN), rest
             await asyncio.sleep(rest[1] / 1000)
+
+    async def open_session(self) -> int:
+        """Open a session, retrying during an election, and return its number."""
+        return (await self.done(protocol.WRITE, commands.open_session()))[1][3]
 
 
 @asynccontextmanager

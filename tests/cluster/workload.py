@@ -47,11 +47,6 @@ class Account:
         """Acknowledged changes."""
         return len(self.acked) + self.added.total()
 
-    @property
-    def doubts(self) -> int:
-        """Changes of unknown outcome."""
-        return len(self.unknown) + self.doubtful.total()
-
     def learn(self, what: str, before: int, revision: int, changed: bool) -> None:
         """Judge the revision of a call that began when `before` was known: real time must not run backwards (I4)."""
         if revision < before + changed:

@@ -138,11 +138,9 @@ class Power:
 async def lived(path: Path, spoilt: str | None, power: Power) -> None:
     """Three checkpoints, five slots between them; then one file turns out to be damaged, and the power fails."""
     machine = new()
-    replica = SimpleNamespace(promised=B1, log=SimpleNamespace(chosen_ballot=B1))
-    engine: Any = SimpleNamespace(machine=machine, replica=replica, on_trim=lambda slot: None)
     checkpoints, value = Checkpoints(Folder(path)), encode_batch(0, [OPEN])
     async with opened(path) as journal:
-        checkpointer = Checkpointer(checkpoints, journal, engine, engine, lambda: 0.0, 0.0, alone(machine))
+        checkpointer = checkpointer_of(checkpoints, journal, machine)
         for slot in range(1, 17):
             await journal.write([vote(slot, value, commit_slot=slot - 1)])
             if slot > 1:
@@ -185,12 +183,8 @@ async def test_a_state_that_is_the_only_one_gets_company(tmp_path: Path, monkeyp
     spoil(tmp_path / NEWEST)
     async with opened(tmp_path) as journal:
         machine = await load(checkpoints, journal, new)
-        replica = SimpleNamespace(promised=HIGH, log=SimpleNamespace(chosen_ballot=B1))
-        engine: Any = SimpleNamespace(machine=machine, replica=replica, on_trim=lambda slot: None)
         assert checkpoints.safe_slot == 0
-        running = asyncio.create_task(
-            Checkpointer(checkpoints, journal, engine, engine, lambda: 0.0, 0.0, alone(machine)).run()
-        )
+        running = asyncio.create_task(checkpointer_of(checkpoints, journal, machine).run())
         await eventually(lambda: checkpoints.safe_slot, what="a second state")
         running.cancel()
         with suppress(asyncio.CancelledError):

@@ -95,7 +95,7 @@ async def port() -> AsyncIterator[Port]:
 async def fill(port: Port, count: int, value_bytes: int) -> None:
     """Put `count` keys."""
     async with plain_client(port.number) as client:
-        session = (await client.request(protocol.WRITE, OPEN))[2][3]
+        session = await client.open_session()
         for seq in range(1, count + 1):
             put = commands.put(session, seq, seq - 1, b"k%04d" % seq, b"v" * value_bytes)
             assert (await client.request(protocol.WRITE, put))[0] == protocol.OK
@@ -164,9 +164,7 @@ async def test_everybody_is_told_of_a_new_leader_once_they_have_said_hello(port:
 
 
 async def test_connections_beyond_the_limit_are_turned_away_until_one_ends(port: Port) -> None:
-    clients = [await PlainClient.dial(port.number) for _ in range(CONNECTIONS_MAX)]
-    for client in clients:
-        await client.hello()
+    clients = [await PlainClient.welcomed(port.number) for _ in range(CONNECTIONS_MAX)]
     async with wire(port.number) as surplus:
         said = await surplus.until_closed()
         assert said == [(protocol.MAGIC, 0, "this node serves at most 4 connections: try another one")]
@@ -212,9 +210,9 @@ async def test_a_client_that_never_says_hello_is_cut_off(port: Port, monkeypatch
 
 
 async def test_a_client_that_said_hello_may_be_silent(port: Port, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stream, "HELLO_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(stream, "HELLO_TIMEOUT_S", 1.0)  # the hello itself has to arrive within this
     async with plain_client(port.number) as client:
-        await asyncio.sleep(0.1)
+        await asyncio.sleep(1.05)
         assert (await client.request(protocol.STATUS))[0] == protocol.OK
 
 
@@ -239,8 +237,7 @@ async def test_answers_for_a_client_that_does_not_read_are_not_even_made(port: P
 async def test_what_a_client_wanted_to_read_is_forgotten_when_it_goes(port: Port) -> None:
     await fill(port, 100, 100_000)
     port.clients.requests_max = 1000
-    client = await PlainClient.dial(port.number)
-    await client.hello()
+    client = await PlainClient.welcomed(port.number)
     client.pause_reading()
     client.write(ranges(range(1, 301), protocol.STALE))
     served = await _standstill(lambda: port.served)
@@ -303,10 +300,11 @@ async def test_a_whole_connection_of_dials_welcome_nobody_twice(port: Port) -> N
 
 
 async def _standstill(value: Callable[[], int]) -> int:
-    """Return a number once it has not changed for a while."""
+    """Return a number once it is positive and has not changed for many turns of the event loop."""
     while True:
-        before = value()
-        await asyncio.sleep(0.3)
+        before = await eventually(value)
+        for _ in range(30):  # one long sleep could be used up by a single stall of the machine
+            await asyncio.sleep(0.01)
         if value() == before:
             return before
 

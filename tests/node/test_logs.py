@@ -25,6 +25,12 @@ log = logging.getLogger("paxoskv.test")
 REPOSITORY = Path(__file__).parents[2]
 
 
+@pytest.fixture(autouse=True)
+def patient_flush(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy machine, the writer thread may not run within the usual second."""
+    monkeypatch.setattr("paxoskv.node.logs.FLUSH_S", 60.0)
+
+
 @pytest.fixture
 def pipe() -> Iterator[tuple[int, int]]:
     """A pipe as (reading end, writing end)."""

@@ -219,11 +219,12 @@ async def node() -> AsyncIterator[Node]:
 
 @pytest.fixture
 async def peer(node: Node) -> AsyncIterator[Peer]:
-    """Node 2, listening, and dialled by node 1 from now on."""
+    """Node 2, listening, once node 1 is connected to it."""
     peer = Peer()
     server = await asyncio.start_server(peer.serve, LOOPBACK, 0)
     peer.port = server.sockets[0].getsockname()[1]
     node.mesh.start({2: (LOOPBACK, peer.port)}, 1 << 20)
+    await eventually(lambda: node.mesh.connected == [2])
     yield peer
     server.close()
     await node.supervisor.cancel()
@@ -274,12 +275,15 @@ async def test_an_empty_directory_never_gets_the_number_of_a_voter(
 async def test_what_is_said_to_a_peer_arrives_in_order_and_nothing_is_kept_for_one_that_is_away(
     node: Node, peer: Peer
 ) -> None:
+    node.mesh.redial(2, "the peer is away")
+    assert node.mesh.connected == []
     node.mesh.send(2, Ask(1))
     await eventually(lambda: node.mesh.connected == [2])
     node.mesh.send(2, Ask(2))
     node.mesh.send(2, Ask(3))
     await eventually(lambda: len(peer.got) == 2)
     assert [told(items) for items in peer.got] == [Ask(2), Ask(3)]
+    node.heard.clear()
     peer.cut()
     await eventually(lambda: ("broken", 2) in node.heard)
 
@@ -295,9 +299,9 @@ async def test_a_peer_that_connects_anew_replaces_its_former_connection(node: No
     assert node.heard.count(("broken", 2)) == 1
 
 
-async def test_a_copy_of_a_member_that_answers_is_turned_away(node: Node, peer: Peer) -> None:
+async def test_a_copy_of_a_member_that_answers_is_turned_away(node: Node, peer: Peer, monkeypatch) -> None:
     """It knows no less than the member, whose number would be too low from then on if the copy were believed."""
-    await eventually(lambda: node.mesh.connected == [2])
+    monkeypatch.setattr("paxoskv.node.life_signs.WAIT_S", 60.0)
     member = await welcomed(node)
     copy = await node.dial()
     copy.write(frame(replace(HELLO, seq=99).encode()))
@@ -321,7 +325,6 @@ async def test_who_is_no_copy_hears_what_is_wrong_though_such_a_member_is_connec
     node: Node, peer: Peer, hello: Hello, reason: str
 ) -> None:
     """Where a lost disk heals two members have one address: all others reach the new one under both numbers."""
-    await eventually(lambda: node.mesh.connected == [2])
     member, wrong = await welcomed(node), await node.dial()
     wrong.write(frame(hello.encode()))
     answer = asyncio.create_task(wrong.until_closed())
@@ -333,7 +336,6 @@ async def test_who_is_no_copy_hears_what_is_wrong_though_such_a_member_is_connec
 
 async def test_a_member_comes_back_though_its_former_connection_was_never_closed(node: Node, peer: Peer) -> None:
     """Its machine lost power, or the network the farewell."""
-    await eventually(lambda: node.mesh.connected == [2])
     await welcomed(node)
     again = await welcomed(node)
     again.write(frame(codec.encode(Ask(9))))
@@ -399,7 +401,6 @@ async def test_an_implausible_message_costs_the_connection_and_nothing_else(node
 
 
 async def test_a_forward_is_answered_on_our_own_link(node: Node, peer: Peer) -> None:
-    await eventually(lambda: node.mesh.connected == [2])
     wire = await welcomed(node)
     wire.send(FORWARD, 12, b"command")
     await eventually(lambda: peer.got)
@@ -408,7 +409,6 @@ async def test_a_forward_is_answered_on_our_own_link(node: Node, peer: Peer) -> 
 
 
 async def test_how_long_the_log_stood_still_is_told_and_heard(node: Node, peer: Peer) -> None:
-    await eventually(lambda: node.mesh.connected == [2])
     node.mesh.tell_idle(7, 500)
     await eventually(lambda: peer.got == [(IDLE, 7, 500)])
     wire = await welcomed(node)
@@ -417,7 +417,6 @@ async def test_how_long_the_log_stood_still_is_told_and_heard(node: Node, peer: 
 
 
 async def test_words_about_transfers_are_told_and_heard(node: Node, peer: Peer) -> None:
-    await eventually(lambda: node.mesh.connected == [2])
     node.mesh.ask_transfer(2, 3)
     node.mesh.answer_transfer(2, 1, "")
     await eventually(lambda: peer.got == [(TRANSFER, 3), (TRANSFER_ANSWER, 1, "")])
@@ -456,7 +455,6 @@ async def test_who_does_not_know_a_message_is_not_sent_it(
 async def test_digests_are_told_to_those_who_know_what_they_are(node: Node, peer: Peer) -> None:
     """P35: another version would hang up."""
     marks = {7: "a" * 16, 9: "b" * 16}
-    await eventually(lambda: node.mesh.connected == [2])
     node.mesh.handshake._features[2] = frozenset()
     node.mesh.tell_digests(marks, 0)
     node.mesh.handshake._features[2] = frozenset({digests.FEATURE})
@@ -469,7 +467,6 @@ async def test_digests_are_told_to_those_who_know_what_they_are(node: Node, peer
 
 async def test_a_write_is_passed_on_only_where_its_answer_can_come_back(node: Node, peer: Peer) -> None:
     """The answer travels on the leader's own connection: without one the client would wait in vain."""
-    await eventually(lambda: node.mesh.connected == [2])
     assert not node.mesh.forward(2, 1, b"command")
     wire = await welcomed(node)
     assert node.mesh.forward(2, 2, b"command")
@@ -483,7 +480,6 @@ async def test_a_write_is_passed_on_only_where_its_answer_can_come_back(node: No
 @pytest.mark.parametrize("is_announced", [True, False])
 async def test_forwards_and_answers_are_bundled_only_for_a_peer_that_announced_it(node, peer, is_announced):
     peer.answer = frame(replace(HELLO, features=frozenset([protocol.BUNDLES] * is_announced)).encode())
-    await eventually(lambda: node.mesh.connected == [2])
     node.mesh.redial(2, "the welcome has changed")
     await eventually(lambda: node.mesh.connected == [2])
     wire = await welcomed(node)
@@ -500,7 +496,6 @@ async def test_forwards_and_answers_are_bundled_only_for_a_peer_that_announced_i
 
 
 async def test_short_forwards_stop_when_the_leader_does_not_read(node, peer):
-    await eventually(lambda: node.mesh.connected == [2])
     await welcomed(node)
     link = node.mesh.links[2]
     taken = sum(node.mesh.forward(2, number, bytes(1000)) for number in range(1000))
@@ -523,7 +518,6 @@ def kinds(peer: Peer) -> list[int]:
 async def test_a_heartbeat_passes_a_value_that_waits_and_a_value_on_its_way_is_not_sent_again(
     node: Node, peer: Peer
 ) -> None:
-    await eventually(lambda: node.mesh.connected == [2])
     for slot in (1, 1, 2):
         node.mesh.send(2, large(slot))
     node.mesh.send(2, Ask(7))
@@ -534,7 +528,6 @@ async def test_a_heartbeat_passes_a_value_that_waits_and_a_value_on_its_way_is_n
 
 
 async def test_a_value_on_its_way_is_not_sent_again_though_there_is_room(node: Node, peer: Peer) -> None:
-    await eventually(lambda: node.mesh.connected == [2])
     for slot, ballot in ((1, BALLOT), (1, BALLOT), (1, Ballot(9, 1)), (2, BALLOT)):
         node.mesh.send(2, Accept(ballot, slot, b"x", 0))
     node.mesh.send(2, Ask(7))
@@ -549,7 +542,6 @@ async def test_a_value_on_its_way_is_not_sent_again_though_there_is_room(node: N
 
 async def test_a_large_promise_leaves_however_much_waits(node: Node, peer: Peer) -> None:
     """It is asked for once: were it lost like a value, the candidate would wait in vain."""
-    await eventually(lambda: node.mesh.connected == [2])
     for slot in range(1, 9):
         node.mesh.send(2, large(slot))
     assert not node.mesh.has_room(Quorums.of([1, 2]))
@@ -561,7 +553,6 @@ async def test_a_large_promise_leaves_however_much_waits(node: Node, peer: Peer)
 
 async def test_what_is_urgent_is_never_cut(node: Node, peer: Peer) -> None:
     """A Prepare that names thousands of votes is longer than a piece."""
-    await eventually(lambda: node.mesh.connected == [2])
     first = 1 << 32
     prepare = Prepare(BALLOT, 1, tuple((slot, BALLOT) for slot in range(first, first + HELD_VOTES_MAX)))
     assert len(cut(codec.encode(prepare))) > 1
@@ -573,7 +564,6 @@ async def test_what_is_urgent_is_never_cut(node: Node, peer: Peer) -> None:
 
 async def test_a_lesson_leaves_out_what_is_on_its_way(node: Node, peer: Peer) -> None:
     """A heartbeat that overtakes a value makes the follower ask for it: it comes once all the same."""
-    await eventually(lambda: node.mesh.connected == [2])
     node.mesh.send(2, Accept(BALLOT, 2, b"b", 1))
     votes = tuple((slot, Vote(BALLOT, b"%d" % slot)) for slot in (1, 2, 3))
     node.mesh.send(2, Learn(3, 0, votes))
@@ -585,7 +575,6 @@ async def test_a_lesson_leaves_out_what_is_on_its_way(node: Node, peer: Peer) ->
 
 async def test_the_next_lesson_does_not_wait_for_a_mark(node: Node, peer: Peer) -> None:
     """Who asks for it has the one before; who asks for the same one again has it soon."""
-    await eventually(lambda: node.mesh.connected == [2])
     lessons = [Learn(9, 0, ((slot, Vote(BALLOT, b"v")),)) for slot in (1, 1, 2)]
     for lesson in lessons:
         node.mesh.send(2, lesson)
@@ -603,7 +592,6 @@ async def test_a_large_message_arrives_whole_and_is_heard_of_on_its_way(node: No
 
 
 async def test_marks_are_answered_and_their_answers_make_room(node: Node, peer: Peer) -> None:
-    await eventually(lambda: node.mesh.connected == [2])
     wire = await welcomed(node)
     wire.send(MARK, 77)
     await eventually(lambda: peer.got == [(MARKED, 77)])
@@ -689,7 +677,6 @@ async def test_a_peer_in_its_second_life_does_not_end_this_node(node: Node, peer
 
 async def test_what_speaks_of_the_journal_announces_how_far_it_is(node: Node, peer: Peer) -> None:
     """P4: on promises, votes and answers to heartbeats; the number is the durable one of the moment it leaves."""
-    await eventually(lambda: node.mesh.connected == [2])
     node.mesh.send(2, Accepted(Ballot(1, 2), 7))
     node.seq = 11
     node.mesh.send(2, HeartbeatAck(Ballot(1, 2), 5, Ballot(1, 2)))

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack
+from collections.abc import Awaitable, Callable
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,9 +14,7 @@ from paxoskv.client import users
 from paxoskv.kv import rights
 from paxoskv.net import passwords
 from paxoskv.node import logins
-from tests.node.test_users import Place
-from tests.nodes import config_in, running
-from tests.support import PortLease
+from tests.node.test_users import Place, place as place
 
 
 @pytest.fixture(autouse=True)
@@ -26,14 +22,6 @@ def cheap(monkeypatch: pytest.MonkeyPatch) -> None:
     """Passwords whose checks take no time."""
     monkeypatch.setitem(passwords._COST, "n", 2)
     monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 0.01)
-
-
-@pytest.fixture
-async def place(tmp_path: Path, ports: PortLease) -> AsyncIterator[Place]:
-    async with running(config_in(tmp_path, ports)) as node, AsyncExitStack() as stack:
-        place = Place(node.config.listen_client, stack)
-        await place.found()
-        yield place
 
 
 async def _watch(kv: Any, begun: asyncio.Event) -> None:

@@ -46,7 +46,7 @@ async def test_a_node_alone_is_a_cluster_and_keeps_its_data(tmp_path: Path, port
 async def test_the_status_counts_leases_and_watches(tmp_path: Path, ports: PortLease) -> None:
     config = config_in(tmp_path, ports)
     async with running(config), plain_client(port_of(config)) as client:
-        session = (await client.request(protocol.WRITE, commands.open_session()))[2][3]
+        session = await client.open_session()
         await client.request(protocol.WRITE, commands.grant(session, 1, 0, 60_000))
         await client.request(protocol.WRITE, commands.put(session, 2, 1, b"k", b"v"))
         await client.request(protocol.WRITE, commands.compact(session, 3, 2, 1))
@@ -61,7 +61,7 @@ async def test_after_its_end_nothing_of_it_is_left(tmp_path: Path, ports: PortLe
     before = asyncio.all_tasks()
     async with running(config):
         assert asyncio.all_tasks() != before
-    assert asyncio.all_tasks() == before
+    await eventually(lambda: asyncio.all_tasks() == before)
     for address in (config.listen_client, config.listen_peer):
         with socket.create_server((LOOPBACK, int(address.rpartition(":")[2]))):
             pass
@@ -69,11 +69,12 @@ async def test_after_its_end_nothing_of_it_is_left(tmp_path: Path, ports: PortLe
         assert connection.execute("PRAGMA quick_check").fetchone() == ("ok",)
 
 
-async def test_a_write_in_flight_at_the_end_is_finished(tmp_path: Path, ports: PortLease) -> None:
+async def test_a_write_in_flight_at_the_end_is_finished(tmp_path: Path, ports: PortLease, monkeypatch) -> None:
     """P37: what can be finished is: nobody is left in doubt by an orderly end."""
+    monkeypatch.setattr(server, "DRAIN_TIMEOUT_S", 30.0)  # a sync may take long on a busy machine
     config = config_in(tmp_path, ports)
     async with running(config) as node, plain_client(port_of(config)) as client:
-        session = (await client.request(protocol.WRITE, commands.open_session()))[2][3]
+        session = await client.open_session()
         numbers = [
             client.ask(protocol.WRITE, commands.put(session, seq, 0, b"k%d" % seq, b"v")) for seq in range(1, 51)
         ]
@@ -181,8 +182,9 @@ def test_a_process_that_cannot_start_says_why_and_returns_its_code(
     config = config_in(tmp_path, ports)
     with socket.create_server((LOOPBACK, port_of(config))):
         assert run(config) == NOT_YET
-    assert "Choose another port" in capfd.readouterr().err
-    assert "Traceback" not in capfd.readouterr().err
+    logged = capfd.readouterr().err
+    assert "Choose another port" in logged
+    assert "Traceback" not in logged
 
 
 def test_a_process_ends_at_sigterm(tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -275,7 +275,8 @@ async def test_the_audit_log_has_who_did_what_and_no_secret(place: Place, caplog
     caplog.set_level("INFO")
     verifier = passwords.make_verifier("password")
     await users.govern(place.root, (rights.SET_USER, "bob", verifier, b"x" * 32))
-    record = await eventually(lambda: next((one for one in caplog.records if one.message == "rights"), None))
+    # The changes that the fixture made may be logged late, and so appear here too.
+    [record] = await eventually(lambda: [one for one in caplog.records if one.message == "rights" and "bob" in one.on])
     assert (record.by, record.change, record.on, record.result) == ("root", "set user", ["bob"], "done")
 
 

@@ -2,35 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
 from typing import Any
-
-import pytest
 
 from paxoskv.kv import commands, operations
 from paxoskv.net import protocol
 from paxoskv.node.clients import PAUSE_BYTES
 from tests.cluster.wire import PlainClient, plain_client
-from tests.node.test_clients import Port
+from tests.node.test_clients import Port, port as port
 from tests.support import eventually
 
 VALUE = b"v" * 100_000
 
 
-@pytest.fixture
-async def port() -> AsyncIterator[Port]:
-    """An open port."""
-    port = Port()
-    server = await port.listen()
-    yield port
-    server.close()
-    port.clients.close("the test is over")
-    await eventually(lambda: not len(port.clients))
-
-
 async def put(client: PlainClient, keys: range, value: bytes = VALUE) -> None:
     """Put keys, in a session of their own."""
-    session = (await client.request(protocol.WRITE, commands.open_session()))[2][3]
+    session = await client.open_session()
     for seq, key in enumerate(keys, 1):
         assert (await client.request(protocol.WRITE, commands.put(session, seq, seq - 1, b"k%d" % key, value)))[0] == 0
 
@@ -77,8 +63,7 @@ async def test_an_event_may_hold_the_largest_values_twice(port: Port) -> None:
 
 
 async def test_watches_end_with_their_connection(port: Port) -> None:
-    client = await PlainClient.dial(port.number)
-    await client.hello()
+    client = await PlainClient.welcomed(port.number)
     for _ in range(5):
         assert (await client.request(protocol.WATCH, b"", b"", 0, 0))[0] == protocol.OK
     assert len(port.service.watches) == 5
@@ -120,7 +105,7 @@ async def test_a_malformed_watch_costs_its_connection_and_all_its_watches(port: 
 async def test_every_write_command_passes_through_the_port(port: Port) -> None:
     """What the state machine can do, a client can ask for."""
     async with plain_client(port.number) as client:
-        session = (await client.request(protocol.WRITE, commands.open_session()))[2][3]
+        session = await client.open_session()
         writes = [
             operations.incr(b"n", 5),
             operations.append(b"log", b"x"),

@@ -9,19 +9,9 @@ import time
 import pytest
 
 from paxoskv.node.watchdog import LOOK_S, STACK_AFTER_S, Watchdog, stack_of
-from tests.support import eventually
+from tests.support import Clock, eventually
 
 TICK_S = 0.05
-
-
-class Clock:
-    """A clock that only moves when told."""
-
-    def __init__(self) -> None:
-        self.now = 100.0
-
-    def __call__(self) -> float:
-        return self.now
 
 
 @pytest.fixture
@@ -37,7 +27,7 @@ def watchdog(clock: Clock) -> Watchdog:
 
 
 def test_a_punctual_tick_is_not_a_stall(watchdog: Watchdog, clock: Clock, caplog: pytest.LogCaptureFixture) -> None:
-    clock.now += TICK_S + 0.09
+    clock.now_s += TICK_S + 0.09
     watchdog.measure()
     assert (watchdog.stalls, watchdog.stall_max_ms, caplog.records) == (0, 0.0, [])
 
@@ -46,7 +36,7 @@ def test_late_ticks_are_counted_logged_and_the_longest_kept(
     watchdog: Watchdog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     for late_s in (0.2, 0.7, 0.3):
-        clock.now += TICK_S + late_s
+        clock.now_s += TICK_S + late_s
         watchdog.measure()
         watchdog.expect(TICK_S)
     assert watchdog.stalls == 3
@@ -57,7 +47,7 @@ def test_late_ticks_are_counted_logged_and_the_longest_kept(
 def look_for(watchdog: Watchdog, clock: Clock, seconds: float) -> None:
     """Let the thread look as often as it would in `seconds`, while the loop stands still."""
     for _ in range(int(seconds / LOOK_S)):
-        clock.now += LOOK_S
+        clock.now_s += LOOK_S
         watchdog.look(threading.get_ident())
 
 
@@ -82,7 +72,7 @@ def test_a_process_that_was_paused_as_a_whole_shows_no_stack(
     watchdog: Watchdog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
     """After SIGSTOP the thread is late as well: the stack of an innocent loop would mislead. The stall still counts."""
-    clock.now += 30
+    clock.now_s += 30
     watchdog.look(threading.get_ident())
     assert caplog.records == []
     watchdog.measure()

@@ -194,11 +194,18 @@ async def test_a_frame_that_a_cut_overtakes_is_a_hole_in_a_stream_as_well(path: 
     """It was under way already: what is sent after the cut must not pass in its stead."""
     path.forth.is_stream = True
     await path.treat(Disturbance(delay_ms=50))
+    fate = path.forth.fate
+
+    def delay_then_cut(*arguments):
+        deliveries = fate(*arguments)
+        path.forth.disturbance = Disturbance(cut=True)
+        return deliveries
+
+    path.forth.fate = delay_then_cut
     reader, writer = await path.dial()
     writer.write(frame(b"under way"))
-    await eventually(lambda: path.forth.counts["delayed"] == 1)
-    await path.treat(Disturbance(cut=True))
     await eventually(lambda: path.forth.counts["dropped"] == 1)
+    assert path.forth.counts["delayed"] == 1
     await path.treat()
     assert await read_end(reader) == b""
     assert path.listener.payloads == []

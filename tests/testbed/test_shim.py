@@ -19,6 +19,7 @@ from paxoskv.proof.testbed.shim import compiled
 from paxoskv.proof.testbed.shim.compiled import Shim, prepare
 from paxoskv.proof.testbed.shim.page import Page
 from paxoskv.proof.verifier.exhaustive.crash import Loss, remains_of
+from tests.support import wait_for
 
 WRITER = """
 import json, os, sys
@@ -212,10 +213,3 @@ def test_any_directory_will_do_or_is_named(shim: Shim, tmp_path: Path, name: str
 
 def _never() -> Any:
     """For losses that leave nothing to chance."""
-
-
-def wait_for(condition: Callable[[], bool], within_s: float = 30) -> None:
-    deadline_s = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < deadline_s, "the library never did it"
-        time.sleep(0.005)

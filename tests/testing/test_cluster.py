@@ -14,19 +14,11 @@ import pytest
 import paxoskv
 from paxoskv import testing
 from paxoskv.proof.testbed.shim import compiled
-from tests.support import eventually
+from tests.support import eventually, only_threads, wait_for
 
 PATIENCE_S = 60.0
 SETTINGS = {"election_timeout_s": 1.0, "election_jitter_s": 0.5}
 """A machine busy with other tests lets a node stand still for longer than the default timeout now and then."""
-
-
-async def only_threads(before: set[threading.Thread]) -> None:
-    """Wait until all newer threads have ended.
-
-    In Python 3.11, asyncio waits for each child process in a thread. That thread ends just after it reports the exit.
-    """
-    await eventually(lambda: set(threading.enumerate()) <= before, PATIENCE_S)
 
 
 @pytest.fixture(scope="module")
@@ -74,7 +66,7 @@ def test_a_paused_leader_is_replaced_and_goes_on_as_a_follower(cluster: testing.
         assert cluster.status(leader) is None
         assert cluster.leader() != leader
         cluster.resume(leader)
-        asyncio.run(eventually(lambda: cluster.status(leader), PATIENCE_S))
+        wait_for(lambda: cluster.status(leader))
 
 
 def test_a_leader_that_is_cut_off_is_replaced_and_learns_it_when_healed(cluster: testing.Cluster) -> None:
@@ -91,7 +83,7 @@ def test_a_leader_that_is_cut_off_is_replaced_and_learns_it_when_healed(cluster:
         told = cluster.status(leader)
         return told is not None and told["leader"] in others
 
-    asyncio.run(eventually(follows, PATIENCE_S))
+    wait_for(follows)
 
 
 def test_without_a_quorum_nothing_is_acknowledged(cluster: testing.Cluster) -> None:
@@ -99,7 +91,7 @@ def test_without_a_quorum_nothing_is_acknowledged(cluster: testing.Cluster) -> N
     with cluster.client(timeout_s=1.0) as kv, pytest.raises((paxoskv.Unavailable, paxoskv.OutcomeUnknown)):
         kv.put("split", "v")
     with pytest.raises(TimeoutError, match="no leader within 0 s"):
-        asyncio.run(eventually(lambda: cluster.leader(within_s=0) is None, PATIENCE_S))
+        wait_for(lambda: cluster.leader(within_s=0) is None)
     cluster.heal()
     with cluster.client(timeout_s=PATIENCE_S) as kv:
         assert kv.put("split", "w").revision > 0
@@ -171,7 +163,7 @@ async def test_async_with_gives_the_asyncio_face_and_leaves_nothing(
     async with opening as cluster, cluster.client(timeout_s=PATIENCE_S) as kv:
         await kv.put("k", "v")
         assert await cluster.leader() == 1
-        assert "serving" in cluster.log(1)
+        await eventually(lambda: "serving" in cluster.log(1), PATIENCE_S)
         assert os.listdir(tmp_path)
     assert os.listdir(tmp_path) == []
     await only_threads(threads)
@@ -187,7 +179,7 @@ def test_a_node_that_ends_by_itself_fails_the_test(tmp_path: Path) -> None:
             pid = int((tmp_path / "node1" / "lock").read_text())
             os.kill(pid, signal.SIGTERM)
             member = cluster._aio._cluster.member(1)
-            asyncio.run(eventually(lambda: not member.runs, PATIENCE_S))
+            wait_for(lambda: not member.runs)
 
     with pytest.raises(AssertionError, match="node 1 exited unexpectedly with exit code 0"):
         story()

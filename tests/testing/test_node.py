@@ -13,6 +13,7 @@ import pytest
 
 import paxoskv
 from paxoskv import testing
+from tests.support import only_threads
 
 PATIENCE_S = 60.0
 
@@ -31,7 +32,7 @@ async def test_asyncio_node_serves_and_leaves_nothing_behind(temporary: Path) ->
         assert (await kv.get("greeting")).value == b"hello"
         assert (await node.status())["role"] == "leader"
     assert os.listdir(temporary) == []
-    assert set(threading.enumerate()) <= threads
+    await only_threads(threads)
 
 
 def test_blocking_node_serves_and_leaves_nothing_behind(temporary: Path) -> None:
@@ -47,7 +48,7 @@ def test_blocking_node_serves_and_leaves_nothing_behind(temporary: Path) -> None
 
         assert asyncio.run(story()) == b"hello"
     assert os.listdir(temporary) == []
-    assert set(threading.enumerate()) <= threads
+    asyncio.run(only_threads(threads))
 
 
 def test_it_writes_its_journal_as_in_production(temporary: Path) -> None:
@@ -90,7 +91,7 @@ def test_wrong_settings_are_told_and_nothing_is_left(temporary: Path, settings: 
     with pytest.raises(ValueError, match=words):
         testing.node(settings=settings).__enter__()
     assert os.listdir(temporary) == []
-    assert set(threading.enumerate()) <= threads
+    asyncio.run(only_threads(threads))
 
 
 async def test_a_cancelled_start_leaves_nothing_behind(temporary: Path) -> None:
@@ -101,4 +102,4 @@ async def test_a_cancelled_start_leaves_nothing_behind(temporary: Path) -> None:
     with pytest.raises(asyncio.CancelledError):
         await starting
     assert os.listdir(temporary) == []
-    assert set(threading.enumerate()) <= threads
+    await only_threads(threads)

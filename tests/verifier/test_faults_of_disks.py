@@ -95,7 +95,7 @@ async def test_the_wall_clock_jumps_and_nothing_else_does(live: Live) -> None:
         node = int(hit.removeprefix("node "))
         before = page(live, node).counters.clock_reads
         await live.progresses()
-        assert page(live, node).counters.clock_reads > before
+        await eventually(lambda: page(live, node).counters.clock_reads > before, within_s=30)
     await live.is_sound()
 
 

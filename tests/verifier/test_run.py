@@ -8,7 +8,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -22,7 +21,7 @@ from paxoskv.cli.app import run as run_command
 from paxoskv.proof.checker import judge, read_history
 from paxoskv.proof.verifier.faults import FAULTS
 from paxoskv.proof.verifier.run import CannotRun, Options, Run
-from tests.support import processes_with
+from tests.support import processes_with, wait_for
 
 pytestmark = pytest.mark.cluster
 
@@ -134,13 +133,6 @@ def test_ctrl_c_ends_everything(tmp_path: Path) -> None:
         process.communicate()
     assert process.returncode == 130
     wait_for(lambda: processes_with("VERIFY_TEST_MARK", mark) == {})
-
-
-def wait_for(condition: Callable[[], bool], within_s: float = 60) -> None:
-    deadline_s = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < deadline_s, "not in time"
-        time.sleep(0.02)
 
 
 def test_the_list_names_every_fault(call: Call) -> None:
