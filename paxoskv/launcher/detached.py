@@ -34,7 +34,7 @@ def send(directory: Path, signal_number: int) -> int | None:
 
 
 def state_of(pid: int | None) -> str:
-    """Return `down`, `running`, or `paused` where the system tells (Linux)."""
+    """Return `down`, `running` or `paused`. Only Linux reports `paused`."""
     if pid is None:
         return "down"
     try:

@@ -22,10 +22,10 @@ def why_taken(port: int) -> str | None:
 
 
 class Ports:
-    """Holds every port it gives out with a socket that is bound and never listens.
+    """Reserves each port that it hands out, with a socket that is bound and never listens.
 
-    A server that sets SO_REUSEADDR, as every server here does, may still bind and listen there, again and again; the
-    kernel gives the port to no one else meanwhile.
+    A server that sets SO_REUSEADDR, as all servers here do, can still bind and listen there any number of times. The
+    kernel gives the port to no other socket meanwhile.
     """
 
     def __init__(self) -> None:
@@ -45,6 +45,6 @@ class Ports:
         return port
 
     def release(self) -> None:
-        """Give all ports back."""
+        """Release all ports."""
         while self._holders:
             self._holders.pop().close()

@@ -1,4 +1,4 @@
-"""A cluster of real nodes for one or more tests, and what can be done to it."""
+"""A cluster of real nodes for tests, and the faults that can be injected into it."""
 
 from __future__ import annotations
 
@@ -19,25 +19,25 @@ from paxoskv.proof.testbed.shim.compiled import prepare
 
 NODES_MAX = 9
 PATIENCE_S = 60.0
-"""For starting and electing: a loaded machine is slow, a broken cluster never gets there."""
+"""The timeout for starts and elections. It is long, because a busy machine is slow."""
 
 SETTINGS = {"ballast_bytes": 0}
-"""Of every node unless a test says otherwise: a cluster that lives for a test needs no reserve for a full disk."""
+"""The default settings of every node. A cluster that lives for one test needs no space reserved for a full disk."""
 
 
 class CannotSlowDisk(unittest.SkipTest):
-    """The library that slows disks down does not work on this machine; the message says why.
+    """The library that slows down disks does not work on this machine. The message says why.
 
-    Test runners, pytest too, count a test that ends with it as skipped.
+    Test runners, including pytest, count a test that raises it as skipped.
     """
 
 
 class ClusterEngine:
-    """The nodes, on the loop on which `open` was called. Every call that names a node raises ValueError for one that
-    does not exist.
+    """The nodes of a cluster, managed on the event loop that called `open`.
 
-    settings: of every node, by their names in a configuration file. directory: for everything; None for a temporary
-    one, which does not outlive the cluster.
+    Every call that names a node raises ValueError if the node does not exist.
+    settings: those of every node, by their names in a configuration file. directory: holds all files. If it is None, a
+    temporary one is used and removed with the cluster.
     """
 
     def __init__(self, count: int, settings: Mapping[str, object], directory: Path | None) -> None:
@@ -53,16 +53,16 @@ class ClusterEngine:
 
     @property
     def nodes(self) -> list[int]:
-        """The numbers of all nodes, from 1; numbers of removed ones are not used again."""
+        """The numbers of all nodes, starting at 1. Numbers of removed nodes are not reused."""
         return self._cluster.nodes
 
     @property
     def endpoints(self) -> str:
-        """Where clients connect, for `paxoskv.connect`; through proxies, so that they can be cut off."""
+        """The client endpoints, for `paxoskv.connect`. They lead through proxies, so that clients can be cut off."""
         return ",".join(self._cluster.endpoints)
 
     async def open(self) -> None:
-        """Start all nodes and wait for a leader. Raises: TimeoutError, with what the nodes said last."""
+        """Start all nodes and wait for a leader. Raises: TimeoutError, with the end of the nodes' logs."""
         root = self._directory = self._directory or Path(tempfile.mkdtemp(prefix="paxoskv-"))
         try:
             shim = await asyncio.to_thread(prepare, root)
@@ -79,7 +79,7 @@ class ClusterEngine:
             raise
 
     async def close(self) -> None:
-        """Kill every node. Raises: AssertionError if one had ended that no test had killed."""
+        """Kill every node. Raises: AssertionError if a node has exited that the test did not kill."""
         try:
             await self._cluster.close()
         finally:
@@ -90,11 +90,11 @@ class ClusterEngine:
     # Processes
 
     async def kill(self, node: int) -> None:
-        """Kill a node as a crash would (SIGKILL), and wait until it is gone; nothing if it does not run."""
+        """Kill a node with SIGKILL and wait until it is gone. Do nothing if it is not running."""
         await self._cluster.kill(self._known(node))
 
     async def restart(self, node: int) -> None:
-        """Kill a node if it runs, start it, and wait until it has caught up with those that answer.
+        """Kill a node if it is running, start it, and wait until it has caught up with the nodes that answer.
 
         Raises: TimeoutError.
         """
@@ -105,42 +105,42 @@ class ClusterEngine:
             raise TimeoutError(f"node {node} has not caught up within {PATIENCE_S:g} s: {self.log(node)}")
 
     async def pause(self, node: int) -> None:
-        """Stop a node in mid-step (SIGSTOP): its connections stay open and silent. Raises: ValueError if it is dead."""
+        """Pause a node with SIGSTOP. Its connections stay open and silent. Raises: ValueError if it is dead."""
         if not self._cluster.member(self._known(node)).runs:
             raise ValueError(f"node {node} does not run: restart it before you pause it")
         self._cluster.pause(node)
 
     async def resume(self, node: int) -> None:
-        """Let a paused node go on."""
+        """Resume a paused node."""
         self._cluster.resume(self._known(node))
 
     # Members
 
     async def add(self) -> int:
-        """Start one more node, let it vote like the others once it has caught up, and return its number.
+        """Start a new node, make it a voter once it has caught up, and return its number.
 
-        Raises: ValueError if there is room for no more; PaxoskvError.
+        Raises: ValueError if the cluster cannot take more nodes; PaxoskvError.
         """
         return await changes.add(self._cluster, PATIENCE_S)
 
     async def remove(self, node: int) -> None:
-        """Remove a node for good, and wait until its process has ended.
+        """Remove a node permanently, and wait until its process has exited.
 
-        Raises: Unavailable if the cluster would stand still without it; PaxoskvError.
+        Raises: Unavailable if the cluster would lose its quorum; PaxoskvError.
         """
         await changes.remove(self._cluster, self._known(node), PATIENCE_S)
 
     async def replace(self, node: int) -> int:
-        """Put a new node in the place of one that may be dead, and return the number of the new one. As `add`."""
+        """Replace a node, which may be dead, and return the number of the new one. Raises: as `add`."""
         return await changes.add(self._cluster, PATIENCE_S, self._known(node))
 
     # Links and disks
 
     async def partition(self, *groups: Collection[int], clients: Collection[int] | None = None) -> None:
-        """Cut, silently, every link between nodes of different groups; nodes not named make up one more group.
-        Raises: ValueError for a node in two groups.
+        """Silently cut every link between nodes of different groups. Nodes that are not named form one more group.
 
-        clients: the nodes that clients still reach, all of them unless given. What was cut before stays cut.
+        clients: the nodes that clients can still reach, by default all. Links that were cut before stay cut.
+        Raises: ValueError if a node is in two groups.
         """
         named = [self._known(node) for group in groups for node in group]
         if len(named) != len(set(named)):
@@ -156,7 +156,7 @@ class ClusterEngine:
         await self._cluster.network.disturb(links, Disturbance(cut=True))
 
     async def slow_disk(self, node: int, delay_s: float) -> None:
-        """Make every sync of a node take so much longer, until `heal`. Raises: CannotSlowDisk, ValueError."""
+        """Add a delay to every sync of a node, until `heal`. Raises: CannotSlowDisk, ValueError."""
         page = self._cluster.member(self._known(node)).page
         if page is None:
             raise CannotSlowDisk(f"disks cannot be slowed down here: {self._trouble}")
@@ -165,17 +165,17 @@ class ClusterEngine:
         page.sync(delay_ms=round(delay_s * 1000))
 
     async def heal(self) -> None:
-        """Mend every link and every disk, and let every paused node go on; what was killed stays down."""
+        """Repair every link and disk, and resume every paused node. Killed nodes stay down."""
         await self._cluster.heal()
 
     async def restore(self) -> None:
-        """Heal, start every node that does not run, and wait for a leader: for clusters that tests share."""
+        """Heal, start every node that is down, and wait for a leader. This is for clusters that tests share."""
         await self.heal()
         down = [node for node in self.nodes if not self._cluster.member(node).runs]
         await asyncio.gather(*(self.restart(node) for node in down))
         await self.leader()
 
-    # What nodes say
+    # Status and logs
 
     async def leader(self, within_s: float = PATIENCE_S) -> int:
         """Wait until one node leads and a majority follows it; return it. Raises: TimeoutError."""
@@ -185,18 +185,18 @@ class ClusterEngine:
         return leader
 
     async def status(self, node: int) -> dict[str, Any] | None:
-        """Return what a node says about itself, as `paxoskv.node_status` does; None if it does not answer."""
+        """Return a node's status, as `paxoskv.node_status` does, or None if it does not answer."""
         return await self._cluster.status(self._known(node))
 
     def log(self, node: int) -> str:
-        """Return the end of what a node has logged, over all its lives."""
+        """Return the end of a node's log, including earlier runs."""
         return self._cluster.member(self._known(node)).log_tail()
 
     def logs(self) -> str:
         """Return the ends of all logs."""
         return "\n".join(f"--- node {node}\n{self.log(node)}" for node in self.nodes)
 
-    # Inside
+    # Internals
 
     async def _start(self, root: Path) -> None:
         self._cluster.on_end = self._on_end
@@ -222,4 +222,4 @@ class ClusterEngine:
 
     def _remove(self) -> None:
         if self._is_temporary and self._directory is not None:
-            shutil.rmtree(self._directory, ignore_errors=True)  # the proxies may have swept it
+            shutil.rmtree(self._directory, ignore_errors=True)  # the proxy process may have removed it

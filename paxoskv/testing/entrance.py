@@ -1,4 +1,4 @@
-"""`with` for blocking tests, `async with` for asyncio ones: two faces of what lives on a loop of its own."""
+"""The context manager of a cluster or node: `with` gives the blocking API, and `async with` the asyncio API."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ C = TypeVar("C")
 
 
 class Engine(Protocol):
-    """What lives on the loop. Each of the two is called once."""
+    """A cluster or node that runs on its own event loop. Each method is called once."""
 
     async def open(self) -> None:
-        """Begin; if this fails nothing is left behind."""
+        """Start. If this fails, nothing is left behind."""
 
     async def close(self) -> None:
-        """End everything, then raise what the test should know of."""
+        """Stop everything, then raise any error that should fail the test."""
 
 
 class Entrance(Generic[B, C]):
-    """Opens an engine on entry, once. The loop is no other's: neither what a test does in its own loop, nor how the
-    fixtures of an asyncio plugin are scoped, touches it.
+    """Opens an engine on entry. It can be entered only once.
 
-    blocking, aio: make the faces, given the loop's thread.
+    The engine has its own event loop, so neither the test's loop nor the scope of asyncio fixtures affects it.
+    blocking, aio: create the two APIs, given the loop's thread.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""What tests hold in their hands: a cluster or a node, with blocking calls or with asyncio ones."""
+"""The public API for tests: a cluster or a node, with blocking or asyncio calls."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ def cluster(
 ) -> Entrance[Cluster, AsyncCluster]:
     """Return a cluster of real nodes, to be entered by `with` or `async with`.
 
-    settings: of every node, by their names in a configuration file. directory: an empty one that is to stay, for
-    journals and logs; a temporary one unless given. Entering raises TimeoutError if the nodes do not start. Leaving
-    raises AssertionError if a node has ended that the test had not killed.
-    Raises: ValueError.
+    settings: those of every node, by their names in a configuration file. directory: an empty directory for journals
+    and logs, which is kept. By default a temporary one is used.
+    Entering raises TimeoutError if the nodes do not start. Leaving raises AssertionError if a node has exited that the
+    test did not kill. Raises: ValueError.
     """
     engine = ClusterEngine(nodes, settings or {}, directory)
     return Entrance("cluster", engine, partial(Cluster, engine), partial(AsyncCluster, engine))
@@ -44,16 +44,16 @@ class _Cluster(Facade[ClusterEngine]):
 
     @property
     def nodes(self) -> list[int]:
-        """The numbers of all nodes, from 1; numbers of removed ones are not used again."""
+        """The numbers of all nodes, starting at 1. Numbers of removed nodes are not reused."""
         return self._aio.nodes
 
     @property
     def endpoints(self) -> str:
-        """Where clients connect, for `paxoskv.connect`."""
+        """The client endpoints, for `paxoskv.connect`."""
         return self._aio.endpoints
 
     def log(self, node: int) -> str:
-        """Return the end of what a node has logged, over all its lives."""
+        """Return the end of a node's log, including earlier runs."""
         return self._aio.log(node)
 
 
@@ -102,7 +102,7 @@ class Cluster(_Cluster):
 
     @property
     def aio(self) -> AsyncCluster:
-        """The face for asyncio tests."""
+        """The same cluster with the asyncio API."""
         return AsyncCluster(self._aio, self._running())
 
 
@@ -113,7 +113,7 @@ class _Node(Facade[NodeEngine]):
 
     @property
     def endpoints(self) -> str:
-        """Where clients connect, for `paxoskv.connect`."""
+        """The client endpoint, for `paxoskv.connect`."""
         return self._aio.endpoint
 
 
@@ -138,5 +138,5 @@ class Node(_Node):
 
     @property
     def aio(self) -> AsyncNode:
-        """The face for asyncio tests."""
+        """The same node with the asyncio API."""
         return AsyncNode(self._aio, self._running())

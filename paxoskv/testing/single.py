@@ -1,4 +1,4 @@
-"""One node inside this process, on a loop of its own: real port, real journal, no other process."""
+"""One node inside this process, on its own event loop, with a real port and a real journal."""
 
 from __future__ import annotations
 
@@ -20,16 +20,15 @@ PATIENCE_S = 60.0
 STATUS_TIMEOUT_S = 1.0
 
 SETTINGS = {"heartbeat_s": 0.005, "ballast_bytes": 0, "connections_max": 100}
-"""Unless a test says otherwise. The heartbeat is short so that the node leads at once; without peers it costs nothing.
-"""
+"""The default settings. A short heartbeat makes the node lead at once, and costs nothing without peers."""
 
 _POLL_S = 0.002
 
 
 class NodeEngine:
-    """The node, on the loop on which `open` was called.
+    """The node, running on the event loop that called `open`.
 
-    It is what runs in production: every write is synced, to a temporary directory. settings: by their names in a
+    It is the production server, and syncs every write to a temporary directory. settings: by their names in a
     configuration file.
     """
 
@@ -58,14 +57,14 @@ class NodeEngine:
             raise
 
     async def close(self) -> None:
-        """Stop the node in order. Raises: NodeFailure if it had failed meanwhile."""
+        """Stop the node gracefully. Raises: NodeFailure if it has failed meanwhile."""
         try:
             await self._end()
         finally:
             self._clean_up()
 
     async def status(self) -> dict[str, Any]:
-        """Return what the node says about itself, as `paxoskv.node_status` does."""
+        """Return the node's status, as `paxoskv.node_status` does."""
         return await node_status(self.endpoint, timeout_s=STATUS_TIMEOUT_S)
 
     def _config(self) -> NodeConfig:

@@ -1,8 +1,8 @@
 """Feed every port and decoder with mutated frames: python -m scripts.fuzz --help
 
-Nothing but the documented errors may come out, no connection may outlive its fault, memory must stay bounded, and
-sound clients must be served afterwards (H1 to H5, H7, H10, H14). The same seed repeats a run; a flaw names the batch
-that shows it: python -m scripts.fuzz --seed S --target NAME --batch N
+Only documented errors may be raised, a faulty connection must be closed, memory must stay bounded, and valid clients
+must be served afterwards (H1 to H5, H7, H10, H14). The same seed repeats a run. A finding names the batch that
+reproduces it: python -m scripts.fuzz --seed S --target NAME --batch N
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from scripts.fuzz.run import TARGETS, Outcome, jobs_for, run_jobs
 from scripts.fuzz.target import REFUSED, STOPPED, TAKEN
 
 MEMORY_GROWTH_BYTES_MAX = 32 << 20
-"""How much one job may raise the peak of its process. Connections hold a frame each, of 4 MiB at most."""
+"""How much one job may raise the peak memory of its process. Each connection holds one frame of at most 4 MiB."""
 
 _COLUMNS = "{:<12} {:>11} {:>11} {:>11} {:>9} {:>9} {:>8} {:>6}"
 
@@ -78,7 +78,7 @@ def report(outcomes: list[Outcome], seed: int, wall_s: float) -> dict[str, Any]:
 
 
 def table(outcomes: list[Outcome], document: dict[str, Any]) -> str:
-    """Return the same for people."""
+    """Return the same as a table."""
     lines = [_COLUMNS.format("target", "inputs", TAKEN, REFUSED, STOPPED, "inputs/s", "MiB more", "flaws")]
     for outcome in outcomes:
         tally = outcome.tally

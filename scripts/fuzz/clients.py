@@ -1,4 +1,4 @@
-"""The target that is our own client: a node says noise to it (H1)."""
+"""Fuzzes our own client with mutated answers from a node (H1)."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _PARSERS: tuple[Callable[[tuple[Any, ...]], Any], ...] = (
 
 
 async def client(noise: Noise, inputs: int, tally: Tally) -> None:
-    """Calls end with a result or a PaxoskvError, whatever the node says; every fault of it costs the connection."""
+    """Every call must end with a result or a PaxoskvError, and every protocol error must close the connection."""
     channel = Channel(DEADLINE_S, OPERATIONS, Random(noise.rng.getrandbits(32)))
     calls = [asyncio.ensure_future(_call(channel, number)) for number in range(OPERATIONS)]
     for cut in range(WATCHES):
@@ -73,7 +73,7 @@ async def _call(channel: Channel, number: int) -> None:
 
 
 async def _say_noise(connection: Connection, channel: Channel, noise: Noise, frames_max: int, tally: Tally) -> None:
-    """Say something near a sound answer until there was enough, or until the client has hung up."""
+    """Send mutated answers until the limit is reached or the client closes the connection."""
     for _ in range(min(frames_max, FRAMES_PER_CONNECTION)):
         valid = samples.answers(noise.rng, noise.rng.choice([*channel._open, *channel.streams._by_number]))
         framed = noise.frame(noise.payload(noise.rng.choice(valid if not connection.node else valid[2:])))

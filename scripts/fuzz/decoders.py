@@ -51,7 +51,7 @@ _HELLOS = samples.hellos()
 
 
 def _frames(noise: Noise, inputs: int, tally: Tally) -> None:
-    """A stream of sound frames, changed and cut anywhere: no payload comes out that did not go in, none is hoarded."""
+    """Mutate and split a stream of valid frames. No new payload may come out, and at most one frame may be buffered."""
     for _ in range(inputs):
         payloads = [noise.rng.randbytes(noise.rng.choice((1, 9, 100))) for _ in range(noise.rng.randrange(1, 4))]
         stream = noise.spoil(b"".join(map(frame, payloads)))
@@ -72,14 +72,14 @@ def _frames(noise: Noise, inputs: int, tally: Tally) -> None:
 
 
 def _take_message(payload: bytes) -> None:
-    """What the decoder takes it encodes again to the same message."""
+    """A decoded message must encode to the same message again."""
     message, seq = codec.decode(payload)
     again = codec.decode(codec.encode(message, *([seq] if type(message) in codec.ANNOUNCING else [])))
     demand(again == (message, seq), f"{message} with {seq} is encoded as {again}", payload)
 
 
 def _take_command(command: bytes) -> None:
-    """What may enter the log can be applied, by a machine with a session 1 and by one without."""
+    """An admitted command must be applicable, both with and without session 1."""
     admit(command, LIMITS)
     value = commands.encode_batch(0, [command])
     fresh, ready = Machine(LIMITS), Machine(LIMITS)
@@ -92,7 +92,7 @@ def _take_batch(value: bytes) -> None:
     Machine(LIMITS).apply(1, value)
 
 
-# Answers, as a client takes them
+# Answers, as a client parses them
 
 _PARSERS: tuple[Callable[[tuple[Any, ...]], object], ...] = (
     *map(answers.reply_to, KINDS),
@@ -150,7 +150,7 @@ def _make_row(noise: Noise) -> tuple[int, records.Row]:
 
 
 def _take_row(made: tuple[int, records.Row]) -> None:
-    """A changed row is damaged: nothing comes out of it, whichever sort of row it pretends to be."""
+    """A changed row must be detected as damaged, whatever its kind."""
     which, row = made
     decode, sound = _ROWS[which]
     found = decode(row)
@@ -194,7 +194,7 @@ def _make_toml(noise: Noise) -> bytes:
 
 
 def _take_toml(text: bytes) -> None:
-    """Written to a file in memory, where the system has one."""
+    """Load the text from a file, in memory if the system has /dev/shm."""
     directory = Path("/dev/shm") if os.access("/dev/shm", os.W_OK) else Path(tempfile.gettempdir())
     path = directory / f"paxoskv-fuzz-{os.getpid()}.toml"
     path.write_bytes(text)

@@ -107,7 +107,7 @@ def _make_blocks(noise: Noise) -> list[bytes]:
 
 
 def _take_blocks(blocks: list[bytes]) -> None:
-    """What we accept, the library accepts too, with the same result."""
+    """Whatever we accept, the reference library must accept with the same result."""
     ours, theirs = hpack.Decoder(), their_hpack.Decoder()
     for block in blocks:
         demand(ours.decode(block) == dict(theirs.decode(block, raw=True)), "the library reads other headers", blocks)

@@ -1,4 +1,4 @@
-"""Hostile bytes and values, made out of valid ones by a seeded generator."""
+"""Generates invalid bytes and values by mutating valid ones with a seeded generator."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ NUMBERS = (
     (1 << 64) - 1,
     -(1 << 63),
 )
-"""Where types, limits and signs change (H2, H14)."""
+"""The boundaries of types, limits and signs (H2, H14)."""
 
 TEXTS = ("", "a", "\0", "paxoskv", "paxoskv-peer", "é" * 40, "x" * 5000, "127.0.0.1:7301", "[::1]:1", "../../etc")
 
 DEPTHS = (1, 2, 8, 31, 32, 33, 100, 511, 512, 900, 1000, 1014, 1015, 1022, 1023, 1024, 1025, 3000)
-"""Where decoders, encoders and `repr` give up, each on its own, and on both sides of our own bound (H3)."""
+"""The depths at which decoders, encoders and `repr` fail, and those on both sides of our own limit (H3)."""
 
 OPENINGS = (b"\x91", b"\x92\x07", b"\x93\x07\xc0", b"\xdc\x00\x01", b"\x81\xa1a", b"\xdd\x00\x00\x00\x01")
-"""What an array or a map begins with that has one more item."""
+"""Prefixes of an array or map that lacks one more item."""
 
 CLAIMS = (0, 1, 15, 16, 17, 255, 256, 257, 1024, 1025, 65_535, 65_536, 65_537, (1 << 31) - 1, (1 << 32) - 1)
 
@@ -52,7 +52,7 @@ RAW = (
 
 
 class Noise:
-    """Draws from `rng` alone: the same seed makes the same noise."""
+    """A mutator that draws only from `rng`, so the same seed gives the same mutations."""
 
     def __init__(self, rng: Random) -> None:
         self.rng = rng
@@ -65,7 +65,7 @@ class Noise:
         )
 
     def payload(self, valid: Tree) -> bytes:
-        """Return a payload near `valid`: of changed fields, of changed bytes, seldom of neither or of both."""
+        """Return a mutation of `valid`, usually of either its fields or its bytes, and rarely of both or neither."""
         draw = self.rng.random()
         if draw < 0.05:
             return self.rng.choice(RAW)
@@ -93,7 +93,7 @@ class Noise:
         return self.leaf(value) if self.rng.random() < 0.6 else self.hostile()
 
     def leaf(self, value: Tree) -> Tree:
-        """Return something of the kind of `value`, at a border or near it."""
+        """Return a value of the same type, at or near a boundary."""
         if type(value) is int:
             return self._number(value)
         if isinstance(value, bytes):
@@ -103,9 +103,9 @@ class Noise:
         return self.hostile()
 
     def nested(self, value: Tree) -> bytes:
-        """Return the payload of `value` with a part of it deep inside others, or in an array that claims more or less.
+        """Return the payload of `value` with one part deeply nested, or in an array with a wrong length.
 
-        Made of bytes, as no encoder follows so far.
+        It is built from bytes, because no encoder nests that deeply.
         """
         rng = self.rng
         if isinstance(value, (tuple, list)) and value and rng.random() < 0.7:
@@ -116,7 +116,7 @@ class Noise:
         return rng.choice(OPENINGS) * rng.choice(DEPTHS) + packed(value)
 
     def _inner(self, value: bytes) -> bytes:
-        """Return bytes near those that are a payload themselves, such as a command within a request."""
+        """Mutate bytes that may be a payload themselves, such as a command within a request."""
         try:
             inner = msgpack.unpackb(value, use_list=False)
         except ValueError:
@@ -145,7 +145,7 @@ class Noise:
                 return [rng.choice(NUMBERS)] * rng.choice((0, 1, 2, 9, 300))
 
     def spoil(self, valid: bytes) -> bytes:
-        """Return bytes near `valid`: flipped, replaced, inserted, removed, repeated or cut."""
+        """Return `valid` with bytes flipped, replaced, inserted, removed, repeated or truncated."""
         rng = self.rng
         changed = bytearray(valid)
         for _ in range(1 if rng.random() < 0.7 else rng.randrange(2, 8)):
@@ -168,7 +168,7 @@ class Noise:
         return bytes(changed)
 
     def frame(self, payload: bytes) -> bytes:
-        """Return `payload` in its frame, seldom in a damaged one or behind the header of another."""
+        """Return `payload` in its frame, which is occasionally damaged or has a wrong header."""
         draw = self.rng.random()
         if draw < 0.92:
             return frame(payload)
@@ -177,7 +177,7 @@ class Noise:
         return HEADER.pack(self.rng.choice(NUMBERS) & 0xFFFFFFFF, self.rng.getrandbits(32)) + payload
 
     def pieces(self, stream: bytes) -> list[bytes]:
-        """Cut a stream as a network might: mostly not at all, sometimes anywhere, seldom after every byte."""
+        """Split a stream as a network might: usually not at all, sometimes once, and rarely after every byte."""
         draw = self.rng.random()
         if draw < 0.85 or len(stream) < 2:
             return [stream]
@@ -213,7 +213,7 @@ class Noise:
 
 
 def packed(tree: Tree) -> bytes:
-    """Return the msgpack of a tree; numbers beyond 64 bits, which it cannot carry, as the nearest one it can."""
+    """Return the msgpack of a tree. Numbers beyond 64 bits are clamped."""
     try:
         data: bytes = msgpack.packb(tree)
     except (OverflowError, ValueError):

@@ -10,7 +10,7 @@ from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, FrameReader
 
 
 class Pipe(asyncio.Transport):
-    """The other end of one connection: keeps what the node writes, and tells it when it is closed."""
+    """The remote end of a connection. It collects what the node writes, and reports closing to the protocol."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -19,7 +19,7 @@ class Pipe(asyncio.Transport):
         self._protocol: asyncio.Protocol | None = None
 
     def connect(self, stream: asyncio.Protocol) -> None:
-        """Let `stream` have this connection."""
+        """Attach `stream` to this transport."""
         self._protocol = stream
         stream.connection_made(self)
 
@@ -30,7 +30,7 @@ class Pipe(asyncio.Transport):
             self._protocol.data_received(data)
 
     def payloads(self) -> list[tuple[Any, ...]]:
-        """Return what the node said so far, and forget it; every frame of its own has to be sound."""
+        """Take the messages that the node has written so far. All its frames must be valid."""
         said, self.written = bytes(self.written), bytearray()
         decoded = map(protocol.decode, FrameReader(ANSWER_FRAME_BYTES_MAX).feed(said))
         return [message for fields in decoded for message in (fields if type(fields[0]) is tuple else (fields,))]

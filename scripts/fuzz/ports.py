@@ -60,7 +60,7 @@ def _play_node_2(nodes: Nodes, noise: Noise, frames_max: int, tally: Tally) -> N
 
 
 def _words_of_node_2(replica: Replica, noise: Noise) -> Iterator[Sequence[Tree]]:
-    """Yield what node 2 might say now: about the next slots, in its last ballot or one just above all promises."""
+    """Yield plausible messages of node 2: about the next slots, in its last ballot or one just above all promises."""
     while True:
         round_ = replica.promised.round + (replica.promised.node != samples.PEER)
         slot = replica.log.commit_slot + noise.rng.randrange(1, 3)

@@ -1,4 +1,4 @@
-"""Runs batches of all targets, in this process or in several, and adds up what became of the inputs."""
+"""Runs batches of all targets, in one process or several, and adds up their outcomes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ BATCHES_PER_JOB = 10
 
 @dataclass(frozen=True, slots=True)
 class Flaw:
-    """Something escaped. batch: what repeats it, with the same seed and target."""
+    """A finding. batch: reproduces it, given the same seed and target."""
 
     target: str
     batch: int
@@ -39,7 +39,7 @@ class Flaw:
 
 @dataclass(slots=True)
 class Outcome:
-    """What some batches of one target came to. memory_bytes: by how much the peak of the process rose."""
+    """The result of some batches of one target. memory_bytes: the growth of the process's peak memory."""
 
     target: str
     tally: Tally = field(default_factory=Tally)
@@ -85,12 +85,12 @@ def run_job(job: Job) -> Outcome:
 
 
 def _raise(stream: FrameStream, error: Exception) -> NoReturn:
-    """Let through what a real node survives with a loud line in its log: here it is a flaw."""
+    """Re-raise an error that a real node would only log. Here it counts as a finding."""
     raise error
 
 
 def jobs_for(targets: Sequence[Target], inputs: int, seed: int, first: int) -> Iterator[Job]:
-    """Yield jobs of about `inputs` inputs in all, the targets in turn, so that a run cut short has seen them all."""
+    """Yield jobs with about `inputs` inputs in total. Targets alternate, so an interrupted run has covered them all."""
     share = max(inputs // len(targets), 1)
     batches = {target.name: -(-share // target.inputs) for target in targets}
     at = 0
@@ -102,7 +102,7 @@ def jobs_for(targets: Sequence[Target], inputs: int, seed: int, first: int) -> I
 
 
 def run_jobs(jobs: Sequence[Job], processes: int, told: Callable[[Outcome], None]) -> dict[str, Outcome]:
-    """Run all jobs, several at a time; `told` hears of each. Returns the outcomes by target."""
+    """Run all jobs, several at a time, and call `told` after each. Return the outcomes by target."""
     total: dict[str, Outcome] = {}
 
     def take(outcome: Outcome) -> None:

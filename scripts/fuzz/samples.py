@@ -1,4 +1,4 @@
-"""Valid inputs of every port and decoder, from which noise is made."""
+"""Valid inputs of every port and decoder, which the fuzzer mutates."""
 
 from __future__ import annotations
 

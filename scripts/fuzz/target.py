@@ -1,4 +1,4 @@
-"""What is fuzzed, and how it is judged."""
+"""Fuzz targets, and the outcomes of their inputs."""
 
 from __future__ import annotations
 
@@ -9,20 +9,21 @@ from dataclasses import dataclass, field
 from scripts.fuzz.noise import Noise
 
 TAKEN = "taken"
-"""The input was understood, whatever it made of it."""
+"""The input was accepted, with any result."""
 REFUSED = "refused"
 """A documented error, or the connection was closed."""
 STOPPED = "stopped"
-"""An invariant ended the node on purpose: only an authenticated peer that forges sound messages comes so far (H15)."""
+"""A failed invariant stopped the node on purpose. Only an authenticated peer that forges valid messages can cause this
+(H15)."""
 
 
 class Finding(Exception):
-    """The input did what no input may do."""
+    """The input caused behaviour that no input may cause."""
 
 
 @dataclass(slots=True)
 class Tally:
-    """What became of the inputs of a run. inputs: how many there were. outcomes: by TAKEN, REFUSED, STOPPED."""
+    """The outcomes of a run. inputs: their number. outcomes: counts by TAKEN, REFUSED and STOPPED."""
 
     inputs: int = 0
     outcomes: Counter[str] = field(default_factory=Counter)
@@ -33,18 +34,18 @@ class Tally:
         self.outcomes[outcome] += 1
 
     def add(self, other: Tally) -> None:
-        """Add another run's."""
+        """Add the counts of another run."""
         self.inputs += other.inputs
         self.outcomes.update(other.outcomes)
 
 
 Batch = Callable[[Noise, int, Tally], Coroutine[None, None, None] | None]
-"""Feeds so many inputs made by the noise and counts them. Raises: Finding, or whatever escaped."""
+"""Feeds a number of mutated inputs and counts their outcomes. Raises: Finding, or any error that escaped."""
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One port or decoder. inputs: of one batch; each batch has a seed of its own, which repeats it alone."""
+    """One port or decoder. inputs: per batch. Each batch has its own seed, so it can be repeated alone."""
 
     name: str
     inputs: int
@@ -52,7 +53,7 @@ class Target:
 
 
 def decoder(make: Callable[[Noise], object], take: Callable[..., object], *refusals: type[Exception]) -> Batch:
-    """Return a batch that gives what `make` makes to `take`, which may raise `refusals` and nothing else."""
+    """Return a batch that passes the results of `make` to `take`, which may raise only `refusals`."""
 
     def run(noise: Noise, inputs: int, tally: Tally) -> None:
         for _ in range(inputs):
@@ -76,6 +77,6 @@ def demand(condition: bool, what: str, made: object) -> None:
 
 
 def shown(made: object) -> str:
-    """Return an input as a finding shows it: whole if it is short, both ends if not."""
+    """Format an input for a finding. Only both ends of a long one are shown."""
     text = repr(made)
     return text if len(text) <= 2000 else f"{text[:1000]} ... {text[-900:]}"

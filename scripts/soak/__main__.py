@@ -1,7 +1,7 @@
-"""Run a cluster for an hour and longer, as in production: python -m scripts.soak --help
+"""Run a cluster for an hour or longer, as in production: python -m scripts.soak --help
 
-Each command is one kind of life. It tells a line each minute, and in the end its verdict: exit code 0 if nothing at all
-went wrong, 1 otherwise, with everything that did. Add another life as a module with a command of its own.
+Each command is one scenario. It prints a line every minute and a verdict at the end. The exit code is 0 if nothing went
+wrong, and otherwise 1, with a list of the problems. Add a scenario as a module with its own command.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from scripts.soak.crowd import crowd_command
 
 @click.group()
 def main() -> None:
-    """Lives of clusters that take long, and their verdict."""
+    """Long-running tests of a cluster."""
 
 
 main.add_command(app_command)

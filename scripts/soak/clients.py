@@ -1,7 +1,7 @@
-"""Some of the clients, as a process of their own: each has a connection, asks for little, and must always be served.
+"""A process with a group of clients. Each has one connection, sends few requests, and must always be served.
 
-Lines on standard input are their orders: `gather` has all leave and come back at the same moment, `leave` has them
-leave for good. On standard output they tell how they fare, as JSON.
+Commands arrive as lines on standard input: `gather` makes all clients reconnect at the same moment, and `leave` ends
+them. Progress is written to standard output as JSON.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ PAUSE_S = 20.0
 """Between two operations of a client, on average."""
 KEYS_HOT = 200
 OPERATIONS_PER_KEY = 40
-"""Of each group: so a history of one key is short enough, and has few operations at a time, to be judged at once."""
+"""Counted per group. This keeps the history of a key short and with little concurrency, so it is quick to check."""
 TELL_S = 2.0
 
 _MIX = {"put": 4, "get": 4, "cas": 2}
 
 
 class Tally(NamedTuple):
-    """How a group fares. operations: so far. slowest_s: of what ended since the last tally. trouble: since then."""
+    """The progress of a group. operations: the total so far. slowest_s, trouble: since the last tally."""
 
     connected: int
     operations: int
@@ -80,7 +80,7 @@ class Group:
         self._slowest_s, self._trouble = 0.0, ""
 
     async def run(self, number: int) -> None:
-        """Be one client until all leave."""
+        """Run one client until `leave`."""
         random = Random(f"{self._seed} client {number}")
         marks = count(1)
         await asyncio.sleep(random.uniform(0, PAUSE_S))
@@ -99,7 +99,7 @@ class Group:
                 self._trouble = f"client {number}: {type(error).__name__}: {error}"
 
     async def _work(self, kv: Client, call: asyncio.Event, number: int, marks: count[int], random: Random) -> None:
-        """Do one operation after the other until somebody calls. Raises: PaxoskvError."""
+        """Run one operation after another until a command arrives. Raises: PaxoskvError."""
         process = self._history.new_process()
         while not call.is_set():
             key, began_s = self._keys.take(random), time.monotonic()
@@ -132,7 +132,7 @@ class Group:
 @click.option("--seed", type=int, required=True)
 @click.option("--timeout", type=float, required=True)
 def main(endpoints: str, certs: Path, history: Path, first: int, number: int, seed: int, timeout: float) -> None:
-    """Be `count` clients."""
+    """Run `count` clients."""
     install()
     asyncio.run(_run(endpoints, certs, history, range(first, first + number), seed, timeout))
 

@@ -1,7 +1,7 @@
 """An hour of slow lookups, restarts and crowds: three nodes with host names and TLS, and 1,000 clients.
 
-A leader that works may not lose its leadership, each client has to be served within its time, and one order has to
-explain all that clients were told, what is there in the end included.
+A working leader must not lose its leadership, and each client must be served within its timeout. The history, including
+a final read of every key, must be linearizable.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from scripts.soak.town import Leadership, Town
 from scripts.soak.troubles import TROUBLES, Scene
 
 TIMEOUT_S = 15.0
-"""Within this a client has to be served, whatever happens: a lookup of 5 s for a new node included."""
+"""A client must be served within this time, even if it has to wait 5 s for the lookup of a new node."""
 SETTLE_S = 60.0
-"""After each trouble all nodes have to be well and to follow one leader within this."""
+"""After each fault, all nodes must be healthy and follow one leader within this time."""
 
 
 class Life:
-    """One run. every_s: how long nothing happens between two troubles."""
+    """One run. every_s: the quiet time between two faults."""
 
     def __init__(self, root: Path, report: Report, every_s: float, seed: int, slowness: float) -> None:
         self._report = report
@@ -43,7 +43,7 @@ class Life:
         self._leadership: Leadership | None = None
 
     async def run(self, seconds: float, clients: int) -> None:
-        """Let `seconds` pass, and judge them."""
+        """Run for `seconds`, then check the history."""
         telling = asyncio.create_task(self._report.tell_each_minute(self._progress))
         try:
             for node in self._town.nodes:
@@ -63,7 +63,7 @@ class Life:
             self._report.complain("no order explains what clients were told: see paxoskv check history.jsonl")
 
     async def _torment(self, end_s: float) -> None:
-        """Let one trouble after the other happen, each to a healthy cluster."""
+        """Inject one fault after another, each into a healthy cluster."""
         random, scene = Random(self._seed), Scene(self._town, self._names, self._clients.gather)
         for trouble in cycle(TROUBLES):
             await asyncio.sleep(min(self._every_s, end_s - time.monotonic()))
@@ -79,7 +79,7 @@ class Life:
             self._names.heal()
 
     async def _settle(self, may_change: bool) -> None:
-        """Wait until the cluster is well, and make sure that the leadership has lasted if it had to."""
+        """Wait until the cluster is healthy, and check that the leadership has not changed unless it may."""
         after, before = self._clients.happening, self._leadership
         self._leadership = await self._town.settled(SETTLE_S)
         if self._leadership is None:
@@ -88,7 +88,7 @@ class Life:
             self._report.complain(f"the leadership went from {before} to {self._leadership}, and all that was: {after}")
 
     async def _compare(self) -> None:
-        """Nodes that have applied the same slots must hold the same."""
+        """Check that the nodes have the same state."""
         told = await self._town.statuses()
         if len({(status["applied_slot"], status["digest"]) for status in told}) != 1 or len(told) != 3:
             self._report.complain(f"the nodes differ in the end: {told}")

@@ -1,4 +1,4 @@
-"""All clients: several processes of them, as there would be many machines, and one history of what they were told."""
+"""All clients, spread over several processes as over many machines, and their combined history."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STOP_TIMEOUT_S = 120.0
 
 
 class Groups:
-    """The processes of the clients. happening: what is told beside a client that was not served."""
+    """The processes of the clients. happening: the latest fault, which is named when a client is not served."""
 
     def __init__(self, root: Path, town: Town, report: Report, timeout_s: float) -> None:
         self.happening = "nothing"
@@ -35,7 +35,7 @@ class Groups:
         self._slowest_s = 0.0
 
     async def start(self, clients: int, seed: int) -> None:
-        """Let the clients come, little by little."""
+        """Start the clients gradually."""
         for group in range(GROUPS):
             first, after = clients * group // GROUPS, clients * (group + 1) // GROUPS
             arguments = {
@@ -56,11 +56,11 @@ class Groups:
             self._listeners.append(asyncio.create_task(self._listen(group, process)))
 
     def gather(self) -> None:
-        """Have all leave, and come back at the same moment."""
+        """Make all clients reconnect at the same moment."""
         self._order(b"gather\n")
 
     async def leave(self) -> None:
-        """Have all leave for good."""
+        """Stop all clients."""
         self._order(b"leave\n")
         async with asyncio.timeout(STOP_TIMEOUT_S):
             await asyncio.gather(*self._listeners)
@@ -69,20 +69,20 @@ class Groups:
                     self._report.complain(f"a group of clients ended with {code}")
 
     async def close(self) -> None:
-        """Kill who is left."""
+        """Kill the remaining processes."""
         for process in self._processes:
             if process.returncode is None:
                 process.kill()
                 await process.wait()
 
     def summary(self) -> str:
-        """Say how all clients fare, and what the slowest of them had to wait since the last call."""
+        """Summarize the clients' progress, with the longest wait since the last call."""
         tallies, slowest_s, self._slowest_s = self._tallies.values(), self._slowest_s, 0.0
         connected, operations = sum(tally.connected for tally in tallies), sum(tally.operations for tally in tallies)
         return f"{connected} clients, {operations} operations, slowest {slowest_s:.1f} s"
 
     async def operations(self) -> list[Operation]:
-        """Return what all clients did and were told, after a last look at all that they wrote."""
+        """Return the combined history, ending with a read of every key."""
         events = [
             {**event, "process": event["process"] * GROUPS + group}
             for group in range(GROUPS)

@@ -1,7 +1,6 @@
-"""Names of hosts that only the processes of a soak know, told by a name server that is as slow as somebody wants.
+"""Host names that only the processes of a soak can resolve, with a configurable delay.
 
-`python -m scripts.soak.names node ...` is `paxoskv node ...` in a process that knows them. Nothing else on the machine
-does, and no name server is asked.
+`python -m scripts.soak.names node ...` runs `paxoskv node ...` in such a process. No real name server is asked.
 """
 
 from __future__ import annotations
@@ -19,13 +18,13 @@ from paxoskv.launcher.ports import LOOPBACK
 
 DOMAIN = ".soak.test"
 ORDERS = "PAXOSKV_SOAK_NAMES"
-"""The variable that names the file with the orders."""
+"""The variable that names the file with the delays."""
 
 _ask_the_system = socket.getaddrinfo
 
 
 class NameServer:
-    """Commands how the processes of a soak look names up; this one is among them from now on."""
+    """Controls the name lookups of all processes of a soak, including this one."""
 
     def __init__(self, file: Path) -> None:
         self._file = file
@@ -38,15 +37,15 @@ class NameServer:
         self._order({})
 
     def slow(self, delay_s: float) -> None:
-        """Take so long for each name."""
+        """Delay every lookup."""
         self._order({"": delay_s})
 
     def forget(self, name: str) -> None:
-        """Say of one name that nothing is known of it just now."""
+        """Make lookups of one name fail temporarily."""
         self._order({name: None})
 
     def _order(self, delays: Mapping[str, float | None]) -> None:
-        """Take so many seconds for each name, "" for all of them; None: there is no answer."""
+        """Set the delay in seconds by name. "" stands for all names, and None makes the lookup fail."""
         new = self._file.with_suffix(".new")
         new.write_text(json.dumps(delays))
         new.replace(self._file)

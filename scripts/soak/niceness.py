@@ -1,6 +1,6 @@
-"""A soak may run beside other work: `nice -n -10 python -m scripts.soak ...` counts for its nodes as well.
+"""Passes the niceness of a soak on to its nodes, and measures the processor time of all its processes.
 
-And it tells what all of it takes of the machine.
+So `nice -n -10 python -m scripts.soak ...` also applies to the nodes.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ _TICKS_A_SECOND = os.sysconf("SC_CLK_TCK")
 def keep_niceness(pid: int) -> None:
     """Give the session of a process the niceness of this process.
 
-    Linux shares the processors among sessions first (`man 7 sched`, autogroup): the niceness of a process counts only
-    within its own, and each node has one of its own.
+    Linux shares the processors among sessions first (`man 7 sched`, autogroup). A process's niceness counts only within
+    its session, and each node has its own.
     """
-    with suppress(OSError):  # the kernel knows no such groups, or we may not
+    with suppress(OSError):  # the kernel has no autogroups, or permission is denied
         Path(f"/proc/{pid}/autogroup").write_text(str(os.nice(0)))
 
 

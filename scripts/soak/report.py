@@ -1,4 +1,4 @@
-"""What every long life tells: a line each minute, and the verdict."""
+"""The output of every soak: a line each minute, and the verdict."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ MINUTE_S = 60.0
 
 
 class Report:
-    """Collects what goes wrong, and says it at once. Time counts from when it is made."""
+    """Collects problems, and prints each at once. Times count from its creation."""
 
     def __init__(self) -> None:
         self.complaints: list[str] = []
@@ -22,11 +22,11 @@ class Report:
 
     @property
     def elapsed_s(self) -> float:
-        """How long the life has lasted."""
+        """The duration of the run so far."""
         return time.monotonic() - self._began_s
 
     def complain(self, what: str) -> None:
-        """Note what must not happen."""
+        """Record a problem."""
         self.complaints.append(what)
         self.say(f"WRONG: {what}")
 

@@ -1,4 +1,4 @@
-"""Three nodes with TLS that know each other by the names of their hosts, as processes."""
+"""Three node processes with TLS that address each other by host name."""
 
 from __future__ import annotations
 
@@ -19,22 +19,22 @@ from scripts.soak.niceness import keep_niceness
 BUILD = (sys.executable, "-m", "scripts.soak.names")
 STOP_TIMEOUT_S = 60.0
 HEARTBEAT_S, ELECTION_TIMEOUT_S = 0.05, 0.4
-"""As nodes have them by default."""
+"""The defaults of a node."""
 _DAYS = 30
 _POLL_S = 0.2
 
 
 class Leadership(NamedTuple):
-    """Who leads, and since which election."""
+    """The leader and its ballot."""
 
     leader: int
     ballot: tuple[int, ...]
 
 
 class Town:
-    """The nodes 1 to 3. `start` each; `close` in the end.
+    """The nodes 1 to 3. Call `start` for each, and `close` at the end.
 
-    slowness: how many times longer than by default their heartbeats and elections take.
+    slowness: the factor by which heartbeats and elections are slower than by default.
     """
 
     nodes = (1, 2, 3)
@@ -89,11 +89,11 @@ class Town:
         return await process.wait(STOP_TIMEOUT_S)
 
     def send(self, node: int, number: signal.Signals) -> None:
-        """Signal a node that goes on."""
+        """Send a signal to a node without waiting."""
         self._processes[node].send(number)
 
     def fallen(self) -> dict[int, str]:
-        """Return the nodes that do not run, and their last words."""
+        """Return the nodes that are not running, with their last log lines."""
         return {node: process.last_words() for node, process in self._processes.items() if not process.runs}
 
     async def close(self) -> None:
@@ -103,13 +103,13 @@ class Town:
         self._ports.release()
 
     async def statuses(self) -> list[dict[str, Any]]:
-        """Return what those say that answer."""
+        """Return the statuses of the nodes that answer."""
         endpoints = [f"{LOOPBACK}:{port}" for port in self._clients.values()]
         answers = await asyncio.gather(*(try_status(endpoint, ssl=self.tls) for endpoint in endpoints))
         return [answer for answer in answers if answer is not None]
 
     async def settled(self, within_s: float) -> Leadership | None:
-        """Wait until all nodes are well, level, and follow one leader; None, if that takes too long."""
+        """Wait until all nodes are healthy and follow one leader. Return None on a timeout."""
 
         async def look() -> Leadership | None:
             told = await self.statuses()

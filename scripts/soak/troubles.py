@@ -1,4 +1,4 @@
-"""What happens to the nodes, their names and their clients in an hour of ordinary troubles."""
+"""The ordinary faults of nodes, name lookups and clients that the soak injects."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from scripts.soak.names import NameServer
 from scripts.soak.town import Town, name_of
 
 LOOKUP_S = 5.0
-"""What the C library takes for a name when the first of two name servers is down."""
+"""The duration of a lookup in the C library when the first of two name servers is down."""
 DOWN_S = 2.0
 
 
 @dataclass(frozen=True, slots=True)
 class Scene:
-    """What a trouble may touch. gather: has all clients leave and come back at the same moment."""
+    """The targets of a fault. gather: makes all clients reconnect at the same moment."""
 
     town: Town
     names: NameServer
@@ -26,7 +26,7 @@ class Scene:
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """One kind of trouble. strikes_leader: whether the leader itself is hit; else it has to lead on."""
+    """One kind of fault. strikes_leader: whether it hits the leader. Otherwise the leader must keep leading."""
 
     what: str
     strikes_leader: bool
@@ -86,4 +86,4 @@ TROUBLES = (
     Trouble("the leader is killed while lookups take 5 s", True, _crash_with_slow_names),
     Trouble("a follower is killed", False, _crash),
 )
-"""In this order, again and again."""
+"""They are injected in this order, repeatedly."""

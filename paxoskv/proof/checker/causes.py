@@ -1,4 +1,4 @@
-"""Names what is wrong with a contradiction, in the words in which people talk about such errors."""
+"""Classifies a contradiction with the usual name of the anomaly, such as "stale read"."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from paxoskv.proof.checker.unknowns import adds_up, product
 from paxoskv.proof.checker.words import held_text, operation_text, sight_text, value_text
 
 PIECES_BYTES_MAX = 100_000
-"""Longer values are not taken apart."""
+"""Longer values are not split into pieces."""
 
 
 class Cause(NamedTuple):
@@ -25,9 +25,9 @@ class Cause(NamedTuple):
 
 
 def cause_of(contradiction: Sequence[Operation], accused: Operation, operations: Iterable[Operation]) -> Cause:
-    """Return what is wrong.
+    """Return the anomaly.
 
-    accused: the operation of the contradiction at whose completion it showed. operations: all of its key.
+    accused: the operation whose completion revealed the contradiction. operations: all operations on its key.
     """
     case = _Case(contradiction, accused, tuple(operations))
     has_rules = accused.f in (GET, CAS) and not adds_up(case.operations)
@@ -37,10 +37,10 @@ def cause_of(contradiction: Sequence[Operation], accused: Operation, operations:
 
 
 class _Case:
-    """A contradiction, and what is asked about it.
+    """A contradiction, and the facts that the rules need.
 
-    seen: the value that the accused operation found in the key; for a cas whose comparison failed, did not find.
-    makers: other operations whose value or text may be all or a part of what was seen, those that failed included.
+    seen: the value that the accused operation found, or that a failed cas expected.
+    makers: the other operations, including failed ones, that may have written all or part of that value.
     """
 
     def __init__(self, contradiction: Sequence[Operation], accused: Operation, operations: Sequence[Operation]) -> None:
@@ -62,14 +62,14 @@ class _Case:
 
 
 def _failed_compare(case: _Case) -> Cause | None:
-    """A cas failed although the key held what it expected."""
+    """A cas failed although the key held the expected value."""
     if not (case.accused.f == CAS and case.accused.outcome == FAIL):
         return None
     return Cause("wrong compare", f"{case.text}, but the key {held_text(case.seen)} all the time that it was open.")
 
 
 def _never_written(case: _Case) -> Cause | None:
-    """A value came from nowhere, from a write that failed, or from one that had not begun."""
+    """A value was never written, or only by a write that failed or had not begun."""
     if case.seen is None or Pieces(case.seen, [op for op in case.makers if case.in_time(op)]).possible:
         return None
     happened = [op for op in case.makers if op.outcome in (OK, INFO)]
@@ -104,7 +104,7 @@ def _double_compare(case: _Case) -> Cause | None:
 
 
 def _overwritten(case: _Case) -> Cause | None:
-    """A value was found although it had been replaced for good before the operation began."""
+    """A value was found although it had certainly been replaced before the operation began."""
     done = [op for op in case.makers if op.f != APPEND and product(op) == case.seen and op.outcome in (OK, INFO)]
     if not done and case.seen is not None:
         return None
@@ -124,12 +124,12 @@ def _overwritten(case: _Case) -> Cause | None:
 
 
 def _end(operation: Operation) -> float:
-    """Return where an operation ended, infinity if it may still happen."""
+    """Return the position of an operation's completion, or infinity if it may still happen."""
     return float("inf") if operation.ended is None else operation.ended
 
 
 def _appended(case: _Case) -> Cause | None:
-    """A value is made of appends, but not of those that happened, or not as often."""
+    """A value consists of appends, but some are missing, repeated or out of order."""
     if case.seen is None or not case.appends or len(case.seen) > PIECES_BYTES_MAX:
         return None
     pieces = Pieces(case.seen, case.makers)
@@ -150,7 +150,7 @@ def _appended(case: _Case) -> Cause | None:
 
 
 def _going_back(case: _Case) -> Cause | None:
-    """Reads one after another saw values in an order in which they were not written."""
+    """Successive reads saw values in a different order than they were written."""
     looked = [op for op in case.earlier() if op.is_observer or op.f == CAS]
     if not looked:
         return None
@@ -159,7 +159,7 @@ def _going_back(case: _Case) -> Cause | None:
 
 
 def _impossible(case: _Case) -> Cause | None:
-    """A value could only come from operations that cannot have been executed themselves."""
+    """A value can only come from operations that cannot have been executed themselves."""
     others = [op for op in case.contradiction if op is not case.accused]
     if any(op.f != CAS or product(op) != case.seen for op in others):
         return None
@@ -167,4 +167,4 @@ def _impossible(case: _Case) -> Cause | None:
 
 
 _RULES = (_failed_compare, _never_written, _double_compare, _overwritten, _appended, _going_back, _impossible)
-"""The plainest first; each says None if it does not apply."""
+"""The simplest rule comes first. Each returns None if it does not apply."""

@@ -1,9 +1,9 @@
-"""Search over sets of configurations: quick to prove that a history is not linearizable, and where it broke.
+"""A search over sets of configurations. It quickly proves that a history is not linearizable, and shows where.
 
-Source: Lowe's just-in-time linearization. It follows the events and keeps every configuration the key may be in: which
-of the open operations have taken effect, and the state. An operation is given effect only when one of those open has to
-complete. When none of the configurations lets the one completing have had its outcome, no order explains the history up
-to there. Reads take effect as soon as they agree with the state.
+Source: Lowe's just-in-time linearization. The search follows the events and keeps every possible configuration: the set
+of open operations that have taken effect, and the state. Operations take effect only when an open one has to complete.
+If no configuration allows the outcome of the completing operation, no order explains the history up to that point. A
+read takes effect as soon as it agrees with the state.
 """
 
 from __future__ import annotations
@@ -18,13 +18,14 @@ from paxoskv.proof.checker.operations import Operation
 from paxoskv.proof.checker.unknowns import KeyHistory
 
 _Place = tuple[int, State | Group]
-"""Bits of the open operations that have taken effect, and what the key, or the group of keys, holds."""
+"""A bit mask of the open operations that have taken effect, and the state of the key or group of keys."""
 
 
 class Judged(NamedTuple):
-    """linearizable: None if the budget ran out.
+    """The result of a search.
 
-    culprit: if it is not, the operation whose completion no configuration explains. steps: what it took.
+    linearizable: None if the budget ran out. culprit: if the history is not linearizable, the operation whose
+    completion no configuration explains. steps: the cost.
     """
 
     linearizable: bool | None
@@ -33,14 +34,14 @@ class Judged(NamedTuple):
 
 
 def search(history: KeyHistory, budget: int) -> Judged:
-    """Follow all configurations through the history, for at most `budget` steps, each the trial of one operation."""
+    """Follow all configurations through the history, for at most `budget` steps. A step tries one operation."""
     return _Sweep(history, budget, exact=False).run()
 
 
 def held_during(history: KeyHistory, operation: Operation, budget: int) -> frozenset[State | Group]:
-    """Return what the key may have held while `operation`, one of the required, was open: as much as is found out.
+    """Return the values that the key may have held while the required `operation` was open, within the budget.
 
-    A few too many perhaps, namely values with which no configuration could have gone on until its completion.
+    The result may include values from which no configuration reaches the operation's completion.
     """
     sweep = _Sweep(history, budget, exact=True)
     sweep.watched = operation
@@ -49,10 +50,10 @@ def held_during(history: KeyHistory, operation: Operation, budget: int) -> froze
 
 
 class _Sweep:
-    """The set of configurations on its way through the events.
+    """The set of configurations as it advances through the events.
 
-    open: the open required operations by their bit, a bit that is free again after a completion. optional: those
-    invoked so far by their bit, which they keep, each with the bit of its twin. met: states while `watched` was open.
+    open: the open required operations, by bit. A bit is reused after a completion. optional: the optional operations
+    invoked so far, by their permanent bit, each with the bit of its twin. met: the states while `watched` was open.
     """
 
     watched: Operation | None = None
@@ -91,9 +92,10 @@ class _Sweep:
         return Judged(True, None, self._steps)
 
     def _events(self) -> list[tuple[int, bool, int]]:
-        """Return (place, is a completion, number of the operation), in order.
+        """Return (position, is a completion, number of the operation), in order.
 
-        The optional operations come last in number and complete when they expire, after the last look at them.
+        Optional operations have the highest numbers. They complete when they expire, after their last possible
+        observer.
         """
         required, optional, expires, _ = self._history
         events = [(op.began, False, number) for number, op in enumerate((*required, *optional))]
@@ -104,7 +106,7 @@ class _Sweep:
         return sorted(events)
 
     def _offer(self, number: int, is_call: bool) -> None:
-        """Take an optional operation into account from now on, or no more."""
+        """Start or stop considering an optional operation."""
         bit = 1 << number
         if is_call:
             self._optional[bit] = self._history.optional[number], self._history.twins[number]
@@ -128,9 +130,9 @@ class _Sweep:
         return bit
 
     def _complete(self, bit: int) -> Frontier[_Place]:
-        """Keep the configurations in which the operation of `bit` has taken effect, reached by any others before it.
+        """Keep the configurations in which the operation of `bit` has taken effect, after any other operations.
 
-        Returns all configurations visited on the way.
+        Return all configurations visited on the way.
         """
         visited, kept = self._configurations, Frontier[_Place]()
         waiting = list(visited)
@@ -157,7 +159,7 @@ class _Sweep:
         visited: Frontier[_Place],
         waiting: list[tuple[_Place, int]],
     ) -> None:
-        """Go on from a configuration if it is possible and new; reads that agree with it take effect in it."""
+        """Queue a configuration if it is possible and new. Reads that agree with it take effect in it."""
         self._steps += 1
         if state is REFUSED:
             return

@@ -1,4 +1,4 @@
-"""The contradiction in a history that is wrong, ready to be shown: the operations, what is wrong, what is around."""
+"""The contradiction in an invalid history, ready for display: its operations, its cause and its context."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from paxoskv.proof.checker.shrink import known_at, shrink
 from paxoskv.proof.checker.unknowns import product, settle
 
 ANSWERS_TRIED_MAX = 8
-"""How many values are tried as the answer that would have been right."""
+"""The most values that are tried as a correct answer."""
 ANSWERS_STEPS = 50_000
-"""Budget of each of these trials; one that is not decided in it is no answer."""
+"""The budget of each try. A value that is undecided within it is not reported."""
 
 
 @dataclass(frozen=True, slots=True)
 class Counterexample:
     """Operations that no order explains.
 
-    kind: a short name. why: sentences. operations: the contradiction, by invocation. accused: the one of them at whose
-    completion it showed. right_answers: what a get should have read instead, as far as it was found out.
-    is_minimal: none of the operations can be spared; False if the search for that took too long.
-    context: other operations of the same keys that were under way at the same time as one of these.
+    kind: a short name. why: an explanation. operations: the contradiction, in order of invocation. accused: the
+    operation whose completion revealed it. right_answers: values that a get could have read instead, as far as found.
+    is_minimal: every operation is needed. False if the search for that took too long.
+    context: other operations on the same keys that were concurrent with one of these.
     """
 
     kind: str
@@ -42,7 +42,7 @@ class Counterexample:
 def from_search(operations: Sequence[Operation], culprit: Operation) -> Counterexample:
     """Return the contradiction among the operations of one key, which are not linearizable.
 
-    culprit: at whose completion the search over configurations found no way on.
+    culprit: the operation at whose completion the search ran out of configurations.
     """
     assert culprit.ended is not None, f"a search gives up at a completion: {culprit}"
     known = known_at(operations, culprit.ended)
@@ -57,7 +57,7 @@ def from_search(operations: Sequence[Operation], culprit: Operation) -> Countere
 
 
 def from_disorder(operations: Iterable[Operation], disorder: Disorder) -> Counterexample:
-    """Return the same for revisions or slots that contradict what happened. operations: of the whole history."""
+    """Return the contradiction for inconsistent revisions or slots. operations: the whole history."""
     contradiction = tuple(sorted(disorder.operations, key=lambda op: op.began))
     keys = {op.key for op in contradiction}
     context = _surroundings([op for op in operations if op.key in keys], contradiction)
@@ -71,13 +71,13 @@ def _surroundings(operations: Iterable[Operation], contradiction: Sequence[Opera
 
 
 def _overlap(one: Operation, other: Operation) -> bool:
-    """Whether two operations were under way together, as far as their clients waited for them."""
+    """Return whether two operations overlapped in the time for which their clients waited."""
     first, second = sorted((one, other), key=lambda op: op.invoked_ns)
     return first.completed_ns is None or first.completed_ns >= second.invoked_ns
 
 
 def _right_answers(known: Sequence[Operation], accused: Operation) -> tuple[Held, ...]:
-    """Return values that the get could have read without contradiction, the first that are found."""
+    """Return the first few values that the get could have read without a contradiction."""
     rest = [op for op in known if op.began != accused.began]
     met = configurations.held_during(settle(known), accused, ANSWERS_STEPS)
     values = [state for state in met if state is None or isinstance(state, bytes)]

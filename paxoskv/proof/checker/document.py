@@ -12,7 +12,7 @@ from paxoskv.proof.checker.revisions import Disorder
 
 
 def verdict_document(verdict: Verdict, wall_s: float) -> dict[str, Any]:
-    """Return what `paxoskv check -o json` prints. wall_s: what the judgement took."""
+    """Return what `paxoskv check -o json` prints. wall_s: the duration of the check."""
     found = verdict.counterexample
     return {
         "linearizable": verdict.linearizable,
@@ -32,7 +32,7 @@ def verdict_document(verdict: Verdict, wall_s: float) -> dict[str, Any]:
 
 
 def counterexample_document(found: Counterexample) -> dict[str, Any]:
-    """Return a contradiction. `accused` is the number of the operation, from 0, at whose completion it showed."""
+    """Return a contradiction. `accused` is the index of the operation whose completion revealed it."""
     return {
         "kind": found.kind,
         "why": found.why,
@@ -45,7 +45,7 @@ def counterexample_document(found: Counterexample) -> dict[str, Any]:
 
 
 def operation_document(operation: Operation) -> dict[str, Any]:
-    """Return an operation. `value` is what it was given, `result` what a get has read."""
+    """Return an operation. `value` is its argument, and `result` is what a get has read."""
     return {
         "line": operation.line,
         "process": operation.process,

@@ -46,13 +46,13 @@ Value = bytes | tuple[bytes | None, bytes] | Txn | TxnOutcome | None
 """The value of an event, its shape as in the table above; the pair belongs to cas."""
 
 NO_KEY = b""
-"""In the place of the key of a transaction."""
+"""The placeholder for the key of a transaction."""
 
 _LINE_SHOWN_MAX = 80
 
 
 class HistoryError(ValueError):
-    """The history cannot be judged as it is. line: from 1, 0 if it was not read from a file."""
+    """The history is malformed. line: counted from 1, or 0 if the history was not read from a file."""
 
     def __init__(self, message: str, line: int) -> None:
         super().__init__(f"line {line}: {message}" if line else message)
@@ -60,15 +60,15 @@ class HistoryError(ValueError):
 
 
 class BadEvent(HistoryError):
-    """A line is no event: no JSON, a field is missing, or one has the wrong shape."""
+    """A line is not a valid event: it is not JSON, or a field is missing or has the wrong shape."""
 
 
 class BadOrder(HistoryError):
-    """An event contradicts those before it: two operations open at once, a completion of nothing, time going back."""
+    """An event contradicts earlier ones: two open operations, a completion without invocation, or time going back."""
 
 
 class Event(NamedTuple):
-    """What happened at one end of an operation. value, error, revision, slot: None if there is none."""
+    """The invocation or completion of an operation. value, error, revision, slot: None if absent."""
 
     process: int
     type: str
@@ -91,7 +91,7 @@ def parse_event(line: bytes, number: int) -> Event:
 
 
 def event_line(event: Event) -> str:
-    """Return the event as one line of JSON, the line's end included; `parse_event` reads it back."""
+    """Return the event as one line of JSON, including the newline. `parse_event` reads it back."""
     fields: dict[str, Any] = {"process": event.process, "type": event.type, "f": event.f}
     fields |= text_field("key", event.key if event.f != TXN else None)
     fields |= text_field("value", event.value)

@@ -1,4 +1,4 @@
-"""A set of configurations that keeps none which another one makes needless."""
+"""A set of configurations that drops those that another one dominates."""
 
 from __future__ import annotations
 
@@ -9,12 +9,11 @@ Place = TypeVar("Place")
 
 
 class Frontier(Generic[Place]):
-    """Configurations `(place, spent)`: where a search stands, and which optional operations it took to get there.
+    """Configurations `(place, spent)`: the position of a search, and the optional operations used to get there.
 
-    place: hashable; what is placed already, and the state. spent: one bit for each optional operation.
-
-    Of two at the same place, one that spent less can do all that the other can. So a configuration that spent more
-    than a known one is dropped: this is what keeps many operations of unknown outcome from doubling the work each.
+    place: the operations placed so far and the state, as any hashable value. spent: one bit per optional operation.
+    At the same place, a configuration that has spent a subset can do everything that the other can, so the other is
+    dropped. Without this, each operation of unknown outcome would double the work.
     """
 
     __slots__ = ("_spent",)
@@ -31,7 +30,7 @@ class Frontier(Generic[Place]):
                 yield place, spent
 
     def add(self, place: Place, spent: int) -> bool:
-        """Add a configuration; return False if a known one makes it needless."""
+        """Add a configuration. Return False if a known one dominates it."""
         known = self._spent.setdefault(place, [])
         for other in known:
             if other & spent == other:

@@ -1,4 +1,4 @@
-"""Keys that transactions tie together are judged as one: what they hold, all together, is the state of a search."""
+"""Keys that transactions link are checked as one group. Their combined values are the state of a search."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from paxoskv.proof.checker.operations import Operation
 from paxoskv.proof.checker.txns import execute
 
 Group = tuple[Held, ...]
-"""What the keys of a group hold, in the order of the keys."""
+"""The values of a group's keys, in the order of the keys."""
 
 
 def split(operations: Iterable[Operation]) -> dict[bytes, list[Operation]]:
-    """Return the operations of each group of keys, by a key of the group; a key without transactions is alone.
+    """Return the operations of each group, indexed by one of its keys. A key without transactions is its own group.
 
-    Groups stand in the order in which their keys first appear, operations in the order given.
+    Groups are in the order in which their keys first appear. Operations keep their order.
     """
     operations = list(operations)
     leader: dict[bytes, bytes] = {}
@@ -31,7 +31,7 @@ def split(operations: Iterable[Operation]) -> dict[bytes, list[Operation]]:
 
 
 def _find(leader: dict[bytes, bytes], key: bytes) -> bytes:
-    """Return the key that stands for the group of `key`."""
+    """Return the key that represents the group of `key`."""
     while (above := leader.setdefault(key, key)) != key:
         leader[key] = key = leader[above]
     return key
@@ -43,7 +43,7 @@ def has_txns(operations: Iterable[Operation]) -> bool:
 
 
 class GroupModel:
-    """What a group of keys does, transactions at one moment. Every state is told apart from every other."""
+    """The model of a group of keys, in which transactions are atomic. It distinguishes all states."""
 
     is_one_key = False
 
@@ -53,7 +53,7 @@ class GroupModel:
         self.initial: Group = (None,) * len(keys)
 
     def step(self, operation: Operation, state: Group) -> Group | Literal[Mark.REFUSED]:
-        """Return the state after `operation`, or REFUSED. An unknown transaction is taken as "it happened"."""
+        """Return the state after `operation`, or REFUSED. A transaction of unknown outcome counts as executed."""
         if operation.txn is None:
             place = self._places[operation.key]
             after = step(operation, state[place])
@@ -65,6 +65,6 @@ class GroupModel:
         return tuple(held[key] for key in self._places)
 
     def spend(self, operation: Operation, state: Group) -> Group | Literal[Mark.REFUSED]:
-        """Return the state after an operation that need not have happened; REFUSED also if it changes nothing."""
+        """Return the state after an optional operation, or REFUSED, also if the operation changes nothing."""
         after = self.step(operation, state)
         return REFUSED if after == state else after

@@ -1,4 +1,4 @@
-"""Histories: from events to operations, from files, and into files."""
+"""Pairs events into operations, and reads and writes history files."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ STANDARD_INPUT = "-"
 
 
 class _Seen(NamedTuple):
-    """An event, where it stands in the history, from 0, and on which line of the file."""
+    """An event, its index in the history, and its line in the file."""
 
     event: Event
     place: int
@@ -40,17 +40,17 @@ class _Seen(NamedTuple):
 
 
 class _Instant(NamedTuple):
-    """How often a process completed at one time; keeps the order of what it did at that time."""
+    """How often a process has completed at one timestamp. This orders its events within that timestamp."""
 
     time_ns: int
     completions: int
 
 
 class Pairing:
-    """Turns events, taken one by one in the order of their times, into operations.
+    """Pairs events, given in the order of their times, into operations.
 
-    Two events at the same time have no known order, and operations that meet there count as concurrent; but one
-    process does one thing after another, also within one tick of the clock.
+    Two events with the same time have no known order, so operations that meet there count as concurrent. But the
+    operations of one process are sequential, even within one tick of the clock.
     """
 
     def __init__(self) -> None:
@@ -116,7 +116,7 @@ class Pairing:
         self._pairs.append((invoked, self._place(event, line)))
 
     def _place(self, event: Event, line: int) -> _Seen:
-        """Note the place of an event that was found in order."""
+        """Record the position of a valid event."""
         instant = self._instants.get(event.process)
         completions = instant.completions if instant is not None and instant.time_ns == event.time_ns else 0
         is_completion = event.type != INVOKE
@@ -127,10 +127,10 @@ class Pairing:
 
 
 class HistoryWriter:
-    """Records what clients do, as it happens: in memory, and as JSON Lines on `stream` if one is given.
+    """Records the operations of clients as they happen: in memory, and as JSON Lines on `stream` if one is given.
 
-    Record an invocation before the request leaves, a completion after the answer came, both with the time of one
-    clock. It refuses what no history may hold, with BadEvent or BadOrder: the recorder is wrong then.
+    Record an invocation before sending the request, and a completion after receiving the answer, both by the same
+    clock. An invalid event raises BadEvent or BadOrder, which indicates a bug in the caller.
     """
 
     def __init__(self, stream: TextIO | None = None) -> None:
@@ -140,7 +140,7 @@ class HistoryWriter:
         self._next_process = 0
 
     def new_process(self) -> int:
-        """Return a number that no process has had: for every client, and for its life after an unknown outcome."""
+        """Return an unused process number. A client needs one at its start, and after each unknown outcome."""
         self._next_process += 1
         return self._next_process - 1
 
@@ -160,7 +160,7 @@ class HistoryWriter:
         revision: int | None = None,
         slot: int | None = None,
     ) -> None:
-        """Record success. value: what a get has read, the number after an incr, what a txn was answered."""
+        """Record success. value: what a get has read, the number after an incr, or the answer to a txn."""
         self._complete(process, OK, value, time_ns, revision, slot, None)
 
     def fail(
@@ -172,11 +172,11 @@ class HistoryWriter:
         revision: int | None = None,
         slot: int | None = None,
     ) -> None:
-        """Record that it surely did not happen. error: why; none for a cas whose comparison failed."""
+        """Record that the operation certainly did not happen. error: why; None for a cas whose comparison failed."""
         self._complete(process, FAIL, None, time_ns, revision, slot, error)
 
     def info(self, process: int, *, time_ns: int, error: str | None = None) -> None:
-        """Record that the outcome is unknown; the client goes on under a new number."""
+        """Record that the outcome is unknown. The client has to continue under a new process number."""
         self._complete(process, INFO, None, time_ns, None, None, error)
 
     def operations(self) -> list[Operation]:

@@ -1,4 +1,4 @@
-"""The judge: splits a history by key, searches each, and sums up."""
+"""The checker's entry point: splits a history by key, searches each part, and combines the results."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ from paxoskv.proof.checker.unknowns import settle
 from paxoskv.proof.checker.witness import flaw
 
 BUDGET_STEPS = 2_000_000
-"""Steps of a search, each the trial of one operation, that the judgement of one key may cost by default."""
+"""The default budget for one key, in steps. A step tries one operation."""
 STEPS_PER_OPERATION = 2_500
-"""So many for each operation, if that is more: with 8 clients on one key a few hundred are usual."""
+"""The budget per operation, if that gives more. With 8 clients on one key, a few hundred steps are usual."""
 DEPTH_FIRST_SHARE = 20
-"""The depth-first search gets one part in so many of the budget: it is quick or of no use."""
+"""The depth-first search gets the budget divided by this. It either succeeds quickly or not at all."""
 
 Progress = Callable[[int, int], None]
-"""Called with the keys judged so far and the keys in all."""
+"""Called with the number of keys checked so far and the total."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyVerdict:
-    """The judgement of one key, or of the keys that transactions tie to it.
+    """The verdict on one key, or on the keys that transactions link to it.
 
-    linearizable: None if the budget ran out. steps: what it cost.
+    linearizable: None if the budget ran out. steps: the cost.
     """
 
     key: bytes
@@ -41,11 +41,11 @@ class KeyVerdict:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The judgement of a history.
+    """The verdict on a history.
 
-    linearizable: whether one order explains all outcomes; None if no key is known to be wrong, but some are undecided.
-    revisions: what the revisions and slots in the replies say. unknown: operations without a known outcome.
-    counterexample: of the key that went wrong first, else of the first wrong revision, None if nothing is wrong.
+    linearizable: whether one order explains all outcomes. None if no key is known to be wrong, but some are undecided.
+    revisions: the check of the revisions and slots in the replies. unknown: operations without a known outcome.
+    counterexample: for the key that went wrong first, or else for the first wrong revision. None if nothing is wrong.
     """
 
     linearizable: bool | None
@@ -57,24 +57,24 @@ class Verdict:
 
     @property
     def acceptable(self) -> bool | None:
-        """The verdict on everything: False if outcomes or revisions are wrong, None if that is undecided."""
+        """The overall verdict: False if outcomes or revisions are wrong, None if that is undecided."""
         return False if self.revisions.status == VIOLATED else self.linearizable
 
 
 class _Judged(NamedTuple):
-    """culprit: if the key is wrong, the operation at whose completion it showed."""
+    """culprit: if the key is wrong, the operation whose completion revealed it."""
 
     verdict: KeyVerdict
     culprit: Operation | None
 
 
 def judge(operations: Iterable[Operation], budget: int | None = None, progress: Progress | None = None) -> Verdict:
-    """Judge whether one order of the operations explains all outcomes and respects real time.
+    """Check whether one order of the operations explains all outcomes and respects real time.
 
-    Each key is judged on its own, or with those that transactions tie to it: a history is linearizable if and only if
-    that of every such group is. A key starts absent.
-    Then the revisions that replies carry, if any, are checked over all keys.
-    budget: steps that the search of one key may take; by default what `BUDGET_STEPS` and the next constant say.
+    Each key is checked separately, or with the keys that transactions link to it. A history is linearizable if and only
+    if the history of every such group is. Keys start absent. If replies carry revisions, these are checked across all
+    keys.
+    budget: the steps allowed per key. The default follows from `BUDGET_STEPS` and `STEPS_PER_OPERATION`.
     """
     by_key = split(operations)
     revisions = check_revisions(by_key)
@@ -96,7 +96,7 @@ def judge(operations: Iterable[Operation], budget: int | None = None, progress: 
 
 
 def _judge_key(key: bytes, operations: Sequence[Operation], budget: int, claimed: Sequence[Operation]) -> _Judged:
-    """Judge one key. claimed: the order that its revisions claim, if they claim one."""
+    """Check one key. claimed: the order given by its revisions, if there is one."""
     history = settle(operations)
     found = wgl.search(history, max(1, budget // DEPTH_FIRST_SHARE))
     if found.linearizable:

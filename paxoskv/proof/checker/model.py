@@ -1,4 +1,4 @@
-"""What one key does when operations come one after another: the specification that histories are judged by."""
+"""The sequential specification of one key, against which histories are checked."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from paxoskv.proof.checker.txns import number_of
 
 
 class Mark(Enum):
-    """What stands in the place of a state."""
+    """Special values that a model returns instead of a state."""
 
     REFUSED = "the operation cannot have answered as it did"
     HIDDEN = "some value that nobody has seen"
@@ -23,18 +23,18 @@ REFUSED: Final = Mark.REFUSED
 HIDDEN: Final = Mark.HIDDEN
 
 Held = bytes | None
-"""What a key holds, None while it is absent."""
+"""The value of a key, or None if it is absent."""
 State = Held | Literal[Mark.HIDDEN]
-"""What a search has to know of it."""
+"""The value of a key, as far as a search has to know it."""
 Outcome = State | Literal[Mark.REFUSED]
 
 INITIAL: Final[Held] = None
 
 
 def step(operation: Operation, held: Held) -> Held | Literal[Mark.REFUSED]:
-    """Return what the key holds after `operation`; REFUSED if its outcome does not agree with what it held before.
+    """Return the key's value after `operation`, or REFUSED if its outcome contradicts the value before.
 
-    An unknown outcome is taken as "it happened": a cas of unknown outcome has then found what it expected.
+    An operation of unknown outcome counts as executed, so such a cas must have found the expected value.
     """
     f, value = operation.f, operation.value
     if f == GET:
@@ -68,12 +68,12 @@ def _count(operation: Operation, held: Held) -> Held | Literal[Mark.REFUSED]:
 
 
 class Model:
-    """The same, with all values that make no difference taken as one, HIDDEN.
+    """The model of one key, in which all values that make no difference are merged into HIDDEN.
 
-    A value that no operation saw, and that no seen value begins with, can only be overwritten. Which one it is, and
-    what was appended to it, does not matter to anybody; so searches need not tell such states apart.
-    exact: tell them apart nevertheless, for those who want to know what the key held. Counters always are.
-    initial: the state before everything. is_one_key: what is put or deleted has no other effect than that.
+    A value that no operation saw, and that is not a prefix of a seen value, can only be overwritten. Neither its
+    content nor later appends matter, so the searches need not distinguish such states.
+    exact: distinguish them anyway, to find out what the key held. Counters are always exact.
+    initial: the starting state. is_one_key: a put or delete replaces the whole state.
     """
 
     initial: State = INITIAL
@@ -103,15 +103,15 @@ class Model:
         return after if after is state or after is None or after is REFUSED or self._matters(after) else HIDDEN
 
     def spend(self, operation: Operation, state: State) -> Outcome:
-        """Return the state after an operation that need not have happened; REFUSED also if it serves no purpose.
+        """Return the state after an optional operation, or REFUSED, also if the operation serves no purpose.
 
-        Nobody sees a hidden value, so to hide one only explains why a cas did not find what it expected.
+        A hidden value is never observed, so writing one can only explain a failed cas.
         """
         after = self.step(operation, state)
         return REFUSED if after == state or (after is HIDDEN and not self._refuses) else after
 
     def _step_hidden(self, operation: Operation) -> Outcome:
-        """Go on from a value that equals none that any operation looked for."""
+        """Apply an operation to a value that differs from every value that an operation read or expected."""
         if operation.f == APPEND:
             return HIDDEN
         if operation.f in (PUT, DELETE):

@@ -11,24 +11,24 @@ from paxoskv.proof.checker.operations import Operation
 
 
 class AnyModel(Protocol):
-    """What the searches need of a model; its states, and REFUSED, are its own affair.
+    """The interface of a model. Its states are opaque to the searches.
 
-    initial: the state before everything. is_one_key: what is put or deleted has no other effect than that.
+    is_one_key: a put or delete replaces the whole state.
     """
 
     is_one_key: bool
 
     @property
     def initial(self) -> Any:
-        """The state before everything."""
+        """The starting state."""
 
     def step(self, operation: Operation, state: Any) -> Any:
         """Return the state after an operation, or REFUSED."""
 
     def spend(self, operation: Operation, state: Any) -> Any:
-        """Return the state after an operation that need not have happened; REFUSED also if it serves no purpose."""
+        """Return the state after an optional operation, or REFUSED, also if the operation serves no purpose."""
 
 
 def model_for(operations: Sequence[Operation], exact: bool = False) -> AnyModel:
-    """Return the model for the operations of a key, or of a group of keys that transactions tie together."""
+    """Return the model for the operations of a key, or of a group of keys that transactions link."""
     return GroupModel(operations) if has_txns(operations) else Model(operations, exact)

@@ -1,4 +1,4 @@
-"""Operations: an invocation and its completion together, with their places in the one order of all events."""
+"""An operation: an invocation and its completion, with their positions in the order of all events."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from paxoskv.proof.checker.events import CAS, DELETE, FAIL, GET, INFO, OK
 from paxoskv.proof.checker.txns import Step, Txn, TxnOutcome
 
 Given = bytes | tuple[bytes | None, bytes] | None
-"""What a call of a single key is given; the pair belongs to cas."""
+"""The argument of a call on a single key. The pair belongs to cas."""
 
 
 class Operation(NamedTuple):
     """One call of a client and what is known of its outcome.
 
-    value: what the call was given, as at its invocation. result: what a get read, or the number after an incr.
-    txn, told: the same of a transaction, whose key is the first one of its keys.
-    outcome: ok, fail or info; info if it never completed.
-    began, ended: places of its two events in the order of all events; ended is None if the outcome is unknown, since
-        it may still happen at any later time.
-    completed_ns: when its client was told, or gave up; None if it never completed.
-    line: of its invocation in the file, else its number in the history.
+    value: the argument at the invocation. result: what a get read, or the number after an incr.
+    txn, told: the request and answer of a transaction. Its `key` is the first of its keys.
+    outcome: ok, fail or info. It is info if the operation never completed.
+    began, ended: the positions of its two events in the order of all events. ended is None if the outcome is unknown,
+    because the operation may still happen at any later time.
+    completed_ns: when its client got the answer or gave up. None if it never completed.
+    line: the line of its invocation in the file, or else its number in the history.
     """
 
     process: int
@@ -42,9 +42,9 @@ class Operation(NamedTuple):
 
     @property
     def is_observer(self) -> bool:
-        """Whether it changes nothing, but says something: a get, a cas that failed to compare, a txn that only reads.
+        """Whether it only observes: a get, a cas whose comparison failed, or a read-only txn.
 
-        A transaction of unknown outcome counts as one that writes if it has any step that does.
+        A transaction of unknown outcome counts as a write if any of its steps writes.
         """
         if self.txn is not None:
             return all(step.f == GET for step in self.steps)
@@ -52,14 +52,14 @@ class Operation(NamedTuple):
 
     @property
     def surely_changes(self) -> bool:
-        """Whether it has changed something if it happened at all: not so of what only deletes."""
+        """Whether it has certainly changed something if it happened. A delete may change nothing."""
         if self.txn is not None:
             return any(step.f not in (GET, DELETE) for step in self.steps)
         return not self.is_observer and self.f != DELETE
 
     @property
     def steps(self) -> tuple[Step, ...]:
-        """The steps of a transaction that were carried out; of one without an answer, all that may have been."""
+        """The steps of a transaction that were executed. Without an answer, all steps that may have been."""
         if self.txn is None:
             return ()
         if self.told is None:
@@ -68,12 +68,12 @@ class Operation(NamedTuple):
 
     @property
     def keys(self) -> list[bytes]:
-        """The keys that it is about."""
+        """The keys that it reads or writes."""
         return [self.key] if self.txn is None else self.txn.keys
 
     @property
     def counts(self) -> bool:
-        """Whether it says anything: not a get of unknown result, nor what surely did not happen."""
+        """Whether it affects the verdict. A get of unknown outcome and an operation that was never executed do not."""
         if self.outcome == OK:
             return True
         if self.outcome == INFO:

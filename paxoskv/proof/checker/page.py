@@ -21,7 +21,7 @@ from paxoskv.proof.report.document import Block, Legend, Report, Section, Table,
 from paxoskv.proof.report.viewer import render
 
 CONTEXT_MAX = 24
-"""Operations around the contradiction that are drawn, those nearest to its end."""
+"""The most concurrent operations that are drawn around the contradiction. The latest ones are chosen."""
 SAMPLE_MAX = 120
 """Operations that are drawn of a history without a contradiction."""
 KEYS_MAX = 200
@@ -30,7 +30,7 @@ HEADLINES = {True: "Linearizable", False: "Not linearizable", None: "Undecided"}
 
 
 def verdict_page(verdict: Verdict, operations: Sequence[Operation], source: str, wall_s: float) -> str:
-    """Return the page. operations: the history that was judged. source: where it came from. wall_s: what it took."""
+    """Return the page. operations: the history. source: where it came from. wall_s: the duration of the check."""
     headline = HEADLINES[verdict.linearizable]
     if verdict.linearizable and verdict.acceptable is False:
         headline = "Linearizable, but not in the order of its revisions"

@@ -1,4 +1,4 @@
-"""How a value may have been put together: from one written whole, and texts appended to it."""
+"""Splits a value into one written value followed by appended texts."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from paxoskv.proof.checker.unknowns import product
 
 
 class Counts(NamedTuple):
-    """How often a text occurs as a piece, in the ways to put the value together that have it least and most often."""
+    """The fewest and the most occurrences of a text as a piece, over all ways to split the value."""
 
     fewest: int
     most: int
 
 
 class Pieces:
-    """The ways to put `value` together. steps: for each length reached, the pieces that may come next."""
+    """The ways to split `value` into pieces. steps: for each reachable offset, the pieces that can come next."""
 
     def __init__(self, value: bytes, makers: Iterable[Operation]) -> None:
         wholes, texts = set(), set()
@@ -39,7 +39,7 @@ class Pieces:
         self.possible = len(value) in (reached if value else self._starts)
 
     def counts(self, text: bytes) -> Counts:
-        """Return how often `text` occurs as a piece; only for a value that is possible."""
+        """Return how often `text` occurs as a piece. The value must be `possible`."""
         counts = {start: Counts(0, 0) for start in self._starts | {0}}
         for at, following in self._steps.items():
             for piece in following:

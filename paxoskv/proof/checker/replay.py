@@ -1,9 +1,9 @@
-"""Executes the operations of one key in the order of the revisions that their replies carry.
+"""Executes the operations of one key in the order of the revisions in their replies.
 
-A change (a put, an append, a cas that succeeded, a delete of a key that existed) has a revision of its own; what
-changes nothing carries the revision of the store at that moment, so it comes after the change of this revision.
-Writes without a revision, most of them of unknown outcome, may have happened between two known revisions as long as
-there is one left between them for their own.
+A change (a put, an append, a successful cas, a delete of an existing key) has its own revision. An operation that
+changes nothing carries the current revision of the store, so it comes after the change with that revision. Writes
+without a revision, mostly of unknown outcome, may have happened between two known revisions, if enough unused revisions
+lie between them.
 """
 
 from __future__ import annotations
@@ -22,23 +22,25 @@ from paxoskv.proof.checker.operations import Operation
 from paxoskv.proof.checker.unknowns import noticeable, twins_of
 
 WAYS_MAX = 5_000
-"""Beyond so many ways to place writes without a revision the replay gives up."""
+"""The replay gives up when there are more ways than this to place the writes without a revision."""
 
 Chain = tuple["Chain", tuple[Operation, ...]] | None
-"""The operations so far, the last ones at the head."""
+"""The operations so far, as a linked list with the latest at the head."""
 
 
 class Mismatch(NamedTuple):
-    """A reply that the order of revisions does not explain. possible: what the key may have held then."""
+    """A reply that the order of revisions does not explain. possible: the values that the key may have held then."""
 
     operation: Operation
     possible: frozenset[State | Group]
 
 
 class Replayed(NamedTuple):
-    """mismatch: None if all replies agree. order: then one in which they do. complete: False if it gave up.
+    """The result of a replay.
 
-    deletes: those, and transactions that only delete, that surely removed something: their revision is their own.
+    mismatch: None if all replies agree. order: in that case, an order in which they do. complete: False if the replay
+    gave up. deletes: the deletes and delete-only transactions that certainly removed something, and so own their
+    revision.
     """
 
     mismatch: Mismatch | None
@@ -48,9 +50,9 @@ class Replayed(NamedTuple):
 
 
 class _Ran(NamedTuple):
-    """The operations of one revision, executed: in this order, or up to the one that was refused.
+    """The result of executing the operations of one revision, up to the one that was refused, if any.
 
-    state: what the key holds after them, or what the refused one found. removed: the delete that surely removed
+    state: the value after them, or the value that the refused one found. removed: the delete that certainly removed
     something, if there is one.
     """
 
@@ -61,7 +63,7 @@ class _Ran(NamedTuple):
 
 
 def is_stamped(operation: Operation) -> bool:
-    """Whether it says at which revision it happened."""
+    """Return whether the operation's reply carries a revision."""
     return operation.revision is not None and operation.ended is not None and operation.counts
 
 
@@ -75,11 +77,11 @@ def replay(operations: Sequence[Operation], taken: Sequence[int]) -> Replayed:
 
 
 class _Replay:
-    """Goes through the revisions of a key.
+    """Steps through the revisions of a key.
 
-    ways: what the key may hold and which of the loose writes that took, each with the order that led there.
-    loose: writes without a revision that somebody may have noticed, each with its bit and that of its twin. A delete
-        that answers with a revision not its own has noticed that the key was gone, so loose deletes always count.
+    ways: the possible values of the key with the loose writes used, each with the order that led there.
+    loose: writes without a revision that may have been observed, each with its bit and that of its twin. A delete that
+    carries another operation's revision has observed that the key was absent, so loose deletes always count.
     """
 
     def __init__(self, operations: Sequence[Operation], taken: Sequence[int], exact: bool) -> None:
@@ -112,7 +114,7 @@ class _Replay:
         return Replayed(None, _unroll(next(iter(self._ways.values()))), tuple(self._removing), complete=True)
 
     def _groups(self) -> Iterator[tuple[int, list[Operation], int]]:
-        """Yield (revision, its operations, when the first of these and all later ones ended)."""
+        """Yield (revision, its operations, the earliest completion among these and all later ones)."""
         groups = [(revision, list(group)) for revision, group in groupby(self._stamped, key=_revision)]
         deadlines: list[int] = []
         for _, group in reversed(groups):
@@ -171,9 +173,9 @@ class _Replay:
         return None
 
     def _run_group(self, group: Sequence[Operation], state: State | Group, delete_changes: bool) -> _Ran:
-        """Execute the operations that carry one revision: its change, then what changed nothing.
+        """Execute the operations that carry one revision: first its change, then those that changed nothing.
 
-        delete_changes: a delete may be the change of this revision, for no other operation is.
+        delete_changes: no other operation owns this revision, so a delete may.
         """
         changes = [op for op in group if op.surely_changes]
         removed = None
@@ -200,10 +202,10 @@ def _may_delete(operation: Operation) -> bool:
 
 
 def _first_delete(deletes: Sequence[Operation]) -> tuple[list[Operation], Operation | None]:
-    """Return the delete that removed the key, if any did, and again if it is sure that it was this one.
+    """Return the delete that removed the key, if any, and the same delete again if that is certain.
 
-    Of several with one revision it is the one in the first slot; those in the same slot cannot be told apart. Nor can
-    they if one has no slot, as with replies of etcd's API.
+    Among several with one revision, it is the one in the earliest slot. Deletes in the same slot cannot be
+    distinguished, and neither can deletes without a slot, such as those through etcd's API.
     """
     if len(deletes) > 1 and any(op.slot is None for op in deletes):
         return [min(deletes, key=_end)], None
@@ -213,7 +215,7 @@ def _first_delete(deletes: Sequence[Operation]) -> tuple[list[Operation], Operat
 
 
 def _spent(way: tuple[tuple[State | Group, int], Chain]) -> int:
-    """Return how many loose writes a way has taken: the fewest first."""
+    """Return how many loose writes a way has used."""
     return way[0][1].bit_count()
 
 

@@ -1,11 +1,11 @@
-"""The order that the replies themselves claim: one revision for every change, checked over all keys at once.
+"""Checks the order that the replies themselves claim, across all keys: one revision for every change.
 
-Where replies carry `revision`, and `slot`, no search is needed. Executed in the order of the revisions, every reply
-must agree, and no operation may carry a lower place than one that had completed before it began. This sees what single
-keys do not: an order across keys, and a number handed out twice.
+No search is needed if replies carry `revision` and `slot`. When the operations are executed in the order of their
+revisions, every reply must agree. No operation may carry a lower position than one that completed before it began. This
+finds errors that single keys do not show: a wrong order across keys, and a revision that is used twice.
 
-What the numbers mean. `revision`: of a change its own, of what changed nothing that of the store at that moment.
-`slot`: of a command where it was applied, the same for all of a batch; of a get the last slot applied before it.
+`revision` is a change's own revision. For an operation that changed nothing, it is the store's revision at that time.
+`slot` is where a command was applied, and is the same for a whole batch. For a get, it is the last applied slot.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ ABSENT = "absent"
 UNDECIDED = "undecided"
 
 DISORDERS_MAX = 20
-"""So many are kept; one is enough to reject a history."""
+"""The most violations that are kept. One is enough to reject a history."""
 
 
 class Disorder(NamedTuple):
@@ -39,9 +39,10 @@ class Disorder(NamedTuple):
 
 
 class RevisionReport(NamedTuple):
-    """status: OK, VIOLATED, ABSENT if no reply carries a revision, UNDECIDED if there were too many unknown outcomes.
+    """The result of the check of revisions.
 
-    checked: operations that carry a revision. orders: for each key whose replies agree, the order that was claimed.
+    status: OK, VIOLATED, ABSENT if no reply carries a revision, or UNDECIDED if there were too many unknown outcomes.
+    checked: the operations that carry a revision. orders: the claimed order of each key whose replies agree.
     """
 
     status: str
@@ -77,7 +78,7 @@ def check_revisions(by_key: Mapping[bytes, Sequence[Operation]]) -> RevisionRepo
 def _disorders(
     stamped: Sequence[Operation], changes: Sequence[Operation], replays: Mapping[bytes, Replayed]
 ) -> Iterator[Disorder]:
-    """Yield all that is wrong, the plainest first."""
+    """Yield all violations, the simplest first."""
     for replayed in replays.values():
         if replayed.mismatch is not None:
             yield _wrong_reply(replayed.mismatch)
@@ -109,7 +110,8 @@ def _shared(changes: Iterable[Operation]) -> Iterator[Disorder]:
 def _against_real_time(stamped: Sequence[Operation], own: set[int]) -> Iterator[Disorder]:
     """Look for an operation with a lower revision than one that completed before it began.
 
-    own: `began` of the changes. A change stands before what carries the same revision; of a delete it may be unknown.
+    own: `began` of the changes. A change precedes other operations with its revision. Whether a delete is a change may
+    be unknown.
     """
     placed = [
         _Placed(
@@ -128,7 +130,7 @@ def _against_real_time(stamped: Sequence[Operation], own: set[int]) -> Iterator[
 
 
 def _slots_against_real_time(stamped: Sequence[Operation]) -> Iterator[Disorder]:
-    """Look for a command in no later slot than one that had been answered before the command was sent."""
+    """Look for a command whose slot is not later than that of an operation answered before it was sent."""
     placed = [_Placed(op, low=_slot(op), high=_slot(op) - (op.f != GET)) for op in stamped]
     for earlier, later in _inversions(placed):
         why = (
@@ -139,7 +141,7 @@ def _slots_against_real_time(stamped: Sequence[Operation]) -> Iterator[Disorder]
 
 
 def _inversions(placed: Sequence[_Placed]) -> Iterator[tuple[Operation, Operation]]:
-    """Yield (earlier, later) where `earlier` completed before `later` began, but must stand behind it."""
+    """Yield (earlier, later) where `earlier` completed before `later` began, but is ordered after it."""
     events: list[tuple[int, bool, int]] = []
     for number, (op, _, _) in enumerate(placed):
         assert op.ended is not None, f"a reply with a revision has arrived: {op}"
@@ -154,9 +156,9 @@ def _inversions(placed: Sequence[_Placed]) -> Iterator[tuple[Operation, Operatio
 
 
 def _slots_against_revisions(stamped: Sequence[Operation], own: set[int]) -> Iterator[Disorder]:
-    """Look for replies whose revision and slot do not belong together.
+    """Look for replies whose revision and slot are inconsistent.
 
-    A delete of which it is not known whether it removed something says nothing here.
+    A delete is ignored if it is unknown whether it removed something.
     """
     known = [op for op in stamped if op.began in own or op.is_observer]
     known.sort(key=lambda op: (_revision(op), op.began not in own))

@@ -1,7 +1,7 @@
-"""Finds the few operations that contradict each other in a history that is wrong.
+"""Shrinks an invalid history to the few operations that contradict each other.
 
-An operation is taken away by weakening it, never by forgetting what it may have written: a read says nothing any
-more, and a write may have happened once at any time, or never. What is still wrong then is wrong because of the rest.
+An operation is removed by weakening it, so that its possible effect is kept. A read is dropped. A write may have
+happened once at any time, or never. If the history is still invalid, the remaining operations are the cause.
 """
 
 from __future__ import annotations
@@ -17,24 +17,24 @@ from paxoskv.proof.checker.pieces import Pieces
 from paxoskv.proof.checker.unknowns import LATER, adds_up, product, settle
 
 FIRST_SIZE = 8
-"""So many of the most relevant operations are tried first, then twice as many, and so on."""
+"""The number of most relevant operations that is tried first. It is doubled until they contradict each other."""
 ATTEMPT_STEPS = 50_000
-"""Budget of one attempt to do without some operations; one that is not decided in it has failed."""
+"""The budget of one attempt to remove operations. An undecided attempt counts as failed."""
 SHRINK_STEPS = 1_000_000
-"""Budget of all attempts together; what is left when it runs out is not shrunk any more."""
+"""The budget of all attempts together. Shrinking stops when it runs out."""
 WILD = -1
-"""A place before every event."""
+"""A position before every event."""
 
 
 class Core(NamedTuple):
-    """Operations that are wrong together. is_minimal: none of them can be spared."""
+    """Operations that contradict each other. is_minimal: every one of them is needed."""
 
     operations: tuple[Operation, ...]
     is_minimal: bool
 
 
 def known_at(operations: Iterable[Operation], place: int) -> list[Operation]:
-    """Return the operations of one key as far as known at an event: those open then have an unknown outcome."""
+    """Return the operations of one key as known at an event. Those that were open then have an unknown outcome."""
     known = []
     for op in operations:
         if not op.counts or op.began > place:
@@ -47,10 +47,10 @@ def known_at(operations: Iterable[Operation], place: int) -> list[Operation]:
 
 
 def shrink(known: Sequence[Operation], culprit: Operation) -> Core:
-    """Return operations of `known` that are wrong together, in their order.
+    """Return operations of `known` that contradict each other, in their order.
 
-    known: they are wrong together. culprit: where it showed. Of several contradictions, one with the writes of the
-    value seen there, and with what happened shortly before, is preferred.
+    known: an invalid history. culprit: the operation that revealed it. Among several contradictions, one is preferred
+    that has the writes of the value that the culprit saw, and the operations shortly before it.
     """
     if _stands_alone(known, culprit):
         return Core((culprit,), is_minimal=True)
@@ -69,9 +69,9 @@ def seen_by(operation: Operation) -> Held:
 
 
 def weaken(operation: Operation) -> Operation | None:
-    """Return what is left of an operation that is taken away, None if that is nothing.
+    """Return the weakened form of a removed operation, or None if nothing remains.
 
-    Of a cas it is a put, which may happen whatever the key holds.
+    A cas becomes a put, which can happen whatever the key holds.
     """
     if operation.is_observer:
         return None
@@ -80,7 +80,7 @@ def weaken(operation: Operation) -> Operation | None:
 
 
 def _stands_alone(known: Iterable[Operation], culprit: Operation) -> bool:
-    """Whether the culprit saw a value that nothing known can have made, whatever the order."""
+    """Return whether the culprit saw a value that no known operations can produce in any order."""
     seen = seen_by(culprit)
     if adds_up(known):
         return False
@@ -91,9 +91,9 @@ def _stands_alone(known: Iterable[Operation], culprit: Operation) -> bool:
 
 
 class _Attempts:
-    """Tries which operations, given by number, are wrong by themselves.
+    """Tests which subsets of the operations, given by number, contradict each other.
 
-    operations: the most relevant first. gave_up: an attempt ended without an answer.
+    operations: the most relevant first. gave_up: an attempt was undecided.
     """
 
     def __init__(self, operations: Sequence[Operation]) -> None:
@@ -102,7 +102,7 @@ class _Attempts:
         self._steps_left = SHRINK_STEPS
 
     def is_wrong(self, numbers: Iterable[int]) -> bool:
-        """Whether the history is still wrong with all operations weakened but these."""
+        """Return whether the history is still invalid when all operations but these are weakened."""
         budget = min(ATTEMPT_STEPS, self._steps_left)
         strict = set(numbers)
         weaker = (op if number in strict else weaken(op) for number, op in enumerate(self.operations))
@@ -112,10 +112,10 @@ class _Attempts:
         return judged.linearizable is False
 
     def needed(self, given: list[int], candidates: list[int], is_new: bool) -> list[int]:
-        """Return those of `candidates` that make the history wrong together with `given`, none of them to spare.
+        """Return a minimal subset of `candidates` that makes the history invalid together with `given`.
 
-        Candidates in front are preferred. is_new: `given` has grown since it was last tried.
-        Source: Junker's QuickXplain, which takes away halves instead of single operations.
+        Earlier candidates are preferred. is_new: `given` has grown since it was last tried.
+        Source: Junker's QuickXplain, which removes halves instead of single operations.
         """
         if is_new and self.is_wrong(given):
             return []
@@ -129,10 +129,10 @@ class _Attempts:
 
 
 def _relevance(culprit: Operation) -> Callable[[Operation], tuple[int, int]]:
-    """Return the key that sorts what the culprit's answer has most to do with last, and later ones after earlier.
+    """Return a sort key that is higher for operations that are more relevant to the culprit, and for later ones.
 
-    The writes of what it saw come first, then the writes that had completed before it began, then other operations
-    that had, then what was under way meanwhile.
+    The most relevant are the writes of the value that it saw. Next come the writes that completed before it began, then
+    the other operations that did, and last the concurrent ones.
     """
     looked = culprit.f in (GET, CAS)
 

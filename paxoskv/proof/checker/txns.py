@@ -30,7 +30,7 @@ class Step(NamedTuple):
 
 
 class Txn(NamedTuple):
-    """What a transaction was asked to do."""
+    """The request of a transaction."""
 
     compares: tuple[tuple[bytes, bytes | None], ...]
     then: tuple[Step, ...]
@@ -38,20 +38,20 @@ class Txn(NamedTuple):
 
     @property
     def keys(self) -> list[bytes]:
-        """Every key that it may look at or change, in order."""
+        """Every key that it may read or change, sorted."""
         steps = (*self.then, *self.otherwise)
         return sorted({*(key for key, _ in self.compares), *(step.key for step in steps)})
 
 
 class TxnOutcome(NamedTuple):
-    """What a transaction was answered."""
+    """The answer to a transaction."""
 
     succeeded: bool
     results: tuple[bytes | None, ...]
 
 
 def number_of(value: bytes | None) -> int | None:
-    """Return the number that a value is the shortest decimal text of, 0 for an absent key; None if it is no such."""
+    """Return the number that a value represents in canonical decimal form, or None. An absent key is 0."""
     if value is None:
         return 0
     try:
@@ -85,7 +85,7 @@ def execute(txn: Txn, held: Mapping[bytes, bytes | None]) -> tuple[dict[bytes, b
 
 
 def parse_txn(raw: Any, text: Text) -> Txn:
-    """Return a transaction as its invocation tells it. Raises: ValueError."""
+    """Parse the request of a transaction. Raises: ValueError."""
     if not isinstance(raw, dict) or set(raw) - _INVOKED or "then" not in raw:
         raise ValueError(f'the value of a txn is {{"if": ..., "then": ..., "else": ...}}, not {raw!r:.60}')
     compares = tuple(_compare(pair, text) for pair in _array(raw.get("if", [])))
@@ -97,14 +97,14 @@ def parse_txn(raw: Any, text: Text) -> Txn:
 
 
 def parse_told(raw: Any, text: Text) -> TxnOutcome:
-    """Return an answer. Raises: ValueError."""
+    """Parse the answer to a transaction. Raises: ValueError."""
     if not isinstance(raw, dict) or set(raw) != _TOLD or not isinstance(raw["succeeded"], bool):
         raise ValueError(f'the value of a txn at ok is {{"succeeded": ..., "results": ...}}, not {raw!r:.60}')
     return TxnOutcome(raw["succeeded"], tuple(text(one) for one in _array(raw["results"])))
 
 
 def shown(what: Txn | TxnOutcome, text: Callable[[bytes], str]) -> dict[str, Any]:
-    """Return it as JSON; `text` writes a text. Raises: what `text` raises."""
+    """Return a request or answer as JSON. text: encodes a byte string, and its errors pass through."""
     if isinstance(what, TxnOutcome):
         results = [None if one is None else text(one) for one in what.results]
         return {"succeeded": what.succeeded, "results": results}

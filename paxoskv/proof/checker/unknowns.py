@@ -1,8 +1,8 @@
-"""Operations of unknown outcome: which need no thought, and how long the others do.
+"""Prunes operations of unknown outcome: which can be ignored, and for how long the others matter.
 
-Each operation that may happen at any later time, or never, can double the work of a search. Two facts spare most of it:
-what nobody can have seen may as well not have happened, and after the last look at what it wrote it may as well not
-happen any more.
+Each operation that may happen at any later time, or never, can double the work of a search. Two facts avoid most of
+that. An operation whose effect cannot have been observed may be assumed not to have happened. And after the last
+observation of its value, it may be assumed not to happen any more.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from paxoskv.proof.checker.operations import Given, Operation
 
 
 class KeyHistory(NamedTuple):
-    """What the searches work on: operations of one key, each group in the order of their invocations.
+    """The input of the searches: the operations of one key, in the order of their invocations.
 
-    required: each must be placed between its two events. optional: may be placed after its invocation, or not at all;
-        its number is its bit in a set of them.
-    expires: for each optional one the place from which on nobody looks for what it did.
-    twins: for each optional one the bit of the one before it that does the same, 0 if there is none. An optional
-        operation need not be tried while its twin is unused, which was invoked earlier and would do as well.
+    required: each must be placed between its two events.
+    optional: each may be placed after its invocation, or not at all. Its index is its bit in a mask.
+    expires: for each optional operation, the position after which its effect is not observed.
+    twins: for each optional operation, the bit of the previous equivalent one, or 0. An operation need not be tried
+    while its twin is unused, because the twin was invoked earlier and has the same effect.
     """
 
     required: tuple[Operation, ...]
@@ -32,19 +32,19 @@ class KeyHistory(NamedTuple):
 
 
 LATER = 1 << 62
-"""A place after every event."""
+"""A position after every event."""
 
 
 def adds_up(operations: Iterable[Operation]) -> bool:
-    """Whether what a key holds may come from any of the operations before: from counting, or from transactions.
+    """Return whether a key's value can depend on every earlier operation, as with counters and transactions.
 
-    Then none of them can be left out because nobody saw its value.
+    In that case an operation cannot be left out just because its value was not observed.
     """
     return any(op.f in (INCR, TXN) for op in operations)
 
 
 def settle(operations: Iterable[Operation]) -> KeyHistory:
-    """Return the operations of one key as the searches need them, without those that say nothing."""
+    """Return the input of the searches for one key, without the operations that do not affect the verdict."""
     counting = sorted((op for op in operations if op.counts), key=lambda op: op.began)
     required = tuple(op for op in counting if op.ended is not None)
     unknown = [op for op in counting if op.ended is None]
@@ -55,15 +55,15 @@ def settle(operations: Iterable[Operation]) -> KeyHistory:
 
 
 def product(operation: Operation) -> Held:
-    """Return what a put, a delete or a cas that happened leaves in the key; of an append or an incr what it adds."""
+    """Return the value that a put, delete or successful cas leaves, or what an append or incr adds."""
     value = operation.value
     return value[1] if isinstance(value, tuple) else value
 
 
 def sights(operations: Iterable[Operation]) -> dict[Held, int]:
-    """Return the values that gets read and cas found as expected, with the place up to which somebody may have.
+    """Return the values that gets and successful cas observed, each with the last position at which that was possible.
 
-    A cas of unknown outcome counts, too: it may have found its value at any time.
+    A cas of unknown outcome counts too, because it may have found its value at any time.
     """
     seen: dict[Held, int] = {}
     for op in operations:
@@ -79,9 +79,9 @@ def sights(operations: Iterable[Operation]) -> dict[Held, int]:
 
 
 def noticeable(unknown: Sequence[Operation], required: Sequence[Operation]) -> list[Operation]:
-    """Return those of `unknown` whose effect somebody may have noticed; to leave out the rest changes no verdict.
+    """Return those of `unknown` whose effect may have been observed. Leaving out the rest changes no verdict.
 
-    Somebody is a required operation, or an unknown cas that is noticeable itself. unknown: by their invocation.
+    An observer is a required operation, or an unknown cas that is itself noticeable. unknown: in order of invocation.
     """
     if adds_up((*required, *unknown)):
         return list(unknown)
@@ -101,7 +101,7 @@ def noticeable(unknown: Sequence[Operation], required: Sequence[Operation]) -> l
 
 
 def _made_one(seen: Mapping[Held, int], operation: Operation) -> bool:
-    """Whether one of the values seen may be owed to `operation`, and to appends after it."""
+    """Return whether a seen value may come from `operation`, perhaps followed by appends."""
     made = product(operation)
     for value, until in seen.items():
         if until <= operation.began:
@@ -117,9 +117,9 @@ def _made_one(seen: Mapping[Held, int], operation: Operation) -> bool:
 def _excuses(
     unknown: Sequence[Operation], kept: Collection[int], required: Sequence[Operation], grows: bool
 ) -> Iterator[int]:
-    """Yield the numbers of further operations that may explain why a cas did not find the value it expected.
+    """Yield the numbers of further operations that may explain why a cas did not find the expected value.
 
-    Any other value does that, so of the puts as many as there are such cas are enough, the first ones.
+    Any other value explains that, so the earliest puts suffice, one for each failed cas.
     """
     refused = [op for op in required if op.f == CAS and op.outcome == FAIL]
     last = max((op.ended for op in refused if op.ended is not None), default=-1)
@@ -136,9 +136,9 @@ def _excuses(
 
 
 def twins_of(optional: Sequence[Operation], required: Sequence[Operation]) -> tuple[int, ...]:
-    """Return for each operation the bit of the one before it that does the same, 0 if there is none.
+    """Return for each operation the bit of the previous equivalent one, or 0.
 
-    Values that nobody looks for are the same, unless something was appended to them.
+    Values that are never observed are equivalent, unless the history has appends.
     """
     everything = (*required, *optional)
     looks = {*sights(everything), *(op.value[0] for op in everything if isinstance(op.value, tuple))}
@@ -155,7 +155,7 @@ def twins_of(optional: Sequence[Operation], required: Sequence[Operation]) -> tu
 
 
 def _expires(optional: Sequence[Operation], required: Sequence[Operation]) -> tuple[int, ...]:
-    """Return for each operation the place of the last look at what it wrote; with appends, of the last look at all."""
+    """Return for each operation the position of the last observation of its value; with appends, of any value."""
     if adds_up((*required, *optional)):
         return (LATER,) * len(optional)
     seen = sights((*required, *optional))

@@ -1,8 +1,8 @@
-"""Depth-first search for a linearization: quick to find one, slow to prove that there is none.
+"""A depth-first search for a linearization. It finds one quickly, but is slow to prove that there is none.
 
-Source: Wing and Gong's search with Lowe's memory of configurations. It builds an order from the front: an operation may
-come next if none of those left had completed before it was invoked. A configuration that led nowhere is remembered and
-never entered again. Reads that agree with the state are taken at once: waiting would not help them.
+Source: Wing and Gong's search, with Lowe's cache of configurations. It builds an order from the front. An operation may
+come next if no remaining one completed before it was invoked. A configuration that failed is never entered again. A
+read that agrees with the state is taken at once, because delaying it cannot help.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from paxoskv.proof.checker.unknowns import KeyHistory
 
 
 class Found(NamedTuple):
-    """linearizable: None if the budget ran out. order: a linearization, if there is one. steps: what it took."""
+    """linearizable: None if the budget ran out. order: a linearization, if there is one. steps: the cost."""
 
     linearizable: bool | None
     order: tuple[Operation, ...]
@@ -28,9 +28,9 @@ class Found(NamedTuple):
 
 
 class _Node(NamedTuple):
-    """A beginning of an order: all required operations before `first`, and those of `mask`, counted from `first`.
+    """A prefix of an order: all required operations before `first`, and those in `mask`, counted from `first`.
 
-    spent: the optional ones it took. is_loose: one of these stands at its end.
+    spent: the optional operations in it. is_loose: it ends with an optional operation.
     """
 
     first: int
@@ -68,10 +68,9 @@ def search(history: KeyHistory, budget: int) -> Found:
 
 
 class _Walk:
-    """How a beginning of an order can go on.
+    """Generates the ways to extend a prefix of an order.
 
-    model: of what the operations are about. alive: for each required operation, the optional ones that somebody may
-    still look for when it is the first left.
+    alive: for each required operation, the optional ones that may still be observed when it is the first one left.
     """
 
     def __init__(self, history: KeyHistory) -> None:
@@ -86,7 +85,7 @@ class _Walk:
         self._overwriting = (PUT, DELETE) if self.model.is_one_key else ()
 
     def successors(self, node: _Node) -> Iterator[tuple[Operation, _Node]]:
-        """Yield (operation, node after it), the most promising first: what had to be done first."""
+        """Yield (operation, node after it). The operation with the earliest completion is tried first."""
         candidates, bound = self._candidates(node)
         fitting: list[tuple[Operation, _Node]] = []
         for place in candidates:
@@ -105,7 +104,8 @@ class _Walk:
     def _optional_ones(self, node: _Node, bound: int) -> Iterator[tuple[Operation, _Node]]:
         """Yield the same for optional operations invoked before `bound`.
 
-        After an optional one only what builds on it is worth a trial: what overwrites it could have come alone.
+        An optional operation is never followed by an optional overwrite, because the overwrite alone has the same
+        effect.
         """
         left = self._alive[node.first] & ~node.spent
         while left:
@@ -122,7 +122,7 @@ class _Walk:
                 yield operation, node._replace(spent=node.spent | bit, state=state, is_loose=True)
 
     def _candidates(self, node: _Node) -> tuple[list[int], int]:
-        """Return the required operations that may come next, by their ends, and the first of these ends."""
+        """Return the required operations that may come next, sorted by completion, and the earliest completion."""
         began, ended = self._began, self._ended
         place, mask, bound = node.first, node.mask, ended[node.first]
         found = []

@@ -1,4 +1,4 @@
-"""The proof of a linearizable history: an order of its operations, checked without any search."""
+"""Verifies a linearization, without any search."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from paxoskv.proof.checker.operations import Operation
 
 
 def flaw(operations: Iterable[Operation], order: Sequence[Operation]) -> str | None:
-    """Return why `order` is no linearization of `operations`, all of one key or group of keys; None if it is one."""
+    """Return why `order` is not a linearization of the operations of one key or group, or None if it is."""
     counting = {op.began: op for op in operations if op.counts}
     places = [op.began for op in order]
     placed = set(places)

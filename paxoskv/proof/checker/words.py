@@ -1,4 +1,4 @@
-"""How operations and values are called in messages."""
+"""Formats operations and values for messages."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def held_text(value: State | Group) -> str:
 
 
 def answers_text(values: Sequence[State]) -> str:
-    """Return a choice of values, there is at least one: `'1', '2' or absent`, `'1', '2', '3', '4', '5' or 3 others`."""
+    """Return a non-empty list of alternatives: `'1', '2' or absent`, `'1', '2', '3', '4', '5' or 3 others`."""
     shown = [value_text(value) for value in values[:ANSWERS_SHOWN_MAX]]
     if len(values) > len(shown):
         shown.append(f"{len(values) - len(shown)} others")
@@ -73,7 +73,7 @@ def _steps_text(steps: Sequence[Step]) -> str:
 
 
 def outcome_text(operation: Operation) -> str:
-    """Return what came of it: what was read, counted or found, `ok`, `compare failed`, `failed`, `unknown`."""
+    """Return the outcome: the value that was read or counted, `ok`, `compare failed`, `failed` or `unknown`."""
     if operation.outcome == INFO:
         return "unknown"
     if operation.outcome == FAIL:
@@ -85,7 +85,7 @@ def outcome_text(operation: Operation) -> str:
 
 
 def operation_text(operation: Operation) -> str:
-    """Return all of it in a phrase: `get of process 3 (line 17, answered '1')`."""
+    """Return a whole operation as a phrase: `get of process 3 (line 17, answered '1')`."""
     outcome = outcome_text(operation)
     if operation.outcome == INFO:
         outcome = "outcome unknown"
@@ -106,7 +106,7 @@ def sight_text(operation: Operation) -> str:
 
 
 def elapsed_text(time_ns: int, since_ns: int) -> str:
-    """Return the time since another one, in the unit that suits it: `80 ns`, `12.5 µs`, `3.200 ms`, `17.345 s`."""
+    """Return an elapsed time in a suitable unit: `80 ns`, `12.5 µs`, `3.200 ms`, `17.345 s`."""
     elapsed_ns = time_ns - since_ns
     if elapsed_ns < NS_PER_US:
         return f"{elapsed_ns} ns"
@@ -118,10 +118,10 @@ def elapsed_text(time_ns: int, since_ns: int) -> str:
 
 
 def completion_text(operation: Operation, since_ns: int) -> str:
-    """Return when an operation completed, or its client gave up, after another time."""
+    """Return when an operation completed or its client gave up, relative to `since_ns`."""
     return "never" if operation.completed_ns is None else elapsed_text(operation.completed_ns, since_ns)
 
 
 def number_text(number: int | None) -> str:
-    """Return a revision or a slot, nothing if there is none."""
+    """Return a revision or a slot, or "" for None."""
     return "" if number is None else str(number)

@@ -1,8 +1,8 @@
-"""A throwaway cluster of real processes that can be broken on purpose, without any privilege.
+"""A temporary cluster of real processes with fault injection, which needs no privileges.
 
-Nodes are killed and paused by signals, links go through a proxy each, disks and clocks through a small library under
-the process. `paxoskv.proof.verifier` tests the store on such clusters, and `paxoskv.testing` offers them to
-users' tests. `paxoskv.launcher` starts, signals and awaits the processes.
+Signals kill and pause nodes. Each link goes through a proxy, and disks and clocks through a small preloaded library.
+`paxoskv.proof.verifier` tests the store on such clusters, and `paxoskv.testing` offers them to users' tests.
+`paxoskv.launcher` starts, signals and awaits the processes.
 
 The testbed neither chooses faults nor checks results. On Linux it leaves no process behind, even if it is killed.
 

@@ -13,11 +13,11 @@ NEXT: Build = module_command("paxoskv.proof.testbed.newer")
 
 
 def installed_for(python: str) -> Build:
-    """Return the version that an interpreter finds, whatever lies in the current directory."""
+    """Return the version that is installed for an interpreter, ignoring the current directory."""
     return python, "-P", "-m", "paxoskv"
 
 
 async def tally(kv: Client, key: bytes) -> int:
-    """Add 1 to a number as only NEXT can. Raises: BadRequest or Unavailable, while a member runs another build."""
+    """Add 1 with an operation that only NEXT has. Raises: BadRequest or Unavailable while a member is older."""
     _, (_, _, _, number) = await kv._write_keys((TALLY, key), reply_to(INCR))
     return int(number)

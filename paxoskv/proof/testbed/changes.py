@@ -1,4 +1,4 @@
-"""Nodes that join a cluster and leave it while it runs, with their processes."""
+"""Adds nodes to a running cluster and removes them, together with their processes."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from paxoskv.proof.testbed.cluster import LATER_MAX, Cluster
 
 
 async def add(cluster: Cluster, within_s: float, old: int = 0) -> int:
-    """Start one more node, let it vote once it has caught up, and return its number.
+    """Start a new node, make it a voter once it has caught up, and return its number.
 
-    within_s: for each step. old: whose place it takes, who may be dead; 0 for nobody's.
-    Raises: ValueError if there is room for no more; PaxoskvError, and if it had been added it stays a learner.
+    within_s: the timeout of each step. old: the node that it replaces, which may be dead, or 0.
+    Raises: ValueError if the cluster cannot take more nodes; PaxoskvError, and a node that was added stays a learner.
     """
     planned = cluster.next_address()
     if planned is None:
@@ -38,7 +38,7 @@ async def remove(cluster: Cluster, node: int, within_s: float) -> None:
 
 
 async def _change(cluster: Cluster, kv: Client, within_s: float, kind: int, node: int, old: int) -> None:
-    """Make a change after which one node may be no member any more."""
+    """Make a change that may remove a node."""
     leaves = node if kind == REMOVE else old
     process = cluster.expect_end(leaves) if leaves else None
     try:
@@ -53,6 +53,6 @@ async def _change(cluster: Cluster, kv: Client, within_s: float, kind: int, node
     if process is not None:
         try:
             await process.wait(within_s)
-        except TimeoutError:  # paused, or cut off from everybody who could tell it
+        except TimeoutError:  # it is paused or cut off, and cannot learn of its removal
             await process.kill()
     cluster.let_go(leaves)

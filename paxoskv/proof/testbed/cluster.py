@@ -1,4 +1,4 @@
-"""A throwaway cluster of real processes: its files, its ports, and the life and death of its nodes."""
+"""A temporary cluster of real processes: its files, its ports, and starting and stopping its nodes."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from paxoskv.storage.journal import Journal
 
 STOP_TIMEOUT_S = 60.0
 LATER_MAX = 16
-"""Nodes that may come after the founders: where to dial them is in the founders' files from the start."""
+"""The most nodes that can join later. Their routes are in the founders' configuration files from the start."""
 
 
 OnEnd = Callable[[int, int, str], None]
-"""Called with (node, exit code, last words) when a node ends that nobody meant to end."""
+"""Called with (node, exit code, last log lines) when a node exits unexpectedly."""
 
 
 class Member(LocalNode):
     """The files and addresses of one node.
 
-    page: of its disk and clocks, None without the shim. durable: where the shim keeps what a power failure would leave.
-    build: the version that it runs from its next start on. founds: whether its first start has to make its journal.
+    page: controls its disk and clocks. None without the shim. durable: where the shim keeps the data that would survive
+    a power failure. build: the version for its next start. founds: whether its first start has to create its journal.
     """
 
     process: PipedProcess | None
@@ -50,9 +50,9 @@ class Member(LocalNode):
 
 
 class Cluster:
-    """All nodes and the network between them. Made by `found`, ended by `close`.
+    """All nodes and the network between them. Create it with `found`, and end it with `close`.
 
-    on_end: who is told of a node that ended by itself. build: the version of nodes that are yet to come.
+    on_end: called when a node exits unexpectedly. build: the version of nodes that join later.
     """
 
     def __init__(
@@ -80,10 +80,10 @@ class Cluster:
         build: Build = THIS,
         has_http: bool = False,
     ) -> Cluster:
-        """Make `count` nodes in `root`, with their journals, and the proxies between them. No node runs yet.
+        """Create `count` nodes in `root`, with their journals and the proxies between them. No node is started.
 
-        settings: of every node, besides its addresses. build: of every node; another version makes its own journals.
-        has_http: whether nodes have an HTTP port, which serves etcd's API.
+        settings: those of every node, apart from its addresses. build: the version of every node. Another version
+        creates its own journals. has_http: whether nodes have an HTTP port, which serves etcd's API.
         """
         ports = Ports()
         addresses = {node: _addresses(ports, has_http) for node in range(1, count + 1)}
@@ -115,17 +115,17 @@ class Cluster:
 
     @property
     def minority(self) -> int:
-        """How many nodes may be broken at the same time for good."""
+        """How many nodes may be broken permanently at the same time."""
         return (len(self.nodes) - 1) // 2
 
     @property
     def endpoints(self) -> list[str]:
-        """Where clients connect: to the proxies."""
+        """The addresses of the proxies for clients."""
         return [f"{LOOPBACK}:{self.network.port(CLIENTS, node)}" for node in self.nodes]
 
     @property
     def http_ports(self) -> list[int]:
-        """Where clients of etcd's API connect: to the proxies."""
+        """The ports of the proxies for clients of etcd's API."""
         return [self.network.http_port(node) for node in self.nodes]
 
     def member(self, node: int) -> Member:
@@ -141,17 +141,17 @@ class Cluster:
 
     @property
     def room(self) -> int:
-        """How many nodes may still come."""
+        """How many more nodes can join."""
         return self._number_max - max(self._members)
 
     def next_address(self) -> tuple[int, Addresses] | None:
-        """Return the number and the ports of the next node, None if there is room for no more."""
+        """Return the number and the ports of the next node, or None if no more can join."""
         node = max(self._members) + 1
         has_http = self._members[node - 1].addresses.http is not None
         return None if node > self._number_max else (node, _addresses(self._ports, has_http))
 
     async def let_in(self, node: int, addresses: Addresses) -> None:
-        """Make the files and links of a node that is to join. It does not run yet."""
+        """Create the files and links of a node that will join, without starting it."""
         root = next(iter(self._members.values())).config_file.parent
         member = Member(root, node, addresses, _page(root, node, self._shim), self.build)
         known = {number: other.addresses for number, other in self._members.items() if not other.was_removed}
@@ -160,13 +160,13 @@ class Cluster:
         self._members[node] = member
 
     def let_go(self, node: int) -> None:
-        """Count a node no more, whose process has ended for good."""
+        """Mark a node as removed. Its process has exited permanently."""
         self._members[node].was_removed = True
 
     # Processes
 
     async def start(self, node: int, *arguments: str, may_end: bool = False) -> NodeProcess:
-        """Start a node that does not run; return at once. may_end: whether it is no surprise if it ends by itself."""
+        """Start a node that is not running, without waiting for it. may_end: whether it is allowed to exit."""
         member = self._members[node]
         assert not member.runs, f"node {node} runs already"
         if member.process is not None:
@@ -193,9 +193,9 @@ class Cluster:
             await process.kill()
 
     async def terminate(self, node: int, timeout_s: float = STOP_TIMEOUT_S) -> int | None:
-        """Ask a node to stop and return its exit code; None if it did not run.
+        """Stop a node with SIGTERM and return its exit code, or None if it was not running.
 
-        Raises: TimeoutError, and the node still runs.
+        Raises: TimeoutError, in which case the node is still running.
         """
         process = self.expect_end(node)
         if process is None:
@@ -204,7 +204,7 @@ class Cluster:
         return await process.wait(timeout_s)
 
     def expect_end(self, node: int) -> NodeProcess | None:
-        """Say that the process of a node may end now, and return it; None if it does not run."""
+        """Allow a node's process to exit, and return it. Return None if it is not running."""
         process = self._members[node].process
         if process is None or not process.runs:
             return None
@@ -212,23 +212,23 @@ class Cluster:
         return process
 
     def expect_life(self, process: NodeProcess) -> None:
-        """Say that a process whose end was allowed has proved itself: it may not end any more."""
+        """Undo `expect_end`: from now on an exit of this process is an error."""
         self._meant.discard(process)
 
     def pause(self, node: int) -> None:
-        """Stop the process of a node, if it runs, in mid-step."""
+        """Pause a node with SIGSTOP, if it is running."""
         member = self._members[node]
         member.send(signal.SIGSTOP)
         member.is_paused = member.runs
 
     def resume(self, node: int) -> None:
-        """Let a paused process go on."""
+        """Resume a paused node."""
         member = self._members[node]
         member.send(signal.SIGCONT)
         member.is_paused = False
 
     async def heal(self) -> None:
-        """Mend every link, every disk and clock, and let every paused node go on."""
+        """Repair every link, disk and clock, and resume every paused node."""
         await self.network.heal()
         for member in self._members.values():
             if member.page is not None:
@@ -236,7 +236,7 @@ class Cluster:
             self.resume(member.number)
 
     async def close(self) -> None:
-        """Kill every node and end the network; the files stay."""
+        """Kill every node and stop the proxies. The files are kept."""
         for node in self._members:
             await self.kill(node)
         for task in list(self._watchers):
@@ -249,14 +249,14 @@ class Cluster:
         await self.network.close()
         self._ports.release()
 
-    # What nodes say of themselves
+    # The status of nodes
 
     async def status(self, node: int) -> Status | None:
-        """Return what a node says about itself; None if it does not answer. No proxy is involved."""
+        """Return a node's status, bypassing the proxies, or None if it does not answer."""
         return await self._members[node].try_status()
 
     async def statuses(self) -> dict[int, Status | None]:
-        """Return what every node says."""
+        """Return the status of every node."""
         nodes = self.nodes
         answers = await asyncio.gather(*(self.status(node) for node in nodes))
         return dict(zip(nodes, answers, strict=True))
@@ -266,7 +266,7 @@ class Cluster:
         return await self._members[node].wait_for(within_s) is not None
 
     async def wait_until_caught_up(self, node: int, within_s: float) -> bool:
-        """Return whether a node has applied, within the time, all that others have applied now."""
+        """Return whether a node applies, within the time, everything that any node has applied now."""
         goal = max((status["applied_slot"] for status in await statuses_of(map(self.member, self.nodes))), default=0)
         found = await self._members[node].wait_for(within_s, lambda now: now["healthy"] and now["applied_slot"] >= goal)
         return found is not None
@@ -279,7 +279,7 @@ class Cluster:
 
         return await poll(leader, deadline(within_s))
 
-    # Inside
+    # Internals
 
     def _text_of_founder(self, member: Member) -> str:
         listed = {node: f"{LOOPBACK}:{other.addresses.peer}" for node, other in self._members.items()}
@@ -287,7 +287,7 @@ class Cluster:
         return self._config_text(member, {"node": member.number, "cluster": cluster, "cluster_token": "testbed"})
 
     def _text_of_newcomer(self, member: Member) -> str:
-        """It asks any node that runs, past the proxies, and only once."""
+        """Return a configuration that joins through any running node, bypassing the proxies."""
         running = [other for other in self._members.values() if other.runs and not other.is_paused]
         asked = (running or list(self._members.values()))[-1]
         own = f"{LOOPBACK}:{member.addresses.peer}"

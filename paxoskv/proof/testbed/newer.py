@@ -1,9 +1,7 @@
-"""The next version, before there is one: this one with another operation.
+"""A simulated next version: this one with an additional operation.
 
-`python -m paxoskv.proof.testbed.newer node ...` runs it.
-
-So it can be tried what becomes of members that do not know an operation yet (P35). Only a process that is started like
-this has it; to import this module changes nothing.
+Run it with `python -m paxoskv.proof.testbed.newer node ...`. It tests how members handle an operation that they do not
+know yet (P35). Only a process started in this way has the operation. Importing this module changes nothing.
 """
 
 # Annotations are evaluated at once: when the decoder reads them, another module is `__main__`.

@@ -11,7 +11,7 @@ from contextlib import suppress
 from paxoskv.launcher.process import Child, NodeProcess
 
 PIPE_BYTES = 4096
-"""Size of the pipe that takes a node's output, as small as the system allows: it fills when nobody reads."""
+"""The size of the pipe for a node's output. It is the smallest possible, so that it fills quickly when unread."""
 
 _READ_BYTES = 1 << 16
 _SET_PIPE_SIZE = getattr(fcntl, "F_SETPIPE_SZ", None)
@@ -44,7 +44,7 @@ class PipedProcess(NodeProcess):
     def block_output(self) -> None:
         """Stop reading the output and fill the pipe, so that the node's next write blocks (R25)."""
         self._loop.remove_reader(self._output)
-        with suppress(OSError):  # full, or not to be opened this way here: then its own lines have to fill it
+        with suppress(OSError):  # the pipe is full, or cannot be opened this way and fills with the node's own lines
             filler = os.open(f"/proc/self/fd/{self._output}", os.O_WRONLY | os.O_NONBLOCK)
             try:
                 while os.write(filler, b"\n" * 256):
@@ -53,7 +53,7 @@ class PipedProcess(NodeProcess):
                 os.close(filler)
 
     def dispose(self) -> None:
-        """Take what is left of the output, and close the pipe."""
+        """Copy the remaining output, and close the pipe."""
         if not self._is_disposed:
             self._is_disposed = True
             self._loop.remove_reader(self._output)

@@ -20,7 +20,7 @@ from paxoskv.proof.verifier.watch_recorder import SETTLE_TIMEOUT_S, News
 SILENCE_S = 2.0
 MOVE_CHANCE = 0.01
 PROGRESS_CHANCE = 0.1
-"""After each response: that the watch moves to another node, and that it asks for a progress notification."""
+"""The probabilities, after each response, of moving to another node and of requesting a progress notification."""
 _PAUSE_S = 0.05
 
 

@@ -26,7 +26,7 @@ _CAUSED_BY_FAULTS = (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED)
 
 
 def is_surprising(error: OSError | RpcError) -> bool:
-    """Whether no fault excuses an error. The first use of the API is refused while a member is down or too old."""
+    """Return whether no fault can explain an error. The API's first use is refused while a member is down or old."""
     return isinstance(error, RpcError) and error.code not in _CAUSED_BY_FAULTS and "the first use" not in error.message
 
 

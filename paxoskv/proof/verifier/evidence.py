@@ -1,4 +1,4 @@
-"""What a run leaves behind, before anybody judges it."""
+"""The data recorded in a run, before it is checked."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from paxoskv.proof.verifier.watch_recorder import News
 
 @dataclass(frozen=True, slots=True)
 class Final:
-    """What a key held when everything was healed. modified: revision of its last change, 0 if it is absent."""
+    """A key's value after all faults were healed. modified: the revision of its last change, or 0 if it is absent."""
 
     value: bytes | None
     modified: int
@@ -21,7 +21,7 @@ class Final:
 
 @dataclass(frozen=True, slots=True)
 class Counter:
-    """How often a counter was surely added to, and how often perhaps."""
+    """The additions to a counter that were acknowledged, and those of unknown outcome."""
 
     added: int
     perhaps_added: int
@@ -29,15 +29,15 @@ class Counter:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """Everything that was seen in a run. Times are nanoseconds of the monotonic clock.
+    """Everything that was recorded in a run. Times are nanoseconds of the monotonic clock.
 
-    settings: of all nodes, besides their addresses.
-    began_ns, ended_ns: of the torment; the clients' work surrounds it a little.
-    states: node -> (applied_slot, digest) when all stood at the same slot in the end; None if they never did.
-    news: key -> what its watch has told. unbalanced: banks that were seen not to add up, in words.
-    disagreements, surprises: in words; each one condemns the run.
-    not_run: kind of fault -> why it was not injected. links: what the proxies did, by direction and kind.
-    etcd_operations: how many were answered through etcd's API. etcd_unseen: what its watches got wrong, in words.
+    settings: those of all nodes, apart from their addresses.
+    began_ns, ended_ns: the period of faults. The clients start a little earlier and stop a little later.
+    states: node -> (applied_slot, digest) once all nodes were at the same slot. None if they never were.
+    news: key -> the events of its watch. unbalanced: a message for each bank whose accounts did not add up.
+    disagreements, surprises: messages. Any of them fails the run.
+    not_run: kind of fault -> why it was not injected. links: the proxies' counts, by direction and kind.
+    etcd_operations: how many were answered through etcd's API. etcd_unseen: the errors of its watches.
     """
 
     nodes: int

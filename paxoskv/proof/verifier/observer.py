@@ -1,4 +1,4 @@
-"""Watches all nodes while they are tormented: who leads, how far each is, and whether their digests agree."""
+"""Polls all nodes during a run: which one leads, how far each is, and whether their digests agree."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ INTERVAL_S = 0.1
 DIGESTS_KEPT = 20_000
 
 Status = Mapping[str, Any] | None
-"""What a node said about itself; None if it did not answer."""
+"""The status of a node, or None if it did not answer."""
 
 
 class Sample(NamedTuple):
-    """One look at one node. state: `leader`, `follower`, `candidate`, `sick` (it says so) or `silent`."""
+    """One poll of one node. state: `leader`, `follower`, `candidate`, `sick` (unhealthy) or `silent`."""
 
     time_ns: int
     node: int
@@ -26,10 +26,10 @@ class Sample(NamedTuple):
 
 
 class Observer:
-    """Asks every node again and again.
+    """Polls the status of every node.
 
-    samples: the looks at which a node's state or ballot had changed. disagreements: pairs of nodes that reported
-    different digests for the same slot (I5), in words.
+    samples: the polls at which a node's state or ballot had changed. disagreements: a message for each pair of nodes
+    that reported different digests for the same slot (I5).
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -42,12 +42,12 @@ class Observer:
 
     @property
     def leader(self) -> int | None:
-        """The node that said last that it leads, of several the one with the highest ballot."""
+        """The node whose latest status says that it leads. Of several, the one with the highest ballot."""
         leading = {node: told for node, told in self.latest.items() if told and told["role"] == "leader"}
         return max(leading, key=lambda node: tuple(leading[node]["ballot"])) if leading else None
 
     async def run(self) -> None:
-        """Watch until cancelled. Each node is asked by a task of its own: a paused one delays no other."""
+        """Poll until cancelled. Each node has its own task, so that a paused node delays no other."""
         async with asyncio.TaskGroup() as group:
             watched: set[int] = set()
             while True:
@@ -58,7 +58,7 @@ class Observer:
                 await asyncio.sleep(INTERVAL_S)
 
     def take(self, node: int, told: Status, time_ns: int) -> None:
-        """Note what a node said."""
+        """Record a node's status."""
         self.latest[node] = told
         state = "silent" if told is None else told["role"] if told["healthy"] else "sick"
         ballot = (0, 0) if told is None else (told["ballot"][0], told["ballot"][1])

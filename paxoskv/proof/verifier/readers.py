@@ -10,7 +10,7 @@ from paxoskv.proof.verifier.watch_recorder import News
 
 
 def unseen(operations: Sequence[Operation], news: Mapping[bytes, Sequence[News]]) -> Iterator[str]:
-    """Yield acknowledged writes that a watch has not told, or not as they were, and what came twice or out of order."""
+    """Yield a message for each acknowledged write that a watch missed or changed, and each event out of order."""
     told = {key: {item.revision: item.value for item in items} for key, items in news.items()}
     for key, items in news.items():
         for before, after in pairwise(items):
@@ -27,7 +27,7 @@ def unseen(operations: Sequence[Operation], news: Mapping[bytes, Sequence[News]]
 
 
 def _written(operation: Operation) -> Iterator[tuple[bytes, bytes, bool]]:
-    """Yield key and value of what an operation has written, and whether the value is only the end of it."""
+    """Yield the keys and values that an operation wrote, and whether each value is only a suffix."""
     if operation.told is not None:
         results = zip(operation.steps, operation.told.results, strict=True)
         yield from ((step.key, result, False) for step, result in results if step.f == "incr" and result is not None)

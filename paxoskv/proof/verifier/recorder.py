@@ -1,4 +1,4 @@
-"""Runs single operations of clients, and records both their ends."""
+"""Runs single operations of clients, and records their invocations and completions."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ def leaves_open(error: PaxoskvError) -> bool:
 
 
 class Recorder:
-    """Runs single operations and records both their ends.
+    """Runs single operations and records them in the history.
 
-    known: what a key was last known to hold, by anybody. operations: how many were begun. unknown: how many of them
-    have an unknown outcome. Every method raises PaxoskvError after recording it.
+    known: the last value of each key that any client saw. operations: how many were started. unknown: how many of them
+    have an unknown outcome. Every method re-raises a PaxoskvError after recording it.
     """
 
     def __init__(self, history: HistoryWriter) -> None:
@@ -38,7 +38,7 @@ class Recorder:
         self.history.invoke(process, "get", key, time_ns=time.monotonic_ns())
         try:
             result = await kv.get(key)
-        except PaxoskvError as error:  # a read that was not answered surely did nothing
+        except PaxoskvError as error:  # a read without an answer certainly had no effect
             self.history.fail(process, time_ns=time.monotonic_ns(), error=_name(error))
             raise
         self.history.ok(process, result.value, time_ns=time.monotonic_ns(), revision=result.revision, slot=result.slot)
@@ -96,7 +96,7 @@ class Recorder:
         self.history.ok(process, told, time_ns=time.monotonic_ns(), revision=result.revision, slot=result.slot)
 
     async def look(self, process: int, kv: Client, accounts: list[bytes]) -> int:
-        """Read accounts in one transaction; return what they hold together."""
+        """Read accounts in one transaction, and return their sum."""
         reads = [ops.get(account) for account in accounts]
         asked = Txn((), tuple(Step("get", account) for account in accounts))
         self.history.invoke(process, "txn", b"", asked, time_ns=time.monotonic_ns())

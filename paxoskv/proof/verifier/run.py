@@ -1,4 +1,4 @@
-"""One run: a cluster, clients and faults; then peace, agreement, and a last look at everything."""
+"""One run: starts a cluster and clients, injects faults, heals them, and reads everything back."""
 
 from __future__ import annotations
 
@@ -28,21 +28,22 @@ from paxoskv.proof.verifier.workload import CONNECT_TIMEOUT_S, Workload
 START_TIMEOUT_S = 120.0
 AGREE_TIMEOUT_S = 120.0
 PEACE_S = 0.5
-"""Clients go on for so long before the first fault and after the last one."""
+"""The clients run for this long before the first fault and after the last one."""
 
 READERS = 8
 _POLL_S = 0.1
 
 
 class CannotRun(Exception):
-    """The cluster did not even start, or nobody could use it."""
+    """The cluster did not start, or no client could use it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What to do. root: an empty directory for everything. settings: of every node, besides its addresses.
+    """The options of a run.
 
-    build: the version with which the nodes begin. etcd_clients: how many of the clients use etcd's API.
+    root: an empty directory for all files. settings: those of every node, apart from its addresses. build: the version
+    that the nodes start with. etcd_clients: how many of the clients use etcd's API.
     """
 
     root: Path
@@ -58,7 +59,7 @@ class Options:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """Where a run stands. faults: what is injected just now, in words."""
+    """The progress of a run. faults: describes the current faults."""
 
     elapsed_s: float
     operations: int
@@ -68,7 +69,7 @@ class Progress:
 
 
 class Run:
-    """One run. make_client: `paxoskv.connect`, unless a test lies to the judge."""
+    """One run. make_client: `paxoskv.connect`, unless a test substitutes a faulty client."""
 
     def __init__(self, options: Options, history: TextIO, make_client: Callable[..., Client] = connect) -> None:
         self._options = options
@@ -84,7 +85,7 @@ class Run:
         self._observer: Observer | None = None
 
     async def evidence(self) -> Evidence:
-        """Do everything and return what was seen. Raises: CannotRun."""
+        """Perform the run and return what was recorded. Raises: CannotRun."""
         options = self._options
         shim = await asyncio.to_thread(prepare, options.root)
         cluster = await Cluster.found(
@@ -105,7 +106,7 @@ class Run:
             await cluster.close()
 
     def progress(self) -> Progress:
-        """Return where the run stands now."""
+        """Return the current progress."""
         tallies = self._workload.recorder
         leader = self._observer.leader if self._observer else None
         faults = ", ".join(self._torment.current.values()) if self._torment else ""
@@ -171,7 +172,7 @@ class Run:
         return [line for watch in self._etcd_watches for line in await watch.compare(self._watch_recorder.told)]
 
     async def _load(self, cluster: Cluster, stage: Stage, torment: Torment) -> tuple[int, int]:
-        """Run clients, and torment the cluster meanwhile; return when the torment began and ended."""
+        """Run the clients while faults are injected. Return when the faults began and ended."""
         stop = asyncio.Event()
         async with asyncio.TaskGroup() as group:
             for number in range(self._options.clients):
@@ -224,7 +225,7 @@ async def _start(cluster: Cluster) -> None:
 
 
 async def agree(cluster: Cluster, within_s: float = AGREE_TIMEOUT_S) -> dict[int, tuple[int, str]] | None:
-    """Wait until all nodes are healthy and stand at the same slot; return node -> (slot, digest), None if too late."""
+    """Wait until all nodes are healthy and at the same slot. Return node -> (slot, digest), or None on a timeout."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + within_s
     while loop.time() < deadline_s:

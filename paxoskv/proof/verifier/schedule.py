@@ -1,4 +1,4 @@
-"""What is made from a seed alone: which fault comes when, without end, and how the nodes are configured."""
+"""Derives from a seed an endless schedule of faults, and the settings of the nodes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ REST_S = (0.1, 0.8)
 
 @dataclass(frozen=True, slots=True)
 class Episode:
-    """One fault to come. rest_s: the pause before it. hold_s: how long it stands. seed: of its own choices."""
+    """One planned fault. rest_s: the pause before it. hold_s: its duration. seed: for its own random choices."""
 
     fault: Fault
     hold_s: float
@@ -22,7 +22,7 @@ class Episode:
 
 
 def tuning(seed: int) -> dict[str, object]:
-    """Return settings of all nodes. Limits are often tiny, so that rare things happen all the time."""
+    """Return the settings of all nodes. Limits are often tiny, so that rare cases occur frequently."""
     random = Random(f"{seed} tuning")
     return {
         "window": random.choice((1, 2, 16)),
@@ -33,7 +33,7 @@ def tuning(seed: int) -> dict[str, object]:
 
 
 def plan(seed: int, faults: Sequence[Fault]) -> Iterator[Episode]:
-    """Yield episodes for ever, none if there are no faults: every kind once, in random order, then all anew."""
+    """Yield episodes forever, or none without faults. Each round has every kind once, in random order."""
     random = Random(f"{seed} {' '.join(fault.name for fault in faults)}")
     while faults:
         for fault in random.sample(faults, len(faults)):

@@ -1,4 +1,4 @@
-"""What faults act on: the cluster, who leads it, and a place to note what no correct node would have done."""
+"""The target of faults: the cluster, its leader, and a record of anything that a correct node would not do."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from paxoskv.proof.testbed.links.network import Direction
 from paxoskv.proof.verifier.observer import Observer
 
 ANSWER_TIMEOUT_S = 120.0
-"""A node that was started has to answer within this time, on however busy a machine."""
+"""A node must answer within this time after its start, however busy the machine is."""
 
 CATCH_UP_TIMEOUT_S = 120.0
 END_TIMEOUT_S = 60.0
-"""A node that has to end by itself has to do so within this time."""
+"""A node that is required to exit must do so within this time."""
 
 
 class Stage:
-    """A running cluster. surprises: what should not have happened, in words, each one a failure of the run."""
+    """A running cluster. surprises: messages about unexpected behaviour. Any of them fails the run."""
 
     def __init__(self, cluster: Cluster, observer: Observer) -> None:
         self.cluster = cluster
@@ -30,13 +30,13 @@ class Stage:
         cluster.on_end = self._on_end
 
     def surprise(self, what: str) -> None:
-        """Note what should not have happened."""
+        """Record unexpected behaviour."""
         self.surprises.append(what)
 
     # Choosing
 
     def victim(self, random: Random) -> int:
-        """Return a node, every second time the leader if there is one."""
+        """Return a random node. In half of the cases, return the leader if there is one."""
         leader = self.observer.leader
         if leader in self.cluster.nodes and random.random() < 0.5:
             return leader
@@ -67,7 +67,7 @@ class Stage:
     # Processes
 
     async def bring_back(self, node: int, *, within_s: float = ANSWER_TIMEOUT_S) -> None:
-        """Start a node, unless it runs, and wait until it answers, which it has to."""
+        """Start a node unless it is running, and wait until it answers. A timeout is a surprise."""
         if not self.cluster.member(node).runs:
             await self.cluster.start(node)
         if not await self.cluster.wait_until_it_answers(node, within_s) and self.cluster.member(node).runs:
@@ -78,12 +78,12 @@ class Stage:
         await asyncio.gather(*(self.bring_back(node) for node in nodes))
 
     async def bring_up_to_date(self, node: int) -> None:
-        """Wait until a node that answers has caught up with the others, which it has to."""
+        """Wait until a node has caught up with the others. A timeout is a surprise."""
         if not await self.cluster.wait_until_caught_up(node, CATCH_UP_TIMEOUT_S) and self.cluster.member(node).runs:
             self.surprise(f"node {node} runs but has not caught up after {CATCH_UP_TIMEOUT_S:g} s")
 
     async def ends(self, node: int, process: NodeProcess, code: int, why: str) -> bool:
-        """Return whether a process ended in time, which it did for a reason of ours; only `code` is right then."""
+        """Return whether a process exited in time because of a fault. An exit code other than `code` is a surprise."""
         try:
             found = await process.wait(END_TIMEOUT_S)
         except TimeoutError:

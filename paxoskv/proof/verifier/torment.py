@@ -1,4 +1,4 @@
-"""Injects fault after fault, in lanes side by side, and mends everything in the end."""
+"""Injects one fault after another in each lane, and heals everything at the end."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from paxoskv.proof.verifier.stage import Stage
 
 @dataclass(frozen=True, slots=True)
 class Injection:
-    """A fault that was injected. It stood from `stood_ns` to `healing_ns`; injecting and healing take time as well.
+    """A fault that was injected. It was in effect from `stood_ns` to `healing_ns`.
 
-    hit: what it hit, in words.
+    Injecting and healing take time as well. hit: describes its target.
     """
 
     fault: str
@@ -40,7 +40,7 @@ def unavailable(fault: Fault, nodes: int, shim_trouble: str | None) -> str | Non
 
 
 class Torment:
-    """The faults of one run. injections: what was done. current: what stands now, by lane."""
+    """Injects the faults of one run. injections: those that are over. current: those in effect, by lane."""
 
     def __init__(self, stage: Stage, faults: list[Fault], seed: int) -> None:
         self.injections: list[Injection] = []
@@ -57,7 +57,7 @@ class Torment:
         return {name: counted[name] for name in FAULTS if counted[name]}
 
     async def run(self, until_s: float) -> None:
-        """Inject faults until `until_s`, a time of the loop; what stands then is healed before this returns."""
+        """Inject faults until `until_s`, in loop time. Faults in effect then are healed before this returns."""
         async with asyncio.TaskGroup() as group:
             for episodes in self._plans.values():
                 group.create_task(self._run_lane(episodes, until_s))
@@ -87,6 +87,6 @@ class Torment:
 
 
 async def mend(stage: Stage) -> None:
-    """Heal every link, disk and clock, let every paused node go on, and start every node that does not run."""
+    """Heal every link, disk and clock, resume every paused node, and start every node that is down."""
     await stage.cluster.heal()
     await stage.bring_back_all(stage.cluster.nodes)

@@ -1,4 +1,4 @@
-"""Judges the evidence of a run, by several means that know nothing of each other."""
+"""Checks the evidence of a run with several independent methods."""
 
 from __future__ import annotations
 
@@ -11,20 +11,21 @@ from paxoskv.proof.verifier.readers import unseen
 from paxoskv.proof.verifier.workload import counter_number
 
 CHANGES = ("put", "cas")
-"""What gives a key a value that nobody else gives it."""
+"""The operations that write a unique value."""
 
 LASTING = (*CHANGES, "incr", "append", "txn")
-"""What leaves its mark on a key, at a revision of its own; transactions here move amounts, or only read."""
+"""The operations that change a key at their own revision. Transactions here either move amounts or only read."""
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What a run has shown.
+    """The result of a run.
 
-    faults: how many were injected; a run without any has shown nothing.
-    history: the checker's judgement. lost_writes, phantoms, wrong_counters: one line in words for each. So with
-        unseen: of the writes that a watch did not tell, or not as they were, and unbalanced: of what was torn apart.
-    agreed: whether all nodes came to the same slot. digests_equal: whether nodes at one slot always held the same.
+    faults: how many were injected. A run without any proves nothing. history: the checker's verdict.
+    lost_writes, phantoms, wrong_counters: one message for each. unseen: the same for writes that a watch missed or
+    changed. unbalanced: the same for torn transactions.
+    agreed: whether all nodes reached the same slot. digests_equal: whether nodes at the same slot always had the same
+    state.
     """
 
     faults: int
@@ -40,7 +41,7 @@ class Verdict:
 
     @property
     def linearizable(self) -> bool | None:
-        """Whether one order explains every reply; None if that is undecided, which no run may be."""
+        """Whether one order explains every reply. None if that is undecided, which fails the run."""
         return self.history.acceptable
 
     @property
@@ -56,7 +57,7 @@ class Verdict:
         )
 
     def complaints(self) -> list[str]:
-        """Return everything that is wrong, in words, the gravest first."""
+        """Return a message for each problem, the most serious first."""
         found = [f"lost: {line}" for line in self.lost_writes]
         if self.linearizable is not True:
             found.append(
@@ -97,14 +98,14 @@ def judge_run(evidence: Evidence) -> Verdict:
 
 
 def _lost(by_key: Mapping[bytes, Sequence[Operation]], finals: Mapping[bytes, Final]) -> Iterator[str]:
-    """Yield acknowledged writes that are neither there in the end nor overwritten by a later change."""
+    """Yield acknowledged writes that are neither present at the end nor overwritten by a later change."""
     for key, operations in by_key.items():
         final = finals.get(key)
         if final is None:
             yield f"{key.decode()}: could not be read in the end"
             continue
         if final.value is None and any(op.f == "delete" and op.outcome != "fail" for op in operations):
-            continue  # which write a delete of unknown place has removed is for the checker to find out
+            continue  # only the checker can tell which write the delete removed
         for op in operations:
             lasts = op.f in LASTING and op.surely_changes
             if lasts and op.outcome == "ok" and op.revision is not None and op.revision > final.modified:
@@ -113,9 +114,9 @@ def _lost(by_key: Mapping[bytes, Sequence[Operation]], finals: Mapping[bytes, Fi
 
 
 def _phantoms(by_key: Mapping[bytes, Sequence[Operation]]) -> Iterator[str]:
-    """Yield reads of values that nobody had begun to write, or whose write surely did not happen.
+    """Yield reads of values whose write had not begun, or certainly did not happen.
 
-    Counters and texts, whose values nobody writes as they are, are for the checker alone.
+    Counters and appended texts are left to the checker, because no operation writes their values directly.
     """
     for key, operations in by_key.items():
         if any(op.f in ("incr", "append", "txn") for op in operations):
@@ -130,7 +131,7 @@ def _phantoms(by_key: Mapping[bytes, Sequence[Operation]]) -> Iterator[str]:
 
 
 def _wrong_counters(counters: Mapping[bytes, Counter], finals: Mapping[bytes, Final]) -> Iterator[str]:
-    """Yield counters that stand elsewhere than the additions allow."""
+    """Yield the counters whose final value the additions cannot explain."""
     for key, counter in counters.items():
         if key in finals and not 0 <= counter_number(finals[key].value) - counter.added <= counter.perhaps_added:
             yield (
@@ -140,6 +141,6 @@ def _wrong_counters(counters: Mapping[bytes, Counter], finals: Mapping[bytes, Fi
 
 
 def _new(operation: Operation) -> bytes | None:
-    """Return the value that an operation of CHANGES gives."""
+    """Return the value that an operation of CHANGES writes."""
     value = operation.value
     return value[1] if isinstance(value, tuple) else value

@@ -1,4 +1,4 @@
-"""Watches every key that clients use, from its first change on, through all that happens to the nodes (P29)."""
+"""Watches every key that clients use, from its first change on and through all faults (P29)."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ _PAUSE_S = 0.1
 
 
 class News(NamedTuple):
-    """One change of a key, as a watch told it. value: None if the key was deleted."""
+    """One change of a key, as a watch delivered it. value: None if the key was deleted."""
 
     revision: int
     value: bytes | None
 
 
 class WatchRecorder:
-    """One watch for each key. told: what each has told, in its order. troubles: why one told no more, in words."""
+    """One watch per key. told: the events of each, in order. troubles: a message for each watch that failed."""
 
     def __init__(self, make_client: Callable[..., Client], timeout_s: float) -> None:
         self.told: dict[bytes, list[News]] = {}
@@ -32,9 +32,9 @@ class WatchRecorder:
         self._reached: dict[bytes, int] = {}
 
     async def run(self, endpoints: Sequence[str], keys: Callable[[], Sequence[bytes]]) -> None:
-        """Watch what `keys` names, now and later, until cancelled.
+        """Watch the keys that `keys` returns, now and later, until cancelled.
 
-        A watch begins where the store was before its key had a name: nodes need not remember all since the beginning.
+        A watch starts at a revision from before its key was first used, so nodes need not keep the whole history.
         """
         async with self._make_client(endpoints, timeout_s=self._timeout_s) as kv, asyncio.TaskGroup() as group:
             before = reached = 0
@@ -44,12 +44,12 @@ class WatchRecorder:
                         self.told[key] = []
                         group.create_task(self._watch(kv, key, before + 1))
                 before = reached
-                with suppress(PaxoskvError):  # then it is asked again
+                with suppress(PaxoskvError):  # the next round asks again
                     reached = (await kv.sync()).revision
                 await asyncio.sleep(_PAUSE_S)
 
     async def settled(self, finals: Mapping[bytes, int]) -> None:
-        """Wait until every key's watch has told everything up to a revision; note those that do not."""
+        """Wait until the watch of every key has reached its revision, and record those that do not."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + SETTLE_TIMEOUT_S
         while late := [key for key, revision in finals.items() if self._reached.get(key, 0) < revision]:

@@ -1,8 +1,7 @@
-"""What clients do while the cluster is tormented: few hot keys, values that never come twice, counters, accounts.
+"""The workload of the clients: a few hot keys, unique values, counters and accounts.
 
-Every client has a connection of its own and does one operation after the other through the public client. A key is
-used for some hundreds of operations and then gives way to a fresh one, so that histories stay short enough to be
-judged for certain.
+Each client has its own connection, and runs one operation at a time through the public client. A key is replaced by a
+fresh one after a few hundred operations, so that histories stay short enough to be decided.
 """
 
 from __future__ import annotations
@@ -19,34 +18,32 @@ from paxoskv.proof.verifier.recorder import Recorder, leaves_open
 KEYS_HOT = 6
 COUNTERS_HOT = 2
 OPERATIONS_PER_KEY = 300
-"""Of all clients together; a few more come from those that were under way."""
+"""Counted over all clients. Operations in flight add a few more."""
 
 OPERATIONS_PER_CONNECTION = 400
-"""Then a client leaves and a new one comes, with a session of its own."""
+"""After this many, a client is replaced by a new one with its own session."""
 
 OPERATION_TIMEOUTS_S = (3.0, 1.0, 3.0, 0.3)
-"""One after the other for the clients: impatient ones leave operations of unknown outcome behind."""
+"""Assigned to the clients in turn. Short timeouts produce operations of unknown outcome."""
 
 CONNECT_TIMEOUT_S = 30.0
 PAUSE_AFTER_ERROR_S = 0.02
 
 _MIX = {"put": 27, "get": 35, "cas": 15, "delete": 3, "count": 8, "incr": 5, "append": 3, "transfer": 3, "look": 1}
-"""Kinds of operations and how often each comes; `count` reads a counter and adds one by a cas.
-
-`incr` and `append` are commands of their own; `transfer` moves an amount between two accounts of a bank, which hold
-nothing all together, and `look` reads all accounts of a bank.
-"""
+"""The kinds of operations and their weights. `count` reads a counter and adds one with a cas. `incr` and `append` are
+single commands. `transfer` moves an amount between two accounts of a bank, whose sum is always zero. `look` reads all
+accounts of a bank."""
 
 BANK_ACCOUNTS = 3
 OPERATIONS_PER_BANK = 40
 OPERATIONS_PER_TEXT = 60
-"""Texts and banks give way sooner: a text only grows, and a bank is judged as one, all its accounts together."""
+"""Texts and banks are replaced sooner, because a text only grows and all accounts of a bank are checked together."""
 
 COUNTER_PREFIX = b"counter-"
 
 
 def counter_number(value: bytes | None) -> int:
-    """Return what a counter stands at; an absent one stands at 0. Its values are `number/mark`, marks are unique."""
+    """Return the number in a counter, or 0 if it is absent. Its values are `number/mark`, with a unique mark."""
     return 0 if value is None else int(value.partition(b"/")[0])
 
 
@@ -56,7 +53,7 @@ def accounts_of(bank: bytes) -> list[bytes]:
 
 
 class Rotation:
-    """The keys in use; each gives way to a new one after so many operations. all: every key ever used."""
+    """The keys in use. Each is replaced by a new one after `operations` uses. all: every key ever used."""
 
     def __init__(self, prefix: bytes, hot: int, operations: int) -> None:
         self.all: list[bytes] = []
@@ -75,18 +72,17 @@ class Rotation:
         return self._hot[place]
 
     def fresh(self) -> bytes:
-        """Return a key that nobody has used."""
+        """Return an unused key."""
         key = b"%s%04d" % (self.prefix, len(self.all) + 1)
         self.all.append(key)
         return key
 
 
 class Workload:
-    """All clients. added, perhaps_added: key -> acknowledged additions, and additions of unknown outcome.
+    """All clients.
 
-    unbalanced: banks that were seen to hold something all together, in words.
-
-    make_client: `connect`, unless a test lies.
+    added, perhaps_added: key -> acknowledged additions, and additions of unknown outcome. unbalanced: a message for
+    each read of a bank whose sum was not zero. make_client: `connect`, unless a test substitutes a faulty client.
     """
 
     def __init__(self, history: HistoryWriter, seed: int, make_client: Callable[..., Client] = connect) -> None:
@@ -110,7 +106,7 @@ class Workload:
         return [key for rotation in single for key in rotation.all] + accounts
 
     async def run_client(self, number: int, endpoints: Callable[[], Sequence[str]], stop: asyncio.Event) -> None:
-        """Do one operation after the other until `stop`, on one connection after the other, to the nodes of then."""
+        """Run operations until `stop`. Each new connection goes to the endpoints that are current then."""
         random = Random(f"{self._seed} client {number}")
         marks = (b"%d.%d" % (number, step) for step in count(1))
         timeout_s = OPERATION_TIMEOUTS_S[number % len(OPERATION_TIMEOUTS_S)]
@@ -118,7 +114,7 @@ class Workload:
             try:
                 async with self._make_client(endpoints(), timeout_s=timeout_s) as kv:
                     await self._work(kv, marks, random, stop)
-            except Unavailable:  # no node could be reached in time: operations are not begun then
+            except Unavailable:  # no node could be reached in time, so no operation was started
                 await asyncio.sleep(PAUSE_AFTER_ERROR_S)
 
     async def _work(self, kv: Client, marks: Iterator[bytes], random: Random, stop: asyncio.Event) -> None:
@@ -152,7 +148,7 @@ class Workload:
             await self.recorder.cas(process, kv, key, self.recorder.known.get(key), mark)
 
     async def _add(self, kind: str, process: int, kv: Client, mark: bytes, random: Random) -> None:
-        """Do something of which every kind of key knows only one."""
+        """Run an operation that has its own kind of key."""
         if kind == "incr":
             await self.recorder.incr(process, kv, self.tallies.take(random), random.choice((1, 1, 3, -2)))
         elif kind == "append":
@@ -171,7 +167,7 @@ class Workload:
             self.unbalanced.append(f"the accounts of {bank.decode()} held {total} together")
 
     async def _count(self, process: int, kv: Client, key: bytes, mark: bytes) -> None:
-        """Add one to a counter, unless somebody else was faster."""
+        """Add one to a counter, unless another client changes it first."""
         before = (await self.recorder.get(process, kv, key)).value
         after = b"%d/%s" % (counter_number(before) + 1, mark)
         try:

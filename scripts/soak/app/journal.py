@@ -1,4 +1,4 @@
-"""What each worker notes of the values that it takes out of a queue: nobody else can tell where one went."""
+"""Each worker's record of the values that it takes from a queue. Only the worker knows where a value went."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ import paxoskv
 
 
 class Taken(NamedTuple):
-    """All journals together.
+    """The contents of all journals.
 
-    values: what was got, in no order. open: attempts whose worker died in them, or that had an unknown outcome: each
-    may have cost a value. warnings: what the client has logged.
+    values: those that were taken, in no order. open: attempts in which the worker died, or that had an unknown outcome.
+    Each may have lost a value. warnings: what the client has logged.
     """
 
     values: list[str]
@@ -27,19 +27,19 @@ class Taken(NamedTuple):
 
 
 class Attempt:
-    """To take one value out."""
+    """An attempt to take one value."""
 
     def __init__(self, journal: Journal, visit: str) -> None:
         self._journal = journal
         self._visit = visit
 
     def got(self, value: str) -> None:
-        """Note what came out."""
+        """Record the value that was taken."""
         self._journal.note("got", self._visit, value)
 
 
 class Journal:
-    """A file of one worker. Each line reaches the kernel before the worker goes on."""
+    """The journal file of one worker. Each line reaches the kernel before the worker continues."""
 
     def __init__(self, path: Path) -> None:
         self._file = path.open("ab", buffering=0)
@@ -88,7 +88,7 @@ class _Handler(logging.Handler):
 
 
 def path_of(directory: Path, process: int) -> Path:
-    """Return where the journal of a worker is, from its start on."""
+    """Return the path of a worker's journal, which exists from the worker's start."""
     return directory / f"journal-{process}"
 
 

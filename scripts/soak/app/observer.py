@@ -1,4 +1,4 @@
-"""Watches everything that the application does in the store, and judges each step by the one before."""
+"""Watches everything that the application does in the store, and checks each step against the previous one."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ import paxoskv
 from scripts.soak.app.service import CALL_S, LIMIT_S, TTL_S
 
 GRACE_S = 4.0
-"""What a busy machine may add to anything."""
+"""The delay that a busy machine may add to anything."""
 
 HELD_S_MAX = LIMIT_S + CALL_S + GRACE_S
-"""How long one request stands in a line at most, all of its calls included."""
+"""The longest time that one request holds or waits for a lock, including all its calls."""
 
 LEADERLESS_S_MAX = 2 * TTL_S + GRACE_S
-"""Without an outage: a leader may die right after it has renewed its lease."""
+"""The bound without an outage. A leader may die just after renewing its lease."""
 
 _LEAD = b"sweeper/.election"
 _CANARY_S = 0.25
@@ -26,10 +26,10 @@ _OUTAGE_S = 0.5
 
 
 class Troubles:
-    """Times at which something was broken, on one clock.
+    """The periods in which something was broken, on one clock.
 
-    outages: when the store did not take writes. workers: process -> when it stood still, or from when it was gone.
-    deserted: when no worker served at all, since uvicorn was busy with a restart while others died.
+    outages: the store accepted no writes. workers: process -> when it was paused, or since when it is gone.
+    deserted: no worker served at all, because uvicorn was restarting one while others died.
     """
 
     def __init__(self) -> None:
@@ -38,15 +38,15 @@ class Troubles:
         self.deserted: list[tuple[float, float]] = []
 
     def outage_s(self, begin_s: float, end_s: float) -> float:
-        """Return for how long of this time the store took no writes."""
+        """Return for how much of this period the store accepted no writes."""
         return _shared_s(self.outages, begin_s, end_s)
 
     def leaderless_s(self, begin_s: float, end_s: float) -> float:
-        """Return for how long nobody may have led in this time."""
+        """Return the longest acceptable time without a leader in this period."""
         return LEADERLESS_S_MAX + self.outage_s(begin_s, end_s) + _shared_s(self.deserted, begin_s, end_s)
 
     def allowed_s(self, worker: str, begin_s: float, end_s: float) -> float:
-        """Return how long a worker may have held something in this time."""
+        """Return the longest time for which a worker may hold something in this period."""
         outage_s = self.outage_s(begin_s, end_s)
         allowed_s = HELD_S_MAX + outage_s
         if worker in self.workers and self.workers[worker][1] > begin_s:
@@ -56,7 +56,7 @@ class Troubles:
         return allowed_s
 
     async def watch_outages(self, kv: paxoskv.Store) -> None:
-        """Write again and again, and note when that takes long."""
+        """Write continuously, and record slow writes as outages."""
         while True:
             began_s = time.monotonic()
             with suppress(paxoskv.Unavailable, paxoskv.OutcomeUnknown, paxoskv.Overloaded):
@@ -64,7 +64,7 @@ class Troubles:
             ended_s = time.monotonic()
             if ended_s - began_s > _OUTAGE_S:
                 if self.outages and began_s - self.outages[-1][1] < 2 * _CANARY_S:
-                    began_s, _ = self.outages.pop()  # it goes on
+                    began_s, _ = self.outages.pop()  # the last outage continues
                 self.outages.append((began_s, ended_s))
             await asyncio.sleep(_CANARY_S)
 
@@ -74,7 +74,7 @@ def _shared_s(times: list[tuple[float, float]], begin_s: float, end_s: float) ->
 
 
 class Place:
-    """A key that stands for something held or waited for. worker: which one; "" where the key does not say so."""
+    """A key for something that is held or waited for. worker: its owner, or "" if the key does not name one."""
 
     def __init__(self, event: paxoskv.Event) -> None:
         self.token = event.revision
@@ -83,8 +83,9 @@ class Place:
 
 
 class Observer:
-    """complain: is told what must never happen. longest_s: for how long anything was held, or waited for.
+    """Checks the events of the store.
 
+    complain: called with each violation. longest_s: the longest time that anything was held or waited for.
     leaderless_s: the longest time between two steps of the leader.
     """
 
@@ -113,13 +114,13 @@ class Observer:
             await asyncio.sleep(0.05)
 
     def held(self) -> Iterator[str]:
-        """Yield what is held or waited for now, except the lead: somebody always has that."""
+        """Yield what is held or waited for now, except the leadership, which is always held."""
         for directory, line in self._lines.items():
             if directory != _LEAD:
                 yield from (f"{key!r} of worker {place.worker or '?'}" for key, place in line.items())
 
     def see(self, event: paxoskv.Event) -> None:
-        """Judge one change; all of them, in their order."""
+        """Check one change. It must be given all changes, in order."""
         directory, _, _ = event.key.rpartition(b"/")
         if directory == _LEAD:
             self._see_candidate(self._lines[directory], event)
@@ -139,7 +140,7 @@ class Observer:
             line[event.key] = Place(event)
 
     def _see_leader(self, event: paxoskv.Event) -> None:
-        """The leader has done a step: it has to lead, and nobody may have waited for it for long."""
+        """Check a step of the leader: it must hold the leadership, and the previous step must be recent enough."""
         self._see_guarded(event, self._lines[_LEAD], int((event.value or b"").split()[1]))
         before_s, self._swept_s = self._swept_s, time.monotonic()
         leaderless_s = self._swept_s - before_s
@@ -164,7 +165,7 @@ class Observer:
             )
 
     def _see_guarded(self, event: paxoskv.Event, line: dict[bytes, Place], token: int) -> None:
-        """A guarded write came through: what guards it has to be the first of its line at this very revision."""
+        """Check a guarded write: its lock must be the first in its queue at this revision."""
         tokens = [place.token for place in line.values()]
         if token not in tokens:
             self._complain(f"{event.key!r} was written at revision {event.revision} under lock {token}, which was lost")

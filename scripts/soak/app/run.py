@@ -1,7 +1,7 @@
-"""A FastAPI application with several workers on a cluster of real nodes, tormented for as long as one likes.
+"""Runs a FastAPI application with several workers on a real cluster, under faults, for any length of time.
 
-At the end no value may be lost or come twice, no write under a lost lock may have been accepted, and nothing may have
-been held for longer than time limits, outages and deaths of workers explain.
+No value may be lost or duplicated, and no write under a lost lock may be accepted. Nothing may be held for longer than
+time limits, outages and deaths of workers explain.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _START_S = 60.0
 
 
 class Life:
-    """One run. url: of the application, which the process `server` looks after."""
+    """One run. url: the address of the application. server: the pid of uvicorn's supervisor."""
 
     def __init__(self, root: Path, nodes: AsyncCluster, url: str, server: int, seed: int, report: Report) -> None:
         self._root = root
@@ -53,7 +53,7 @@ class Life:
         self._books = Books()
 
     async def run(self, seconds: float, rate: float) -> None:
-        """Torment for so long, end, and judge. rate: requests a second, of all visitors together."""
+        """Inject faults for `seconds`, then stop and check. rate: the requests per second of all visitors together."""
         async with AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
             kv = await stack.enter_async_context(self._nodes.client())
             session = await stack.enter_async_context(aiohttp.ClientSession())
@@ -93,7 +93,7 @@ class Life:
         )
 
     async def _judge(self, kv: paxoskv.Client) -> None:
-        """See that nothing is held any more, while the workers still run, and that nothing is lost."""
+        """Check that nothing is held any more while the workers still run, and that nothing is lost."""
         deadline_s = time.monotonic() + HELD_S_MAX + 2 * service.TTL_S + GRACE_S
         while True:
             leases = [lease async for lease in kv.leases()]
@@ -116,13 +116,13 @@ def _counted(what: Counter[str]) -> str:
 
 
 async def live(seconds: float, rate: float, seed: int, report: Report) -> None:
-    """Live one life."""
+    """Perform one run."""
     with tempfile.TemporaryDirectory(prefix="paxoskv-soak-") as directory:
         root = Path(directory)
         try:
             async with cluster(3) as nodes, _served(root, nodes.endpoints) as (url, server):
                 await Life(root, nodes, url, server, seed, report).run(seconds, rate)
-        except* (AssertionError, TimeoutError) as errors:  # a node has ended by itself, or none leads any more
+        except* (AssertionError, TimeoutError) as errors:  # a node has exited by itself, or there is no leader
             for error in errors.exceptions:
                 report.complain(str(error))
     used = [resource.getrusage(who) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)]
@@ -143,7 +143,7 @@ def app_command(minutes: float, rate: float, seed: int) -> None:
 
 @asynccontextmanager
 async def _served(root: Path, endpoints: str) -> AsyncIterator[tuple[str, int]]:
-    """Run the application under uvicorn; yield where it is, and the process that looks after its workers."""
+    """Run the application under uvicorn. Yield its URL and the pid of the supervisor process."""
     ports = Ports()
     port = ports.take()
     with (root / "uvicorn.log").open("wb") as log:

@@ -1,7 +1,7 @@
-"""The application that is tormented: FastAPI as a user would write it, with one client for each worker process.
+"""The application under test: FastAPI as a user would write it, with one client per worker process.
 
-Every request ends with its time limit, or when its visitor hangs up. Its answer says in the header `written` what is
-known of its write: yes, no or maybe.
+A request is cancelled at its time limit, or when its visitor disconnects. The response header `written` says whether
+its write happened: yes, no or maybe.
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ TTL_S = 4.0
 
 CALL_S = 4.0
 LIMIT_S = 8.0
-"""Of a call to the store, and of a request that names no shorter limit."""
+"""The timeouts of a call to the store, and of a request that sets no shorter limit."""
 
 SWEEP_S = 1.0
-"""Between two steps of what one of all workers does in the background."""
+"""The interval of the background work that the leading worker does."""
 
 START_S = 120.0
-"""A worker that starts during an outage waits for its end: uvicorn gives up for good when one cannot start."""
+"""A worker that starts during an outage waits for its end, because uvicorn gives up when a worker cannot start."""
 
 
 class Limits:
-    """Cancels a request, as anyio does it, when its time is up, or its visitor has hung up."""
+    """Cancels a request through anyio when its time is up or its visitor has disconnected."""
 
     def __init__(self, app: ASGIApp) -> None:
         self._app = app
@@ -188,7 +188,7 @@ async def put(queue: str, order: str, request: Request, shared: Shared) -> Respo
 
 @app.post("/jobs/take/{visit}")
 async def take(visit: str, request: Request, shared: Shared) -> Response:
-    """Take a job out at once. What was got is noted before anything else can happen, save the death of the worker."""
+    """Take a job. The value is recorded before anything else can happen, except the death of the worker."""
     with shared.journal.attempt(visit) as attempt:
         value = await shared.jobs.get(timeout_s=1.0)
         attempt.got(value.decode())

@@ -1,4 +1,4 @@
-"""What happens to the nodes and to the workers meanwhile."""
+"""Injects faults into the nodes and the workers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MEND_S = 300.0
 
 
 class Torment:
-    """Breaks one thing after the other, and mends it. counts: what was done how often."""
+    """Injects and heals one fault after another. counts: how often each was injected."""
 
     def __init__(self, cluster: AsyncCluster, server: int, troubles: Troubles, seed: int) -> None:
         self.counts: Counter[str] = Counter()
@@ -45,7 +45,7 @@ class Torment:
             await self.mended()
 
     async def workers(self, pause_s: float) -> None:
-        """Kill workers, let them stand still for longer than their locks live, and reload all of them."""
+        """Kill workers, pause them for longer than the TTL of their locks, and reload all of them."""
         while True:
             await asyncio.sleep(self._random.uniform(0.5, 1.5) * pause_s)
             way = self._random.choice(["kill a worker", "pause a worker", "reload the workers"])
@@ -68,7 +68,7 @@ class Torment:
             self._troubles.workers[str(worker)] = began_s, time.monotonic()
 
     async def mended(self) -> int:
-        """Mend all nodes, and return the one that leads. Raises: TimeoutError if there is none after `MEND_S`."""
+        """Heal all nodes, and return the leader. Raises: TimeoutError if there is none after `MEND_S`."""
         async with asyncio.timeout(MEND_S):
             try:
                 await self._cluster.restore()
@@ -78,7 +78,7 @@ class Torment:
             return await self._cluster.leader()
 
     async def note_workers(self, has_begun: Callable[[int], bool]) -> None:
-        """Note when a worker has ended, for whatever reason, and when there was none. has_begun: whether one serves."""
+        """Record when a worker exits, and when none is serving. has_begun: whether a worker serves."""
         known: set[int] = set()
         served_s = time.monotonic()
         while True:
@@ -113,7 +113,7 @@ class Torment:
 
 
 def workers_of(server: int) -> set[int]:
-    """Return the worker processes of uvicorn: its children, without the one that looks after shared memory."""
+    """Return the worker processes of uvicorn: its children, except the resource tracker."""
     children = set()
     for task in Path(f"/proc/{server}/task").iterdir():
         children |= {int(child) for child in (task / "children").read_text().split()}

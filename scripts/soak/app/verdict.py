@@ -1,4 +1,4 @@
-"""What is in the store at the end, held against what visitors were told and what workers have noted."""
+"""Compares the final contents of the store with the answers to visitors and the journals of workers."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ async def left_over(kv: paxoskv.Store) -> list[str]:
 
 
 async def flaws_of(kv: paxoskv.Store, books: Books, taken: Taken, left: Iterable[str]) -> list[str]:
-    """Return everything that is lost, doubled, or there although its visitor was told that it is not."""
+    """Return everything that is lost, duplicated, or present although it was reported as not written."""
     warned = sum("a value may be lost" in warning for warning in taken.warnings)
     return [
         *judge("bookings", books, await _names(kv, "bookings/"), 0),
@@ -36,7 +36,7 @@ async def flaws_of(kv: paxoskv.Store, books: Books, taken: Taken, left: Iterable
 
 
 def judge(kind: str, books: Books, found: list[str], lost_max: int) -> list[str]:
-    """Compare orders of one kind. lost_max: so many may be gone, since a worker died with them in its hands."""
+    """Compare the orders of one kind. lost_max: how many may be lost because a worker died while holding them."""
     doubled = {order for order, times in Counter(found).items() if times > 1}
     lost = books.of(kind, "yes") - set(found)
     unasked = books.of(kind, "no") & set(found)
@@ -48,7 +48,7 @@ def judge(kind: str, books: Books, found: list[str], lost_max: int) -> list[str]
 
 
 async def _accounts(kv: paxoskv.Store) -> list[str]:
-    """Every booking has read what the one before has written, or two had the lock at the same time."""
+    """Check that every booking read what the previous one wrote. Otherwise two held the lock at once."""
     counts: defaultdict[str, list[int]] = defaultdict(list)
     async for entry in kv.scan("bookings/"):
         account, count, _ = entry.value.decode().split()
@@ -62,7 +62,7 @@ async def _accounts(kv: paxoskv.Store) -> list[str]:
 
 
 async def _sold(kv: paxoskv.Store) -> list[str]:
-    """Return every order as often as it was worked off."""
+    """Return every order once for each time it was handled."""
     return [
         entry.key.decode().removeprefix("sold/") async for entry in kv.scan("sold/") for _ in range(int(entry.value))
     ]

@@ -1,4 +1,4 @@
-"""Those who use the application: they ask, wait, lose patience, and keep book of what they were told."""
+"""The users of the application. They send requests, sometimes give up early, and record the answers."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ _WAYS = {"book": 6, "book-blocking": 2, "jobs/put": 3, "jobs/take": 3, "orders/p
 
 
 class Books:
-    """What the answers said of each order: yes, no, or maybe. Kinds: bookings, jobs, orders."""
+    """Whether each order was written, according to its answer: yes, no or maybe. Kinds: bookings, jobs, orders."""
 
     def __init__(self) -> None:
         self.written: dict[str, dict[str, str]] = {"bookings": {}, "jobs": {}, "orders": {}}
         self.answers: Counter[str] = Counter()
 
     def of(self, kind: str, word: str) -> set[str]:
-        """Return all orders of a kind of which this was said."""
+        """Return the orders of a kind that got this answer."""
         return {order for order, said in self.written[kind].items() if said == word}
 
 
 class Visitor:
-    """One of many. rate: of the requests of one visitor, a second."""
+    """One user. rate: its requests per second."""
 
     def __init__(self, session: aiohttp.ClientSession, url: str, books: Books, seed: str, rate: float) -> None:
         self._session = session
@@ -43,7 +43,7 @@ class Visitor:
         self._asked = 0
 
     async def visit(self, until: asyncio.Event) -> None:
-        """Ask until it is enough."""
+        """Send requests until the event is set."""
         while not until.is_set():
             self._asked += 1
             await self._ask(self._random.choices([*_WAYS], [*_WAYS.values()])[0], f"{self._name}-{self._asked}")

@@ -1,4 +1,4 @@
-"""What may be done to the frames of one direction, and the fate of a single frame."""
+"""The faults of one direction of a link, and their effect on a single frame."""
 
 from __future__ import annotations
 
@@ -9,26 +9,26 @@ from random import Random
 from typing import NamedTuple
 
 CLIENTS = "c"
-"""The name of all clients together as an end of links."""
+"""The name of the end of a link that stands for all clients."""
 
 LATE_S_MAX = 0.05
-"""How much later than its turn an overtaken frame, or the second copy of one, may come."""
+"""The most that a reordered frame, or the second copy of a frame, is delayed."""
 
 QUEUE_BYTES_MAX = 1 << 20
-"""What may wait to be due on one directed link, whatever the number of its connections."""
+"""The most bytes queued on one directed link, over all its connections."""
 QUEUE_S = 0.025
-"""The same where a link passes so many bytes a second only, as the time that they take: a sender soon feels it."""
+"""The same limit for a link with limited bandwidth, as transmission time, so that a sender soon gets backpressure."""
 
 
 @dataclass(frozen=True, slots=True)
 class Disturbance:
-    """Chances are per frame, from 0 to 1.
+    """The faults of a directed link. Probabilities are per frame, from 0 to 1.
 
-    cut: nothing passes, neither frames nor the end of a connection, and nobody is told.
-    refuse: connections are reset, new ones refused.
-    delay_ms, jitter_ms: every frame waits the one and a random part of the other; the order stays.
-    reset: the connection is reset.
-    bytes_per_s: what passes at most, over all connections together; 0 for no limit.
+    cut: silently drops all frames, and also the end of a connection.
+    refuse: resets connections and refuses new ones.
+    delay_ms, jitter_ms: every frame waits for the delay plus a random part of the jitter. The order is kept.
+    reset: resets the connection.
+    bytes_per_s: the bandwidth of all connections together, or 0 for no limit.
     """
 
     cut: bool = False
@@ -44,7 +44,7 @@ class Disturbance:
 
     @property
     def is_narrow(self) -> bool:
-        """Whether bytes take their time and nothing else happens to frames: then no frame has to be whole to pass."""
+        """Whether bandwidth is limited and frames are otherwise unharmed, so that a frame can pass in parts."""
         chances = self.drop or self.duplicate or self.reorder or self.corrupt or self.reset
         return bool(self.bytes_per_s and not self.cut and not chances)
 
@@ -53,7 +53,7 @@ HEALTHY = Disturbance()
 
 
 class Delivery(NamedTuple):
-    """A frame to be passed on at `due_s`, a time of the loop; `in_turn` if what follows must not overtake it."""
+    """A frame to deliver at `due_s`, in loop time. in_turn: later frames must not overtake it."""
 
     due_s: float
     in_turn: bool
@@ -61,13 +61,12 @@ class Delivery(NamedTuple):
 
 
 class Direction:
-    """One directed link: what is done to its frames now, and counts of what was done.
+    """One directed link: its current faults, and counts of their effects.
 
-    All its connections share what passes in a second, and one short queue: a second connection brings nobody more.
-
-    is_stream: whether who listens relies on TCP for what comes in order and without a hole. Then a connection that has
-    lost a frame is of no more use: nothing passes it any more, and it is reset as soon as the link is not cut. Nodes
-    promise more to one another: what is lost between them may be any frame (R21).
+    All its connections share the bandwidth and one short queue, so a second connection gains nothing.
+    is_stream: whether the receiver relies on TCP for order and completeness. A connection that has lost a frame then
+    passes nothing more, and is reset as soon as the link is not cut. Nodes tolerate more: any frame between them may be
+    lost (R21).
     """
 
     def __init__(self, name: str, random: Random, is_stream: bool = False) -> None:
@@ -82,7 +81,7 @@ class Direction:
 
     @property
     def is_full(self) -> bool:
-        """Whether nothing more is to be read for now."""
+        """Whether reading has to pause."""
         wish = self.disturbance
         if not wish.bytes_per_s:
             return self._queued_bytes > QUEUE_BYTES_MAX
@@ -90,11 +89,11 @@ class Direction:
         return self._queued_bytes > wish.bytes_per_s * (QUEUE_S + under_way_s)
 
     def wait_for_room(self, on_room: Callable[[], None]) -> None:
-        """Have `on_room` called once, when the queue is no longer full."""
+        """Call `on_room` once, when the queue is no longer full."""
         self._blocked.add(on_room)
 
     def on_queued(self, size: int) -> None:
-        """So many bytes wait to be due; fewer if negative."""
+        """Add `size` to the number of queued bytes. It may be negative."""
         self._queued_bytes += size
         assert self._queued_bytes >= 0, f"{self.name} has let go of more than it took"
         if size < 0 and self._blocked and not self.is_full:
@@ -103,7 +102,7 @@ class Direction:
                 on_room()
 
     def due_s(self, size: int, now_s: float, turn_s: float) -> float:
-        """Return when so many bytes are through, not before `turn_s`; what comes later has to wait for them."""
+        """Return when `size` bytes have been transmitted, not before `turn_s`. Later bytes have to wait for them."""
         wish = self.disturbance
         if wish.bytes_per_s:
             self._free_s = max(self._free_s, now_s) + size / wish.bytes_per_s
@@ -113,9 +112,9 @@ class Direction:
         return max(turn_s, now_s + (wish.delay_ms + wish.jitter_ms * self._random.random()) / 1000)
 
     def fate(self, frame: bytes, now_s: float, turn_s: float) -> list[Delivery] | None:
-        """Return the deliveries of `frame`, none if it is lost; None if its connection is to be reset.
+        """Return the deliveries of `frame`: an empty list if it is lost, or None to reset its connection.
 
-        turn_s: when the frame before it is due.
+        turn_s: when the previous frame is due.
         """
         wish = self.disturbance
         self.counts["frames"] += 1

@@ -1,4 +1,4 @@
-"""One directed link: listens where the dialler was told to dial, and passes on to where it believes to dial."""
+"""The proxy of one directed link. It listens on the port that the dialler uses, and forwards to the real target."""
 
 from __future__ import annotations
 
@@ -13,22 +13,23 @@ from paxoskv.proof.testbed.links.disturbance import Direction
 from paxoskv.proof.testbed.links.wire import Wire
 
 LOOK_INTERVAL_S = 0.02
-"""How often a link whose target listens no more looks whether it does again."""
+"""The interval at which a link checks whether its dead target is listening again."""
 
 SOCKET_BYTES = 32 << 10
-"""Buffer of each socket of a proxy, each way: what the kernel takes in would hide the link from the sender as well."""
+"""The buffer size of each proxy socket. Large kernel buffers would hide a slow link from the sender."""
 
 SEGMENT_BYTES_MAX = 4096
-"""Of TCP, to a proxy and from it. Loopback's own 64 KB would not fit into such a buffer, and wait for timers."""
+"""The TCP segment size to and from a proxy. Loopback's 64 KB would not fit into the buffer, and would wait for timers.
+"""
 
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
 class Link:
-    """Serves one port. forward: what the dialler says. backward: what comes back. is_raw: see `Wire`.
+    """Serves one port. forward: data from the dialler. backward: data to the dialler. is_raw: see `Wire`.
 
-    While nobody listens at the target nobody listens here either, so that a dead node looks dead: a dialler draws
-    conclusions from a refused connection.
+    While the target is not listening, the proxy does not listen either. A dead node must look dead, because a dialler
+    draws conclusions from a refused connection.
     """
 
     def __init__(
@@ -48,7 +49,7 @@ class Link:
 
     @property
     def is_cut(self) -> bool:
-        """Whether no connection can be made just now, without anybody being told."""
+        """Whether new connections hang silently."""
         return self.forward.disturbance.cut or self.backward.disturbance.cut
 
     @property
@@ -57,7 +58,7 @@ class Link:
         return self.forward.disturbance.refuse or self.backward.disturbance.refuse
 
     async def apply(self) -> None:
-        """Act on changed disturbances, also of connections that exist; a first call begins to listen."""
+        """Apply changed faults, also to existing connections. The first call starts listening."""
         if self.refuses:
             for connection in list(self._connections):
                 connection.reset()
@@ -73,7 +74,7 @@ class Link:
             await self._changed.wait()
 
     async def dial(self, protocol: asyncio.Protocol) -> None:
-        """Connect to the target. Raises: OSError, and then looks after the target until it is there again."""
+        """Connect to the target. Raises: OSError. After a refusal, the target is polled until it is back."""
         try:
             loop = asyncio.get_running_loop()
             sock = _socket()
@@ -90,7 +91,7 @@ class Link:
             raise
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run `work`, holding on to its task."""
+        """Run `work` as a task, and keep a reference to it."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -168,7 +169,7 @@ class _End(asyncio.Protocol):
         self._connection.on_lost(self)
 
     def reset(self) -> None:
-        """End at once, in a way that the other side notices as an error."""
+        """Close the connection with a TCP reset."""
         if self.transport is not None:
             sock = self.transport.get_extra_info("socket")
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
@@ -208,15 +209,15 @@ class _Connection:
         self._back = Wire(link.backward, self._target, self.dialler, self.reset, link.is_raw)
 
     def wire_from(self, end: _End) -> Wire:
-        """The wire that takes what `end` says."""
+        """Return the wire that reads from `end`."""
         return self._forth if end is self.dialler else self._back
 
     def wire_to(self, end: _End) -> Wire:
-        """The wire that ends in `end`."""
+        """Return the wire that writes to `end`."""
         return self._back if end is self.dialler else self._forth
 
     def on_made(self, end: _End) -> None:
-        """The dialler is there: dial for it. Or the target is: it gets what the dialler has said meanwhile."""
+        """Dial the target when the dialler has connected. When the target has, send it the data received so far."""
         if end is not self.dialler:
             self._forth.pump()
             return
@@ -227,21 +228,21 @@ class _Connection:
             self._link.spawn(self._dial())
 
     def on_lost(self, end: _End) -> None:
-        """One end is gone; the other one learns of it when what is under way has arrived."""
+        """Handle the loss of one end. The other end is closed after the data in transit has arrived."""
         self.wire_to(end).stop()
         self.wire_from(end).end()
         if not self.dialler.is_there and not self._target.is_there:
             self._link.forget(self)
 
     def reset(self) -> None:
-        """Reset both ends; what is under way is lost."""
+        """Reset both ends. Data in transit is lost."""
         self._forth.stop()
         self._back.stop()
         self.dialler.reset()
         self._target.reset()
 
     def pump(self) -> None:
-        """The link is treated differently now."""
+        """Apply a change of the link's faults."""
         self._forth.pump()
         self._back.pump()
 

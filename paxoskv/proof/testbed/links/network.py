@@ -1,4 +1,4 @@
-"""The network between the nodes and their clients, as its owner commands it."""
+"""The control interface of the proxies between the nodes and their clients."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from paxoskv.proof.testbed.links.disturbance import CLIENTS, Disturbance
 from paxoskv.proof.testbed.links.process import LINE_BYTES_MAX
 
 _ANSWER_TIMEOUT_S = 120.0
-"""Of a stuck process; on a machine that is much too busy a healthy one takes some seconds."""
+"""The timeout for a stuck proxy process. On an overloaded machine, a healthy one can take some seconds."""
 
 Direction = tuple[int | str, int | str]
-"""(whence, whither), of nodes or CLIENTS."""
+"""(source, destination), each a node or CLIENTS."""
 
 
 @dataclass(frozen=True, slots=True)
 class Addresses:
-    """The ports of one node itself. Nobody but a proxy and the cluster's own probes dials them."""
+    """The real ports of a node. Only the proxies and the cluster's own probes connect to them."""
 
     client: int
     peer: int
@@ -31,7 +31,7 @@ class Addresses:
 
 
 class Network:
-    """All proxies. Made by `open`, ended by `close`; one order at a time."""
+    """All proxies. Create it with `open`, and end it with `close`. It sends one command at a time."""
 
     def __init__(self, process: asyncio.subprocess.Process, ports: Ports) -> None:
         self._process = process
@@ -47,7 +47,7 @@ class Network:
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             limit=LINE_BYTES_MAX,
-            start_new_session=True,  # what kills our group must not kill those that clean up after us
+            start_new_session=True,  # a signal to our group must not kill the process that cleans up
         )
         network = cls(process, ports)
         try:
@@ -58,7 +58,7 @@ class Network:
         return network
 
     def port(self, whence: int | str, whither: int | str) -> int:
-        """Return where `whence` has to dial in order to reach `whither`, who may be yet to come."""
+        """Return the port at which `whence` reaches `whither`, which may not exist yet."""
         if (whence, whither) not in self._chosen:
             self._chosen[whence, whither] = self._ports.take()
         return self._chosen[whence, whither]
@@ -72,19 +72,19 @@ class Network:
         await self._order({"links": self._plan(nodes, [newcomer])})
 
     async def disturb(self, directions: Iterable[Direction], wish: Disturbance) -> None:
-        """Treat each of `directions` as `wish` says, from now on."""
+        """Apply the faults `wish` to each of `directions`."""
         await self._order({"set": {f"{whence}>{whither}": asdict(wish) for whence, whither in directions}})
 
     async def heal(self) -> None:
-        """Mend every link."""
+        """Repair every link."""
         await self._order({"heal": True})
 
     async def guard(self, pid: int) -> None:
-        """Have a process killed should this one die without ending it."""
+        """Have a process killed if this one dies without stopping it."""
         await self._order({"guard": pid})
 
     async def sweep(self, directory: Path) -> None:
-        """Have a directory removed when the proxies end, also should this process die without ending them."""
+        """Have a directory removed when the proxies end, even if this process dies without stopping them."""
         await self._order({"sweep": [str(directory)]})
 
     async def counts(self) -> dict[str, dict[str, int]]:
@@ -104,7 +104,7 @@ class Network:
             await self._process.wait()
 
     def _plan(self, nodes: Mapping[int, Addresses], new: Collection[int]) -> list[list[object]]:
-        """Return the links that begin or end at one of `new`, as the process of the proxies wants them."""
+        """Return the links that begin or end at one of `new`, in the format of the proxy process."""
         ends: list[tuple[Direction, int]] = [
             ((whence, whither), nodes[whither].peer)
             for whence in nodes
@@ -118,9 +118,9 @@ class Network:
         ]
 
     async def _order(self, order: dict[str, Any]) -> dict[str, Any]:
-        """Give an order and return the answer, which is awaited even if the caller is cancelled meanwhile.
+        """Send a command and return the answer. The answer is read even if the caller is cancelled.
 
-        Raises: RuntimeError if the proxies are gone or stuck.
+        Raises: RuntimeError if the proxy process is gone or stuck.
         """
         return await asyncio.shield(self._exchange(order))
 

@@ -1,10 +1,12 @@
-"""The process of all proxies of one cluster. Orders come as lines of JSON on stdin, each answered by one on stdout.
+"""The process that runs all proxies of a cluster. It reads commands as JSON lines on stdin, and answers on stdout.
 
-The first line is the plan; then `{"set": {"1>2": {"cut": true}, ...}}` changes what it names, `{"heal": true}` mends
-everything, `{"links": [...]}` adds to the plan, `{"guard": PID}` names a process that must not outlive the owner of the
-cluster, `{"sweep": [DIRECTORY]}` directories that must not. Every answer is
-`{"counts": {"1>2": {"frames": 12, ...}, ...}}`. When the input ends the owner is gone: every guarded process that still
-runs is killed, the directories are removed, and this process ends.
+- `{"links": [[dialler, target, port, target_port, is_raw], ...]}` adds links. The first command also has `seed`.
+- `{"set": {"1>2": {"cut": true}, ...}}` sets faults, and `{"heal": true}` removes all of them.
+- `{"guard": PID}` and `{"sweep": [DIRECTORY]}` name processes and directories that must not outlive the cluster's
+  owner.
+
+Every answer is `{"counts": {"1>2": {"frames": 12, ...}, ...}}`. The end of the input means that the owner is gone. This
+process then kills the guarded processes, removes the directories, and exits.
 """
 
 from __future__ import annotations
@@ -75,8 +77,8 @@ class Proxies:
                 await link.apply()
 
     def _guard(self, pid: int) -> None:
-        """Take a handle of a process, and drop those of processes that have ended."""
-        if not hasattr(os, "pidfd_open"):  # elsewhere than on Linux nobody is guarded
+        """Open a pidfd for a process, and close those of processes that have exited."""
+        if not hasattr(os, "pidfd_open"):  # only Linux has it
             return
         ended = {handle for handle in self._guarded if select.select([handle], [], [], 0)[0]}
         for handle in ended:
@@ -115,7 +117,7 @@ def _say(answer: dict[str, Any]) -> None:
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the owner, who ends us when it is done
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the owner handles Ctrl-C, and then stops this process
     try:
         import uvloop
     except ImportError:

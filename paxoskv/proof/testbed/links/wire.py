@@ -1,4 +1,4 @@
-"""One direction of one connection through a proxy: bytes in, frames cut, treated, and out when they are due."""
+"""One direction of a proxied connection. It splits bytes into frames, applies faults, and delivers them."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ from paxoskv.net.frames import HEADER, HEADER_BYTES
 from paxoskv.proof.testbed.links.disturbance import Direction
 
 FRAME_BYTES_MAX = 64 << 20
-"""A longer frame is none of ours; then bytes pass as they come."""
+"""A longer length is not one of our frames. From then on, bytes pass as they arrive."""
 
 
 class Source(Protocol):
     """The end that is read."""
 
     def pause_reading(self) -> None:
-        """Read nothing for now."""
+        """Stop reading."""
 
     def resume_reading(self) -> None:
-        """Go on reading."""
+        """Resume reading."""
 
 
 class Sink(Protocol):
-    """The end that is written. is_there: whether it can be; what is due waits until then."""
+    """The end that is written. Due data waits until it is connected."""
 
     @property
     def is_there(self) -> bool:
@@ -35,13 +35,13 @@ class Sink(Protocol):
         """Send bytes."""
 
     def close(self) -> None:
-        """Send what is written, then the end."""
+        """Send the buffered bytes, then close."""
 
 
 class FrameCutter:
-    """Cuts a stream into whole frames, their headers included; looks at nothing but their lengths.
+    """Splits a stream into whole frames, including their headers. It reads only their lengths.
 
-    A long frame may also be taken before it is whole: `take_begun`, then `take_rest` of whatever comes next.
+    A long frame can also be taken in parts: `take_begun`, then `take_rest` with each later chunk.
     """
 
     def __init__(self, is_strange: bool = False) -> None:
@@ -50,7 +50,7 @@ class FrameCutter:
         self._is_strange = is_strange
 
     def take_rest(self, data: bytes) -> tuple[bytes, bytes]:
-        """Return what `data` adds to a frame that was taken when it was begun, and what comes after it."""
+        """Split `data` into the continuation of a partly taken frame and the bytes after it."""
         rest, data = data[: self._missing_bytes], data[self._missing_bytes :]
         self._missing_bytes -= len(rest)
         return rest, data
@@ -75,7 +75,7 @@ class FrameCutter:
         return frames
 
     def take_begun(self) -> bytes:
-        """Return what is there of a frame that is not whole yet, nothing while its length is unknown."""
+        """Take the received part of an incomplete frame. Return b"" while its length is unknown."""
         if len(self._rest) < HEADER_BYTES:
             return b""
         begun, self._rest = bytes(self._rest), bytearray()
@@ -84,7 +84,7 @@ class FrameCutter:
 
 
 class Queued(NamedTuple):
-    """What is under way. is_part: a part of a frame, without which the other parts are of no use."""
+    """Data in transit. is_part: it is a part of a frame, so losing it makes the other parts useless."""
 
     due_s: float
     number: int
@@ -93,7 +93,7 @@ class Queued(NamedTuple):
 
 
 class Wire:
-    """Carries what `source` says to `sink`. on_reset: the connection has to be reset.
+    """Carries bytes from `source` to `sink`. on_reset: called when the connection has to be reset.
 
     is_raw: the bytes are not our frames and have no checksums. Damage then resets the connection, as it does with TLS.
     """
@@ -119,7 +119,7 @@ class Wire:
         self._sink_is_full = False
 
     def feed(self, data: bytes) -> None:
-        """Take what the source has said."""
+        """Take bytes from the source."""
         now_s = self._loop.time()
         rest, data = self._cutter.take_rest(data)
         self._carry_part(rest, now_s)
@@ -145,7 +145,7 @@ class Wire:
         self.pump()
 
     def pump(self) -> None:
-        """Pass on what is due. Called again whenever the direction is treated differently."""
+        """Deliver what is due. This is also called whenever the direction's faults change."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -165,12 +165,12 @@ class Wire:
         self._throttle()
 
     def end(self) -> None:
-        """The source has ended; so will the sink, after what is under way, and not through a cut."""
+        """Close the sink once the data in transit has arrived and the link is not cut. The source has closed."""
         self._is_ending = True
         self.pump()
 
     def stop(self) -> None:
-        """Nobody listens any more."""
+        """Drop the data in transit, because the sink is gone."""
         dropped_bytes = sum(len(one.data) for one in self._queue)
         self._queue.clear()
         if self._timer is not None:
@@ -179,12 +179,12 @@ class Wire:
         self._direction.on_queued(-dropped_bytes)
 
     def on_sink_full(self, is_full: bool) -> None:
-        """The sink takes nothing for now, or again."""
+        """Record whether the sink's buffer is full."""
         self._sink_is_full = is_full
         self._throttle()
 
     def _carry_part(self, part: bytes, now_s: float) -> None:
-        """Take a part of a frame, whose fate is to pass; a cut leaves a hole where it was."""
+        """Queue a part of a frame. A cut drops it and leaves a hole in the stream."""
         if not part or self._has_hole:
             return
         if self._direction.disturbance.cut:

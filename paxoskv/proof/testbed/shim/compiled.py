@@ -1,4 +1,4 @@
-"""Compiles the library and proves, in a process like a node's, that its orders are obeyed here."""
+"""Compiles the shim, and tests in a Python process that it works on this machine."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from paxoskv.proof.testbed.shim.page import Page
 
 COMPILERS = ("cc", "gcc", "clang")
 TIMEOUT_S = 300.0
-"""For compiling and for probing: some tenths of a second each, but on a very busy machine."""
+"""The timeout for compiling and for probing. Each takes tenths of a second, but the machine may be very busy."""
 
 _ENDS_OF_A_PATH = ":;$"
-"""The dynamic linker reads these as more than themselves, and knows no way to quote them."""
+"""The dynamic linker gives these characters a special meaning, and cannot quote them."""
 
 _compiled: dict[str, bytes] = {}
 """The library by compiler. A test run starts many clusters, and compiles it once."""
@@ -43,10 +43,12 @@ class Shim:
     trouble: str | None
 
     def environment(self, page: Path, directory: Path, durable: Path | None = None) -> dict[str, str]:
-        """Return the variables that put the library under a process.
+        """Return the environment variables that preload the library.
 
-        directory: of the files that disk faults concern. durable: where to keep what a power failure would leave.
-        In LD_PRELOAD a space ends a path; in LD_LIBRARY_PATH it does not. So the one has the name, the other the place.
+        directory: holds the files that disk faults affect. durable: where to keep the data that would survive a power
+        failure.
+        A space ends a path in LD_PRELOAD, but not in LD_LIBRARY_PATH. So the first has only the name of the file, and
+        the second has its directory.
         """
         if self.trouble is not None:
             return {}
@@ -61,8 +63,10 @@ class Shim:
 
 
 def prepare(directory: Path) -> Shim:
-    """Compile the library into `directory` and try it. Takes some tenths of a second; never raises for a reason of
-    the machine's: the trouble is told in the result."""
+    """Compile the library into `directory` and test it, which takes some tenths of a second.
+
+    A problem of the machine is reported in the result, and never raised.
+    """
     library = directory / "shim.so"
     try:
         return Shim(library, _compile(library) or _probe(library, directory))

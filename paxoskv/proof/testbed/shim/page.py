@@ -1,4 +1,4 @@
-"""The page of shared memory through which one node's disk, clocks and lookups are commanded. Laid out as in shim.c."""
+"""The page of shared memory that controls one node's disk, clocks and name lookups. Its layout is that in shim.c."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Counters(NamedTuple):
 
 
 class Page:
-    """The orders for one node; made new, with everything as it is without faults."""
+    """The faults of one node. A new page has none."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -52,22 +52,22 @@ class Page:
         self.reset()
 
     def close(self) -> None:
-        """Give the memory back; the file stays."""
+        """Unmap the page. The file is kept."""
         self._memory.close()
 
     @property
     def counters(self) -> Counters:
-        """What was really done."""
+        """The counts of intercepted calls."""
         return Counters(*_COUNTERS.unpack_from(self._memory, _COUNTERS_AT))
 
     def reset(self) -> None:
-        """Begin anew, the counters too; while no process uses the page."""
+        """Clear all faults and counters. No process may be using the page."""
         self._memory[:] = bytes(mmap.PAGESIZE)
         self._order("magic", MAGIC)
         self.heal()
 
     def heal(self) -> None:
-        """A good disk and true clocks. What a skewed clock has gained or lost, it keeps."""
+        """Remove all faults. A skewed clock keeps the time that it has gained or lost."""
         self.sync(delay_ms=0, errno=0, hangs=False)
         self.fail_writes(0)
         self.set_rate(1.0)
@@ -76,7 +76,7 @@ class Page:
         self.slow_lookups(0)
 
     def sync(self, *, delay_ms: int = 0, errno: int = 0, hangs: bool = False) -> None:
-        """Make every fsync and fdatasync take longer, fail without syncing, or wait until told otherwise."""
+        """Make every fsync and fdatasync slow, fail without syncing, or hang until the next call."""
         self._order("sync_delay_ms", delay_ms)
         self._order("sync_errno", errno)
         self._order("sync_hangs", int(hangs))
@@ -90,15 +90,15 @@ class Page:
         self._order("rate_ppm", round(rate * TRUE_RATE_PPM))
 
     def step_wall_clock(self, offset_s: float) -> None:
-        """Let the wall clock, and no other, be `offset_s` ahead."""
+        """Set the wall clock, and no other clock, `offset_s` ahead."""
         self._order("wall_offset_ns", round(offset_s * 1e9))
 
     def kill_at_sync(self, number: int) -> None:
-        """Have the process killed when it begins the sync of this number, from 1 by `counters.syncs`; 0 for never."""
+        """Kill the process when it begins the sync with this number, counted from 1 by `counters.syncs`. 0 is never."""
         self._order("kill_at_sync", number)
 
     def slow_lookups(self, delay_ms: int) -> None:
-        """Make every lookup of a host's name take so long."""
+        """Delay every lookup of a host name."""
         self._order("lookup_ms", delay_ms)
 
     def _order(self, name: str, value: int) -> None:

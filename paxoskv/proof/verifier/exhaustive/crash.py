@@ -1,7 +1,7 @@
-"""What a power failure leaves of a directory: only what was synced, or some of the rest in torn pieces.
+"""Simulates a power failure: a directory keeps only what was synced, and perhaps torn pieces of the rest.
 
-The library under the node keeps the durable image: a file `names` with the entries of the directory at its last sync
-(`inode name` a line), and for each inode the content at its last sync.
+The shim keeps the durable image. It consists of a file `names` with the directory's entries at its last sync (`inode
+name` on each line), and the content of each inode at its last sync.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ Files = Mapping[str, bytes]
 
 
 class Loss(Enum):
-    """What becomes of what was written and not synced when a node dies."""
+    """What happens to unsynced data when a node dies."""
 
     KEPT = "kept"
-    """Only the process died: the system still writes everything."""
+    """Only the process died, so the system still writes everything."""
 
     LOST = "lost"
-    """All of it is gone, names in the directory too."""
+    """All of it is lost, including directory entries."""
 
     TORN = "torn"
-    """Every sector is either the synced or the latest one; so is the list of names, as a whole."""
+    """Each sector has either its synced or its latest content. The same holds for the list of names as a whole."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ def torn(old: bytes, new: bytes, random: Random) -> bytes:
 
 
 def remains_of(directory: Path, durable: Path) -> Remains:
-    """Return what is in `directory` and in its durable image."""
+    """Read `directory` and its durable image."""
     files = {path.name: path for path in directory.iterdir() if path.is_file()}
     names = {name: path.stat().st_ino for name, path in files.items()}
     return Remains(

@@ -14,7 +14,7 @@ from paxoskv.proof.workers import serve
 
 
 class Flip(NamedTuple):
-    """One bit, in one file of the directory as it was left. how: `killed` or `stopped`."""
+    """One bit in one file of the directory. how: the node was `killed` or `stopped`."""
 
     how: str
     file: str
@@ -22,7 +22,7 @@ class Flip(NamedTuple):
 
     @property
     def bit(self) -> int:
-        """Which bit of the byte: all eight have their turn."""
+        """The mask of the bit. It rotates through all eight with the offset."""
         return 1 << (self.offset + self.offset // 8) % 8
 
     def apply(self, files: Files) -> dict[str, bytes]:
@@ -36,7 +36,7 @@ class Flip(NamedTuple):
 
 
 class Found(NamedTuple):
-    """What came of one flip. why: of an outcome that is not right."""
+    """The outcome of one flip. why: explains a wrong outcome."""
 
     flip: Flip
     outcome: Outcome

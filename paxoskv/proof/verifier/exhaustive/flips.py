@@ -1,9 +1,9 @@
-"""Every byte of every file of one stopped node flipped, once each.
+"""Flips a bit in every byte of every file of a stopped node, one at a time.
 
-A small cluster writes a little, then node 1 is killed, or stopped in order, and the others are stopped. Each flip is
-tried by opening the directory without starting a node (`flip`, `opening`). A sample of flips of every outcome is tried
-for real: the three nodes start with the damaged directory, and either node 1 ends with exit code 5, or all come to hold
-the same and what had been written is there.
+A small cluster takes a few writes. Then node 1 is killed or stopped gracefully, and the others are stopped. Each flip
+is tested by opening the directory without starting a node (`flip`, `opening`). A sample of the flips of each outcome is
+also tested with real nodes. Either node 1 must exit with code 5, or all three must reach the same state with all the
+written data.
 """
 
 from __future__ import annotations
@@ -29,19 +29,19 @@ from paxoskv.proof.workers import in_workers
 VICTIM = 1
 WRITES = 8
 QUIET_S = 1.0
-"""Long enough for the peers to hear of everything that is durable."""
+"""Long enough for the peers to learn of everything that is durable."""
 
 REAL_STARTS_PER_KIND = 6
-"""Of each outcome in each file, spread over all its flips."""
+"""The real starts per outcome and file, spread evenly over its flips."""
 
 BATCH = 200
 ANSWER_TIMEOUT_S = 120.0
 READ_TIMEOUT_S = 60.0
 AGREE_TIMEOUT_S = 300.0
-"""A correct cluster needs a second; what takes so long on a machine that is much too busy is no violation."""
+"""A correct cluster needs a second. The timeout is long so that an overloaded machine causes no violation."""
 
 BALLAST_BYTES = 4096
-"""Its bytes mean nothing to anybody; these are flipped as well, the four million of the default are not."""
+"""The ballast's content is meaningless. It is kept small, because its bytes are flipped too."""
 
 _CLUSTER_SEED = 2
 _NO_SHIM = Shim(Path(), "not used here")
@@ -49,7 +49,7 @@ _NO_SHIM = Shim(Path(), "not used here")
 
 @dataclass(slots=True)
 class Tally:
-    """What the exhaustive run has shown so far. real: outcomes of real starts. violations: in words."""
+    """The results so far. real: the outcomes of real starts. violations: messages."""
 
     bytes_in_all: int = 0
     flips: int = 0
@@ -61,9 +61,9 @@ class Tally:
 
 
 class FlipRun:
-    """The exhaustive run. root: an empty directory, best in memory. every: only each so-many-th byte.
+    """The exhaustive run. root: an empty directory, preferably in memory. every: the distance between flipped bytes.
 
-    on_progress: called again and again.
+    on_progress: called repeatedly.
     """
 
     def __init__(self, root: Path, every: int, on_progress: Callable[[Tally], None]) -> None:
@@ -93,10 +93,10 @@ class FlipRun:
     def _violate(self, what: str) -> None:
         self.tally.violations.append(what)
 
-    # The life before
+    # Preparing the directories
 
     async def _live(self) -> None:
-        """Write a little, and take the directories as they are left by a kill and by an orderly stop of the victim."""
+        """Write a few keys, and save the directories after a kill and after a graceful stop of the victim."""
         cluster = self._cluster
         await self._serve()
         async with connect(cluster.endpoints, timeout_s=READ_TIMEOUT_S) as kv:
@@ -111,7 +111,7 @@ class FlipRun:
         await self._take("stopped")
 
     async def _take(self, how: str) -> None:
-        """Stop the peers, and keep what all three have left."""
+        """Stop the peers, and save the files of all three nodes."""
         cluster = self._cluster
         others = [node for node in cluster.nodes if node != VICTIM]
         for node in others:
@@ -156,10 +156,10 @@ class FlipRun:
         if not outcome.is_right:
             self._violate(f"{flip}: {why}")
 
-    # Flips for real
+    # Flips with real nodes
 
     async def _start_really(self, flip: Flip, expected: Outcome) -> None:
-        """Start the three nodes with one byte flipped; what comes of it has to agree with what the opening said."""
+        """Start the three nodes with one bit flipped. The result must agree with that of opening the directory."""
         cluster = self._cluster
         put_files(cluster.member(VICTIM).directory, flip.apply(self._left[flip.how]))
         for node, files in self._others[flip.how].items():
@@ -191,7 +191,7 @@ class FlipRun:
         return held.result()
 
     async def _all_hold_the_same(self) -> str:
-        """Return `serves` if all nodes come to hold the same, and what was written; else what is wrong."""
+        """Return `serves` if all nodes reach the same state and it has the written data, or else the problem."""
         states = await agree(self._cluster, AGREE_TIMEOUT_S)
         if states is None or len(set(states.values())) > 1:
             return f"does not come to hold the same: {states}"

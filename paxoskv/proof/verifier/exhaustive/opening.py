@@ -1,7 +1,7 @@
-"""What a node remembers when its directory is opened, and whether damage has changed that in silence.
+"""Reads what a node remembers from its directory, and detects whether damage has changed that silently.
 
-Opening runs the production code: lock, checks of the files, journal, every row verified. It needs no process, so that
-hundreds of thousands of directories can be tried.
+Opening runs the production code: the lock, the checks of the files, and the verification of every row of the journal.
+It needs no process, so hundreds of thousands of directories can be tested.
 """
 
 from __future__ import annotations
@@ -22,35 +22,35 @@ _VOTE_BYTES_MAX = 1 << 20
 
 
 class Outcome(Enum):
-    """What damage has done. All but the last two are right."""
+    """The effect of damage. All but the last two are acceptable."""
 
     HARMLESS = "harmless"
     """The node remembers exactly what it did before."""
 
     REPAIRED = "repaired"
-    """Some records are known to be damaged and are asked for at the peers; all else is as before."""
+    """Some records are known to be damaged and will be fetched from peers. Everything else is unchanged."""
 
     REFUSED = "refused"
     """The directory is not opened: exit code 5, with the remedy."""
 
     DISOWNED = "disowned"
-    """Its sequence number has fallen behind what its peers have heard: they refuse it, and it ends with exit code 5."""
+    """Its sequence number is behind the one that its peers know. They refuse it, and it exits with code 5."""
 
     CRASHED = "crashed"
-    """The opening fails in a way that nobody foresaw: exit code 70, and no word of what to do."""
+    """Opening fails unexpectedly: exit code 70, without a remedy."""
 
     SILENT = "silent"
-    """It remembers something else and nobody would notice."""
+    """The node remembers something different, and nothing would detect it."""
 
     @property
     def is_right(self) -> bool:
-        """Whether a cluster may rely on it."""
+        """Whether the outcome is acceptable."""
         return self not in (Outcome.CRASHED, Outcome.SILENT)
 
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """What an opened directory says. votes: of every slot that is not faulty. lives: the incarnations of the peers."""
+    """The contents of an opened directory. votes: of every slot that is not faulty. lives: the peers' incarnations."""
 
     identity: Identity
     promised: Ballot
@@ -61,16 +61,16 @@ class Memory:
 
 
 async def open_files(directory: Path, files: Files, cluster: str, node: int) -> Memory | Exception:
-    """Put `files` into `directory`, open it as a node does when it starts, and return what it remembers, or why not."""
+    """Write `files` to `directory` and open it as a starting node does. Return its contents, or the error."""
     write_files(directory, files)
     try:
         return await _open(directory, cluster, node)
-    except Exception as error:  # noqa: BLE001 - whatever a damaged directory brings about is a finding
+    except Exception as error:  # noqa: BLE001 - any error that a damaged directory causes is a finding
         return error
 
 
 def compare(before: Memory, after: Memory | Exception) -> Outcome:
-    """Return what came of damage between two openings."""
+    """Classify the difference between two openings."""
     if isinstance(after, Exception):
         return Outcome.REFUSED if isinstance(after, StorageError) else Outcome.CRASHED
     if after.identity != before.identity:
@@ -85,7 +85,7 @@ def compare(before: Memory, after: Memory | Exception) -> Outcome:
 
 
 def difference(before: Memory, after: Memory | Exception) -> str:
-    """Return, in words, what a node remembers that it should not, or not any more."""
+    """Describe what a node has forgotten or remembers wrongly."""
     if isinstance(after, Exception):
         return repr(after)
     pairs = {name: (getattr(before, name), getattr(after, name)) for name in ("identity", "promised", "seq", "lives")}

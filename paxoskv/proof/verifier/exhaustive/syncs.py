@@ -1,8 +1,9 @@
-"""A kill at every sync: a node lives through a script and dies when it begins its k-th sync, for every k.
+"""Kills a node at its k-th sync during a scripted workload, for every k.
 
-Three nodes, of which the third has not been started yet: so every acknowledged write stands on the victim's disk and
-on its partner's alone. When the victim is dead the partner dies too. Then the victim, with what its disk has kept, and
-the newcomer have to have every acknowledged write. Later the partner comes back and all three must hold the same.
+The cluster has three nodes, and the third has not been started. So every acknowledged write is only on the disks of the
+victim and its partner. When the victim dies, the partner is killed too. The victim, with what its disk has kept, and
+the newcomer must then have every acknowledged write. Finally the partner returns, and all three must reach the same
+state.
 """
 
 from __future__ import annotations
@@ -31,27 +32,27 @@ IDLE_S = 0.3
 """Long enough for the journal to be checkpointed."""
 
 CUT_S = 1.0
-"""Long enough for a leader to step down: then promises are written."""
+"""Long enough for a leader to step down, so that promises are written."""
 
 WRITE_TIMEOUT_S = 60.0
 READ_TIMEOUT_S = 60.0
 AGREE_TIMEOUT_S = 300.0
-"""A correct cluster needs a second; what takes so long on a machine that is much too busy is no violation."""
+"""A correct cluster needs a second. The timeout is long so that an overloaded machine causes no violation."""
 
 
 BALLAST_BYTES = 1 << 16
-"""Enough to be made with all its syncs; copies of the default's megabytes would take their time."""
+"""Large enough to need all the syncs of a ballast file. Copying the default size would be slow."""
 
 _CLUSTER_SEED = 1
 
 
 @dataclass(slots=True)
 class Tally:
-    """What the exhaustive run has shown so far.
+    """The results so far.
 
-    syncs: of the whole script. points: syncs at which the victim died. unreached: syncs skipped because writes
+    syncs: those of the whole script. points: syncs at which the victim died. unreached: syncs skipped because writes
     were batched. restarts: one per point and kind of loss.
-    acknowledged: writes that had to be found again, over all restarts. violations: in words.
+    acknowledged: writes that had to be found again, over all restarts. violations: messages.
     """
 
     syncs: int = 0
@@ -63,7 +64,7 @@ class Tally:
 
 
 class Ledger:
-    """What was written under which key, each key once: acknowledged, or begun and of unknown end."""
+    """The writes of a run, one per key. acknowledged: those that succeeded. open: those of unknown outcome."""
 
     def __init__(self) -> None:
         self.acknowledged: dict[str, str] = {}
@@ -76,7 +77,7 @@ class Ledger:
         self.acknowledged[key] = self.open.pop(key)
 
     def contradictions(self, found: dict[str, str]) -> Iterator[str]:
-        """Yield what is wrong with the keys that were found, in words."""
+        """Yield a message for each key that was found in a wrong state."""
         for key, value in self.acknowledged.items():
             if found.get(key) != value:
                 yield f"{key} was acknowledged and is {'gone' if key not in found else 'changed'}"
@@ -88,7 +89,7 @@ class Ledger:
 class SyncRun:
     """The exhaustive run. root: an empty directory. on_point: called after each point.
 
-    choose: returns the numbers of the syncs to die at, from 1, out of so many; all of them, but in short forms.
+    choose: given the number of syncs, returns those to die at, counted from 1. A full run returns all of them.
     """
 
     def __init__(self, root: Path, choose: Callable[[int], Iterable[int]], on_point: Callable[[Tally], None]) -> None:
@@ -130,7 +131,7 @@ class SyncRun:
         self.tally.violations.append(f"{self._where}: {what}")
 
     async def _live_to_the_end(self) -> None:
-        """Count the syncs of a whole life. Raises: CannotRun if the script could not be followed to its end."""
+        """Count the syncs of the whole script. Raises: CannotRun if the script could not be completed."""
         ledger = await self._live_until(0)
         missing = SMALL_WRITES + LARGE_WRITES + LAST_WRITES - len(ledger.acknowledged)
         if missing:
@@ -140,7 +141,7 @@ class SyncRun:
         self.tally.syncs = self._page.counters.syncs
 
     async def _die_at(self, number: int) -> None:
-        """Let the victim die at one sync, and go on after every kind of loss."""
+        """Kill the victim at one sync, and restart the cluster after each kind of loss."""
         self._where = f"sync {number}"
         ledger = await self._live_until(number)
         if self._page.counters.syncs < number:
@@ -158,7 +159,7 @@ class SyncRun:
     # Before the crash
 
     async def _live_until(self, number: int) -> Ledger:
-        """Live through the script until the victim dies at a sync, or to the end if `number` is 0; kill the partner."""
+        """Run the script until the victim dies at sync `number`, or to its end if that is 0. Then kill the partner."""
         write_files(self._durable, {})
         write_files(self._cluster.member(VICTIM).directory, {})
         for node, files in self._newborn.items():
@@ -185,7 +186,7 @@ class SyncRun:
         return ledger
 
     async def _script(self, ledger: Ledger) -> None:
-        """Small writes, large ones together, a pause with a checkpoint, an election, more writes, an orderly end."""
+        """Run small writes, large ones, a pause with a checkpoint, an election, more writes and a shutdown."""
         with suppress(PaxoskvError):
             async with connect(self._cluster.endpoints[:2], timeout_s=WRITE_TIMEOUT_S) as kv:
                 for place in range(SMALL_WRITES):
@@ -204,7 +205,7 @@ class SyncRun:
             await ledger.put(kv, f"large-{place}", f"{place}".rjust(LARGE_BYTES, "."))
 
     async def _cut(self) -> None:
-        """Part the two, so that nobody leads, and let them meet again."""
+        """Partition the two nodes until neither leads, then reconnect them."""
         both_ways = [(VICTIM, PARTNER), (PARTNER, VICTIM)]
         await self._cluster.network.disturb(both_ways, Disturbance(cut=True))
         try:
@@ -215,7 +216,7 @@ class SyncRun:
     # After the crash
 
     async def _go_on(self, ledger: Ledger, victim: Files, partner: Files) -> None:
-        """Start the victim and the newcomer, look for every acknowledged write; then the partner, and compare all."""
+        """Start the victim and the newcomer, and check every acknowledged write. Then add the partner and compare."""
         write_files(self._cluster.member(VICTIM).directory, victim)
         write_files(self._cluster.member(PARTNER).directory, partner)
         write_files(self._cluster.member(NEWCOMER).directory, self._newborn[NEWCOMER])

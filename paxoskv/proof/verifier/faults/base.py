@@ -1,4 +1,4 @@
-"""What a fault is: one declaration, and one function that injects, waits to be healed, and heals."""
+"""The declaration of a fault, and its function, which injects the fault, yields, and heals it."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from random import Random
 from paxoskv.proof.verifier.stage import Stage
 
 Inject = Callable[[Stage, Random], AbstractAsyncContextManager[str]]
-"""Entering injects, leaving heals; in between it stands, and the value says what was hit."""
+"""Entering injects the fault, and leaving heals it. The value describes the target."""
 
 _Injector = Callable[[Stage, Random], AsyncIterator[str]]
 
 
 class Lane(Enum):
-    """Faults of one lane come one after another, so that they do not undo each other; the lanes run side by side."""
+    """Faults in one lane run one at a time, so that they do not undo each other. The lanes run concurrently."""
 
     NODES = "nodes"
     LINKS = "links"
 
 
 class Need(Enum):
-    """What a fault cannot do without; the value says it in words."""
+    """A requirement of a fault. The value describes it."""
 
     SHIM = "the library under the nodes"
     FIVE_NODES = "5 nodes: with 3 the leader cannot lose its quorum while another node keeps one"
@@ -34,8 +34,8 @@ class Need(Enum):
 class Fault:
     """One kind of fault.
 
-    pitfall: the codes in docs/rules.md that it covers. hold_s: how long it stands, from and to.
-    is_long: whether it takes so long that it has to be asked for by its name.
+    pitfall: the codes in docs/rules.md that it covers. hold_s: the range of its duration.
+    is_long: it takes so long that it runs only when requested by name.
     """
 
     name: str
@@ -62,7 +62,7 @@ def fault(
     hold_s: tuple[float, float] = (0.5, 2.5),
     is_long: bool = False,
 ) -> Callable[[_Injector], Inject]:
-    """Declare a kind of fault: what stands before the function's `yield` injects it, what stands after it heals."""
+    """Declare a kind of fault. The code before the function's `yield` injects it, and the code after heals it."""
 
     def declare(function: _Injector) -> Inject:
         assert name not in DECLARED, f"two faults are called {name}"

@@ -1,4 +1,4 @@
-"""Faults of one node's clocks, by the library under it (P30)."""
+"""Faults of one node's clocks, injected through the shim (P30)."""
 
 from __future__ import annotations
 

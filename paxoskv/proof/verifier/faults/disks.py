@@ -1,4 +1,4 @@
-"""Faults of one node's disk, by the library under it: slow, hanging and failing syncs, failing writes, no space."""
+"""Faults of one node's disk, injected through the shim: slow, hanging and failing syncs, failing writes, no space."""
 
 from __future__ import annotations
 
@@ -103,14 +103,14 @@ async def _disk_full_all(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 def page_of(stage: Stage, node: int) -> Page:
-    """Return the page of a node; only for faults that need the library."""
+    """Return a node's page. Only faults that need the shim may call this."""
     page = stage.cluster.member(node).page
     assert page is not None, "a fault that needs the library was injected without it"
     return page
 
 
 async def _fail_until_it_ends(stage: Stage, node: int, order: Callable[[Page], None], why: str) -> None:
-    """Let the disk fail until the node has ended as it has to; one that wrote nothing meanwhile owes us no end."""
+    """Make the disk fail until the node exits, as it must. A node that wrote nothing meanwhile need not exit."""
     page = page_of(stage, node)
     process = stage.cluster.expect_end(node)
     if process is None:

@@ -1,8 +1,8 @@
-"""Faults of a stopped node's files. At most a minority is damaged at a time: so much the cluster promises to bear.
+"""Faults in the files of a stopped node. At most a minority is damaged at a time, which the cluster must tolerate.
 
-Three outcomes are right: the damage changes nothing, it is repaired from the peers, or the node refuses to serve (exit
-code 5) and says what to do. Then the original files are put back: the node has said nothing since they were its own.
-Anything silent shows in the history and in the digests.
+Three outcomes are correct: the damage is harmless, it is repaired from the peers, or the node refuses to serve (exit
+code 5) and names the remedy. After a refusal the original files are put back, which is safe because the node has sent
+nothing since. Silent damage would show in the history and the digests.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from paxoskv.storage.lockfile import LOCK_NAME
 FLIPS_MAX = 4
 PROGRESS_S = 1.0
 PROGRESS_TIMEOUT_S = 20.0
-"""A node has to go on for so long after its backup was taken, so that the backup is a stale one."""
+"""How long to wait for a node to make progress after its backup was taken, which makes the backup stale."""
 
 TLS_FILES = ("ca", "cert", "key")
 
 Damage = Callable[[Path, Random], str]
-"""Damages a directory and says how."""
+"""Damages a directory and returns a description."""
 
 
 @fault("flip-bytes", "flip bits in the files of a stopped node", "R12 P5 I3", Lane.NODES, hold_s=(0, 0))
@@ -117,7 +117,7 @@ async def _stale_backup(stage: Stage, random: Random) -> AsyncIterator[str]:
     if has_gone_on:
         await _must_be_refused(stage, node, "its directory is an old copy")
     if stage.cluster.member(node).runs:
-        shutil.rmtree(kept)  # it has gone on with the old copy, which is its memory now
+        shutil.rmtree(kept)  # the node has continued from the old copy, so that is its state now
     else:
         _put_back(kept, directory)
     yield f"node {node}" + ", which wrote nothing meanwhile: not tried" * (not has_gone_on)
@@ -162,7 +162,7 @@ async def _foreign_directory(stage: Stage, random: Random) -> AsyncIterator[str]
     "copied-member", "a copy of a member runs beside it, and dials the others", "R14 R37 P3", Lane.NODES, hold_s=(1, 3)
 )
 async def _copied_member(stage: Stage, random: Random) -> AsyncIterator[str]:
-    """It may be refused and end, or go on by itself: the others listen to the member alone."""
+    """The copy may be refused and exit, or keep running alone. The others must accept only the real member."""
     member = stage.cluster.member(stage.victim(random))
     await stage.cluster.kill(member.number)
     with tempfile.TemporaryDirectory() as root:
@@ -186,7 +186,7 @@ async def _copied_member(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 def flip(directory: Path, random: Random) -> str:
-    """Flip one to some bits of one file."""
+    """Flip one or a few bits of one file."""
     file = _pick(directory, random)
     content = bytearray(file.read_bytes())
     flips = random.randint(1, FLIPS_MAX)
@@ -198,7 +198,7 @@ def flip(directory: Path, random: Random) -> str:
 
 
 def cut_short(directory: Path, random: Random) -> str:
-    """Cut one file short, every third time to nothing."""
+    """Truncate one file, in a third of the cases to zero bytes."""
     file = _pick(directory, random)
     size = random.choice((0, random.randrange(file.stat().st_size), random.randrange(file.stat().st_size)))
     with file.open("r+b") as stream:
@@ -207,7 +207,7 @@ def cut_short(directory: Path, random: Random) -> str:
 
 
 def remove_one(directory: Path, random: Random) -> str:
-    """Remove one file, an empty one too."""
+    """Remove one file, which may be an empty one."""
     file = random.choice(sorted(path for path in directory.iterdir() if path.is_file()))
     file.unlink()
     return file.name
@@ -225,17 +225,17 @@ def misplace(directory: Path, random: Random) -> str:
 
 
 def _pick(directory: Path, random: Random) -> Path:
-    """Return a file that holds something, small ones as often as large ones; mere ballast is hit less often."""
+    """Return a non-empty file, regardless of its size. The ballast is chosen less often."""
     files = sorted(path for path in directory.iterdir() if path.is_file() and path.stat().st_size)
     files = [path for path in files if path.name != LOCK_NAME]
     return random.choices(files, [1 if path.name == BALLAST_NAME else 5 for path in files])[0]
 
 
-# The way of a damaged node
+# Restarting a damaged node
 
 
 async def _damage_and_restart(stage: Stage, random: Random, damage: Damage) -> str:
-    """Damage one stopped node, start it, and see to it that it serves again in the end."""
+    """Damage one stopped node, start it, and make sure that it serves again in the end."""
     node = stage.victim(random)
     await stage.cluster.kill(node)
     directory = stage.cluster.member(node).directory
@@ -254,7 +254,7 @@ async def _damage_and_restart(stage: Stage, random: Random, damage: Damage) -> s
 
 
 async def _is_refused(stage: Stage, node: int, how: str) -> bool:
-    """Start a damaged node; return whether it refused, as opposed to serving and catching up. Both are right."""
+    """Start a damaged node, and return whether it refused to serve. Serving and catching up is correct too."""
     process = await stage.cluster.start(node, may_end=True)
     answers = await stage.cluster.wait_until_it_answers(node, ANSWER_TIMEOUT_S)
     if answers and await stage.cluster.wait_until_caught_up(node, CATCH_UP_TIMEOUT_S):
@@ -275,7 +275,7 @@ async def _must_be_refused(stage: Stage, node: int, why: str, *arguments: str, c
 
 
 async def _goes_on(stage: Stage, node: int) -> bool:
-    """Wait until a node has applied more than it has now, and a little longer; return whether it did."""
+    """Wait until a node has applied more slots than now, and return whether it did."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + PROGRESS_TIMEOUT_S
     before = await stage.cluster.status(node)

@@ -1,4 +1,4 @@
-"""Faults from outside: bytes at the ports of nodes that no client and no peer would send (H1, H2, H9)."""
+"""Invalid input at the ports of nodes, which no correct client or peer would send (H1, H2, H9)."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ async def _crowd(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 
 async def _stay(port: int, hello: bytes) -> asyncio.StreamWriter | None:
-    """Connect a client that asks for nothing; None if the node is away."""
+    """Connect an idle client. Return None if the node is down."""
     try:
         _, writer = await asyncio.open_connection(LOOPBACK, port)
     except OSError:
@@ -64,7 +64,7 @@ async def _stay(port: int, hello: bytes) -> asyncio.StreamWriter | None:
 
 
 async def throw_garbage(port: int, data: bytes) -> None:
-    """Send bytes to a port, hear for a moment what it says, and hang up. A refusal is a fair answer."""
+    """Send bytes to a port, wait briefly for a reply, and close. A refused connection is acceptable."""
     with suppress(OSError, TimeoutError):
         async with asyncio.timeout(10 * _PATIENCE_S):
             reader, writer = await asyncio.open_connection(LOOPBACK, port)
@@ -77,7 +77,7 @@ async def throw_garbage(port: int, data: bytes) -> None:
 
 
 def nonsense(random: Random) -> bytes:
-    """Return bytes that are wrong in one of many ways, most of them nearly right."""
+    """Return invalid bytes of one of several kinds. Most are nearly valid."""
     greeting = random.choice(
         (
             protocol.encode(protocol.MAGIC, protocol.PROTOCOL),

@@ -1,4 +1,4 @@
-"""Faults of members: nodes come and go under load, and some are killed meanwhile."""
+"""Membership faults: nodes are added and removed under load, and some are killed meanwhile."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from paxoskv.proof.verifier.faults.base import Lane, fault
 from paxoskv.proof.verifier.stage import CATCH_UP_TIMEOUT_S, Stage
 
 NEWCOMERS = 3
-"""Nodes that one such fault needs."""
+"""The new nodes that one such fault needs."""
 
 
 @fault(
     "members", "add two nodes, replace a dead one, remove two, kill others between", "S33 P17", Lane.NODES, is_long=True
 )
 async def _members(stage: Stage, random: Random) -> AsyncIterator[str]:
-    if stage.cluster.room < NEWCOMERS:  # every number is used once: the run has seen all that it can
+    if stage.cluster.room < NEWCOMERS:  # numbers are not reused, and this run has used them up
         yield ""
         return
     before = stage.cluster.nodes
@@ -45,7 +45,7 @@ async def _kill_and_start(stage: Stage, random: Random) -> None:
 
 
 async def _change(stage: Stage, change: Callable[[], Awaitable[object]]) -> bool:
-    """Return whether the members changed, which nothing here prevents."""
+    """Make a change, and return whether it succeeded. A failure is a surprise."""
     try:
         await change()
     except PaxoskvError as error:

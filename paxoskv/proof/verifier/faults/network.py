@@ -19,10 +19,10 @@ FLAP_S = 0.1
 LAG_S = 0.5
 REFUSED = Disturbance(refuse=True)
 CUTS = (Disturbance(cut=True), REFUSED)
-"""Two ways to lose a link: nobody is told, or every connection is reset and refused."""
+"""Two ways to lose a link: silently, or with every connection reset and refused."""
 
 LOOKUPS_MS = (1_000, 5_000)
-"""How long a lookup takes: the second is that of the C library when the first of two name servers is down."""
+"""The durations of a lookup. The C library takes 5 s when the first of two name servers is down."""
 BANDWIDTHS = (1_000_000, 12_500_000, 125_000_000)
 """Bytes per second of a directed link."""
 LARGE_BYTES = (64 << 10, 1 << 20)
@@ -30,14 +30,14 @@ LARGE_WRITERS = 8
 PAUSE_AFTER_ERROR_S = 0.05
 
 RECOVERY_S = (2.0, 4.0)
-"""How long a partition stands: several election timeouts, so that the rest can go on without the lost."""
+"""The duration of a partition: several election timeouts, so that the remaining nodes can recover."""
 
 
 @asynccontextmanager
 async def disturbed(stage: Stage, directions: Iterable[Direction], wish: Disturbance) -> AsyncIterator[None]:
-    """Treat `directions` as `wish` says while the context is open.
+    """Apply the faults `wish` to `directions` while the context is open.
 
-    An order that has left is carried out, also if whoever waits for it is cancelled: so it is taken back in any case.
+    A command that was sent takes effect even if its caller is cancelled, so it is always undone.
     """
     chosen = list(directions)
     try:

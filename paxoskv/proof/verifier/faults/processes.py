@@ -1,4 +1,4 @@
-"""Faults of processes: killed, paused, restarted, started twice, stopped in order, their output blocked."""
+"""Faults of processes: kills, pauses, restarts, a second process, graceful stops and blocked output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Faults of versions: nodes of two versions side by side, upgraded one after the other under load."""
+"""Version faults: nodes of two versions run side by side, and are upgraded one at a time under load."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ TRY_TIMEOUT_S = 1.0
 )
 async def _upgrade(stage: Stage, random: Random) -> AsyncIterator[str]:
     old = stage.cluster.build
-    if old == NEXT:  # all run it since the last time
+    if old == NEXT:  # an earlier injection has upgraded all nodes
         yield ""
         return
     first, *others = random.sample(stage.cluster.nodes, len(stage.cluster.nodes))
@@ -58,7 +58,7 @@ async def _uses_news(stage: Stage) -> bool:
 
 
 async def _wait_for_news(stage: Stage) -> None:
-    """Wait until such a command is carried out, which it has to be as soon as all members are upgraded."""
+    """Wait until such a command is executed, as it must be once all members are upgraded."""
     try:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
             while not await _uses_news(stage):

@@ -1,4 +1,4 @@
-"""The report of a run: figures made from the evidence, text for a terminal, one page of HTML, one JSON document.
+"""The report of a run: figures computed from the evidence, shown as terminal text, an HTML page or JSON.
 
 Where to start reading: `figures`, then the forms: `text`, `document`, `page`.
 """

@@ -29,7 +29,7 @@ class Bucket(NamedTuple):
 
 
 class Phase(NamedTuple):
-    """A time in which a node was in one state."""
+    """A period in which a node was in one state."""
 
     node: int
     state: str
@@ -38,7 +38,7 @@ class Phase(NamedTuple):
 
 
 class Band(NamedTuple):
-    """An injected fault on the time line. It stood from `stood_s` to `healing_s`."""
+    """An injected fault on the timeline. It was in effect from `stood_s` to `healing_s`."""
 
     fault: str
     lane: str
@@ -51,7 +51,7 @@ class Band(NamedTuple):
 
 
 class Cost(NamedTuple):
-    """One kind of fault: how often, and the longest time without any success while it stood or was healed."""
+    """One kind of fault: how often it was injected, and the longest time without a success until it was healed."""
 
     fault: str
     description: str
@@ -62,9 +62,9 @@ class Cost(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """All times are seconds from the beginning of the clients' work.
+    """All times are seconds since the clients started.
 
-    failed: operations that surely did not happen, comparisons that did not hold aside.
+    failed: operations that certainly did not happen, not counting failed comparisons.
     """
 
     seconds: float
@@ -110,19 +110,19 @@ def figures_of(evidence: Evidence) -> Figures:
 
 
 def percentile(ordered: Sequence[float], percent: float) -> float | None:
-    """Return the value that `percent` of the ordered ones do not exceed, None of none."""
+    """Return a percentile of sorted values, or None if there are none."""
     return ordered[min(len(ordered) - 1, int(len(ordered) * percent / 100))] if ordered else None
 
 
 def longest_gap_ns(times_ns: Sequence[int], from_ns: int, to_ns: int) -> int:
-    """Return the longest time between two of the ordered `times_ns` that meets from..to, its part outside included."""
+    """Return the longest gap in the sorted `times_ns` that overlaps from..to, including its part outside."""
     first = max(1, bisect_left(times_ns, from_ns))
     last = min(len(times_ns) - 1, bisect_left(times_ns, to_ns))
     return max((times_ns[place] - times_ns[place - 1] for place in range(first, last + 1)), default=0)
 
 
 def _succeeded(operation: Operation) -> bool:
-    """Whether the cluster answered; that a comparison did not hold is an answer."""
+    """Return whether the cluster answered. A failed comparison is an answer."""
     return operation.outcome == "ok" or (
         operation.f == "cas" and operation.outcome == "fail" and operation.error is None
     )

@@ -24,7 +24,7 @@ def text_of(evidence: Evidence, verdict: Verdict, figures: Figures, history: Pat
 
 
 def headline(evidence: Evidence, verdict: Verdict) -> str:
-    """Return the one line that says it all."""
+    """Return the first line of the report."""
     outcome = "passed" if verdict.passed else "FAILED"
     return f"verify: {outcome}, {evidence.nodes} nodes, {evidence.clients} clients, seed {evidence.seed}"
 
@@ -57,7 +57,7 @@ def _verdicts(evidence: Evidence, verdict: Verdict) -> Iterator[str]:
 
 
 def verdict_lines(evidence: Evidence, verdict: Verdict) -> Iterator[tuple[bool, str]]:
-    """Yield (whether it is well, what was found) for everything that is judged."""
+    """Yield (whether it passed, what was found) for every check."""
     keys = len({operation.key for operation in evidence.operations})
     yield verdict.linearizable is True, f"linearizable: one order explains all replies on {keys} keys"
     yield not verdict.lost_writes, f"{len(verdict.lost_writes)} acknowledged writes lost"
