@@ -6,16 +6,17 @@ code. The exit codes are defined in `failures` and `paxoskv.node.exits`, and exp
 
 Where to start reading: `app` (the list of commands), then `keys` (the simplest family).
 
-- Shared code: `options`, `access`, `asking`, `output`, `progress`, `drafts`, `failures`, `signals`, `envfiles`.
-- Suggestions for unknown commands: `groups`, `hints`.
-- Data: `ranges`, `removal`, `transactions` and `txn` (their syntax), `watch`, `leases`.
-- Running a command under a lock: `holding`, `child`, `supervise`.
+- Shared code: `options`, `access`, `runner`, `output`, `progress`, `atomic_files`, `failures`, `signals`, `envfiles`.
+- Suggestions for unknown commands: `hints`.
+- Data: `ranges`, `delete`, `transactions` and `txn` (their syntax), `watch`, `leases`.
+- Running a command under a lock: `locks`, `child`, `supervise`.
 - The shell and the manual: `shell`, `prompt`, `docs`.
-- Diagnostics: `looking` (queries all nodes), `status`, `doctor`, `top`, `sysdump`.
-- Nodes and members: `node`, `cluster` and `local`, `transfer`, `member` and `newcomers`.
+- Diagnostics: `surveys` (queries all nodes), `status`, `doctor`, `top`, `sysdump`.
+- Nodes and members: `node`, `cluster` and `local`, `transfer`, `member` and `member_changes`.
 - Security: `users`, `roles`, `saved_logins`, `certs`, `authority`.
-- Files: `backup`, `restore`, `recover`, `inspect`, `exporting`, `importing`, `entries`, `foreign`, `from_etcd`.
-- Benchmarks: `bench`, `load`, `tally`.
+- Backups: `backup`, `restore`, `recover`, `inspect`.
+- Export and import: `exporting`, `importing`, `import_parser`, `import_formats`, `from_etcd`.
+- Benchmarks: `bench`, `load`.
 - Verification: `simulate`, `verify`, `exhaustive`, `check`.
 """
 

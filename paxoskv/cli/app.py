@@ -12,7 +12,7 @@ import click
 
 from paxoskv.cli import failures, output, signals
 from paxoskv.cli.envfiles import check_variables
-from paxoskv.cli.groups import HelpfulGroup
+from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.options import root_options
 from paxoskv.version import build
 
@@ -36,17 +36,17 @@ COMMANDS = {
     "certs": Verb("paxoskv.cli.certs", "Manage TLS certificates."),
     "check": Verb("paxoskv.cli.check", "Check that a recorded history is linearizable."),
     "cluster": Verb("paxoskv.cli.cluster", "Run a cluster on this machine."),
-    "compact": Verb("paxoskv.cli.removal", "Discard the history before a revision."),
-    "delete": Verb("paxoskv.cli.removal", "Delete a key or a range of keys."),
+    "compact": Verb("paxoskv.cli.delete", "Discard the history before a revision."),
+    "delete": Verb("paxoskv.cli.delete", "Delete a key or a range of keys."),
     "docs": Verb("paxoskv.cli.docs", "Print the manual."),
     "doctor": Verb("paxoskv.cli.doctor", "List the cluster's problems and their remedies."),
-    "elect": Verb("paxoskv.cli.holding", "Campaign in an election, and run a command as leader."),
+    "elect": Verb("paxoskv.cli.locks", "Campaign in an election, and run a command as leader."),
     "export": Verb("paxoskv.cli.exporting", "Print keys as JSON Lines, for `import`."),
     "get": Verb("paxoskv.cli.keys", "Print the value of a key."),
     "import": Verb("paxoskv.cli.importing", "Import keys from an export."),
     "inspect": Verb("paxoskv.cli.inspect", "Describe and verify a data directory or a backup."),
     "lease": Verb("paxoskv.cli.leases", "Manage leases, which make keys expire."),
-    "lock": Verb("paxoskv.cli.holding", "Run a command while holding a lock."),
+    "lock": Verb("paxoskv.cli.locks", "Run a command while holding a lock."),
     "login": Verb("paxoskv.cli.users", "Log in, and save a token for later commands."),
     "member": Verb("paxoskv.cli.member", "List and change the cluster's members."),
     "node": Verb("paxoskv.cli.node", "Run one server."),

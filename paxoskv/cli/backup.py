@@ -11,13 +11,13 @@ import click
 
 from paxoskv.backup.founding import NotEmpty
 from paxoskv.backup.seal import BackupDamaged, NotABackup
-from paxoskv.cli.asking import connected, run_loop
-from paxoskv.cli.drafts import FileName, tell_written, written_to
+from paxoskv.cli.atomic_files import FileName, tell_written, written_to
 from paxoskv.cli.failures import CORRUPT, DONE, USAGE, Failure, unwritable
-from paxoskv.cli.foreign import name_of
+from paxoskv.cli.import_formats import name_of
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document
 from paxoskv.cli.progress import ProgressLine
+from paxoskv.cli.runner import connected, run_loop
 from paxoskv.errors import PaxoskvError
 from paxoskv.node.exits import as_failure
 from paxoskv.proof.checker.words import count_text

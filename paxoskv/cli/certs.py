@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from paxoskv.cli.failures import DONE, USAGE, Failure
-from paxoskv.cli.groups import HelpfulGroup
+from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.options import output_option
 from paxoskv.cli.output import print_document, table
 from paxoskv.net.node_names import ANY

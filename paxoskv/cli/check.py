@@ -9,7 +9,7 @@ from typing import TextIO
 
 import click
 
-from paxoskv.cli.drafts import FileName
+from paxoskv.cli.atomic_files import FileName
 from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure, unwritable
 from paxoskv.cli.options import output_option, standard_input
 from paxoskv.cli.output import print_document, table

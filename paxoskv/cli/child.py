@@ -18,8 +18,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from paxoskv.cli import supervise
-from paxoskv.cli.asking import take_signals_for_interrupt
 from paxoskv.cli.failures import Failure
+from paxoskv.cli.runner import take_signals_for_interrupt
 from paxoskv.cli.signals import stop_signals
 from paxoskv.client.recipes.locks import Holding
 

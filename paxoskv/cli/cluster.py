@@ -14,13 +14,12 @@ import click
 from paxoskv.cli import status
 from paxoskv.cli.access import Access
 from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure
-from paxoskv.cli.groups import HelpfulGroup
+from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.local import environment, layout as files, members, processes, startup, waiting
 from paxoskv.cli.local.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX, NUMBER_MAX
 from paxoskv.cli.local.foreground import Narrator, follow
 from paxoskv.cli.local.layout import Layout
-from paxoskv.cli.local.processes import Started
-from paxoskv.cli.local.remains import with_processes
+from paxoskv.cli.local.processes import Started, with_processes
 from paxoskv.cli.options import as_user, output_option
 from paxoskv.cli.output import OutputLost, print_document
 from paxoskv.client import survey

@@ -7,9 +7,9 @@ from pathlib import Path
 import click
 
 from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE
-from paxoskv.cli.looking import directory_option, place
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document
+from paxoskv.cli.surveys import directory_option, place
 from paxoskv.client import advice
 from paxoskv.client.advice import Problem
 from paxoskv.client.survey import Survey

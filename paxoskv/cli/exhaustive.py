@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from paxoskv.cli.asking import run_loop
 from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, Failure
 from paxoskv.cli.output import print_document
 from paxoskv.cli.progress import ProgressLine
+from paxoskv.cli.runner import run_loop
 from paxoskv.proof.verifier.exhaustive import flips, syncs
 from paxoskv.proof.verifier.exhaustive.opening import Outcome
 from paxoskv.proof.verifier.run import CannotRun

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import click
 
-from paxoskv.cli.asking import perform
-from paxoskv.cli.drafts import STANDARD_STREAM, FileName, replaced
+from paxoskv.cli.atomic_files import STANDARD_STREAM, FileName, replaced
 from paxoskv.cli.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import entry_document, print_document
 from paxoskv.cli.progress import ProgressLine
+from paxoskv.cli.runner import perform
 from paxoskv.client import Client, Continuation
 from paxoskv.errors import Compacted
 from paxoskv.proof.checker.words import count_text

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import click
+
 COMMANDS = {
     "paxoskv": {
         **dict.fromkeys(("set", "write", "create", "update", "getset"), "put"),
@@ -85,3 +87,21 @@ OPTIONS = {
 def option_hint(command: str, option: str) -> str | None:
     """Return what to do instead of giving an option that there is not, None if nobody knows."""
     return OPTIONS.get(command, {}).get(option) or OPTIONS[""].get(option)
+
+
+class HelpfulGroup(click.Group):
+    """A group that says what was probably meant."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Return what click does. Raises: UsageError for a command that there is not, with the one that is meant."""
+        typed = args[0]
+        if ctx.resilient_parsing or typed.startswith("-") or self.get_command(ctx, typed) is not None:
+            return super().resolve_command(ctx, args)
+        from difflib import get_close_matches  # imported late, so that correct commands start faster
+
+        known = COMMANDS.get(self.name or "", {})
+        near = get_close_matches(typed.lower(), [*self.list_commands(ctx), *known], n=1)
+        hint = f" Did you mean {ctx.command_path} {known.get(near[0], near[0])}?" if near else ""
+        raise click.UsageError(f"No such command {typed!r}.{hint}", ctx)

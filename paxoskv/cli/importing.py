@@ -15,14 +15,14 @@ from typing import Any, BinaryIO, NamedTuple
 
 import click
 
-from paxoskv.cli.asking import perform
-from paxoskv.cli.entries import BadLine, Line, WrongFile, read_entries
 from paxoskv.cli.failures import DONE, NOT_MET, USAGE, Failure
-from paxoskv.cli.foreign import MARKS
 from paxoskv.cli.from_etcd.command import EtcdOptions, import_from_etcd
+from paxoskv.cli.import_formats import MARKS
+from paxoskv.cli.import_parser import BadLine, Line, WrongFile, read_entries
 from paxoskv.cli.options import ClientOptions, client_options, shown, standard_input
 from paxoskv.cli.output import print_document, say_not_met
 from paxoskv.cli.progress import ProgressLine
+from paxoskv.cli.runner import perform
 from paxoskv.client import Store, TxnResult, ops
 from paxoskv.client.ops import Operation
 from paxoskv.errors import BadRequest, TooLarge

@@ -13,8 +13,8 @@ from typing import Any
 import click
 
 from paxoskv.backup.reader import open_backup
+from paxoskv.cli.atomic_files import STANDARD_STREAM, FileName, read_from
 from paxoskv.cli.backup import explained
-from paxoskv.cli.drafts import STANDARD_STREAM, FileName, read_from
 from paxoskv.cli.failures import CORRUPT, DONE, USAGE, Failure
 from paxoskv.cli.local.choices import FILE_NAME
 from paxoskv.cli.options import output_option

@@ -10,7 +10,6 @@ from typing import Any
 
 import click
 
-from paxoskv.cli.asking import perform
 from paxoskv.cli.failures import DONE, NOT_MET
 from paxoskv.cli.options import (
     ClientOptions,
@@ -25,6 +24,7 @@ from paxoskv.cli.options import (
     to_bytes,
 )
 from paxoskv.cli.output import age, blob_field, entry_document, optional_document, place, print_document, say_not_met
+from paxoskv.cli.runner import perform
 from paxoskv.client import CasResult, Client, Consistency, GetResult, PutResult
 from paxoskv.kv.operations import NUMBER_MAX
 

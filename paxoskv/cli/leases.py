@@ -8,11 +8,11 @@ from typing import Any
 
 import click
 
-from paxoskv.cli.asking import perform
 from paxoskv.cli.failures import DONE, NOT_MET
-from paxoskv.cli.groups import HelpfulGroup
+from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.options import ClientOptions, Seconds, base64_option, client_options, shown, to_bytes
 from paxoskv.cli.output import blob_field, place, print_document, say_not_met, table
+from paxoskv.cli.runner import perform
 from paxoskv.client import Client, LeaseInfo
 
 TTL_S_MAX = 366 * 86_400

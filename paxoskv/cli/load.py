@@ -11,18 +11,19 @@ import json
 import os
 import sys
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from functools import partial
 from random import Random
 from typing import Any
 
 from paxoskv.cli.access import Access
-from paxoskv.cli.tally import Tally
 from paxoskv.client import Client, Event, Watch, connect, ops
 from paxoskv.errors import PaxoskvError
 from paxoskv.garbage import collect_seldom
+from paxoskv.histogram import Histogram
 
 Call = Callable[[], Awaitable[Any]]
 Make = Callable[[Client, "Keys", Random, int], Call]
@@ -303,3 +304,21 @@ def job_line(job: Job) -> bytes:
 
 if __name__ == "__main__":
     main()
+
+
+@dataclass(slots=True)
+class Tally:
+    """What the clients of one process did. errors: counts by kind. ended_s: when the last operation ended."""
+
+    histogram: Histogram = field(default_factory=Histogram)
+    errors: Counter[str] = field(default_factory=Counter)
+    ended_s: float = 0.0
+
+    def document(self) -> dict[str, Any]:
+        """Return the results for the parent."""
+        return {
+            "counts": self.histogram.counts,
+            "max_ns": self.histogram.max_ns,
+            "errors": self.errors,
+            "ended_s": self.ended_s,
+        }

@@ -7,13 +7,13 @@ from collections.abc import Awaitable, Callable, Mapping
 
 import click
 
-from paxoskv.cli.asking import perform
 from paxoskv.cli.failures import DONE
-from paxoskv.cli.groups import HelpfulGroup
-from paxoskv.cli.looking import look
-from paxoskv.cli.newcomers import PATIENCE_S, change, promote
+from paxoskv.cli.hints import HelpfulGroup
+from paxoskv.cli.member_changes import PATIENCE_S, change, promote
 from paxoskv.cli.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.output import print_document, table
+from paxoskv.cli.runner import perform
+from paxoskv.cli.surveys import look
 from paxoskv.client import Client, members
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.members import ADD, MOVE, PROMOTE, QUORUM, REMOVE, Member, Membership

@@ -68,7 +68,7 @@ def _tell(line: str) -> None:
 
 def _waiting(values: Mapping[str, Any]) -> AbstractAsyncContextManager[None]:
     """Return what answers probes while a node with these settings waits to join."""
-    from paxoskv.web.waiting import waiting_port
+    from paxoskv.web.joining import waiting_port
 
     return waiting_port(values)
 

@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from paxoskv.cli.asking import perform
 from paxoskv.cli.failures import DONE
 from paxoskv.cli.options import ClientOptions, base64_option, client_options, end_option, read_options, to_bytes
 from paxoskv.cli.output import age, entry_document, place, print_document, print_entries
+from paxoskv.cli.runner import perform
 from paxoskv.client import Client, Continuation, RangeResult
 from paxoskv.client.ops import ORDERS
 

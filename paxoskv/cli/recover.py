@@ -11,8 +11,8 @@ import click
 
 from paxoskv.backup.draft import Draft
 from paxoskv.backup.schema import Facts
+from paxoskv.cli.atomic_files import FileName, tell_written, written_to
 from paxoskv.cli.backup import explained
-from paxoskv.cli.drafts import FileName, tell_written, written_to
 from paxoskv.cli.failures import CORRUPT, DONE, Failure
 from paxoskv.cli.inspect import check_directory, configuration_of
 from paxoskv.cli.options import output_option

@@ -12,8 +12,8 @@ import click
 
 from paxoskv.backup.founding import GAP, found_node, whole_or_nothing
 from paxoskv.backup.reader import Backup, open_backup
+from paxoskv.cli.atomic_files import FileName, read_from
 from paxoskv.cli.backup import explained
-from paxoskv.cli.drafts import FileName, read_from
 from paxoskv.cli.failures import DONE, USAGE, Failure
 from paxoskv.cli.local import layout as files, startup
 from paxoskv.cli.local.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX

@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import click
 
-from paxoskv.cli.asking import perform
 from paxoskv.cli.failures import DONE
-from paxoskv.cli.groups import HelpfulGroup
+from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.options import ClientOptions, base64_option, client_options, end_option, prefix_option, span, to_bytes
 from paxoskv.cli.output import blob_field, print_document, table
+from paxoskv.cli.runner import perform
 from paxoskv.cli.users import change, tell
 from paxoskv.client import users
 from paxoskv.kv import rights

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from paxoskv.cli.drafts import FileName, replaced
+from paxoskv.cli.atomic_files import FileName, replaced
 from paxoskv.cli.failures import DONE, NOT_MET, USAGE, Failure
 from paxoskv.cli.options import output_option
 from paxoskv.cli.output import print_document, table

@@ -8,9 +8,9 @@ from typing import Any
 import click
 
 from paxoskv.cli.failures import DONE, UNAVAILABLE
-from paxoskv.cli.looking import look
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document, table
+from paxoskv.cli.surveys import look
 from paxoskv.client import advice
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.survey import VOTER, Survey

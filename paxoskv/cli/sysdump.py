@@ -21,13 +21,13 @@ from urllib.parse import urlsplit
 
 import click
 
+from paxoskv.cli.atomic_files import STANDARD_STREAM, FileName, tell_written, written_to
 from paxoskv.cli.doctor import text_of
-from paxoskv.cli.drafts import STANDARD_STREAM, FileName, tell_written, written_to
 from paxoskv.cli.failures import DONE, USAGE, Failure, unwritable
 from paxoskv.cli.local.layout import Layout
-from paxoskv.cli.looking import directory_option, place
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document
+from paxoskv.cli.surveys import directory_option, place
 from paxoskv.client import advice
 from paxoskv.client.arguments import parse_endpoint
 from paxoskv.client.survey import Survey

@@ -15,9 +15,9 @@ from typing import Any
 import click
 
 from paxoskv.cli.failures import DONE
-from paxoskv.cli.looking import directory_option, place
 from paxoskv.cli.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.output import print_document, table
+from paxoskv.cli.surveys import directory_option, place
 from paxoskv.client import advice
 from paxoskv.client.survey import Survey
 

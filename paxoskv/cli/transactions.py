@@ -7,10 +7,10 @@ from pathlib import Path
 
 import click
 
-from paxoskv.cli.asking import perform
 from paxoskv.cli.failures import DONE, NOT_MET
 from paxoskv.cli.options import ClientOptions, client_options, read_input, standard_input
 from paxoskv.cli.output import place, print_document, say_not_met
+from paxoskv.cli.runner import perform
 from paxoskv.cli.txn import document, results, text
 from paxoskv.cli.txn.fields import Plan
 from paxoskv.errors import BadRequest, TooLarge

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from paxoskv.cli.asking import perform
 from paxoskv.cli.failures import DONE
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document
+from paxoskv.cli.runner import perform
 
 
 @click.command("transfer")

@@ -9,11 +9,11 @@ import sys
 import click
 
 from paxoskv.cli.access import PASSWORD_VARIABLE
-from paxoskv.cli.asking import perform
 from paxoskv.cli.failures import DONE, USAGE, Failure
-from paxoskv.cli.groups import HelpfulGroup
+from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document, table
+from paxoskv.cli.runner import perform
 from paxoskv.cli.saved_logins import forget, remember
 from paxoskv.client import Client, users
 from paxoskv.errors import LoginFailed

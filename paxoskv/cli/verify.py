@@ -14,12 +14,12 @@ from pathlib import Path
 import click
 
 from paxoskv.cli import exhaustive as every_one
-from paxoskv.cli.asking import run_loop
-from paxoskv.cli.drafts import FileName
+from paxoskv.cli.atomic_files import FileName
 from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure, unwritable
 from paxoskv.cli.options import Seconds, output_option
 from paxoskv.cli.output import print_document, table
 from paxoskv.cli.progress import ProgressLine
+from paxoskv.cli.runner import run_loop
 from paxoskv.launcher.process import THIS
 from paxoskv.proof.testbed.builds import installed_for
 from paxoskv.proof.verifier.evidence import Evidence

@@ -11,10 +11,10 @@ from typing import Any
 
 import click
 
-from paxoskv.cli.asking import perform
 from paxoskv.cli.failures import DONE
 from paxoskv.cli.options import ClientOptions, base64_option, client_options, end_option, prefix_option, span, to_bytes
 from paxoskv.cli.output import blob_field, entry_document, optional_document, print_document
+from paxoskv.cli.runner import perform
 from paxoskv.client import Client, Event, Watch
 
 _NUL = b"\0"

@@ -5,17 +5,17 @@ cost. An error in this package fails one request, and never stops the node.
 
 Where to start reading: `server` (the port) and `site` (the routes).
 
-- Access to the node: `allowed_hosts`, `connection`, `seen` (this node), `members` (the other nodes), `waiting` (the
-  port before the node has joined).
+- Access to the node: `allowed_hosts`, `visitor`, `node_view` (this node and the other members), `joining` (the port
+  before the node has joined).
 - Monitoring: `health`, `metrics`.
 - The page: `page` (its API), `files` (HTML and scripts), `overview` (the cluster summary).
-- Its reads: `questions` (parsing), `reading` (permissions), `slices` (scheduling), `folders`, `past`, `holders`.
+- Its reads: `read_requests` (parsing), `reading` (permissions), `slices` (scheduling), `folders`, `history`, `holders`.
 - Formatting: `entries`, `text`, `times`.
-- Logins and changes: `logins`, `who`, `edits`.
+- Logins and changes: `logins`, `edits`.
 
 The port also serves `paxoskv.etcd`: `switch` finds the gRPC connections, and `gateway` translates JSON.
 
-aiohttp (`http1`) and the site are imported for the first HTTP/1 request. Only the `timekeeper` runs before that.
+aiohttp (`http1`) and the site are imported for the first HTTP/1 request. Only `times` runs before that.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from paxoskv.kv.rights import READ, WRITE
 from paxoskv.net import protocol
 from paxoskv.node.answers import denial
 from paxoskv.node.local_connection import Failed, LocalConnection
-from paxoskv.web.connection import Visitor
+from paxoskv.web.visitor import Visitor
 
 TIMEOUT_S = 5.0
 PATIENCE_S = 1.0

@@ -38,13 +38,13 @@ def identity(key: bytes) -> dict[str, Any]:
 
 def entry(state: State, key: bytes, record: Record | None, value_bytes: int) -> dict[str, Any]:
     """Return a key and what it holds now, `value_bytes` of the value at most. record: None if there is no such key."""
-    told = version(state, key, record, value_bytes)
+    described = version(state, key, record, value_bytes)
     if record is None:
-        return told
+        return described
     view = state.machine.lease(record[LEASE]) if record[LEASE] else None
     left_ms = None if view is None else state.left_ms(view.remaining_ms)
     expires = is_deadline(record[LEASE])
-    return told | {
+    return described | {
         "created_s": state.time_s(record[CREATED]),
         "expires_ms": left_ms if expires else None,
         "lease": 0 if expires else unrounded(record[LEASE]),
@@ -55,14 +55,14 @@ def entry(state: State, key: bytes, record: Record | None, value_bytes: int) -> 
 
 def version(state: State, key: bytes, record: Record | None, value_bytes: int) -> dict[str, Any]:
     """Return a key and what it held at some time. record: None if it did not exist."""
-    told: dict[str, Any] = {"key": name(key), **identity(key), "exists": record is not None}
+    described: dict[str, Any] = {"key": name(key), **identity(key), "exists": record is not None}
     if record is None:
-        return told
+        return described
     size_bytes = len(record[VALUE])
     head = bytes(record[VALUE][: value_bytes + 1])
     text = exact(head) if size_bytes <= value_bytes else None
     is_text = text is not None or size_bytes > value_bytes
-    return told | {
+    return described | {
         "value": readable(head, value_bytes),
         "value_text": text,
         "value_bytes": size_bytes,

@@ -13,7 +13,7 @@ from paxoskv.kv.records import header, value_head
 from paxoskv.kv.rights import Rights
 from paxoskv.net.protocol import prefix_end
 from paxoskv.web.entries import PREVIEW_BYTES, identity, to_id
-from paxoskv.web.past import prepare
+from paxoskv.web.history import prepare
 from paxoskv.web.reading import State, Work
 from paxoskv.web.slices import Steps
 from paxoskv.web.text import name, readable, unrounded
@@ -37,9 +37,9 @@ def leases(after: int) -> Work:
 
     def work(state: State) -> Steps[dict[str, Any]]:
         machine, owners = state.machine, state.machine.rights.owners
-        views, told = machine.list_leases(after, LEASES + 1), []
+        views, described = machine.list_leases(after, LEASES + 1), []
         for view in views[:LEASES]:
-            told.append(
+            described.append(
                 {
                     "lease": unrounded(view.lease),
                     "ttl_ms": view.ttl_ms,
@@ -53,7 +53,7 @@ def leases(after: int) -> Work:
             )
             yield
         following = unrounded(views[LEASES - 1].lease) if len(views) > LEASES else None
-        return {"leases": told, "next": following, "total": machine.leases, "mark": None}
+        return {"leases": described, "next": following, "total": machine.leases, "mark": None}
 
     return work
 
@@ -78,12 +78,12 @@ def locks(prefix: bytes, after: bytes, text: str) -> Work:
             first = sorted([*first, *(line for line in new if line >= after)])[: LOCKS + 1]
             yield
         yield from prepare(state, 0)
-        told: list[dict[str, Any]] = []
+        described: list[dict[str, Any]] = []
         for line in first[:LOCKS]:
-            told += _line(state, line)
+            described += _line(state, line)
             yield
         return {
-            "locks": told,
+            "locks": described,
             "next": to_id(first[LOCKS]) if len(first) > LOCKS else None,
             "total": len(found),
             "mark": None,
@@ -116,7 +116,7 @@ def _line(state: State, line: bytes) -> Iterator[dict[str, Any]]:
     store, (called, kind) = state.machine.store, _split(line)
     rule = RULES[kind]
     standing = [_entry(key, store.packed(key)) for key in islice(store.keys_between(line, prefix_end(line)), LINE_MAX)]
-    standing.sort(key=_came)
+    standing.sort(key=_arrival)
     holders = 0
     while holders < len(standing) and not rule(standing[:holders], standing[holders].key):
         holders += 1
@@ -142,7 +142,7 @@ def _holder(
     ahead, since = [*before], holder.created
     for revision, entry in gone:
         if entry.created < holder.created < revision:
-            ahead = sorted([*ahead, entry], key=_came)
+            ahead = sorted([*ahead, entry], key=_arrival)
             if rule(ahead, holder.key):
                 since = revision
                 break
@@ -172,5 +172,5 @@ def _entry(key: bytes, packed: bytes | None) -> Entry:
     return Entry(key, value_head(packed, PREVIEW_BYTES + 1), created, modified, written, lease)
 
 
-def _came(entry: Entry) -> int:
+def _arrival(entry: Entry) -> int:
     return entry.created

@@ -57,6 +57,7 @@ import re
 from collections.abc import Callable, Iterable
 from functools import partial
 from importlib import resources
+from itertools import islice
 from pathlib import PurePath
 from typing import Any
 
@@ -65,20 +66,22 @@ from aiohttp import web
 
 from paxoskv.kv import commands
 from paxoskv.kv.history import Compacted, FutureRevision
+from paxoskv.kv.rights import WRITE, Rights
 from paxoskv.net import protocol
+from paxoskv.net.protocol import prefix_end
 from paxoskv.node.local_connection import Failed
 from paxoskv.node.logins import SECRET_CHARS_MAX
 from paxoskv.node.recent import STEP_S
-from paxoskv.web import edits, past
-from paxoskv.web.connection import Visitor
-from paxoskv.web.entries import from_id
+from paxoskv.web import edits, history
+from paxoskv.web.entries import from_id, identity
+from paxoskv.web.history import NoValue
 from paxoskv.web.logins import LOGIN_S, Login
+from paxoskv.web.node_view import NodeView
 from paxoskv.web.overview import overview
-from paxoskv.web.past import NoValue
-from paxoskv.web.questions import QUESTIONS, BadQuestion
-from paxoskv.web.reading import Question, read
-from paxoskv.web.seen import NodeView
-from paxoskv.web.who import who
+from paxoskv.web.read_requests import READS, BadParameter
+from paxoskv.web.reading import ReadRequest, read
+from paxoskv.web.text import name as key_name
+from paxoskv.web.visitor import Visitor
 
 INDEX = "index.html"
 TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
@@ -99,8 +102,8 @@ _encode = msgspec.json.Encoder().encode
 class Page:
     """look: returns the node, or raises HTTPServiceUnavailable while it loads its state."""
 
-    def __init__(self, look: Callable[[], NodeView]) -> None:
-        self._look = look
+    def __init__(self, view: Callable[[], NodeView]) -> None:
+        self._view = view
         self._files = {file.name: file.read_bytes() for file in (resources.files(__package__) / "files").iterdir()}
 
     def routes(self) -> Iterable[web.RouteDef]:
@@ -112,7 +115,7 @@ class Page:
             web.post("/page/login", self._log_in),
             web.post("/page/logout", self._log_out),
             web.post("/page/key", self._change),
-            *(web.get(f"/page/{name}", partial(self._read, name)) for name in QUESTIONS),
+            *(web.get(f"/page/{name}", partial(self._read, name)) for name in READS),
             web.get("/page/{file}", self._file),
         ]
 
@@ -123,21 +126,21 @@ class Page:
         return web.Response(body=self._files[name], content_type=TYPES[PurePath(name).suffix], charset="utf-8")
 
     async def _overview(self, request: web.Request) -> web.Response:
-        seen = self._look()
-        survey = await seen.members.survey()
-        recent = {"step_s": STEP_S, "series": seen.node.recent.series()}
-        rights = seen.node.service.rights
+        view = self._view()
+        survey = await view.members.survey()
+        recent = {"step_s": STEP_S, "series": view.node.recent.series()}
+        rights = view.node.service.rights
         users = {"has_users": bool(rights.users), "is_enforced": rights.is_enforced}
-        return _json({**overview(survey, seen.number), "recent": recent, **users})
+        return _json({**overview(survey, view.number), "recent": recent, **users})
 
     async def _read(self, name: str, request: web.Request) -> web.Response:
         """Answer one of the questions about keys, leases and locks."""
         visitor = self._visitor(request)
         try:
-            question = QUESTIONS[name](request.query)
+            asked = READS[name](request.query)
             async with asyncio.timeout(READ_S):
-                found = await read(self._look(), visitor, question, request.query.get("seen"))
-        except (BadQuestion, FutureRevision) as error:
+                found = await read(self._view(), visitor, asked, request.query.get("seen"))
+        except (BadParameter, FutureRevision) as error:
             raise web.HTTPBadRequest(text=f"{error}\n") from None
         except Compacted as error:
             raise web.HTTPGone(text=f"{error}\n") from None
@@ -152,17 +155,17 @@ class Page:
     # Logins
 
     async def _who(self, request: web.Request) -> web.Response:
-        return self._told(self._look().logins.read(request), request)
+        return self._login_answer(self._view().logins.read(request), request)
 
     async def _log_in(self, request: web.Request) -> web.Response:
         """Begin a login with a password; a lease of the user's stands for it in the store."""
-        sent, seen = await _sent(request), self._look()
+        sent, view = await _sent(request), self._view()
         user, password = sent.get("user"), sent.get("password")
         if not isinstance(user, str) or not isinstance(password, str) or len(password) > SECRET_CHARS_MAX:
             raise web.HTTPBadRequest(text="a login needs a user and a password\n")
         connection = self._visitor_of(None, request).connect()
         try:
-            await connection.log_in(seen.node.parts.clients.logins, user, password)
+            await connection.log_in(view.node.parts.clients.logins, user, password)
         except Failed as failed:
             return _failure(failed)
         visitor, lease, slot = self._visitor_of(connection.user, request), 0, 0
@@ -171,18 +174,18 @@ class Page:
             _, _, slot, lease, _ = await edits.once(visitor, grant, LOGIN_WRITE_S)
         except Failed:
             lease = 0  # allow the login anyway, so that operators can diagnose the outage
-        cookie = seen.logins.begin(user, visitor.epoch, lease, slot)
-        login = seen.logins.check(cookie)
+        cookie = view.logins.begin(user, visitor.epoch, lease, slot)
+        login = view.logins.check(cookie)
         if login is None:
             raise web.HTTPForbidden(text="the password was changed meanwhile: log in again\n")
-        return self._told(login, request, cookie)
+        return self._login_answer(login, request, cookie)
 
     async def _log_out(self, request: web.Request) -> web.Response:
         """End a login on all nodes."""
         await _sent(request)
-        logins = self._look().logins
+        logins = self._view().logins
         login = logins.read(request)
-        answer = self._told(None, request)
+        answer = self._login_answer(None, request)
         if login is not None and login.lease:
             try:
                 revoke = partial(commands.revoke, seq=1, acked=0, lease=login.lease)
@@ -194,22 +197,22 @@ class Page:
         answer.del_cookie(logins.cookie, path="")
         return answer
 
-    def _told(self, login: Login | None, request: web.Request, cookie: str | None = None) -> web.Response:
+    def _login_answer(self, login: Login | None, request: web.Request, cookie: str | None = None) -> web.Response:
         """Return the answer that tells who has logged in, and keeps the browser's cookie in line with it."""
-        seen = self._look()
-        answer = _json(who(seen.node.service.rights, login))
+        view = self._view()
+        answer = _json(_login_document(view.node.service.rights, login))
         if cookie is not None:
             is_secure = request.headers.get("Origin", "").startswith("https:")  # a proxy may end TLS before this node
             answer.set_cookie(
-                seen.logins.cookie, cookie, path="", secure=is_secure or None, httponly=True, samesite="Strict"
+                view.logins.cookie, cookie, path="", secure=is_secure or None, httponly=True, samesite="Strict"
             )
-        elif login is None and seen.logins.cookie in request.cookies:
-            answer.del_cookie(seen.logins.cookie, path="")
+        elif login is None and view.logins.cookie in request.cookies:
+            answer.del_cookie(view.logins.cookie, path="")
         return answer
 
     def _visitor(self, request: web.Request) -> Visitor:
         """Return who asks. Raises: HTTPServiceUnavailable; HTTPUnauthorized, if a login has ended."""
-        logins = self._look().logins
+        logins = self._view().logins
         login = logins.read(request)
         if login is None and logins.cookie in request.cookies:
             ended = web.HTTPUnauthorized(text="the login has ended: log in again\n")
@@ -218,7 +221,7 @@ class Page:
         return self._visitor_of(None if login is None else login.user, request)
 
     def _visitor_of(self, user: str | None, request: web.Request) -> Visitor:
-        service = self._look().node.service
+        service = self._view().node.service
         host, port, *_ = request.get_extra_info("peername") or ("unknown", 0)
         return Visitor(service, user, service.rights.epoch_of(user), f"{host}:{port}")
 
@@ -239,8 +242,8 @@ class Page:
             key = from_id(id)
             data = None if value is None else value.encode()
             if revision is not None:
-                question = Question(key, key + b"\0", past.value(key, revision))
-                data = (await read(self._look(), visitor, question))["value"]
+                asked = ReadRequest(key, key + b"\0", history.value(key, revision))
+                data = (await read(self._view(), visitor, asked))["value"]
             return _json({"revision": await edits.change(visitor, key, data, modified)})
         except edits.Changed as changed:
             raise web.HTTPConflict(text=f"{changed}\n") from None
@@ -283,3 +286,37 @@ def _file(request: web.Request, value: bytes) -> web.Response:
     name = re.sub(r"[^A-Za-z0-9._-]+", "_", called)[-_NAME_CHARS:].lstrip(".") or "value"
     headers = {"Content-Disposition": f'attachment; filename="{name}"'}
     return web.Response(body=value, content_type="application/octet-stream", headers=headers)
+
+
+STARTS_MAX = 100
+
+
+def _login_document(rights: Rights, login: Login | None) -> dict[str, Any]:
+    """Return what the page is told about a login. login: None if nobody has logged in."""
+    user = None if login is None else login.user
+    return {
+        "user": user,
+        "ends_s": None if login is None else login.end_s,
+        "is_admin": rights.is_admin(user),
+        "may_write": user is not None and _may_write(rights, user),
+        "starts": [] if user is None or _may_read_all(rights, user) else _starts(rights, user),
+        "has_users": bool(rights.users),
+        "is_enforced": rights.is_enforced,
+    }
+
+
+def _may_read_all(rights: Rights, user: str) -> bool:
+    return not rights.is_enforced or rights.is_admin(user) or rights.readable_by(user) == [(b"", b"")]
+
+
+def _may_write(rights: Rights, user: str) -> bool:
+    if not rights.is_enforced or rights.is_admin(user):
+        return True
+    roles = (rights.roles.get(role, {}) for role in rights.users[user].roles)
+    return any(access & WRITE for role in roles for access in role.values())
+
+
+def _starts(rights: Rights, user: str) -> list[dict[str, Any]]:
+    """Return the prefixes that a user may read; what is no prefix is found in the folders."""
+    prefixes = (start for start, end in rights.readable_by(user) if end == prefix_end(start))
+    return [{"key": key_name(start), **identity(start)} for start in islice(prefixes, STARTS_MAX)]

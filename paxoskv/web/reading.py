@@ -15,9 +15,9 @@ from paxoskv.kv.rights import READ, Interval
 from paxoskv.net import protocol
 from paxoskv.node.answers import denial
 from paxoskv.node.local_connection import Failed
-from paxoskv.web.connection import Visitor
-from paxoskv.web.seen import NodeView
+from paxoskv.web.node_view import NodeView
 from paxoskv.web.slices import Steps
+from paxoskv.web.visitor import Visitor
 
 SEARCH_S = 1.0
 """After this time, a search returns what it has found so far."""
@@ -52,7 +52,7 @@ def _start(interval: Interval) -> bytes:
 class State(NamedTuple):
     """What a piece of work reads, as it is at that step. seen: the node. now_s: when the reading began."""
 
-    seen: NodeView
+    view: NodeView
     visitor: Visitor
     readable: Readable
     now_s: float
@@ -60,7 +60,7 @@ class State(NamedTuple):
     @property
     def machine(self) -> Machine:
         """The applied state."""
-        return self.seen.node.parts.engine.machine
+        return self.view.node.parts.engine.machine
 
     @property
     def is_late(self) -> bool:
@@ -69,17 +69,17 @@ class State(NamedTuple):
 
     def time_s(self, revision: int) -> float | None:
         """Return when a revision came, None if this node does not know."""
-        return self.seen.times.of(revision, self.now_s)
+        return self.view.times.of(revision, self.now_s)
 
     def left_ms(self, remaining_ms: int) -> int:
         """Return what a lease has left now: log time stands still since the last slot."""
-        return max(0, remaining_ms - self.seen.node.service.freshness.since_applied_ms())
+        return max(0, remaining_ms - self.view.node.service.freshness.since_applied_ms())
 
 
 Work = Callable[[State], Steps[dict[str, Any]]]
 
 
-class Question(NamedTuple):
+class ReadRequest(NamedTuple):
     """What somebody wants to know. start, end: keys of start <= key < end are read.
 
     is_for_admins: nobody else may know, once permissions count.
@@ -91,7 +91,7 @@ class Question(NamedTuple):
     is_for_admins: bool = False
 
 
-async def read(seen: NodeView, visitor: Visitor, question: Question, mark: str | None = None) -> dict[str, Any]:
+async def read(view: NodeView, visitor: Visitor, asked: ReadRequest, mark: str | None = None) -> dict[str, Any]:
     """Return what the work of a question finds, and how the state is.
 
     mark: of the last answer to the same question; if nothing has changed since, there is no work. What tells how long
@@ -99,31 +99,31 @@ async def read(seen: NodeView, visitor: Visitor, question: Question, mark: str |
     Raises: Failed, if the visitor may read nothing there.
     """
     while True:
-        present = _mark(seen, visitor)
-        state = State(seen, visitor, _readable(seen, visitor, question), time.time())
+        present = _mark(view, visitor)
+        state = State(view, visitor, _readable(view, visitor, asked), time.time())
         about = _about(state, present)
         if present == mark:
             return {"is_same": True, **about}
-        found = await seen.slices.run(question.work(state))
-        if present.startswith(f"{_rights(seen, visitor)}-"):  # otherwise permissions changed during the read
+        found = await view.slices.run(asked.work(state))
+        if present.startswith(f"{_rights(view, visitor)}-"):  # otherwise permissions changed during the read
             return {**about, **found}
 
 
-def _mark(seen: NodeView, visitor: Visitor) -> str:
+def _mark(view: NodeView, visitor: Visitor) -> str:
     """Return what changes with the state, and with what the visitor may see of it."""
-    return f"{_rights(seen, visitor)}-{seen.node.parts.engine.machine.revision}"
+    return f"{_rights(view, visitor)}-{view.node.parts.engine.machine.revision}"
 
 
-def _rights(seen: NodeView, visitor: Visitor) -> str:
-    return f"{seen.node.service.rights.changes}.{seen.node.service.rights.epoch_of(visitor.user)}"
+def _rights(view: NodeView, visitor: Visitor) -> str:
+    return f"{view.node.service.rights.changes}.{view.node.service.rights.epoch_of(visitor.user)}"
 
 
-def _readable(seen: NodeView, visitor: Visitor, question: Question) -> Readable:
+def _readable(view: NodeView, visitor: Visitor, asked: ReadRequest) -> Readable:
     """Return what the visitor may read. Raises: Failed, if that is nothing."""
-    distrusted = seen.node.parts.engine.distrusted
+    distrusted = view.node.parts.engine.distrusted
     if distrusted is not None:
         raise Failed(protocol.UNAVAILABLE, distrusted)
-    rights, user, (start, end, _, is_for_admins) = seen.node.service.rights, visitor.present_user, question
+    rights, user, (start, end, _, is_for_admins) = view.node.service.rights, visitor.present_user, asked
     if rights.allows(user, READ, start, end) and (not is_for_admins or not rights.is_enforced or rights.is_admin(user)):
         return Readable([(start, end)])
     readable = Readable(rights.readable_by(user) if user is not None and not is_for_admins else [])
@@ -133,7 +133,7 @@ def _readable(seen: NodeView, visitor: Visitor, question: Question) -> Readable:
 
 
 def _about(state: State, mark: str) -> dict[str, Any]:
-    node, machine = state.seen.node, state.machine
+    node, machine = state.view.node, state.machine
     return {
         "revision": machine.revision,
         "mark": mark,
@@ -141,5 +141,5 @@ def _about(state: State, mark: str) -> dict[str, Any]:
         "age_ms": node.service.freshness.age_ms(),
         "leader": node.parts.engine.replica.leader or 0,
         "now_s": round(state.now_s, 3),
-        "times_since_s": state.seen.times.since_s,
+        "times_since_s": state.view.times.since_s,
     }

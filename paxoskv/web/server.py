@@ -23,7 +23,7 @@ from paxoskv.node.server import BACKLOG, Node
 from paxoskv.node.settings import parse_address
 from paxoskv.web.allowed_hosts import AllowedHosts
 from paxoskv.web.switch import Switch
-from paxoskv.web.timekeeper import Timekeeper
+from paxoskv.web.times import Timekeeper
 
 if TYPE_CHECKING:
     from paxoskv.web.http1 import Http1

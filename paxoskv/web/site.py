@@ -16,9 +16,9 @@ from paxoskv.node.footprint import footprint
 from paxoskv.node.server import Node
 from paxoskv.web import health, metrics
 from paxoskv.web.gateway import Gateway, failure, json_response
+from paxoskv.web.node_view import NodeView
 from paxoskv.web.page import Page
-from paxoskv.web.seen import NodeView
-from paxoskv.web.timekeeper import Timekeeper
+from paxoskv.web.times import Timekeeper
 
 
 class Site:
@@ -27,18 +27,18 @@ class Site:
     def __init__(self, config: NodeConfig, dialling: SSLContext | None) -> None:
         self._config = config
         self._dialling = dialling
-        self.seen: NodeView | None = None
+        self.view: NodeView | None = None
         self.gateway: Gateway | None = None
 
     def open(self, node: Node, api: Api, timekeeper: Timekeeper) -> None:
         """Answer for `node` from now on."""
         self.gateway = Gateway(api)
-        self.seen = NodeView(node, self._config, self._dialling, timekeeper.watch)
+        self.view = NodeView(node, self._config, self._dialling, timekeeper)
 
     async def close(self) -> None:
         """Look at the node no more."""
-        if self.seen is not None:
-            await self.seen.close()
+        if self.view is not None:
+            await self.view.members.close()
 
     def routes(self) -> Iterable[web.RouteDef]:
         """Return what is answered where."""
@@ -50,26 +50,26 @@ class Site:
             web.get("/health", self._health),
             web.get("/version", self._version),
             web.post("/{version:v3|v3beta}/{method:.*}", self._etcd),
-            *Page(self._look).routes(),
+            *Page(self._view).routes(),
         ]
 
-    def _look(self) -> NodeView:
+    def _view(self) -> NodeView:
         """Return the node. Raises: HTTPServiceUnavailable."""
-        if self.seen is None:
+        if self.view is None:
             raise web.HTTPServiceUnavailable(text="the node is loading its state: /readyz succeeds when it is ready\n")
-        return self.seen
+        return self.view
 
     async def _livez(self, request: web.Request) -> web.Response:
         return _probed("livez", [health.Check("event_loop", True)], request)
 
     async def _readyz(self, request: web.Request) -> web.Response:
-        checks = await health.readiness(None if self.seen is None else self.seen.node)
+        checks = await health.readiness(None if self.view is None else self.view.node)
         return _probed("readyz", checks, request)
 
     async def _health(self, request: web.Request) -> web.Response:
         """Answer the same question as /readyz in etcd's format. With ?serializable=true no quorum is needed."""
-        is_local = self.seen is not None and request.query.get("serializable") == "true"
-        checks = [] if is_local else await health.readiness(None if self.seen is None else self.seen.node)
+        is_local = self.view is not None and request.query.get("serializable") == "true"
+        checks = [] if is_local else await health.readiness(None if self.view is None else self.view.node)
         reason = next((f"{check.name}: {check.detail}" for check in checks if not check.is_ok), "")
         return json_response({"health": "false" if reason else "true", "reason": reason}, 503 if reason else 200)
 
@@ -80,13 +80,13 @@ class Site:
         return failure(errors.stopped()) if self.gateway is None else await self.gateway.answer(request)
 
     async def _metrics(self, request: web.Request) -> web.Response:
-        seen = self._look()
-        measured = metrics.measure(seen.node, await asyncio.to_thread(footprint, seen.directory))
+        view = self._view()
+        measured = metrics.measure(view.node, await asyncio.to_thread(footprint, view.directory))
         text, content_type = await asyncio.to_thread(metrics.expose, measured, request.headers.get("Accept", ""))
         return web.Response(body=text, headers={"Content-Type": content_type})
 
     async def _status(self, request: web.Request) -> web.Response:
-        survey = await self._look().members.survey()
+        survey = await self._view().members.survey()
         return web.json_response(survey.document())
 
 

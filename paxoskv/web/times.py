@@ -12,12 +12,12 @@ import logging
 import os
 import time
 from bisect import bisect_left
-from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
 from zlib_ng.zlib_ng import crc32
 
+from paxoskv.node.server import Node
 from paxoskv.storage.directory import FILE_MODE
 
 LOOK_S = 1.0
@@ -27,6 +27,8 @@ PRECISE_S = 2.5 * LOOK_S
 """So far apart they may always be."""
 THIN_EVERY = 512
 """So many new looks are kept before the old ones are looked through."""
+AGE_MS_MAX = 1000
+"""A node whose state may be older than this takes no sample."""
 
 SAVE_S = 300.0
 NAME = "times"
@@ -109,33 +111,49 @@ def _is_precise(from_s: float, until_s: float, now_s: float) -> bool:
     return until_s - from_s <= max(PRECISE_S, (now_s - until_s) / PRECISION)
 
 
-class Watch:
-    """Looks at a node, and keeps what it has seen in the node's directory.
+class Timekeeper:
+    """Samples a node until it is closed, and saves the samples in the node's directory.
 
-    look: returns the revision of the state, and for how many seconds there has been a log; None while the node does not
-    know whether there are later revisions.
+    It starts with the node, long before the page is first opened.
     """
 
-    def __init__(self, directory: Path, look: Callable[[], tuple[int, float] | None]) -> None:
+    def __init__(self, node: Node, directory: Path) -> None:
+        self._node = node
         self._path = directory / NAME
-        self._look = look
         self.times = Times()
+        self._task = asyncio.create_task(self._run(), name="times of revisions")
+        self._task.add_done_callback(_log_failure)
 
-    async def run(self) -> None:
-        """Go on until cancelled."""
+    async def close(self) -> None:
+        """Stop, and save the times."""
+        self._task.cancel()
+        await asyncio.gather(self._task, return_exceptions=True)
+
+    async def _run(self) -> None:
         self.times = await asyncio.to_thread(_read, self._path)
         saved_s = time.monotonic()
         try:
             while True:
-                seen = self._look()
-                if seen is not None:
-                    self.times.look(*seen, time.time())
+                self._sample()
                 if time.monotonic() - saved_s > SAVE_S:
                     saved_s = time.monotonic()
                     await asyncio.to_thread(_write, self._path, self.times.dump())
                 await asyncio.sleep(LOOK_S)
         finally:
             _write(self._path, self.times.dump())
+
+    def _sample(self) -> None:
+        """Record the current revision, unless this node may be missing later ones."""
+        machine, freshness = self._node.parts.engine.machine, self._node.service.freshness
+        age_ms = freshness.age_ms()
+        if age_ms is not None and age_ms <= AGE_MS_MAX:
+            self.times.look(machine.revision, (machine.now_ms + freshness.since_applied_ms()) / 1000, time.time())
+
+
+def _log_failure(task: asyncio.Task[None]) -> None:
+    """Log an error of the task. The node continues without the times (P38)."""
+    if not task.cancelled() and task.exception() is not None:
+        log.error("times of changes are lost: please report this", exc_info=task.exception())
 
 
 def _read(path: Path) -> Times:

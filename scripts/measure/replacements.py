@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from paxoskv.cli import newcomers
+from paxoskv.cli import member_changes
 from paxoskv.cli.local import layout as files
 from paxoskv.client import Client, connect, members
 from paxoskv.launcher.process import NodeProcess
@@ -64,7 +64,7 @@ async def _replace(kv: Client, node: int, address: str, rest_s: float) -> tuple[
     await asyncio.sleep(rest_s)
     began_s = time.monotonic()
     found = await members.change(kv, members.ADD, 0, address, node)
-    await newcomers.promote(kv, found.node, node, newcomers.PATIENCE_S)
+    await member_changes.promote(kv, found.node, node, member_changes.PATIENCE_S)
     ended_s = time.monotonic()
     await asyncio.sleep(rest_s)
     return began_s, ended_s

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from paxoskv.cli.local.layout import plan
-from paxoskv.cli.local.remains import with_processes
+from paxoskv.cli.local.processes import with_processes
 from paxoskv.cli.status import text_of
 from paxoskv.client.survey import FIELDS, Survey
 from paxoskv.storage.directory import quarantine

@@ -203,7 +203,7 @@ async def test_a_new_password_logs_out_the_connection_of_a_request(town, monkeyp
         connections.append(LocalConnection(*arguments))
         return connections[-1]
 
-    monkeypatch.setattr("paxoskv.web.connection.LocalConnection", connect)
+    monkeypatch.setattr("paxoskv.web.visitor.LocalConnection", connect)
     edit = {"id": to_id(b"jobs/1"), "value": "done", "modified": None}
     async with visitor.session.post("/page/key", json=edit) as response:
         assert response.status == 200

@@ -11,13 +11,13 @@ from typing import NamedTuple
 
 import click
 
-from paxoskv.cli.asking import perform
 from paxoskv.cli.failures import DONE, USAGE, Failure
 from paxoskv.cli.from_etcd.mirror import Mirror
 from paxoskv.cli.from_etcd.source import Source
 from paxoskv.cli.options import ClientOptions
 from paxoskv.cli.output import print_document
 from paxoskv.cli.progress import ProgressLine
+from paxoskv.cli.runner import perform
 from paxoskv.cli.signals import stop_signals
 from paxoskv.client import Client
 from paxoskv.client.arguments import parse_endpoints

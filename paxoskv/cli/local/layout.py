@@ -7,17 +7,17 @@ import os
 import secrets
 import shutil
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from paxoskv.cli.access import Access
+from paxoskv.cli.certs import DAYS_MAX, load_authority
 from paxoskv.cli.failures import USAGE, Failure
 from paxoskv.cli.local import choices
-from paxoskv.cli.local.certificates import certify
-from paxoskv.cli.local.choices import CERTIFICATES, FILE_NAME, HOST, Choices
+from paxoskv.cli.local.choices import ADMIN, CERTIFICATES, FILE_NAME, HOST, Choices
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET, PEER_PORT_OFFSET
 from paxoskv.launcher.process import config_text
 from paxoskv.node.config import NodeConfig, given, made, settings
@@ -270,3 +270,22 @@ def _try_lock(fd: int) -> bool:
     except BlockingIOError:
         return False
     return True
+
+
+_HOSTS = (HOST, "::1", "localhost")
+
+
+def certify(directory: Path, nodes: Iterable[int]) -> None:
+    """Make what is missing in `directory`. Raises: Failure."""
+    missing = [node for node in nodes if not (directory / f"node-{node}.pem").exists()]
+    has_admin = (directory / f"{ADMIN}.pem").exists()
+    if has_admin and not missing:
+        return
+    module = load_authority()
+    if not (directory / "ca.pem").exists():
+        module.Authority.found(directory, "local", DAYS_MAX)
+    authority = module.Authority(directory)
+    for node in missing:
+        authority.node(node, _HOSTS, DAYS_MAX)
+    if not has_admin:
+        authority.client(ADMIN.removeprefix("client-"), DAYS_MAX)

@@ -11,7 +11,7 @@ from paxoskv.cli.failures import USAGE, Failure
 from paxoskv.cli.local import layout as files, processes, startup, waiting
 from paxoskv.cli.local.choices import HOST, NUMBER_MAX
 from paxoskv.cli.local.layout import Layout
-from paxoskv.cli.newcomers import PATIENCE_S, change, promote
+from paxoskv.cli.member_changes import PATIENCE_S, change, promote
 from paxoskv.client import Client, connect, members
 from paxoskv.client.members import ADD, REMOVE, Membership
 

@@ -6,12 +6,15 @@ import signal
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import Any
 
 from paxoskv.cli.local.layout import Layout
-from paxoskv.launcher.detached import send
+from paxoskv.client.survey import Survey
+from paxoskv.launcher.detached import send, state_of
 from paxoskv.launcher.process import NodeProcess
 from paxoskv.node import exits
 from paxoskv.node.config import settings
+from paxoskv.storage.directory import reason_of_quarantine
 from paxoskv.storage.lockfile import holder
 from paxoskv.storage.precheck import JOURNAL_NAME
 from paxoskv.storage.recovery import LOADING
@@ -123,3 +126,20 @@ def explain_exit(code: int) -> str:
         exits.NOT_YET: "something it needs is in use or not there yet",
     }.get(code)
     return f"exit code {code}" + (f" ({meaning})" if meaning else "")
+
+
+def with_processes(layout: Layout, picture: Survey) -> Survey:
+    """Return the survey with what is known of the processes: pid and `process`, and the number of silent nodes."""
+    rows = []
+    for node, row in zip(layout.nodes, picture.rows, strict=False):  # members elsewhere come behind those
+        pid = pid_of(layout, node)
+        known = {"node": node, "pid": pid, "process": state_of(pid), "log": str(layout.log_file(node))}
+        rows.append({**row, **known, **_quarantine(layout, node)})
+    elsewhere = [row for row in picture.rows[len(rows) :] if row["node"] not in layout.nodes]
+    return Survey((*rows, *elsewhere))
+
+
+def _quarantine(layout: Layout, node: int) -> dict[str, Any]:
+    """Return what a node that its peers will not have back has left behind."""
+    reason = reason_of_quarantine(layout.data(node))
+    return {"quarantined": False} if reason is None else {"quarantined": True, "error": f"in quarantine: {reason}"}

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
-from paxoskv.cli import entries
-from paxoskv.cli.entries import BadLine, Line, WrongFile, read_entries
-from paxoskv.cli.foreign import MARKS
+from paxoskv.cli import import_parser
+from paxoskv.cli.import_formats import MARKS
+from paxoskv.cli.import_parser import BadLine, Line, WrongFile, read_entries
 from paxoskv.cli.output import entry_document
 from paxoskv.client import Entry
 from paxoskv.textfiles import NotText
@@ -108,7 +108,7 @@ def test_what_cannot_be_read_is_named_with_its_line(text: str, problem: str) -> 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
 def test_what_would_fill_the_memory_is_not_read(monkeypatch: pytest.MonkeyPatch, encoding: str) -> None:
     """P32. A line that never ends, or a whole file of which no line can be read before the last."""
-    monkeypatch.setattr(entries, "LINE_BYTES_MAX", 100)
+    monkeypatch.setattr(import_parser, "LINE_BYTES_MAX", 100)
     with pytest.raises(BadLine, match="write one key per line"):
         read((TWO + '{"key": "c", "value": "' + "x" * 100 + '"}').encode(encoding))
 

@@ -1,13 +1,39 @@
-"""All members of the cluster at a glance, as this node sees them: what `paxoskv status` shows."""
+"""A node that serves, and the other members as it sees them."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
 from ssl import SSLContext
 from typing import Any
 
 from paxoskv.client.survey import ASK_TIMEOUT_S_MAX, Survey, answered, ask_one, silent
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.server import Node
+from paxoskv.web.logins import Logins
+from paxoskv.web.slices import Slices
+from paxoskv.web.times import Timekeeper, Times
+
+
+class NodeView:
+    """A node, and who asks the others. dialling: how to ask them, None for plain text.
+
+    logins: on the page. slices: of its reads.
+    """
+
+    def __init__(self, node: Node, config: NodeConfig, dialling: SSLContext | None, timekeeper: Timekeeper) -> None:
+        self.node = node
+        self.number = config.node
+        self.directory = config.directory
+        self.members = Members(node, config.node, dialling)
+        self.logins = Logins(node.parts.engine.machine, node.status.cluster)
+        self.slices = Slices()
+        self._timekeeper = timekeeper
+
+    @property
+    def times(self) -> Times:
+        """When revisions came."""
+        return self._timekeeper.times
+
 
 FRESH_S = 0.5
 """However many ask, the members are not asked more often than this."""
@@ -16,21 +42,13 @@ FRESH_S = 0.5
 class Members:
     """Asks every other member for its status, once for all who want to know at the same time.
 
-    node: which one this is. report: tells its own status. endpoints: tells where the clients of each member connect,
-    "" for one that has not been heard of. dialling: how to connect there, None for plain text.
+    dialling: the context for these connections, or None for plain text.
     """
 
-    def __init__(
-        self,
-        node: int,
-        report: Callable[[], dict[str, Any]],
-        endpoints: Callable[[], Mapping[int, str]],
-        dialling: SSLContext | None,
-    ) -> None:
-        self._dialling = dialling
+    def __init__(self, node: Node, number: int, dialling: SSLContext | None) -> None:
         self._node = node
-        self._report = report
-        self._endpoints = endpoints
+        self._number = number
+        self._dialling = dialling
         self._asking: asyncio.Task[Survey] | None = None
         self._fresh_until_s = 0.0
 
@@ -49,13 +67,13 @@ class Members:
             await asyncio.gather(self._asking, return_exceptions=True)
 
     async def _ask(self) -> Survey:
-        endpoints = self._endpoints()
+        endpoints = self._node.endpoints
         rows = await asyncio.gather(*(self._row(node, endpoints[node]) for node in sorted(endpoints)))
         return Survey(tuple(rows))
 
     async def _row(self, node: int, endpoint: str) -> dict[str, Any]:
-        if node == self._node:
-            return answered(endpoint, self._report())
+        if node == self._number:
+            return answered(endpoint, self._node.status.report())
         if not endpoint:
             return {**silent(None, "no contact since this node started"), "node": node}
         return {**await ask_one(endpoint, ASK_TIMEOUT_S_MAX, self._dialling), "node": node}

@@ -27,8 +27,10 @@ def key(wanted: bytes, revision: int) -> Work:
     def work(state: State) -> Steps[dict[str, Any]]:
         if not revision:
             record = state.machine.store.lend(wanted)
-            told = entry(state, wanted, record, VALUE_BYTES_SHOWN) | {"may_change": may_change(state.visitor, wanted)}
-            return told | {"mark": None} if record and record[LEASE] else told
+            described = entry(state, wanted, record, VALUE_BYTES_SHOWN) | {
+                "may_change": may_change(state.visitor, wanted)
+            }
+            return described | {"mark": None} if record and record[LEASE] else described
         return version(state, wanted, (yield from _record_at(state, wanted, revision)), VALUE_BYTES_SHOWN)
 
     return work
@@ -46,18 +48,18 @@ def value(wanted: bytes, revision: int) -> Work:
     return work
 
 
-def history(wanted: bytes, before: int) -> Work:
+def changes(wanted: bytes, before: int) -> Work:
     """Return what finds the latest changes of a key below a revision, 0 for all."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
         yield from prepare(state, 0)
-        past = state.machine.store.history
-        changes = list(islice(past.changes_of(wanted, before or state.machine.revision + 1), CHANGES + 1))
-        told = []
-        for revision, event in changes[:CHANGES]:
-            told.append(_change(state, event, revision))
+        kept = state.machine.store.history
+        found = list(islice(kept.changes_of(wanted, before or state.machine.revision + 1), CHANGES + 1))
+        described = []
+        for revision, event in found[:CHANGES]:
+            described.append(_change(state, event, revision))
             yield
-        return {"changes": told, "next": changes[CHANGES - 1][0] if len(changes) > CHANGES else None}
+        return {"changes": described, "next": found[CHANGES - 1][0] if len(found) > CHANGES else None}
 
     return work
 
@@ -66,28 +68,28 @@ def recent(prefix: bytes) -> Work:
     """Return what finds the latest changes of keys with a prefix, as far as the visitor may see them."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        told: list[dict[str, Any]] = []
+        described: list[dict[str, Any]] = []
         before = state.machine.revision + 1
-        while len(told) < CHANGES and before > state.machine.compacted_revision + 1 and not state.is_late:
+        while len(described) < CHANGES and before > state.machine.compacted_revision + 1 and not state.is_late:
             first = before - _REVISIONS
-            changes = state.machine.store.history.changes_below(prefix, first, before)
-            seen = (change for change in changes if state.readable.covers(change[1][0], change[1][0] + b"\0"))
-            found = list(islice(seen, CHANGES - len(told)))
+            below = state.machine.store.history.changes_below(prefix, first, before)
+            visible = (change for change in below if state.readable.covers(change[1][0], change[1][0] + b"\0"))
+            found = list(islice(visible, CHANGES - len(described)))
             for revision, event in found:
-                told.append(_change(state, event, revision))
+                described.append(_change(state, event, revision))
                 yield
             before = first
             yield
-        return {"changes": told}
+        return {"changes": described}
 
     return work
 
 
 def _change(state: State, event: KeptEvent, revision: int) -> dict[str, Any]:
     changed, packed, before = event
-    told = version(state, changed, None if packed is None else lend(packed), PREVIEW_BYTES)
+    described = version(state, changed, None if packed is None else lend(packed), PREVIEW_BYTES)
     is_expired = packed is None and before is not None and has_expired(lend(before)[LEASE])
-    return told | {"revision": revision, "time_s": state.time_s(revision), "has_expired": is_expired}
+    return described | {"revision": revision, "time_s": state.time_s(revision), "has_expired": is_expired}
 
 
 def _record_at(state: State, wanted: bytes, revision: int) -> Steps[Record | None]:

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, BinaryIO, NamedTuple
 
-from paxoskv.cli import foreign
+from paxoskv.cli import import_formats
 from paxoskv.errors import BadRequest
 from paxoskv.textfiles import quotes_hint, utf8_lines
 from paxoskv.untrusted import shown
@@ -55,7 +55,7 @@ class _Bounded:
         """Return the next line. Raises: BadLine, WrongFile."""
         self._number += 1
         line = self._file.readline(LINE_BYTES_MAX + 1)
-        if self._number == 1 and (name := foreign.name_of(line, "import")):
+        if self._number == 1 and (name := import_formats.name_of(line, "import")):
             raise WrongFile(f"this is {name}")
         return self._checked(line)
 
@@ -73,7 +73,7 @@ class _Bounded:
 def read_entries(file: BinaryIO, format: str | None = None) -> Iterator[Line]:
     """Yield what stands in a file, as soon as it is there.
 
-    format: one of `foreign.MARKS`; without it each entry tells by its fields who has written it.
+    format: one of `import_formats.MARKS`; without it each entry tells by its fields who has written it.
     Raises: BadLine, WrongFile; NotText.
     """
     for number, document in _documents(utf8_lines(_Bounded(file))):
@@ -162,16 +162,16 @@ def _entry(document: Any, number: int, which: str, format: str | None, has_value
         hint = ": `redis-cli --json` prints values without their keys, see `paxoskv docs export`"
         problem = f'{which}is not an object with "key" and "value"{hint * isinstance(document, str)}: {shown(document)}'
         raise BadLine(number, problem)
-    writers = [format] if format else foreign.formats_of(document)
+    writers = [format] if format else import_formats.formats_of(document)
     if len(writers) > 1:
         raise BadLine(number, f"{which}has fields of {' and of '.join(writers)}: choose one with --format")
-    writer = writers[0] if writers else foreign.OURS
-    if writer == foreign.ETCD and not (format or has_values):
+    writer = writers[0] if writers else import_formats.OURS
+    if writer == import_formats.ETCD and not (format or has_values):
         problem = (
             "has no value, nor has any other key. etcd omits empty values, and `etcdctl get --keys-only` omits all"
         )
         raise BadLine(number, f"{which}{problem}. If the values are empty, use --format etcd")
-    entry = foreign.converted(document, writer)
+    entry = import_formats.converted(document, writer)
     key, value = (_blob(entry, name, number, which) for name in ("key", "value"))
     if not key:
         raise BadLine(number, f"{which}has an empty key")

@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable, Mapping
 
 from paxoskv.net.protocol import prefix_end
-from paxoskv.web import folders, holders, past
+from paxoskv.web import folders, history, holders
 from paxoskv.web.entries import from_id
-from paxoskv.web.reading import Question, Work
+from paxoskv.web.reading import ReadRequest, Work
 
 TEXT_CHARS_MAX = 1024
 _NUMBER = re.compile(r"[0-9]{1,20}")
@@ -16,36 +16,36 @@ _NUMBER = re.compile(r"[0-9]{1,20}")
 Query = Mapping[str, str]
 
 
-class BadQuestion(ValueError):
+class BadParameter(ValueError):
     """A parameter that no page sends."""
 
 
-def _below(query: Query, work: Callable[[bytes], Work]) -> Question:
+def _below(query: Query, work: Callable[[bytes], Work]) -> ReadRequest:
     prefix = _key(query, "prefix")
-    return Question(prefix, prefix_end(prefix), work(prefix))
+    return ReadRequest(prefix, prefix_end(prefix), work(prefix))
 
 
-def _about(query: Query, work: Callable[[bytes], Work]) -> Question:
+def _about(query: Query, work: Callable[[bytes], Work]) -> ReadRequest:
     key = _key(query, "id")
     if not key:
-        raise BadQuestion("id is required")
-    return Question(key, key + b"\0", work(key))
+        raise BadParameter("id is required")
+    return ReadRequest(key, key + b"\0", work(key))
 
 
-def _keys(query: Query) -> Question:
+def _keys(query: Query) -> ReadRequest:
     after, text = _key(query, "after"), _text(query)
     if text:
         return _below(query, lambda prefix: folders.search(prefix, after, text))
     return _below(query, lambda prefix: folders.rows(prefix, after, query.get("flat") == "1"))
 
 
-QUESTIONS: Mapping[str, Callable[[Query], Question]] = {
+READS: Mapping[str, Callable[[Query], ReadRequest]] = {
     "keys": _keys,
-    "key": lambda query: _about(query, lambda key: past.key(key, _number(query, "revision"))),
-    "value": lambda query: _about(query, lambda key: past.value(key, _number(query, "revision"))),
-    "history": lambda query: _about(query, lambda key: past.history(key, _number(query, "before"))),
-    "recent": lambda query: _below(query, past.recent),
-    "leases": lambda query: Question(b"", b"", holders.leases(_number(query, "after")), is_for_admins=True),
+    "key": lambda query: _about(query, lambda key: history.key(key, _number(query, "revision"))),
+    "value": lambda query: _about(query, lambda key: history.value(key, _number(query, "revision"))),
+    "history": lambda query: _about(query, lambda key: history.changes(key, _number(query, "before"))),
+    "recent": lambda query: _below(query, history.recent),
+    "leases": lambda query: ReadRequest(b"", b"", holders.leases(_number(query, "after")), is_for_admins=True),
     "locks": lambda query: _below(query, lambda prefix: holders.locks(prefix, _key(query, "after"), _text(query))),
 }
 
@@ -54,18 +54,18 @@ def _key(query: Query, name: str) -> bytes:
     try:
         return from_id(query.get(name, ""))
     except ValueError as error:
-        raise BadQuestion(f"{name}: {error}") from None
+        raise BadParameter(f"{name}: {error}") from None
 
 
 def _number(query: Query, name: str) -> int:
     text = query.get(name, "0")
     if not _NUMBER.fullmatch(text):
-        raise BadQuestion(f"{name} must be a number")
+        raise BadParameter(f"{name} must be a number")
     return int(text)
 
 
 def _text(query: Query) -> str:
     text = query.get("text", "")
     if len(text) > TEXT_CHARS_MAX:
-        raise BadQuestion(f"text must have at most {TEXT_CHARS_MAX} characters")
+        raise BadParameter(f"text must have at most {TEXT_CHARS_MAX} characters")
     return text

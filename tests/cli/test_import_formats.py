@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from paxoskv.cli.entries import BadLine, WrongFile, read_entries
-from tests.cli.test_entries import TWO, pairs, read
+from paxoskv.cli.import_parser import BadLine, WrongFile, read_entries
+from tests.cli.test_import_parser import TWO, pairs, read
 
 CONSUL = [
     {"key": "a", "flags": 0, "value": "NQ=="},

@@ -14,7 +14,7 @@ from paxoskv.cli.access import Access
 from paxoskv.cli.failures import Failure
 from paxoskv.cli.local import choices, layout as files
 from paxoskv.cli.local.layout import Layout
-from paxoskv.cli.local.remains import with_processes
+from paxoskv.cli.local.processes import with_processes
 from paxoskv.cli.options import ClientOptions
 from paxoskv.client import survey
 from paxoskv.client.arguments import parse_endpoints

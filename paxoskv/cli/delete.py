@@ -6,7 +6,6 @@ from typing import Any
 
 import click
 
-from paxoskv.cli.asking import perform
 from paxoskv.cli.failures import DONE, NOT_MET
 from paxoskv.cli.options import (
     ClientOptions,
@@ -22,6 +21,7 @@ from paxoskv.cli.options import (
     to_bytes,
 )
 from paxoskv.cli.output import entry_document, optional_document, place, print_document, print_entries, say_not_met
+from paxoskv.cli.runner import perform
 from paxoskv.client import DeleteRangeResult, DeleteResult
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import paxoskv
-from paxoskv.web import folders, past, reading
+from paxoskv.web import folders, history, reading
 from paxoskv.web.entries import VALUE_BYTES_SHOWN, to_id
 from paxoskv.web.text import ESCAPED_BYTES_MAX
 from tests.support import PortLease, eventually
@@ -150,14 +150,14 @@ async def test_the_past_of_a_key_comes_in_pages_across_its_deletion(
     served: tuple[Visitor, paxoskv.Client, Ask],
 ) -> None:
     visitor, kv, ask = served
-    for number in range(past.CHANGES):
+    for number in range(history.CHANGES):
         await kv.put("k", str(number))
     await kv.delete("k")
     await kv.put("k", "again")
     first = await ask("history", id=b"k")
     rest = await ask("history", id=b"k", before=first["next"])
     values = [change.get("value_text") for change in first["changes"] + rest["changes"]]
-    assert values == ["again", None, *map(str, reversed(range(past.CHANGES)))]
+    assert values == ["again", None, *map(str, reversed(range(history.CHANGES)))]
     assert rest["next"] is None
     assert (await ask("key", id=b"k", revision=3))["value_text"] == "2"
     assert [change["revision"] for change in (await ask("recent"))["changes"][:2]] == [52, 51]

@@ -7,7 +7,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from paxoskv.web.waiting import waiting_port
+from paxoskv.web.joining import waiting_port
 from tests.certificates import Certificates
 from tests.support import LOOPBACK, PortLease
 

@@ -10,11 +10,11 @@ from typing import Any
 
 import click
 
-from paxoskv.cli.asking import connected, perform, run_loop
 from paxoskv.cli.child import check_command, run_child
 from paxoskv.cli.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.output import blob_field, optional_document, print_document
+from paxoskv.cli.runner import connected, perform, run_loop
 from paxoskv.client import Client, Election, Lock, PeriodicJob
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.periods import LONGEST_S
