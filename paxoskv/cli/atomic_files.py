@@ -13,7 +13,7 @@ from typing import TextIO
 
 import click
 
-from paxoskv.cli.failures import USAGE, Failure, unwritable
+from paxoskv.cli.failures import USAGE, Failure, UsageFailure, unwritable
 from paxoskv.cli.options import standard_input
 from paxoskv.errors import PaxoskvError
 
@@ -73,14 +73,12 @@ def written_to(path: Path, as_json: bool) -> Iterator[Path]:
         yield path
         return
     if as_json:
-        raise Failure(USAGE, "usage", "a FILE of - cannot be combined with -o json: both use standard output")
+        raise UsageFailure("a FILE of - cannot be combined with -o json: both use standard output")
     if sys.__stdout__ is None:  # sys.stdout would discard the data
-        raise Failure(USAGE, "usage", "standard output is closed: give a file name instead of -")
+        raise UsageFailure("standard output is closed: give a file name instead of -")
     if sys.stdout.isatty():
-        raise Failure(
-            USAGE,
-            "usage",
-            "standard output is a terminal: give a file name, or use a pipe such as `| gzip > monday.gz`",
+        raise UsageFailure(
+            "standard output is a terminal: give a file name, or use a pipe such as `| gzip > monday.gz`"
         )
     with tempfile.TemporaryDirectory(prefix="paxoskv-") as folder:
         draft = Path(folder, "whole")

@@ -25,7 +25,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from paxoskv.cli.failures import USAGE, Failure
+from paxoskv.cli.failures import UsageFailure
 
 AUTHORITY = "ca"
 _CLUSTER = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
@@ -63,7 +63,9 @@ class Authority:
     def found(cls, directory: Path, cluster: str, days: int) -> Authority:
         """Make an authority for a cluster, and its directory if need be. Raises: Failure."""
         if not _CLUSTER.fullmatch(cluster):
-            raise _wrong(f"{cluster!r} is not a valid cluster name: use up to 40 lowercase letters, digits and dashes")
+            raise UsageFailure(
+                f"{cluster!r} is not a valid cluster name: use up to 40 lowercase letters, digits and dashes"
+            )
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _subject(f"{cluster} authority", cluster)
         builder = (
@@ -98,7 +100,7 @@ class Authority:
     def client(self, name: str, days: int) -> Certificate:
         """Make the certificate of a client. Raises: Failure."""
         if not _CLIENT.fullmatch(name):
-            raise _wrong(f"{name!r} is not a valid client name: use up to 48 letters, digits and _ . @ -")
+            raise UsageFailure(f"{name!r} is not a valid client name: use up to 48 letters, digits and _ . @ -")
         return self._certify(f"client-{name}", name, [ExtendedKeyUsageOID.CLIENT_AUTH], days)
 
     def renew(self, name: str, days: int) -> Certificate:
@@ -108,7 +110,7 @@ class Authority:
         try:
             old.verify_directly_issued_by(self._certificate)
         except (ValueError, TypeError, InvalidSignature):
-            raise _wrong(f"{file} was not issued by the CA in {self._directory}: nothing was renewed") from None
+            raise UsageFailure(f"{file} was not issued by the CA in {self._directory}: nothing was renewed") from None
         builder = _valid(x509.CertificateBuilder(), days, None if name == AUTHORITY else self._certificate)
         builder = builder.subject_name(old.subject).issuer_name(old.issuer).public_key(old.public_key())
         for extension in old.extensions:
@@ -159,7 +161,7 @@ def certificates_in(directory: Path) -> list[Certificate]:
     """Return what is in a directory, the authority first. Raises: Failure."""
     files = sorted(directory.glob("*.pem"), key=lambda file: (file.stem != AUTHORITY, file.stem))
     if not files:
-        raise _wrong(f"there is no certificate in {directory}: create a CA with `paxoskv certs init`")
+        raise UsageFailure(f"there is no certificate in {directory}: create a CA with `paxoskv certs init`")
     return [look(file) for file in files]
 
 
@@ -171,7 +173,9 @@ def _valid(
     end = now + timedelta(days=days)
     if issuer is not None:
         if issuer.not_valid_after_utc <= now:
-            raise _wrong("the CA has expired: run `paxoskv certs renew ca`, then copy ca.pem to all nodes and clients")
+            raise UsageFailure(
+                "the CA has expired: run `paxoskv certs renew ca`, then copy ca.pem to all nodes and clients"
+            )
         end = min(end, issuer.not_valid_after_utc)
     return builder.serial_number(x509.random_serial_number()).not_valid_before(now - _EARLIER).not_valid_after(end)
 
@@ -204,7 +208,7 @@ def _general_name(host: str) -> x509.GeneralName:
     try:
         return x509.DNSName(host.encode("idna").decode())
     except UnicodeError:
-        raise _wrong(f"{host!r} is not a host name or an IP address") from None
+        raise UsageFailure(f"{host!r} is not a host name or an IP address") from None
 
 
 def _write_pair(stem: Path, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
@@ -230,35 +234,33 @@ def _write_pair(stem: Path, certificate: x509.Certificate, key: ec.EllipticCurve
         if not isinstance(error, OSError):
             raise
         if isinstance(error, FileExistsError):
-            raise _wrong(
+            raise UsageFailure(
                 f"{error.filename} exists and was not overwritten. Extend it with `paxoskv certs renew {stem.name}`,"
                 " or remove both files first to get a new key"
             ) from None
-        raise _wrong(f"cannot write {error.filename or stem}: {error.strerror or error}") from None
+        raise UsageFailure(f"cannot write {error.filename or stem}: {error.strerror or error}") from None
 
 
 def _read(file: Path, remedy: str) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificate(file.read_bytes())
     except FileNotFoundError:
-        raise _wrong(f"there is no {file}: {remedy}") from None
+        raise UsageFailure(f"there is no {file}: {remedy}") from None
     except OSError as error:
-        raise _wrong(f"cannot read {file}: {error.strerror or error}") from None
+        raise UsageFailure(f"cannot read {file}: {error.strerror or error}") from None
     except ValueError:
-        raise _wrong(f"{file} contains no PEM certificate") from None
+        raise UsageFailure(f"{file} contains no PEM certificate") from None
 
 
 def _read_key(file: Path) -> ec.EllipticCurvePrivateKey:
     try:
         key = serialization.load_pem_private_key(file.read_bytes(), None)
     except OSError as error:
-        raise _wrong(f"cannot read {file}, which is needed to issue certificates: {error.strerror or error}") from None
+        raise UsageFailure(
+            f"cannot read {file}, which is needed to issue certificates: {error.strerror or error}"
+        ) from None
     except (ValueError, TypeError):
         key = None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise _wrong(f"{file} is not a key created by `paxoskv certs init`")
+        raise UsageFailure(f"{file} is not a key created by `paxoskv certs init`")
     return key
-
-
-def _wrong(message: str) -> Failure:
-    return Failure(USAGE, "usage", message)

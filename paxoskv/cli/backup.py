@@ -12,7 +12,7 @@ import click
 from paxoskv.backup.founding import NotEmpty
 from paxoskv.backup.seal import BackupDamaged, NotABackup
 from paxoskv.cli.atomic_files import FileName, tell_written, written_to
-from paxoskv.cli.failures import CORRUPT, DONE, USAGE, Failure, unwritable
+from paxoskv.cli.failures import CORRUPT, DONE, USAGE, Failure, UsageFailure, unwritable
 from paxoskv.cli.import_formats import name_of
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document
@@ -84,13 +84,13 @@ def explained(path: Path) -> Iterator[None]:
     except BackupDamaged as error:
         raise Failure(CORRUPT, "corrupt", str(error)) from None
     except NotABackup as error:
-        raise Failure(USAGE, "usage", f"{error}{_what_else(path)}") from None
+        raise UsageFailure(f"{error}{_what_else(path)}") from None
     except NotEmpty as error:
-        raise Failure(USAGE, "usage", str(error)) from None
+        raise UsageFailure(str(error)) from None
     except StorageError as error:
         raise Failure(as_failure(error).code, "storage", str(error)) from None
     except OSError as error:
-        raise Failure(USAGE, "usage", f"{error.filename or path}: {error.strerror or error}") from None
+        raise UsageFailure(f"{error.filename or path}: {error.strerror or error}") from None
 
 
 def _what_else(path: Path) -> str:

@@ -18,7 +18,8 @@ import click
 from paxoskv.cli.failures import BUG, DENIED, DONE, UNAVAILABLE, Failure, failure_of
 from paxoskv.cli.load import OPERATIONS, STAMP_BYTES, VALUES, Job, Keys, job_line
 from paxoskv.cli.options import ClientOptions, Seconds, client_options
-from paxoskv.cli.output import print_document
+from paxoskv.cli.output import print_message, print_result
+from paxoskv.cli.progress import ProgressLine
 from paxoskv.client import Client, Lease
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.errors import LoginFailed, PaxoskvError, PermissionDenied
@@ -60,16 +61,13 @@ class Plan:
 @click.option(
     "--connections",
     type=click.IntRange(1, 10_000),
-    default=None,
     help="Connections shared by the clients (default: one per 8 clients).",
 )
 @click.option("--seconds", type=Seconds(0.1, 86_400), default=10.0, metavar="S", help="Duration (default: 10).")
 @click.option(
     "--value-size", type=click.IntRange(0, 1 << 20), default=256, metavar="B", help="Bytes per value (default: 256)."
 )
-@click.option(
-    "--processes", type=click.IntRange(1, 64), default=None, help="Load processes (default: one per 64 clients)."
-)
+@click.option("--processes", type=click.IntRange(1, 64), help="Load processes (default: one per 64 clients).")
 @click.option("--keys", type=click.IntRange(1, 1_000_000), default=10_000, help="Distinct keys (default: 10,000).")
 @click.option(
     "--warmup", type=Seconds(0, 3600), default=1.0, metavar="S", help="Warm-up seconds, not measured (default: 1)."
@@ -77,7 +75,6 @@ class Plan:
 @click.option(
     "--watchers",
     type=click.IntRange(0, 10_000),
-    default=None,
     help="Background watchers, one key each. With --op watch they watch all keys (default: 100).",
 )
 @click.option("--leases", type=click.IntRange(0, 50_000), default=0, help="Background leases (default: 0).")
@@ -123,13 +120,10 @@ def bench_command(
     document = {"op": op, "clients": clients, **results, "value_size": value_size, "nodes": len(endpoints)}
     document |= {"processes": count, "connections": sharing, "keys": keys, "leases": leases}
     document["bytes_per_s"] = round(document["ops_per_s"] * VALUES.get(op, keys) * value_size)
-    if client.as_json:
-        print_document(document)
-    else:
-        click.echo(_text(document))
+    print_result(client.as_json, document, _text(document))
     if not document["ops"]:
         kinds = ", ".join(document["error_kinds"])
-        click.echo(f"paxoskv: no operation succeeded, {document['errors']} failed ({kinds or 'none ended'})", err=True)
+        print_message(f"no operation succeeded, {document['errors']} failed ({kinds or 'none ended'})")
         codes = {failure_of(kind, "").code for kind in document["error_kinds"]}
         return DENIED if codes == {DENIED} else UNAVAILABLE
     return DONE
@@ -282,14 +276,15 @@ async def _hear(process: asyncio.subprocess.Process) -> Any:
 
 async def _show_progress(start_s: float, seconds: float) -> None:
     """Count the seconds on a terminal."""
+    progress = ProgressLine()
     while sys.stderr.isatty():
         elapsed_s = time.monotonic() - start_s
         state = f"{elapsed_s:.0f} of {seconds:g} s" if elapsed_s >= 0 else "warming up"
-        click.echo(f"\r\033[Kbench: {state}", nl=False, err=True)
+        progress.show(f"bench: {state}")
         try:
             await asyncio.sleep(1)
         finally:
-            click.echo("\r\033[K", nl=False, err=True)
+            progress.end()
 
 
 def _text(document: dict[str, Any]) -> str:

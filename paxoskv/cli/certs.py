@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from paxoskv.cli.failures import DONE, USAGE, Failure
+from paxoskv.cli.failures import DONE, UsageFailure
 from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.options import output_option
 from paxoskv.cli.output import print_document, table
@@ -47,11 +47,9 @@ def load_authority() -> ModuleType:
     except ModuleNotFoundError as error:
         if error.name is None or error.name.partition(".")[0] != "cryptography":
             raise
-        raise Failure(
-            USAGE,
-            "usage",
+        raise UsageFailure(
             "creating certificates needs the cryptography package: pip install 'paxoskv[certs]'. Nodes and clients do"
-            " not need it, and accept certificates from other tools",
+            " not need it, and accept certificates from other tools"
         ) from None
     return authority
 
@@ -116,7 +114,7 @@ def client_command(name: str, days: int, directory: Path, as_json: bool) -> int:
 
 @certs_command.command("renew", short_help="Renew certificates.")
 @click.argument("names", nargs=-1, metavar="[NAME]...")
-@click.option("--days", type=click.IntRange(1, DAYS_MAX), default=None, help="Validity (default: 365; ca: 3650).")
+@click.option("--days", type=click.IntRange(1, DAYS_MAX), help="Validity (default: 365; ca: 3650).")
 @_directory_option
 @output_option
 def renew_command(names: tuple[str, ...], days: int | None, directory: Path, as_json: bool) -> int:

@@ -41,11 +41,10 @@ WORDS = {True: "linearizable", False: "not linearizable", None: "undecided"}
 
 @click.command("check")
 @click.argument("history")
-@click.option("--html", type=FileName(dir_okay=False), default=None, help="Write an HTML report to this file.")
+@click.option("--html", type=FileName(dir_okay=False), help="Write an HTML report to this file.")
 @click.option(
     "--budget",
     type=click.IntRange(min=1),
-    default=None,
     metavar="N",
     help=f"Maximum search steps per key (default: {BUDGET_STEPS:,}, more for long histories).",
 )

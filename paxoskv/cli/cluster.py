@@ -13,7 +13,7 @@ import click
 
 from paxoskv.cli import status
 from paxoskv.cli.access import Access
-from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure
+from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, Failure, UsageFailure
 from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.local import environment, layout as files, members, processes, startup, waiting
 from paxoskv.cli.local.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX, NUMBER_MAX
@@ -21,7 +21,7 @@ from paxoskv.cli.local.foreground import Narrator, follow
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, with_processes
 from paxoskv.cli.options import as_user, output_option
-from paxoskv.cli.output import OutputLost, print_document
+from paxoskv.cli.output import OutputLost, print_message, print_result
 from paxoskv.client import survey
 from paxoskv.client.survey import Survey
 from paxoskv.launcher import detached
@@ -46,17 +46,15 @@ def cluster_command() -> None:
 
 
 @cluster_command.command("up", short_help="Start the cluster, creating it if necessary.")
-@click.option("--nodes", type=click.IntRange(1, NODES_MAX), default=None, help="Size of a new cluster (default: 3).")
+@click.option("--nodes", type=click.IntRange(1, NODES_MAX), help="Size of a new cluster (default: 3).")
 @click.option(
     "--base-port",
     type=click.IntRange(BASE_PORT_MIN, BASE_PORT_MAX),
-    default=None,
     help="Base port of a new cluster (default: 7300).",
 )
 @click.option(
     "--phase2-quorum",
     type=click.IntRange(1, NODES_MAX),
-    default=None,
     help="Votes needed to choose a value (default: a majority).",
 )
 @click.option(
@@ -89,17 +87,15 @@ def up_command(
         runs = processes.running(layout)
         missing = [node for node in layout.nodes if node not in runs]
         if runs and not detach:
-            raise Failure(USAGE, "usage", f"{_already(layout, runs)}: `paxoskv cluster down` stops them")
+            raise UsageFailure(f"{_already(layout, runs)}: `paxoskv cluster down` stops them")
         startup.check_ports(layout, missing)
         layout = startup.give_birth(layout)
         _tell_ignored(layout)
         if runs:
-            click.echo(f"paxoskv: {_already(layout, runs)}", err=True)
+            print_message(_already(layout, runs))
         with _telling_what_runs(layout) as started:
-            for node in missing:
-                started.append(
-                    processes.start(layout, node, startup.http_address(layout, node))
-                )  # one by one: a failure must not hide those before it
+            for node in missing:  # one by one, so that a failure does not hide the nodes that were started before it
+                started.append(processes.start(layout, node, startup.http_address(layout, node)))
             if detach:
                 picture = asyncio.run(waiting.wait_for_leader(layout, started))
                 return _end_of_detached(layout, started, picture, as_json)
@@ -128,7 +124,7 @@ def start_command(node: int, directory: Path, as_json: bool) -> int:
         if pid is None:
             startup.check_complete(directory)
             if not layout.choices.is_born:
-                raise Failure(USAGE, "usage", f"the cluster in {directory} was never up: start it with `cluster up`")
+                raise UsageFailure(f"the cluster in {directory} was never up: start it with `cluster up`")
             startup.check_ports(layout, [node])
             files.write_configs(layout)
             _tell_ignored(layout)
@@ -213,18 +209,17 @@ def down_command(directory: Path, as_json: bool, wipe: bool) -> int:
     ends = processes.stop_all(layout)
     left = processes.running(layout)
     if left:
-        raise Failure(
-            USAGE, "usage", f"nodes {sorted(left)} are still running: another command may have started them again"
-        )
+        raise UsageFailure(f"nodes {sorted(left)} are still running: another command may have started them again")
     if wipe:
         with files.locked(directory):
             if processes.running(layout):
-                raise Failure(USAGE, "usage", "a node was started meanwhile: nothing was wiped")
+                raise UsageFailure("a node was started meanwhile: nothing was wiped")
             files.wipe(layout)
     document = {"nodes": [{"node": node, "end": how} for node, how in ends.items()], "wiped": wipe}
     lines = [f"node {node} {how}" + " after a 10 s timeout" * (how == "killed") for node, how in ends.items()]
     lines = lines or ["no node was running"]
-    return _print(as_json, document, "\n".join(lines + [f"{directory} wiped"] * wipe))
+    print_result(as_json, document, "\n".join(lines + [f"{directory} wiped"] * wipe))
+    return DONE
 
 
 def _make(directory: Path) -> None:
@@ -232,7 +227,7 @@ def _make(directory: Path) -> None:
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
-        raise Failure(USAGE, "usage", f"cannot make directory {directory}: {error.strerror or error}") from None
+        raise UsageFailure(f"cannot make directory {directory}: {error.strerror or error}") from None
 
 
 def _layout(directory: Path, node: int) -> Layout:
@@ -269,7 +264,7 @@ def _tell_ignored(layout: Layout) -> None:
         with suppress(ConfigError):  # the node itself says what is wrong with its file
             configs.append(layout.config(node))
     for line in environment.ignored(os.environ, layout.directory, configs):
-        click.echo(f"paxoskv: {line}", err=True)
+        print_message(line)
 
 
 def _send(layout: Layout, node: int, signal_number: int) -> int:
@@ -294,7 +289,7 @@ def _telling_what_runs(layout: Layout) -> Iterator[list[Started]]:
         left = processes.running(layout)
         if left:
             names = ", ".join(f"node {node}" for node in left)
-            click.echo(f"paxoskv: {names} still run: `paxoskv cluster down` stops them", err=True)
+            print_message(f"{names} still run: `paxoskv cluster down` stops them")
         raise
 
 
@@ -323,17 +318,10 @@ def _end_of_detached(layout: Layout, started: list[Started], picture: Survey, as
             raise waiting.ended(item)
     pages = [row["http"] for row in picture.rows if row.get("http")]
     if pages and not as_json:
-        click.echo(f"paxoskv: in a browser: {' '.join(pages)}", err=True)
+        print_message(f"in a browser: {' '.join(pages)}")
     return status.show(with_processes(layout, picture), as_json)
 
 
 def _report(as_json: bool, node: int, what: str, pid: int | None) -> int:
-    return _print(as_json, {"node": node, "done": what, "pid": pid}, f"node {node} {what} (pid {pid})")
-
-
-def _print(as_json: bool, document: dict[str, object], text: str) -> int:
-    if as_json:
-        print_document(document)
-    else:
-        click.echo(text)
+    print_result(as_json, {"node": node, "done": what, "pid": pid}, f"node {node} {what} (pid {pid})")
     return DONE

@@ -18,9 +18,16 @@ from paxoskv.cli.options import (
     raw_option,
     shown,
     span,
-    to_bytes,
 )
-from paxoskv.cli.output import entry_document, optional_document, place, print_document, print_entries, say_not_met
+from paxoskv.cli.output import (
+    entry_document,
+    optional_document,
+    place,
+    print_document,
+    print_entries,
+    print_message,
+    print_result,
+)
 from paxoskv.cli.runner import perform
 from paxoskv.client import DeleteRangeResult, DeleteResult
 
@@ -29,7 +36,7 @@ from paxoskv.client import DeleteRangeResult, DeleteResult
 @click.argument("key")
 @prefix_option
 @end_option
-@click.option("--limit", type=click.IntRange(min=1), default=None, help="Delete at most this many keys.")
+@click.option("--limit", type=click.IntRange(min=1), help="Delete at most this many keys.")
 @click.option("--previous", is_flag=True, help="Print the deleted values.")
 @raw_option
 @base64_option
@@ -53,7 +60,7 @@ def delete_command(
       paxoskv delete jobs/ --prefix
       paxoskv delete a --range c          from a up to but excluding c
     """
-    where = span(to_bytes(key, is_base64), is_prefix, None if end is None else to_bytes(end, is_base64))
+    where = span(key, is_prefix, end, is_base64)
     check_raw(is_raw, client.as_json, has_value=previous and "key" in where)
     if "key" in where:
         if limit is not None:
@@ -73,10 +80,11 @@ def compact_command(client: ClientOptions, revision: int) -> int:
     Older revisions can no longer be read or watched. Current values are not affected.
     """
     result = perform(client, lambda kv: kv.compact(revision))
-    if client.as_json:
-        print_document({"compacted_revision": revision, **place(result)})
-    else:
-        click.echo(f"compacted the history before revision {revision}")
+    print_result(
+        client.as_json,
+        {"compacted_revision": revision, **place(result)},
+        f"compacted the history before revision {revision}",
+    )
     return DONE
 
 
@@ -89,7 +97,7 @@ def _tell_one(client: ClientOptions, key: bytes, result: DeleteResult, previous:
     elif result.deleted:
         click.echo(f"deleted, revision {result.revision}")
     if not result.deleted:
-        say_not_met(f"key {shown(key)} does not exist, nothing was deleted")
+        print_message(f"key {shown(key)} does not exist, nothing was deleted")
         return NOT_MET
     return DONE
 
@@ -104,6 +112,6 @@ def _tell_several(client: ClientOptions, result: DeleteRangeResult, previous: bo
         rest = ", there are more" if result.more else ""
         click.echo(f"deleted {result.deleted}, revision {result.revision}{rest}")
     if not result.deleted:
-        say_not_met("there are no such keys, nothing was deleted")
+        print_message("there are no such keys, nothing was deleted")
         return NOT_MET
     return DONE

@@ -9,7 +9,7 @@ import click
 from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document
-from paxoskv.cli.surveys import directory_option, place
+from paxoskv.cli.surveys import directory_option, find_target
 from paxoskv.client import advice
 from paxoskv.client.advice import Problem
 from paxoskv.client.survey import Survey
@@ -24,7 +24,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     The exit code is 0 if the cluster is healthy, 1 if it works with warnings, and 3 if it accepts no writes or is
     unreachable.
     """
-    survey = place(client, directory).look(client.timeout_s)
+    survey = find_target(client, directory).survey(client.timeout_s)
     found = advice.problems(survey)
     if client.as_json:
         problems = [problem._asdict() for problem in found]

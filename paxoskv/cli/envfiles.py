@@ -7,6 +7,8 @@ from collections.abc import Iterator, Mapping
 
 import click
 
+from paxoskv.cli.output import print_message
+
 _PREFIX = "PAXOSKV_"
 _TOLD = (f"{_PREFIX}LOCK_", f"{_PREFIX}WATCH_")
 """Variables that paxoskv sets for child commands. They contain arbitrary keys."""
@@ -56,4 +58,4 @@ def _has_run(environ: Mapping[str, str]) -> bool:
 
 
 def _warn(problem: str) -> None:
-    click.echo(f"paxoskv: warning: {problem}", err=True)
+    print_message(f"warning: {problem}")

@@ -22,7 +22,7 @@ MEMORY = Path("/dev/shm")
 """Files in memory are opened several times faster; where there is no such place, a temporary directory has to do."""
 
 
-def run(kind: str, every: int, as_json: bool) -> int:
+def run_exhaustive(kind: str, every: int, as_json: bool) -> int:
     """Do an exhaustive run and print its counts; return 0 if nothing was wrong. Raises: Failure if it cannot run."""
     place = MEMORY if kind == "bytes" and MEMORY.is_dir() else None
     progress = ProgressLine()

@@ -13,7 +13,7 @@ import click
 from paxoskv.cli.atomic_files import STANDARD_STREAM, FileName, replaced
 from paxoskv.cli.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.options import ClientOptions, client_options
-from paxoskv.cli.output import entry_document, print_document
+from paxoskv.cli.output import entry_document, print_result
 from paxoskv.cli.progress import ProgressLine
 from paxoskv.cli.runner import perform
 from paxoskv.client import Client, Continuation
@@ -25,7 +25,7 @@ Write = Callable[[str], object]
 
 @click.command("export")
 @click.argument("prefix", default="")
-@click.option("--file", "path", type=FileName(takes_stream=True), default=None, help="Write to FILE instead of stdout.")
+@click.option("--file", "path", type=FileName(takes_stream=True), help="Write to FILE instead of stdout.")
 @client_options()
 def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int:
     """Print the keys that start with PREFIX, or all keys, as JSON Lines for `paxoskv import`.
@@ -53,10 +53,11 @@ def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int
         ) from None
     finally:
         progress.end()
-    if client.as_json:
-        print_document({"file": str(path), "keys": keys, "revision": revision})
-    else:
-        click.echo(f"{path}: revision {revision}, {count_text(keys, 'key')}")
+    print_result(
+        client.as_json,
+        {"file": str(path), "keys": keys, "revision": revision},
+        f"{path}: revision {revision}, {count_text(keys, 'key')}",
+    )
     return DONE
 
 

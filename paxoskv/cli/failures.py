@@ -11,7 +11,7 @@ from click.exceptions import NoArgsIsHelpError
 
 from paxoskv import errors
 from paxoskv.cli.hints import option_hint
-from paxoskv.cli.output import OutputLost, print_document
+from paxoskv.cli.output import OutputLost, print_document, print_message
 
 DONE = 0
 NOT_MET = 1
@@ -68,6 +68,13 @@ class Failure(Exception):
         self.kind = kind
 
 
+class UsageFailure(Failure):
+    """The arguments, or the files that they name, cannot be used. Unlike UsageError, it does not refer to --help."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(USAGE, "usage", message)
+
+
 def unwritable(path: object, error: OSError) -> Failure:
     """Return the failure for a file that cannot be written."""
     return Failure(USAGE, "unwritable", f"cannot write {path}: {error.strerror or error}")
@@ -90,7 +97,7 @@ def report(error: Exception, as_json: bool) -> int:
         return USAGE
     code, kind, message = _describe(error)
     line = " ".join(message.split())
-    click.echo(f"paxoskv: {line}", err=True)
+    print_message(line)
     if as_json:
         with suppress(OutputLost):  # stderr has said it, and its exit code tells more
             print_document({"error": line, "code": kind})
@@ -101,7 +108,7 @@ def _report_lost(error: OutputLost) -> int:
     """Report that only the output failed. A closed pipe needs no message."""
     if error.is_unread:
         return UNREAD
-    click.echo(f"paxoskv: cannot write the output ({error}); the command succeeded up to that point", err=True)
+    print_message(f"cannot write the output ({error}); the command succeeded up to that point")
     return OUTPUT_LOST
 
 

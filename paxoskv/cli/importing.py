@@ -15,12 +15,12 @@ from typing import Any, BinaryIO, NamedTuple
 
 import click
 
-from paxoskv.cli.failures import DONE, NOT_MET, USAGE, Failure
+from paxoskv.cli.failures import DONE, NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.from_etcd.command import EtcdOptions, import_from_etcd
 from paxoskv.cli.import_formats import MARKS
 from paxoskv.cli.import_parser import BadLine, Line, WrongFile, read_entries
 from paxoskv.cli.options import ClientOptions, client_options, shown, standard_input
-from paxoskv.cli.output import print_document, say_not_met
+from paxoskv.cli.output import print_document, print_message
 from paxoskv.cli.progress import ProgressLine
 from paxoskv.cli.runner import perform
 from paxoskv.client import Store, TxnResult, ops
@@ -62,7 +62,6 @@ class Rules(NamedTuple):
 @click.option(
     "--format",
     type=click.Choice(list(MARKS)),
-    default=None,
     help="Source of the file: `consul kv export`, `etcdctl -w json` or paxoskv (default: detected).",
 )
 @click.option("--from-line", type=click.IntRange(min=1), default=1, metavar="N", help="Skip the lines before N.")
@@ -129,7 +128,7 @@ def _import_file(client: ClientOptions, path: str, format: str | None, rules: Ru
         except BaseException:
             progress.end()
             if work is not None:
-                click.echo(f"paxoskv: {work.how_to_resume()}", err=True)
+                print_message(work.how_to_resume())
             raise
         progress.end()
         assert work is not None, "it has run"
@@ -144,7 +143,7 @@ def _opened(path: str, stack: ExitStack) -> BinaryIO:
     try:
         return stack.enter_context(open(path, "rb"))
     except OSError as error:
-        raise Failure(USAGE, "usage", f"cannot read {path}: {error.strerror or error}") from None
+        raise UsageFailure(f"cannot read {path}: {error.strerror or error}") from None
 
 
 def _tell(client: ClientOptions, work: _Import) -> int:
@@ -156,11 +155,11 @@ def _tell(client: ClientOptions, work: _Import) -> int:
         click.echo(", ".join(words) or "no keys")
     for name, what in _LOST.items():
         if counts[name] and not client.as_json:
-            say_not_met(f"{count_text(counts[name], 'key')} had {what}, which could not be imported")
+            print_message(f"{count_text(counts[name], 'key')} had {what}, which could not be imported")
     if not counts["kept"]:
         return DONE
     some = ", ".join(map(shown, work.kept)) + ", ..." * (counts["kept"] > len(work.kept))
-    say_not_met(f"{count_text(counts['kept'], 'key')} with different values left unchanged: {some}; see --overwrite")
+    print_message(f"{count_text(counts['kept'], 'key')} with different values left unchanged: {some}; see --overwrite")
     return NOT_MET
 
 

@@ -15,10 +15,10 @@ import click
 from paxoskv.backup.reader import open_backup
 from paxoskv.cli.atomic_files import STANDARD_STREAM, FileName, read_from
 from paxoskv.cli.backup import explained
-from paxoskv.cli.failures import CORRUPT, DONE, USAGE, Failure
+from paxoskv.cli.failures import CORRUPT, DONE, UsageFailure
 from paxoskv.cli.local.choices import FILE_NAME
 from paxoskv.cli.options import output_option
-from paxoskv.cli.output import print_document, table
+from paxoskv.cli.output import print_document, print_result, table
 from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.node.offline import Found, examine
 from paxoskv.proof.checker.words import count_text
@@ -41,27 +41,16 @@ _TRACES = (JOURNAL_NAME, WAL_NAME, MARK_NAME, NEWEST, OLDER)
 def inspect_command(path: Path, as_json: bool, file: Path | None) -> int:
     """Describe and verify a data directory or a backup. The exit code is 5 if it is damaged.
 
-    Every record and every checkpoint is verified, and nothing in the directory is changed. The journal is copied for it
-    into the directory for temporary files (TMPDIR), and the whole state is in memory for a moment.
-
     Every record and checkpoint is verified, and the directory is not changed. The journal is copied to the temporary
     directory (TMPDIR), and the whole state is loaded into memory.
     """
     if path == STANDARD_STREAM or (path.exists() and not path.is_dir()):
         return _show_backup(path, as_json)
-    found = examined(path, file)
-    if as_json:
-        print_document(_document(found))
-    else:
-        click.echo("\n".join(_lines(found)))
+    check_directory(path)
+    with explained(path):
+        found = asyncio.run(examine(path, partial(configuration_of, path, file)))
+    print_result(as_json, _document(found), "\n".join(_lines(found)))
     return CORRUPT if found.problems else DONE
-
-
-def examined(directory: Path, file: Path | None) -> Found:
-    """Return what is in a data directory. file: the configuration of the node, if it was named. Raises: Failure."""
-    check_directory(directory)
-    with explained(directory):
-        return asyncio.run(examine(directory, partial(configuration_of, directory, file)))
 
 
 def check_directory(directory: Path) -> None:
@@ -69,7 +58,7 @@ def check_directory(directory: Path) -> None:
     logging.getLogger("paxoskv").addHandler(logging.NullHandler())  # what a start logs is told here in another form
     if not any((directory / name).exists() for name in _TRACES):
         hint = f": choose one of its nodes, such as {directory / 'node1'}" if (directory / FILE_NAME).exists() else ""
-        raise Failure(USAGE, "usage", f"{directory} is not a node's data directory{hint}")
+        raise UsageFailure(f"{directory} is not a node's data directory{hint}")
 
 
 def configuration_of(path: Path, file: Path | None, node: int) -> NodeConfig | None:
@@ -82,7 +71,7 @@ def configuration_of(path: Path, file: Path | None, node: int) -> NodeConfig | N
     except ConfigError as error:
         if file is None:
             return None
-        raise Failure(USAGE, "usage", str(error)) from None
+        raise UsageFailure(str(error)) from None
 
 
 def _show_backup(path: Path, as_json: bool) -> int:

@@ -23,7 +23,16 @@ from paxoskv.cli.options import (
     shown,
     to_bytes,
 )
-from paxoskv.cli.output import age, blob_field, entry_document, optional_document, place, print_document, say_not_met
+from paxoskv.cli.output import (
+    age,
+    blob_field,
+    entry_document,
+    optional_document,
+    place,
+    print_document,
+    print_message,
+    print_result,
+)
 from paxoskv.cli.runner import perform
 from paxoskv.client import CasResult, Client, Consistency, GetResult, PutResult
 from paxoskv.kv.operations import NUMBER_MAX
@@ -36,9 +45,7 @@ _ttl = click.option(
 @click.command("put")
 @click.argument("key")
 @click.argument("value")
-@click.option(
-    "--lease", type=click.IntRange(min=1), default=None, metavar="ID", help="Delete KEY when this lease ends."
-)
+@click.option("--lease", type=click.IntRange(min=1), metavar="ID", help="Delete KEY when this lease ends.")
 @_ttl
 @click.option("--keep-lease", is_flag=True, help="Keep KEY's current lease or TTL.")
 @click.option("--if-absent", is_flag=True, help="Write only if KEY does not exist, else exit with code 1.")
@@ -87,7 +94,7 @@ def put_command(
         _print_put(result, previous, is_raw)
     if not result.written:
         found = "does not exist" if result.previous is None else "exists"
-        say_not_met(f"key {shown(name)} {found}; nothing was changed")
+        print_message(f"key {shown(name)} {found}; nothing was changed")
         return NOT_MET
     return DONE
 
@@ -131,7 +138,7 @@ def get_command(
         value = result.entry.value
         print_value(base64.b64encode(value) if encoded else value, is_raw)
     if result.entry is None:
-        say_not_met(f"key {shown(name)} does not exist")
+        print_message(f"key {shown(name)} does not exist")
         return NOT_MET
     return DONE
 
@@ -162,11 +169,9 @@ async def _first(kv: Client, names: Sequence[bytes], options: Mapping[str, Any])
 @click.command("cas")
 @click.argument("key")
 @click.argument("new")
-@click.option("--expect", default=None, metavar="VALUE", help="Require that KEY has this value.")
+@click.option("--expect", metavar="VALUE", help="Require that KEY has this value.")
 @click.option("--absent", is_flag=True, help="Require that KEY does not exist.")
-@click.option(
-    "--revision", type=click.IntRange(min=1), default=None, help="Require that KEY was last modified at this revision."
-)
+@click.option("--revision", type=click.IntRange(min=1), help="Require that KEY was last modified at this revision.")
 @_ttl
 @base64_option
 @client_options()
@@ -204,7 +209,7 @@ def cas_command(
         click.echo(f"ok, revision {result.revision}")
     if not result.succeeded:
         found = "it does not exist" if result.current is None else f"it was modified at {result.current.modified}"
-        say_not_met(f"comparison failed for key {shown(name)}: {found}; nothing was changed")
+        print_message(f"comparison failed for key {shown(name)}: {found}; nothing was changed")
         return NOT_MET
     return DONE
 
@@ -225,7 +230,7 @@ def touch_command(client: ClientOptions, key: str, ttl_s: float, is_base64: bool
     if client.as_json:
         print_document(_put_document(result, True))
     if not result.written:
-        say_not_met(f"key {shown(name)} does not exist")
+        print_message(f"key {shown(name)} does not exist")
         return NOT_MET
     if not client.as_json:
         click.echo(f"ok, revision {result.revision}")
@@ -243,7 +248,7 @@ def ttl_command(client: ClientOptions, key: str, is_base64: bool) -> int:
     if client.as_json:
         print_document({**blob_field("key", name), "ttl_s": ttl_s})
     if ttl_s is None:
-        say_not_met(f"key {shown(name)} has no TTL or does not exist")
+        print_message(f"key {shown(name)} has no TTL or does not exist")
         return NOT_MET
     if not client.as_json:
         click.echo(f"{ttl_s:.3f}")
@@ -267,10 +272,7 @@ def incr_command(client: ClientOptions, key: str, number: int, is_base64: bool) 
     """
     name = to_bytes(key, is_base64)
     result = perform(client, lambda kv: kv.incr(name, number))
-    if client.as_json:
-        print_document({"value": result.value, **place(result)})
-    else:
-        click.echo(result.value)
+    print_result(client.as_json, {"value": result.value, **place(result)}, result.value)
     return DONE
 
 
@@ -288,10 +290,7 @@ def append_command(client: ClientOptions, key: str, text: str, is_base64: bool) 
     """
     name, data = to_bytes(key, is_base64), read_value(text, is_base64)
     result = perform(client, lambda kv: kv.append(name, data))
-    if client.as_json:
-        print_document({"size_bytes": result.size_bytes, **place(result)})
-    else:
-        click.echo(result.size_bytes)
+    print_result(client.as_json, {"size_bytes": result.size_bytes, **place(result)}, result.size_bytes)
     return DONE
 
 

@@ -11,7 +11,7 @@ import click
 from paxoskv.cli.failures import DONE, NOT_MET
 from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.options import ClientOptions, Seconds, base64_option, client_options, shown, to_bytes
-from paxoskv.cli.output import blob_field, place, print_document, say_not_met, table
+from paxoskv.cli.output import blob_field, place, print_document, print_message, print_result, table
 from paxoskv.cli.runner import perform
 from paxoskv.client import Client, LeaseInfo
 
@@ -41,10 +41,7 @@ def lease_command() -> None:
 def grant_command(client: ClientOptions, ttl_s: float, lease: int | None, shared: bool) -> int:
     """Create a lease that expires after TTL_S seconds unless it is renewed, and print its ID."""
     result = perform(client, lambda kv: kv.grant(ttl_s, id=lease or 0, shared=shared))
-    if client.as_json:
-        print_document({"lease": result.lease, "ttl_s": result.ttl_s, **place(result)})
-    else:
-        click.echo(result.lease)
+    print_result(client.as_json, {"lease": result.lease, "ttl_s": result.ttl_s, **place(result)}, result.lease)
     return DONE
 
 
@@ -60,10 +57,9 @@ def keep_alive_command(client: ClientOptions, lease: int, once: bool) -> int:
 
     async def work(kv: Client) -> None:
         async for ttl_s in _renewals(kv, lease):
-            if client.as_json:
-                print_document({"lease": lease, "ttl_s": ttl_s})
-            else:
-                click.echo(f"lease {lease} lives for another {ttl_s:g} s")
+            print_result(
+                client.as_json, {"lease": lease, "ttl_s": ttl_s}, f"lease {lease} lives for another {ttl_s:g} s"
+            )
             if once:
                 return
 
@@ -97,7 +93,7 @@ def _attach(client: ClientOptions, key: bytes, lease: int | None) -> int:
     elif result.written:
         click.echo(f"ok, revision {result.revision}")
     if not result.written:
-        say_not_met(f"key {shown(key)} does not exist")
+        print_message(f"key {shown(key)} does not exist")
         return NOT_MET
     return DONE
 
@@ -108,10 +104,11 @@ def _attach(client: ClientOptions, key: bytes, lease: int | None) -> int:
 def revoke_command(client: ClientOptions, lease: int) -> int:
     """End lease ID, and delete the keys attached to it."""
     result = perform(client, lambda kv: kv.revoke(lease))
-    if client.as_json:
-        print_document({"lease": lease, "deleted": result.deleted, **place(result)})
-    else:
-        click.echo(f"revoked, {result.deleted} keys deleted")
+    print_result(
+        client.as_json,
+        {"lease": lease, "deleted": result.deleted, **place(result)},
+        f"revoked, {result.deleted} keys deleted",
+    )
     return DONE
 
 

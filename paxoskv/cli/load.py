@@ -20,6 +20,7 @@ from random import Random
 from typing import Any
 
 from paxoskv.cli.access import Access
+from paxoskv.cli.runner import run_fast
 from paxoskv.client import Client, Event, Watch, connect, ops
 from paxoskv.errors import PaxoskvError
 from paxoskv.garbage import collect_seldom
@@ -35,6 +36,24 @@ TXN_KEYS = 3
 _KEY = b"bench/%08d"
 _BRIEFLY_S = 60.0
 _NEVER = 2**62
+
+
+@dataclass(slots=True)
+class Tally:
+    """What the clients of one process did. errors: counts by kind. ended_s: when the last operation ended."""
+
+    histogram: Histogram = field(default_factory=Histogram)
+    errors: Counter[str] = field(default_factory=Counter)
+    ended_s: float = 0.0
+
+    def document(self) -> dict[str, Any]:
+        """Return the results for the parent."""
+        return {
+            "counts": self.histogram.counts,
+            "max_ns": self.histogram.max_ns,
+            "errors": self.errors,
+            "ended_s": self.ended_s,
+        }
 
 
 class Keys:
@@ -282,19 +301,9 @@ def main() -> None:
     collect_seldom()
     job = Job(**json.loads(sys.stdin.readline()))
     try:
-        _say(_runner()(run_job(job)).document())
+        _say(run_fast(run_job(job)).document())
     except PaxoskvError as error:
         _say({"error": str(error), "kind": type(error).__name__})
-
-
-def _runner() -> Callable[..., Tally]:
-    """Return uvloop's runner where it is installed, asyncio's elsewhere."""
-    try:
-        import uvloop
-    except ImportError:
-        return asyncio.run
-    runner: Callable[..., Tally] = uvloop.run
-    return runner
 
 
 def job_line(job: Job) -> bytes:
@@ -304,21 +313,3 @@ def job_line(job: Job) -> bytes:
 
 if __name__ == "__main__":
     main()
-
-
-@dataclass(slots=True)
-class Tally:
-    """What the clients of one process did. errors: counts by kind. ended_s: when the last operation ended."""
-
-    histogram: Histogram = field(default_factory=Histogram)
-    errors: Counter[str] = field(default_factory=Counter)
-    ended_s: float = 0.0
-
-    def document(self) -> dict[str, Any]:
-        """Return the results for the parent."""
-        return {
-            "counts": self.histogram.counts,
-            "max_ns": self.histogram.max_ns,
-            "errors": self.errors,
-            "ended_s": self.ended_s,
-        }

@@ -35,7 +35,6 @@ _wait_option = click.option(
     "--wait",
     "wait_s",
     type=Seconds(0, 1e9),
-    default=None,
     metavar="S",
     help="Exit with code 1 after waiting S seconds. 0 does not wait (default: no limit).",
 )
@@ -53,7 +52,6 @@ _who_option = click.option(
     "--once-per",
     "period_s",
     type=Seconds(1, LONGEST_S),
-    default=None,
     metavar="S",
     help="Run CMD once per period across all hosts: 3600 for each hour, 86400 for each day (UTC).",
 )

@@ -13,9 +13,8 @@ from paxoskv.cli.member_changes import PATIENCE_S, change, promote
 from paxoskv.cli.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.output import print_document, table
 from paxoskv.cli.runner import perform
-from paxoskv.cli.surveys import look
+from paxoskv.cli.surveys import remote_target
 from paxoskv.client import Client, members
-from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.members import ADD, MOVE, PROMOTE, QUORUM, REMOVE, Member, Membership
 from paxoskv.errors import Unavailable
 from paxoskv.net.addresses import split_address
@@ -139,8 +138,7 @@ def explain_command(client: ClientOptions, node: int) -> int:
 
     This lists the latest case of each kind. `paxoskv node --log-level debug` logs every case.
     """
-    endpoints = [str(endpoint) for endpoint in parse_endpoints(client.endpoints)]
-    rows = look(endpoints, client.timeout_s, client.access).rows
+    rows = remote_target(client).survey(client.timeout_s).rows
     row = next((row for row in rows if row["node"] == node), None)
     if row is None:
         silent = [f"{row['endpoint']}: {row['error']}" for row in rows if row["node"] is None]

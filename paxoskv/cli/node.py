@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from paxoskv import node
-from paxoskv.cli.failures import USAGE, Failure
+from paxoskv.cli.failures import Failure, UsageFailure
+from paxoskv.cli.output import print_message
 from paxoskv.node.config import ConfigError, NodeConfig, given, made, misspelt, settings
 from paxoskv.node.exits import NodeFailure, as_failure
 from paxoskv.node.joining import join
@@ -32,13 +33,13 @@ def _setting_options(command: Callable[..., int]) -> Callable[..., int]:
         if setting.kind is bool:
             option = click.option(setting.flag, setting.key, is_flag=True, help=text)
         else:
-            option = click.option(setting.flag, setting.key, default=None, metavar="X", help=text)
+            option = click.option(setting.flag, setting.key, metavar="X", help=text)
         command = option(command)
     return command
 
 
 @click.command("node")
-@click.option("--config", "file", type=click.Path(path_type=Path), default=None, help="TOML file with settings.")
+@click.option("--config", "file", type=click.Path(path_type=Path), help="TOML file with settings.")
 @_setting_options
 def node_command(file: Path | None, **flags: str | bool | None) -> int:
     """Run one server until SIGTERM or Ctrl-C.
@@ -47,23 +48,19 @@ def node_command(file: Path | None, **flags: str | bool | None) -> int:
     dir, ...). Flags override the environment, which overrides the file.
     """
     try:
-        values = join(given(flags, os.environ, file), settings(), _tell, _waiting)
+        values = join(given(flags, os.environ, file), settings(), print_message, _waiting)
         config = made(values, file)
     except ConfigError as error:
-        raise Failure(USAGE, "usage", str(error)) from None
+        raise UsageFailure(str(error)) from None
     except StorageError as error:
         raise Failure(as_failure(error).code, "storage", str(error)) from None
     except NodeFailure as failure:
         raise Failure(failure.code, "usage", str(failure)) from None
     for line in misspelt(os.environ):
-        click.echo(f"paxoskv: warning: {line}", err=True)
+        print_message(f"warning: {line}")
     if config.insecure:
-        click.echo(_warning(config), err=True)
+        print_message(_warning(config))
     return node.run(config, _doors(config))
-
-
-def _tell(line: str) -> None:
-    click.echo(f"paxoskv: {line}", err=True)
 
 
 def _waiting(values: Mapping[str, Any]) -> AbstractAsyncContextManager[None]:
@@ -85,10 +82,10 @@ def _doors(config: NodeConfig) -> list[Door]:
 def _warning(config: NodeConfig) -> str:
     if config.tls is not None:
         return (
-            f"paxoskv: warning: insecure is set: anyone who can reach {config.listen_client} can read and change all"
+            f"warning: insecure is set: anyone who can reach {config.listen_client} can read and change all"
             " keys if tls_client_auth is optional and permissions are not enforced"
         )
     return (
-        f"paxoskv: warning: node {config.node} listens on {config.listen_client} and {config.listen_peer} without TLS"
+        f"warning: node {config.node} listens on {config.listen_client} and {config.listen_peer} without TLS"
         " or passwords, because insecure is set: anyone who can reach these ports can read and change everything"
     )

@@ -184,7 +184,7 @@ def read_options(command: Command) -> Command:
             metavar="R",
             help="Read from one node alone, once it has reached revision R. Use this to read your own writes.",
         ),
-        click.option("--revision", type=click.IntRange(min=1), default=None, metavar="R", help="Read at revision R."),
+        click.option("--revision", type=click.IntRange(min=1), metavar="R", help="Read at revision R."),
         click.option(
             "--consistency",
             type=click.Choice(get_args(Consistency)),
@@ -197,25 +197,21 @@ def read_options(command: Command) -> Command:
     return command
 
 
-def span(key: bytes, is_prefix: bool, end: bytes | None) -> dict[str, Any]:
+def span(key: str, is_prefix: bool, end: str | None, is_base64: bool) -> dict[str, Any]:
     """Return the arguments of the client for one key, a prefix or an interval. Raises: UsageError for two at once."""
     if is_prefix and end is not None:
         raise click.UsageError("Give --prefix or --end, not both.")
+    first = to_bytes(key, is_base64)
     if end is not None:
-        return {"start": key, "end": end}
-    return {"prefix": key} if is_prefix else {"key": key}
+        return {"start": first, "end": to_bytes(end, is_base64)}
+    return {"prefix": first} if is_prefix else {"key": first}
 
 
-def prefix_option(command: Command) -> Command:
-    """Add `--prefix`."""
-    return click.option("--prefix", "is_prefix", is_flag=True, help="All keys that begin with KEY.")(command)
+prefix_option = click.option("--prefix", "is_prefix", is_flag=True, help="All keys that begin with KEY.")
 
-
-def end_option(command: Command) -> Command:
-    """Add `--end`, also called `--range`."""
-    text = 'All keys from KEY up to but excluding END. "" means no upper bound.'
-    return click.option("--end", "--range", "end", default=None, metavar="END", help=text)(command)
-
+end_option = click.option(
+    "--end", "--range", "end", metavar="END", help='All keys from KEY up to but excluding END. "" means no upper bound.'
+)
 
 base64_option = click.option(
     "--base64", "is_base64", is_flag=True, help="Keys and values on the command line are in base64."

@@ -22,6 +22,11 @@ def print_document(document: Mapping[str, Any]) -> None:
     click.echo(json.dumps(document))
 
 
+def print_result(as_json: bool, document: Mapping[str, Any], text: object) -> None:
+    """Print the result of a command: `document` with -o json, and otherwise `text`."""
+    click.echo(json.dumps(document) if as_json else text)
+
+
 def blob_field(name: str, data: bytes) -> dict[str, str]:
     """Return `data` as the field `name` if it is UTF-8, else as `name_base64`."""
     try:
@@ -96,8 +101,8 @@ def print_entries(entries: Iterable[Entry], keys_only: bool = False) -> None:
         click.echo(entry.key if keys_only else entry.key + b"\t" + entry.value)
 
 
-def say_not_met(message: str) -> None:
-    """Explain exit code 1 on stderr; in JSON the document has said it already."""
+def print_message(message: str) -> None:
+    """Print a line on stderr, after the name of the program."""
     click.echo(f"paxoskv: {message}", err=True)
 
 

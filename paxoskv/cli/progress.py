@@ -6,6 +6,8 @@ import sys
 
 import click
 
+from paxoskv.cli.output import print_message
+
 
 class ProgressLine:
     """A line that is written again and again, and is empty in the end."""
@@ -25,4 +27,4 @@ class ProgressLine:
     def tell(self, text: str) -> None:
         """Print a line that stays, also where stderr is no terminal."""
         self.end()
-        click.echo(f"paxoskv: {text}", err=True)
+        print_message(text)

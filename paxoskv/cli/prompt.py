@@ -6,7 +6,6 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-import click
 from click.shell_completion import ShellComplete
 from prompt_toolkit import PromptSession
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion
@@ -14,6 +13,7 @@ from prompt_toolkit.document import Document
 from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 
 from paxoskv.cli.app import root
+from paxoskv.cli.output import print_message
 
 PROMPT = "paxoskv> "
 _HISTORY_MODE = 0o600
@@ -62,5 +62,5 @@ def _history() -> History:
         path.touch(mode=_HISTORY_MODE)
         return FileHistory(path)
     except OSError as error:
-        click.echo(f"paxoskv: cannot save the history: {error}", err=True)
+        print_message(f"cannot save the history: {error}")
         return InMemoryHistory()

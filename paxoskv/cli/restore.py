@@ -14,7 +14,7 @@ from paxoskv.backup.founding import GAP, found_node, whole_or_nothing
 from paxoskv.backup.reader import Backup, open_backup
 from paxoskv.cli.atomic_files import FileName, read_from
 from paxoskv.cli.backup import explained
-from paxoskv.cli.failures import DONE, USAGE, Failure
+from paxoskv.cli.failures import DONE, UsageFailure
 from paxoskv.cli.local import layout as files, startup
 from paxoskv.cli.local.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
 from paxoskv.cli.options import output_option
@@ -69,10 +69,8 @@ def restore_command(
     """
     is_founder = file is not None or any(founder.values())
     if is_founder and (nodes or base_port):
-        raise Failure(
-            USAGE,
-            "usage",
-            "--nodes and --base-port are for a local cluster, and cannot be used to restore a single node",
+        raise UsageFailure(
+            "--nodes and --base-port are for a local cluster, and cannot be used to restore a single node"
         )
     with interruptible(), explained(path), read_from(path) as backup_file:
         backup = open_backup(backup_file)
@@ -113,13 +111,11 @@ def _founder(backup: Backup, flags: dict[str, str | None], file: Path | None) ->
         config = load(flags, os.environ, file)
     except ConfigError as error:
         where = "" if file else ". Settings without a flag here come from --config FILE"
-        raise Failure(USAGE, "usage", f"{error}{where}") from None
+        raise UsageFailure(f"{error}{where}") from None
     if config.cluster_token == DEFAULT_TOKEN or config.cluster_id == backup.facts.cluster:
-        raise Failure(
-            USAGE,
-            "usage",
+        raise UsageFailure(
             "the new cluster needs its own cluster_token to keep out members of the old one. Put the same random"
-            f" token, such as {secrets.token_hex(8)}, in the configuration of every node",
+            f" token, such as {secrets.token_hex(8)}, in the configuration of every node"
         )
     return config
 

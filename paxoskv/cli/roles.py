@@ -105,7 +105,7 @@ def list_command(client: ClientOptions) -> int:
 def _interval(key: str, is_prefix: bool, end: str | None, is_base64: bool) -> tuple[bytes, bytes]:
     """Return the first of some keys, and the end of them, b"" for that of all keys. Raises: UsageError."""
     start = to_bytes(key, is_base64)
-    named = span(start, is_prefix, None if end is None else to_bytes(end, is_base64))
+    named = span(key, is_prefix, end, is_base64)
     if "key" in named and not start:
         raise click.UsageError("KEY must not be empty, except with --prefix, where it means all keys.")
     return start, named.get("end", prefix_end(start) if is_prefix else start + b"\0")

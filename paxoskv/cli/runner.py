@@ -32,10 +32,9 @@ def run_loop(work: Coroutine[Any, Any, Result]) -> Result:
     Raises: KeyboardInterrupt.
     """
     try:
-        result: Result = _runner()(_with_signals(work))
+        return run_fast(_with_signals(work))
     except asyncio.CancelledError:
         raise KeyboardInterrupt from None
-    return result
 
 
 def take_signals_for_interrupt() -> None:
@@ -46,13 +45,14 @@ def take_signals_for_interrupt() -> None:
         asyncio.get_running_loop().add_signal_handler(number, task.cancel)
 
 
-def _runner() -> Callable[..., Any]:
+def run_fast(work: Coroutine[Any, Any, Result]) -> Result:
+    """Run `work` on uvloop if it is installed, and otherwise on asyncio's own loop."""
     try:
         import uvloop
     except ImportError:
-        return asyncio.run
-    runner: Callable[..., Any] = uvloop.run
-    return runner
+        return asyncio.run(work)
+    result: Result = uvloop.run(work)
+    return result
 
 
 async def _with_signals(work: Coroutine[Any, Any, Result]) -> Result:

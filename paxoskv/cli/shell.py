@@ -12,6 +12,7 @@ import click
 from paxoskv.cli import app, failures
 from paxoskv.cli.failures import DONE
 from paxoskv.cli.options import ClientOptions, client_options, standard_input
+from paxoskv.cli.output import print_message
 from paxoskv.textfiles import TYPOGRAPHIC_QUOTES, NotText, check_quotes, utf8_lines
 
 _LEAVING = ("exit", "quit")
@@ -58,7 +59,7 @@ def _run_script(client: ClientOptions) -> int:
         if code is None:
             break
         if code:
-            click.echo(f"paxoskv: line {number} ended with exit code {code}: nothing after it was run", err=True)
+            print_message(f"line {number} ended with exit code {code}: nothing after it was run")
             return code
     return DONE
 

@@ -11,9 +11,9 @@ from typing import Any
 import click
 
 from paxoskv.cli.atomic_files import FileName, replaced
-from paxoskv.cli.failures import DONE, NOT_MET, USAGE, Failure
+from paxoskv.cli.failures import DONE, NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.options import output_option
-from paxoskv.cli.output import print_document, table
+from paxoskv.cli.output import print_document, print_result, table
 from paxoskv.cli.progress import ProgressLine
 from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, Result, Totals, draw, run_plan, run_seeds, saved
 from paxoskv.proof.simulator.chronicle import Chronicle
@@ -34,15 +34,15 @@ _BAR_WIDTH = 30
 @click.command("simulate")
 @click.option("--seeds", type=click.IntRange(1), default=200, help="Number of seeds to run (default: 200).")
 @click.option("--first-seed", type=click.IntRange(0), default=1, help="First seed to run (default: 1).")
-@click.option("--seed", type=click.IntRange(0), default=None, help="Run this one seed, and shrink it if it fails.")
-@click.option("--nodes", type=click.Choice(["3", "5"]), default=None, help="Cluster size (default: set by the seed).")
+@click.option("--seed", type=click.IntRange(0), help="Run this one seed, and shrink it if it fails.")
+@click.option("--nodes", type=click.Choice(["3", "5"]), help="Cluster size (default: set by the seed).")
 @click.option("--faults", default="all", metavar="KIND,...", help="Fault names, all or none (default: all).")
-@click.option("--jobs", type=click.IntRange(1, 256), default=None, help="Processes (default: one per core).")
+@click.option("--jobs", type=click.IntRange(1, 256), help="Processes (default: one per core).")
 @click.option("--trace", is_flag=True, help="Print every step of a single run.")
 @click.option("--save", type=FileName(dir_okay=False), help="Write the shrunk plan of a failure.")
 @click.option("--replay", type=click.Path(dir_okay=False, exists=True, path_type=Path), help="Run a saved plan.")
 @click.option("--html", type=FileName(dir_okay=False), help="Draw a short run of --seed in this HTML file.")
-@click.option("--operations", type=click.IntRange(1, 100), default=None, help="Operations for --html (default: 5).")
+@click.option("--operations", type=click.IntRange(1, 100), help="Operations for --html (default: 5).")
 @click.option("--list-faults", is_flag=True, help="List the faults and the marks (rare events), and exit.")
 @output_option
 def simulate_command(
@@ -106,7 +106,7 @@ def read_plan(path: Path) -> Plan:
     try:
         return saved.read_plan(to_utf8(path.read_bytes()).decode())
     except ValueError as error:
-        raise Failure(USAGE, "usage", f"{path} cannot be replayed: {error}") from None
+        raise UsageFailure(f"{path} cannot be replayed: {error}") from None
 
 
 def _run_many(as_json: bool, seeds: range, nodes: int | None, kinds: Sequence[str], jobs: int | None) -> int:
@@ -127,10 +127,7 @@ def _run_many(as_json: bool, seeds: range, nodes: int | None, kinds: Sequence[st
         progress.end()
     wall_s = time.perf_counter() - began_s
     document = _document(totals, seeds, kinds, wall_s, jobs)
-    if as_json:
-        print_document(document)
-    else:
-        click.echo(_text(document))
+    print_result(as_json, document, _text(document))
     missed = (
         document["marks_missed"] if len(seeds) >= MARKS_DEMANDED_FROM_SEEDS and len(kinds) == len(CATALOGUE) else []
     )
@@ -193,10 +190,7 @@ def _run_one(as_json: bool, plan: Plan, trace: bool, save: Path | None) -> int:
         if save is not None:
             save.write_text(smallest.to_json() + "\n", encoding="utf-8")
             document["saved"] = str(save)
-    if as_json:
-        print_document(document)
-    else:
-        click.echo(_one_text(document))
+    print_result(as_json, document, _one_text(document))
     return DONE if result.passed else NOT_MET
 
 
@@ -207,10 +201,7 @@ def _draw_one(as_json: bool, plan: Plan, html: Path) -> int:
         result = run_plan(plan, chronicle=chronicle)
         page.write(life_page(chronicle, result))
     document = _one(result) | {"html": str(html), "slots": sorted(chronicle.chosen)}
-    if as_json:
-        print_document(document)
-    else:
-        click.echo(f"{_one_text(document)}\nThe picture: {html}")
+    print_result(as_json, document, f"{_one_text(document)}\nThe picture: {html}")
     return DONE if result.passed else NOT_MET
 
 

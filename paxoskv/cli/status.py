@@ -10,9 +10,8 @@ import click
 from paxoskv.cli.failures import DONE, UNAVAILABLE
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document, table
-from paxoskv.cli.surveys import look
+from paxoskv.cli.surveys import remote_target
 from paxoskv.client import advice
-from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.survey import VOTER, Survey
 
 
@@ -23,8 +22,7 @@ def status_command(client: ClientOptions) -> int:
 
     The exit code is 3 unless there is a leader that can commit writes.
     """
-    endpoints = [str(endpoint) for endpoint in parse_endpoints(client.endpoints)]
-    return show(look(endpoints, client.timeout_s, client.access), client.as_json)
+    return show(remote_target(client).survey(client.timeout_s), client.as_json)
 
 
 def show(survey: Survey, as_json: bool) -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -16,9 +16,8 @@ from paxoskv.cli.local import choices, layout as files
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import with_processes
 from paxoskv.cli.options import ClientOptions
-from paxoskv.client import survey
 from paxoskv.client.arguments import parse_endpoints
-from paxoskv.client.survey import Survey
+from paxoskv.client.survey import Survey, look
 
 
 def directory_option(command: Callable[..., int]) -> Callable[..., int]:
@@ -31,31 +30,31 @@ def directory_option(command: Callable[..., int]) -> Callable[..., int]:
     )(command)
 
 
-class Place(NamedTuple):
-    """Where to look. layout: the files of the cluster, if it is one of this machine."""
+class Target(NamedTuple):
+    """The nodes to query. layout: the files of the cluster, if it runs on this machine."""
 
     endpoints: list[str]
     access: Access
-    layout: Layout | None
+    layout: Layout | None = None
 
-    def look(self, timeout_s: float) -> Survey:
-        """Ask the nodes."""
-        picture = look(self.endpoints, timeout_s, self.access)
-        return picture if self.layout is None else with_processes(self.layout, picture)
-
-
-def look(endpoints: Sequence[str], timeout_s: float, access: Access) -> Survey:
-    """Ask the nodes at the endpoints, and the members that are not among them."""
-    return asyncio.run(survey.look(endpoints, timeout_s, **access.tls()))
+    def survey(self, timeout_s: float) -> Survey:
+        """Query the nodes at the endpoints, and the members that are not among them."""
+        found = asyncio.run(look(self.endpoints, timeout_s, **self.access.tls()))
+        return found if self.layout is None else with_processes(self.layout, found)
 
 
-def place(client: ClientOptions, directory: Path | None) -> Place:
-    """Return where the nodes are. Raises: Failure."""
+def remote_target(client: ClientOptions) -> Target:
+    """Return the nodes at the client's endpoints, without their processes and files."""
+    return Target([str(endpoint) for endpoint in parse_endpoints(client.endpoints)], client.access)
+
+
+def find_target(client: ClientOptions, directory: Path | None) -> Target:
+    """Return the local cluster in `directory`, or else the nodes at the client's endpoints. Raises: Failure."""
     if directory is not None:
         layout = files.read(directory)
-        return Place(layout.endpoints, layout.access, layout)
-    endpoints = [str(endpoint) for endpoint in parse_endpoints(client.endpoints)]
-    return Place(endpoints, client.access, _local(endpoints))
+        return Target(layout.endpoints, layout.access, layout)
+    target = remote_target(client)
+    return target._replace(layout=_local(target.endpoints))
 
 
 def _local(endpoints: list[str]) -> Layout | None:

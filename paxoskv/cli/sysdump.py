@@ -27,7 +27,7 @@ from paxoskv.cli.failures import DONE, USAGE, Failure, unwritable
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document
-from paxoskv.cli.surveys import directory_option, place
+from paxoskv.cli.surveys import directory_option, find_target
 from paxoskv.client import advice
 from paxoskv.client.arguments import parse_endpoint
 from paxoskv.client.survey import Survey
@@ -53,14 +53,14 @@ def sysdump_command(client: ClientOptions, path: Path, directory: Path | None, o
     passwords, tokens or certificates. It does contain host and file names, so review it before you share it. A FILE of
     - is standard output.
     """
-    where = place(client, directory)
-    survey = where.look(client.timeout_s)
+    target = find_target(client, directory)
+    survey = target.survey(client.timeout_s)
     parts = {
         "status.json": json.dumps(survey.document(), indent=1),
         "doctor.txt": text_of(survey, advice.problems(survey)),
         "versions.json": json.dumps(versions(), indent=1),
-        **{f"metrics/{name}.txt": text for name, text in _metrics(survey, where.access.tls()["ssl"])},
-        **({} if where.layout is None else dict(_files(where.layout))),
+        **{f"metrics/{name}.txt": text for name, text in _metrics(survey, target.access.tls()["ssl"])},
+        **({} if target.layout is None else dict(_files(target.layout))),
     }
     name = "sysdump" if path == STANDARD_STREAM else re.sub(r"(\.tar)?\.t?gz$", "", path.name)
     packed = _packed(name, parts)

@@ -17,7 +17,7 @@ import click
 from paxoskv.cli.failures import DONE
 from paxoskv.cli.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.output import print_document, table
-from paxoskv.cli.surveys import directory_option, place
+from paxoskv.cli.surveys import directory_option, find_target
 from paxoskv.client import advice
 from paxoskv.client.survey import Survey
 
@@ -48,7 +48,7 @@ _COLUMNS: tuple[tuple[str, Callable[[Row], str]], ...] = (
 @click.option(
     "--interval", type=Seconds(min=0.1), default=INTERVAL_S, help=f"Seconds between samples (default: {INTERVAL_S:g})."
 )
-@click.option("--limit", type=click.IntRange(min=1), default=None, help="Exit after this many samples.")
+@click.option("--limit", type=click.IntRange(min=1), help="Exit after this many samples.")
 @client_options()
 def top_command(client: ClientOptions, directory: Path | None, interval: float, limit: int | None) -> int:
     """Show live activity: the leader, writes and reads per second, latencies, disks and problems.
@@ -59,15 +59,15 @@ def top_command(client: ClientOptions, directory: Path | None, interval: float, 
     Latencies are in ms, over the last two seconds, or the last minute for the disk. Only the leader measures write
     latency. QUEUE is the size of the writes that await a reply, and BACKLOG of those that await the disk.
     """
-    where = place(client, directory)
+    target = find_target(client, directory)
     rounds = count() if limit is None else range(limit)
     if not client.as_json and _has_screen():
-        curses.wrapper(_fill, (where.look(client.timeout_s) for _ in rounds), interval)
+        curses.wrapper(_fill, (target.survey(client.timeout_s) for _ in rounds), interval)
         return DONE
     for number in rounds:
         if number:
             time.sleep(interval)
-        survey = where.look(client.timeout_s)
+        survey = target.survey(client.timeout_s)
         if client.as_json:
             print_document(document(survey))
         else:

@@ -9,7 +9,7 @@ import click
 
 from paxoskv.cli.failures import DONE, NOT_MET
 from paxoskv.cli.options import ClientOptions, client_options, read_input, standard_input
-from paxoskv.cli.output import place, print_document, say_not_met
+from paxoskv.cli.output import place, print_document, print_message
 from paxoskv.cli.runner import perform
 from paxoskv.cli.txn import document, results, text
 from paxoskv.cli.txn.fields import Plan
@@ -73,7 +73,7 @@ def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
         for line in results.lines(plan, result):
             click.echo(line)
     if not result.succeeded:
-        say_not_met("a comparison failed, so the else branch was run")
+        print_message("a comparison failed, so the else branch was run")
         return NOT_MET
     return DONE
 
@@ -118,4 +118,4 @@ def _add(plan: Plan, section: int, line: bytes) -> None:
     except BadRequest as error:
         if not standard_input().isatty():
             raise
-        click.echo(f"paxoskv: {error}; try again", err=True)
+        print_message(f"{error}; try again")

@@ -6,7 +6,7 @@ import click
 
 from paxoskv.cli.failures import DONE
 from paxoskv.cli.options import ClientOptions, client_options
-from paxoskv.cli.output import print_document
+from paxoskv.cli.output import print_result
 from paxoskv.cli.runner import perform
 
 
@@ -20,8 +20,7 @@ def transfer_command(client: ClientOptions, node: int) -> int:
     prints the reason and exits with code 3. A leader that gets SIGTERM transfers leadership automatically.
     """
     result = perform(client, lambda kv: kv.transfer(node))
-    if client.as_json:
-        print_document({"leader": result.leader, "ballot": list(result.ballot)})
-    else:
-        click.echo(f"node {result.leader} leads")
+    print_result(
+        client.as_json, {"leader": result.leader, "ballot": list(result.ballot)}, f"node {result.leader} leads"
+    )
     return DONE

@@ -9,10 +9,10 @@ import sys
 import click
 
 from paxoskv.cli.access import PASSWORD_VARIABLE
-from paxoskv.cli.failures import DONE, USAGE, Failure
+from paxoskv.cli.failures import DONE, UsageFailure
 from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.options import ClientOptions, client_options
-from paxoskv.cli.output import print_document, table
+from paxoskv.cli.output import print_document, print_result, table
 from paxoskv.cli.runner import perform
 from paxoskv.cli.saved_logins import forget, remember
 from paxoskv.client import Client, users
@@ -171,20 +171,17 @@ def change(client: ClientOptions, text: str, *actions: Action) -> int:
 
 def tell(client: ClientOptions, text: str) -> int:
     """Say what was done."""
-    if client.as_json:
-        print_document({"done": text})
-    else:
-        click.echo(text)
+    print_result(client.as_json, {"done": text}, text)
     return DONE
 
 
 def _new_password(user: str) -> str:
     password = os.environ.get(NEW_PASSWORD_VARIABLE) or _ask(f"New password of {user}", is_new=True)
     if len(password) < PASSWORD_CHARS_MIN:
-        raise Failure(USAGE, "usage", f"a password must have at least {PASSWORD_CHARS_MIN} characters")
+        raise UsageFailure(f"a password must have at least {PASSWORD_CHARS_MIN} characters")
     if len(password) > SECRET_CHARS_MAX or password.startswith(TOKEN_PREFIX) or not is_utf8(password):
         problem = f"must be UTF-8 text of at most {SECRET_CHARS_MAX} characters, and must not start with {TOKEN_PREFIX}"
-        raise Failure(USAGE, "usage", f"a password {problem}")
+        raise UsageFailure(f"a password {problem}")
     return password
 
 
@@ -192,7 +189,7 @@ def _ask(prompt: str, is_new: bool = False) -> str:
     if sys.stdin is None or not sys.stdin.isatty():
         problem = "there is no terminal to ask for a password: set"
         if is_new:
-            raise Failure(USAGE, "usage", f"{problem} {NEW_PASSWORD_VARIABLE}")
+            raise UsageFailure(f"{problem} {NEW_PASSWORD_VARIABLE}")
         raise LoginFailed(f"{problem} {PASSWORD_VARIABLE}")
     answer: str = click.prompt(prompt, hide_input=True, confirmation_prompt=is_new, err=True)
     return answer

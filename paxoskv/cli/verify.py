@@ -13,9 +13,9 @@ from pathlib import Path
 
 import click
 
-from paxoskv.cli import exhaustive as every_one
 from paxoskv.cli.atomic_files import FileName
-from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure, unwritable
+from paxoskv.cli.exhaustive import KINDS, run_exhaustive
+from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, Failure, UsageFailure, unwritable
 from paxoskv.cli.options import Seconds, output_option
 from paxoskv.cli.output import print_document, table
 from paxoskv.cli.progress import ProgressLine
@@ -48,20 +48,17 @@ _file = FileName(dir_okay=False)
 )
 @click.option("--etcd-clients", type=click.IntRange(0, 64), help="Clients that use etcd's API (default: a quarter).")
 @click.option("--faults", default="all", metavar="all|A,B,...|list", help="Faults to inject. `list` shows their names.")
-@click.option("--seed", type=click.IntRange(0, SEED_MAX), default=None, help="Seed for the plan (default: random).")
-@click.option(
-    "--dir", "directory", type=click.Path(file_okay=False, path_type=Path), default=None, help="Keep all files here."
-)
-@click.option("--report", type=_file, default=None, help="HTML report (default: report.html in a new directory).")
-@click.option("--history", type=_file, default=None, help="History file (default: next to the report).")
-@click.option("--exhaustive", type=click.Choice(every_one.KINDS), default=None, help="Test every sync or byte instead.")
+@click.option("--seed", type=click.IntRange(0, SEED_MAX), help="Seed for the plan (default: random).")
+@click.option("--dir", "directory", type=click.Path(file_okay=False, path_type=Path), help="Keep all files here.")
+@click.option("--report", type=_file, help="HTML report (default: report.html in a new directory).")
+@click.option("--history", type=_file, help="History file (default: next to the report).")
+@click.option("--exhaustive", type=click.Choice(KINDS), help="Test every sync or byte instead.")
 @click.option(
     "--every", type=click.IntRange(1), default=1, metavar="K", help="With --exhaustive, test every K-th only."
 )
 @click.option(
     "--other-build",
     type=click.Path(exists=True, dir_okay=False),
-    default=None,
     metavar="PYTHON",
     help="Start with the version installed for this interpreter. The `upgrade` fault upgrades it.",
 )
@@ -97,7 +94,7 @@ def verify_command(
     if faults == "list":
         return _show_faults(as_json)
     if exhaustive is not None:
-        return every_one.run(exhaustive, every, as_json)
+        return run_exhaustive(exhaustive, every, as_json)
     chosen, share = _chosen(faults), _etcd_share(clients, etcd_clients)
     root = _root(directory)
     page_file = report or root / PAGE_NAME
@@ -186,7 +183,7 @@ def _chosen(names: str) -> list[Fault]:
     wanted = [name.strip() for name in names.split(",") if name.strip()]
     for name in wanted:
         if name not in FAULTS:
-            raise Failure(USAGE, "usage", f"there is no fault {name!r}: `paxoskv verify --faults list` names them all")
+            raise UsageFailure(f"there is no fault {name!r}: `paxoskv verify --faults list` names them all")
     return [FAULTS[name] for name in dict.fromkeys(wanted)]
 
 
@@ -208,9 +205,9 @@ def _root(directory: Path | None) -> Path:
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         if any(directory.iterdir()):
-            raise Failure(USAGE, "usage", f"{directory} is not empty: choose a new or empty directory")
+            raise UsageFailure(f"{directory} is not empty: choose a new or empty directory")
     except OSError as error:
-        raise Failure(USAGE, "usage", f"cannot make directory {directory}: {error.strerror or error}") from None
+        raise UsageFailure(f"cannot make directory {directory}: {error.strerror or error}") from None
     return directory.absolute()
 
 

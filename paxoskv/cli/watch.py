@@ -12,8 +12,8 @@ from typing import Any
 import click
 
 from paxoskv.cli.failures import DONE
-from paxoskv.cli.options import ClientOptions, base64_option, client_options, end_option, prefix_option, span, to_bytes
-from paxoskv.cli.output import blob_field, entry_document, optional_document, print_document
+from paxoskv.cli.options import ClientOptions, base64_option, client_options, end_option, prefix_option, span
+from paxoskv.cli.output import blob_field, entry_document, optional_document, print_document, print_message
 from paxoskv.cli.runner import perform
 from paxoskv.client import Client, Event, Watch
 
@@ -27,7 +27,6 @@ _NUL = b"\0"
 @click.option(
     "--revision",
     type=click.IntRange(min=1),
-    default=None,
     metavar="R",
     help="Start with the changes of revision R, which may be past or future (default: the next revision).",
 )
@@ -35,8 +34,8 @@ _NUL = b"\0"
 @click.option("--previous", is_flag=True, help="Also print the previous value.")
 @click.option("--no-put", is_flag=True, help="Print only deletions.")
 @click.option("--no-delete", is_flag=True, help="Print only puts.")
-@click.option("--limit", type=click.IntRange(min=1), default=None, help="Exit after this many changes.")
-@click.option("--exec", "command", default=None, metavar="CMD", help="Run CMD with sh for every change.")
+@click.option("--limit", type=click.IntRange(min=1), help="Exit after this many changes.")
+@click.option("--exec", "command", metavar="CMD", help="Run CMD with sh for every change.")
 @base64_option
 @client_options()
 def watch_command(
@@ -70,7 +69,7 @@ def watch_command(
         raise click.UsageError("With --no-put and --no-delete there is nothing left to watch.")
     if is_initial and (no_put or which["revision"] is not None):
         raise click.UsageError("--initial cannot be combined with --no-put or --revision.")
-    where = span(to_bytes(key, is_base64), is_prefix, None if end is None else to_bytes(end, is_base64))
+    where = span(key, is_prefix, end, is_base64)
     which |= {"puts": not no_put, "deletes": not no_delete}
 
     async def work(kv: Client) -> int:
@@ -78,16 +77,14 @@ def watch_command(
         if is_initial:
             which["revision"] = present + 1
         async with kv.watch(**where, **which) as watch:
-            click.echo(f"paxoskv: watching from revision {watch.revision + 1}", err=True)
+            print_message(f"watching from revision {watch.revision + 1}")
             async with aclosing(_told(kv, watch, where, present)) as events:
                 for _ in count() if limit is None else range(limit):
                     event = await anext(events)
                     _tell(event, client.as_json, which["previous"])
                     code = DONE if command is None else await _run(command, event)
                     if code:
-                        click.echo(
-                            f"paxoskv: {command!r} failed for revision {event.revision}: the watch ends", err=True
-                        )
+                        print_message(f"{command!r} failed for revision {event.revision}: the watch ends")
                         return code
         return DONE
 

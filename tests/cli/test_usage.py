@@ -309,7 +309,7 @@ def test_an_unforeseen_error_is_called_a_bug(call: Call, monkeypatch: pytest.Mon
     def fail(endpoints: str) -> None:
         raise ZeroDivisionError("made\nup")
 
-    monkeypatch.setattr("paxoskv.cli.status.parse_endpoints", fail)
+    monkeypatch.setattr("paxoskv.cli.surveys.parse_endpoints", fail)
     outcome = call("status", "-o", "json")
     assert (outcome.code, outcome.document["code"]) == (failures.BUG, "internal")
     assert "ZeroDivisionError: made up: this is a bug" in outcome.err
@@ -325,7 +325,7 @@ def test_ctrl_c_is_no_error_message(call: Call, monkeypatch: pytest.MonkeyPatch)
     def interrupt(endpoints: str) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("paxoskv.cli.status.parse_endpoints", interrupt)
+    monkeypatch.setattr("paxoskv.cli.surveys.parse_endpoints", interrupt)
     outcome = call("status")
     assert (outcome.code, outcome.out, outcome.err.strip()) == (failures.INTERRUPTED, b"", "")
 

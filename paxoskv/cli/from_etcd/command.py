@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import click
 
-from paxoskv.cli.failures import DONE, USAGE, Failure
+from paxoskv.cli.failures import DONE, UsageFailure
 from paxoskv.cli.from_etcd.mirror import Mirror
 from paxoskv.cli.from_etcd.source import Source
 from paxoskv.cli.options import ClientOptions
@@ -95,7 +95,7 @@ def _tls(options: EtcdOptions) -> ssl.SSLContext | None:
         if options.etcd_cert is not None:
             context.load_cert_chain(options.etcd_cert, options.etcd_key)
     except OSError as error:
-        raise Failure(USAGE, "usage", f"cannot load the PEM files for etcd: {error}") from None
+        raise UsageFailure(f"cannot load the PEM files for etcd: {error}") from None
     return context
 
 

@@ -10,7 +10,7 @@ import random
 from collections.abc import Callable, Iterable, Mapping
 from itertools import count
 
-from paxoskv.cli.failures import NOT_MET, USAGE, Failure
+from paxoskv.cli.failures import NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.from_etcd.leases import Leases
 from paxoskv.cli.from_etcd.plan import Change, batches, differences, holds_the_same
 from paxoskv.cli.from_etcd.source import OutOfStep, Source
@@ -84,7 +84,7 @@ class Mirror:
         (is_same,) = await self._source.ttls_s([probe.id])
         await self._kv.revoke(probe)
         if is_same:
-            raise Failure(USAGE, "usage", "--from-etcd and --endpoints name the same cluster")
+            raise UsageFailure("--from-etcd and --endpoints name the same cluster")
 
     async def _copy(self) -> None:
         await self.leases.renew()

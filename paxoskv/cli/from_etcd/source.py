@@ -10,7 +10,7 @@ from itertools import count
 from ssl import SSLContext
 from typing import TypeVar
 
-from paxoskv.cli.failures import DENIED, UNAVAILABLE, USAGE, Failure
+from paxoskv.cli.failures import DENIED, UNAVAILABLE, Failure, UsageFailure
 from paxoskv.cli.from_etcd.plan import Change
 from paxoskv.client import Entry
 from paxoskv.client.arguments import Endpoint
@@ -158,7 +158,7 @@ class Source:
             await log_in(channel, *self._login)
         cluster = (await _header(channel)).cluster_id
         if self._cluster not in (None, cluster):
-            raise Failure(USAGE, "usage", f"{endpoint} belongs to another etcd cluster than the one that was copied")
+            raise UsageFailure(f"{endpoint} belongs to another etcd cluster than the one that was copied")
         self._cluster = cluster
         return channel
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxoskv.cli.access import Access
-from paxoskv.cli.failures import CORRUPT, USAGE, Failure
+from paxoskv.cli.failures import CORRUPT, Failure, UsageFailure
 from paxoskv.textfiles import to_utf8
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ def read(directory: str | Path) -> Choices | None:
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
-        raise Failure(USAGE, "usage", f"cannot read {file}: {error.strerror or error}") from None
+        raise UsageFailure(f"cannot read {file}: {error.strerror or error}") from None
     except ValueError as error:
         raise _damaged(file, f"not JSON ({error})") from None
     return _checked(file, stored)

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from paxoskv.cli.failures import USAGE, Failure
+from paxoskv.cli.failures import UsageFailure
 from paxoskv.cli.local.choices import HOST
 from paxoskv.node.config import NO_HTTP, ConfigError, NodeConfig, load, misspelt, settings
 from paxoskv.node.settings import Setting
@@ -43,7 +43,7 @@ def wanted_at_birth(environ: Mapping[str, str], nodes: int) -> dict[str, Any]:
     try:
         config = load({"node": "1", "dir": ".", "cluster": members}, variables)
     except ConfigError as error:
-        raise Failure(USAGE, "usage", str(error)) from None
+        raise UsageFailure(str(error)) from None
     return {setting.key: getattr(config, name) for name, setting in wanted.items()}
 
 

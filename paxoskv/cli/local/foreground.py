@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import signal
 from collections.abc import Collection
 from typing import Any
-
-import click
 
 from paxoskv.cli.failures import CORRUPT, DONE, UNAVAILABLE, USAGE
 from paxoskv.cli.local import layout as files, processes
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, explain_exit
+from paxoskv.cli.output import print_result
 from paxoskv.client import survey
 from paxoskv.client.survey import Survey
 from paxoskv.launcher import detached
@@ -30,7 +28,7 @@ class Narrator:
 
     def tell(self, text: str, event: str, **fields: Any) -> None:
         """Print an event at once."""
-        click.echo(json.dumps({"event": event, **fields}) if self._as_json else text)
+        print_result(self._as_json, {"event": event, **fields}, text)
 
 
 class Watcher:

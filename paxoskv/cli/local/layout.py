@@ -15,7 +15,7 @@ from typing import Any
 
 from paxoskv.cli.access import Access
 from paxoskv.cli.certs import DAYS_MAX, load_authority
-from paxoskv.cli.failures import USAGE, Failure
+from paxoskv.cli.failures import UsageFailure
 from paxoskv.cli.local import choices
 from paxoskv.cli.local.choices import ADMIN, CERTIFICATES, FILE_NAME, HOST, Choices
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET, PEER_PORT_OFFSET
@@ -27,6 +27,8 @@ from paxoskv.storage.lockfile import holder
 
 LOCK_PATIENCE_S = 30.0
 _LOCK_RETRY_S = 0.05
+_HOSTS = (HOST, "::1", "localhost")
+"""The names in the certificate of each node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +94,7 @@ class Layout:
         """Raises: Failure if the cluster has no such node."""
         if node not in self.nodes:
             known = ", ".join(map(str, self.nodes))
-            raise Failure(USAGE, "usage", f"there is no node {node} in {self.directory}: it has nodes {known}")
+            raise UsageFailure(f"there is no node {node} in {self.directory}: it has nodes {known}")
 
 
 def exists(directory: Path) -> bool:
@@ -104,9 +106,7 @@ def read(directory: Path) -> Layout:
     """Return the cluster in `directory`. Raises: Failure if there is none, or its file is damaged."""
     found = choices.read(directory)
     if found is None:
-        raise Failure(
-            USAGE, "usage", f"there is no cluster in {directory} (no {FILE_NAME}): start one with `paxoskv cluster up`"
-        )
+        raise UsageFailure(f"there is no cluster in {directory} (no {FILE_NAME}): start one with `paxoskv cluster up`")
     return Layout(directory, found)
 
 
@@ -124,10 +124,7 @@ def plan(
     settings: further ones of every node, by key.
     """
     token = secrets.token_hex(8)
-    return Layout(
-        directory,
-        Choices(nodes, base_port, token, phase2_quorum, False, lease_reads, settings or {}, tls),
-    )
+    return Layout(directory, Choices(nodes, base_port, token, phase2_quorum, False, lease_reads, settings or {}, tls))
 
 
 def found(layout: Layout) -> None:
@@ -176,11 +173,9 @@ def _of_later(layout: Layout, node: int) -> dict[str, object]:
 def encrypt(layout: Layout) -> Layout:
     """Give all nodes of a cluster certificates, and note durably that it has them. Raises: Failure."""
     if runs := [node for node in layout.nodes if holder(layout.data(node)) is not None]:
-        raise Failure(
-            USAGE,
-            "usage",
+        raise UsageFailure(
             f"node {runs[0]} is running without TLS, and cannot communicate with nodes that use it. Stop all nodes"
-            f" with `paxoskv cluster down --dir {layout.directory}`, then start them with --tls",
+            f" with `paxoskv cluster down --dir {layout.directory}`, then start them with --tls"
         )
     certify(layout.directory / CERTIFICATES, layout.nodes)
     return _keep(layout, layout.choices._replace(tls=True))
@@ -242,11 +237,9 @@ def locked(directory: Path) -> Iterator[None]:
     except OSError as error:
         if error.filename is None:
             raise
-        raise Failure(
-            USAGE,
-            "usage",
+        raise UsageFailure(
             f"cannot write {error.filename}: {error.strerror}. Check the owner and the permissions of everything in "
-            f"{directory}, and the space on its disk",
+            f"{directory}, and the space on its disk"
         ) from None
 
 
@@ -257,7 +250,7 @@ def _locked(directory: Path) -> Iterator[None]:
         deadline_s = time.monotonic() + LOCK_PATIENCE_S
         while not _try_lock(fd):
             if time.monotonic() > deadline_s:
-                raise Failure(USAGE, "usage", f"another paxoskv cluster command is running in {directory}: wait for it")
+                raise UsageFailure(f"another paxoskv cluster command is running in {directory}: wait for it")
             time.sleep(_LOCK_RETRY_S)
         yield
     finally:
@@ -270,9 +263,6 @@ def _try_lock(fd: int) -> bool:
     except BlockingIOError:
         return False
     return True
-
-
-_HOSTS = (HOST, "::1", "localhost")
 
 
 def certify(directory: Path, nodes: Iterable[int]) -> None:

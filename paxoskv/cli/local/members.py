@@ -7,12 +7,14 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from paxoskv.cli.access import Access
-from paxoskv.cli.failures import USAGE, Failure
+from paxoskv.cli.failures import UsageFailure
 from paxoskv.cli.local import layout as files, processes, startup, waiting
 from paxoskv.cli.local.choices import HOST, NUMBER_MAX
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.member_changes import PATIENCE_S, change, promote
-from paxoskv.client import Client, connect, members
+from paxoskv.cli.options import ClientOptions
+from paxoskv.cli.runner import perform
+from paxoskv.client import Client, members
 from paxoskv.client.members import ADD, REMOVE, Membership
 
 T = TypeVar("T")
@@ -61,9 +63,7 @@ def _next(layout: Layout, known: Membership) -> int:
             return member.node
     highest = max(*layout.nodes, *layout.choices.removed, *(member.node for member in known.members), 0)
     if highest >= NUMBER_MAX:
-        raise Failure(
-            USAGE, "usage", f"there is no port for a node {highest + 1}: make a new cluster from a backup of this one"
-        )
+        raise UsageFailure(f"there is no port for a node {highest + 1}: make a new cluster from a backup of this one")
     return highest + 1
 
 
@@ -72,8 +72,4 @@ def _address(layout: Layout, node: int) -> str:
 
 
 def _ask(layout: Layout, access: Access, work: Callable[[Client], Awaitable[T]], patience_s: float = PATIENCE_S) -> T:
-    async def connected() -> T:
-        async with connect(layout.endpoints, timeout_s=patience_s, **access.arguments()) as kv:
-            return await work(kv)
-
-    return asyncio.run(connected())
+    return perform(ClientOptions(False, ",".join(layout.endpoints), patience_s, access), work)

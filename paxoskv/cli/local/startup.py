@@ -8,13 +8,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-import click
-
-from paxoskv.cli.failures import CORRUPT, USAGE, Failure
+from paxoskv.cli.failures import CORRUPT, USAGE, Failure, UsageFailure
 from paxoskv.cli.local import layout as files
 from paxoskv.cli.local.choices import HOST
 from paxoskv.cli.local.environment import wanted_at_birth
 from paxoskv.cli.local.layout import Layout
+from paxoskv.cli.output import print_message
 from paxoskv.launcher.ports import why_taken
 from paxoskv.node.config import NO_HTTP, ConfigError, NodeConfig
 from paxoskv.node.exits import as_failure
@@ -52,16 +51,14 @@ def prepare(
         phase2_quorum = quorum_wanted if phase2_quorum is None else phase2_quorum
         lease_reads = wanted.pop("lease_reads", False) or lease_reads
         if phase2_quorum is not None and phase2_quorum > members:
-            raise Failure(
-                USAGE,
-                "usage",
-                f"--phase2-quorum {phase2_quorum} of {members} nodes can never be reached: at most {members}",
+            raise UsageFailure(
+                f"--phase2-quorum {phase2_quorum} of {members} nodes can never be reached: at most {members}"
             )
         port = DEFAULT_BASE_PORT if base_port is None else base_port
         layout = files.plan(directory, members, port, phase2_quorum, lease_reads, wanted, tls)
-        kinds = (layout.choices.client_port, layout.peer_port, layout.http_port)
+        kinds = (layout.client_port, layout.peer_port, layout.http_port)
         if warning := warning_of([port_of(node) for node in layout.nodes for port_of in kinds]):
-            click.echo(f"paxoskv: warning: {warning}", err=True)
+            print_message(f"warning: {warning}")
         return layout
     layout = files.read(directory)
     for flag, given, stored in (
@@ -70,18 +67,14 @@ def prepare(
         ("--phase2-quorum", phase2_quorum, layout.choices.phase2_quorum),
     ):
         if given is not None and given != stored:
-            raise Failure(
-                USAGE,
-                "usage",
+            raise UsageFailure(
                 f"the cluster in {directory} was created with {flag} {stored or 'of a majority'}, not {given}: omit"
-                " the flag, choose another --dir, or remove that cluster with `paxoskv cluster down --wipe`",
+                " the flag, choose another --dir, or remove that cluster with `paxoskv cluster down --wipe`"
             )
     if lease_reads and not layout.choices.lease_reads:
-        raise Failure(
-            USAGE,
-            "usage",
+        raise UsageFailure(
             f"the cluster in {directory} was created without --lease-reads: omit the flag, choose another --dir, or"
-            " remove that cluster with `paxoskv cluster down --wipe`",
+            " remove that cluster with `paxoskv cluster down --wipe`"
         )
     return files.encrypt(layout) if tls and not layout.choices.tls else layout
 
@@ -141,7 +134,7 @@ def read_config(layout: Layout, node: int) -> NodeConfig:
     try:
         return layout.config(node)
     except ConfigError as error:
-        raise Failure(USAGE, "usage", str(error)) from None
+        raise UsageFailure(str(error)) from None
 
 
 def check_ports(layout: Layout, nodes: Collection[int]) -> None:
@@ -149,12 +142,10 @@ def check_ports(layout: Layout, nodes: Collection[int]) -> None:
     for node in nodes:
         for port, purpose in ((layout.client_port(node), "clients"), (layout.peer_port(node), "peers")):
             if (reason := why_taken(port)) is not None:
-                raise Failure(
-                    USAGE,
-                    "usage",
+                raise UsageFailure(
                     f"node {node} cannot listen on {HOST}:{port} for {purpose}: {reason}. Stop "
                     "what uses the port (perhaps a cluster in another directory), or choose another --base-port, with "
-                    "make for instance: make run BASE_PORT=7800",
+                    "make for instance: make run BASE_PORT=7800"
                 )
 
 
@@ -166,9 +157,8 @@ def http_address(layout: Layout, node: int) -> str | None:
     port = layout.http_port(node)
     if (reason := why_taken(port)) is None:
         return f"{HOST}:{port}"
-    click.echo(
-        f"paxoskv: warning: node {node} serves no HTTP: {HOST}:{port}: {reason}. Name another port as listen_http in "
-        f"{layout.config_file(node)}",
-        err=True,
+    print_message(
+        f"warning: node {node} serves no HTTP: {HOST}:{port}: {reason}. Name another port as listen_http in "
+        f"{layout.config_file(node)}"
     )
     return NO_HTTP

@@ -12,6 +12,7 @@ from paxoskv.cli.local import processes
 from paxoskv.cli.local.choices import HOST
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started
+from paxoskv.cli.output import print_message
 from paxoskv.client import survey
 from paxoskv.client.survey import Survey
 from paxoskv.launcher.nodes import poll
@@ -40,7 +41,7 @@ class _Patience:
             if progress and progress != self._progress.get(item.node):
                 self._progress[item.node] = progress
                 self._deadline_s = time.monotonic() + self._timeout_s
-                click.echo(f"paxoskv: node {item.node} is {progress}", err=True)
+                print_message(f"node {item.node} is {progress}")
         return time.monotonic() > self._deadline_s
 
 
