@@ -59,9 +59,7 @@ class Removed(NodeFailure):
 def as_failure(error: StorageError | BadBatch) -> NodeFailure:
     """Translate an error of the storage or the log, at startup or in any task, into an exit code."""
     match error:
-        case BadBatch():
-            return NodeFailure(USAGE, str(error))
-        case SQLiteTooOld():
+        case BadBatch() | SQLiteTooOld():
             return NodeFailure(USAGE, str(error))
         case DirectoryInUse() | DiskFull() | DirectoryUnusable() | NotBootstrapped():  # perhaps it is not mounted yet
             return NodeFailure(NOT_YET, str(error))

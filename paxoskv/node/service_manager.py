@@ -12,10 +12,9 @@ import os
 import socket
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from paxoskv.net import protocol
-from paxoskv.node.answers import Sink, Waiter
 from paxoskv.node.config import NodeConfig
 
 if TYPE_CHECKING:
@@ -106,36 +105,13 @@ async def announced(config: NodeConfig, credentials: Credentials | None) -> Asyn
 
 async def _is_served(node: Node) -> bool:
     """Wait for a linearizable read to succeed, and return whether one did within `ALONE_S`."""
+    from paxoskv.node.local_connection import Failed, LocalConnection  # commands without a node import this module
+
     with suppress(TimeoutError):
         async with asyncio.timeout(ALONE_S):
             while True:
-                if await _Read.of(node):
+                with suppress(Failed):
+                    await LocalConnection(node.service).ask(protocol.SYNC, protocol.LINEARIZABLE)
                     return True
                 await asyncio.sleep(LOOK_S)  # the read was refused at once, for example without a leader
     return False
-
-
-class _Read(Sink):
-    """A read of nothing."""
-
-    is_writable = True
-
-    def __init__(self) -> None:
-        self._done: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-
-    @classmethod
-    async def of(cls, node: Node) -> bool:
-        """Return whether a node has confirmed one."""
-        read = cls()
-        node.service.reads.read(protocol.LINEARIZABLE, 0, lambda waiter: read.answer(0, protocol.OK), Waiter(read, 0))
-        return await read._done
-
-    def hold(self, work: Callable[[], object]) -> None:
-        work()
-
-    def answer(self, number: int, *fields: Any) -> None:
-        if not self._done.done():
-            self._done.set_result(fields[0] == protocol.OK)
-
-    def flush(self) -> None:
-        pass

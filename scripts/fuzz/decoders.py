@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -211,33 +211,17 @@ def _make_history(noise: Noise) -> list[bytes]:
     return lines
 
 
+def _one_of(samples: Sequence[Any]) -> Callable[[Noise], bytes]:
+    return lambda noise: noise.payload(noise.rng.choice(samples))
+
+
 DECODERS = (
     Target("frames", 1000, _frames),
-    Target(
-        "messages",
-        1000,
-        decoder(lambda noise: noise.payload(noise.rng.choice(_MESSAGES)), _take_message, ProtocolError),
-    ),
-    Target(
-        "commands",
-        1000,
-        decoder(lambda noise: noise.payload(noise.rng.choice(_COMMANDS)), _take_command, commands.BadCommand),
-    ),
-    Target(
-        "batches",
-        1000,
-        decoder(lambda noise: noise.payload(noise.rng.choice(_BATCHES)), _take_batch, commands.BadBatch),
-    ),
-    Target(
-        "answers",
-        1000,
-        decoder(lambda noise: noise.payload(noise.rng.choice(_ANSWERS)), _take_answer, ProtocolError),
-    ),
-    Target(
-        "hellos",
-        1000,
-        decoder(lambda noise: noise.payload(noise.rng.choice(_HELLOS)), decode_hello, ProtocolError, Refused),
-    ),
+    Target("messages", 1000, decoder(_one_of(_MESSAGES), _take_message, ProtocolError)),
+    Target("commands", 1000, decoder(_one_of(_COMMANDS), _take_command, commands.BadCommand)),
+    Target("batches", 1000, decoder(_one_of(_BATCHES), _take_batch, commands.BadBatch)),
+    Target("answers", 1000, decoder(_one_of(_ANSWERS), _take_answer, ProtocolError)),
+    Target("hellos", 1000, decoder(_one_of(_HELLOS), decode_hello, ProtocolError, Refused)),
     Target("rows", 1000, decoder(_make_row, _take_row, StorageError)),
     Target("texts", 1000, decoder(_make_text, _take_text, ConfigError)),
     Target("toml", 200, decoder(_make_toml, _take_toml, ConfigError)),

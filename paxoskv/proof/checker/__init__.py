@@ -24,7 +24,7 @@ bugs.
 Where to start reading: `judge` (the entry point).
 
 - Histories: `events`, `txns`, `operations`, `history`.
-- Key semantics: `model`, `models`, `groups`, `pieces`.
+- Key semantics: `model`, `groups`, `pieces`.
 - The two searches: `wgl`, and `configurations` with `frontier`. `unknowns` prunes them, and `witness` verifies an
   order.
 - Revision order: `revisions`, `replay`.

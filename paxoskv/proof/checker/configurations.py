@@ -11,9 +11,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from paxoskv.proof.checker.frontier import Frontier
-from paxoskv.proof.checker.groups import Group
+from paxoskv.proof.checker.groups import Group, model_for
 from paxoskv.proof.checker.model import REFUSED, Outcome, State
-from paxoskv.proof.checker.models import model_for
 from paxoskv.proof.checker.operations import Operation
 from paxoskv.proof.checker.unknowns import KeyHistory
 

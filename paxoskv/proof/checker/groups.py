@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Literal
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Literal, Protocol
 
 from paxoskv.proof.checker.events import TXN
-from paxoskv.proof.checker.model import REFUSED, Held, Mark, step
+from paxoskv.proof.checker.model import REFUSED, Held, Mark, Model, step
 from paxoskv.proof.checker.operations import Operation
 from paxoskv.proof.checker.txns import execute
 
@@ -68,3 +68,27 @@ class GroupModel:
         """Return the state after an optional operation, or REFUSED, also if the operation changes nothing."""
         after = self.step(operation, state)
         return REFUSED if after == state else after
+
+
+class AnyModel(Protocol):
+    """The interface of a model. Its states are opaque to the searches.
+
+    is_one_key: a put or delete replaces the whole state.
+    """
+
+    is_one_key: bool
+
+    @property
+    def initial(self) -> Any:
+        """The starting state."""
+
+    def step(self, operation: Operation, state: Any) -> Any:
+        """Return the state after an operation, or REFUSED."""
+
+    def spend(self, operation: Operation, state: Any) -> Any:
+        """Return the state after an optional operation, or REFUSED, also if the operation serves no purpose."""
+
+
+def model_for(operations: Sequence[Operation], exact: bool = False) -> AnyModel:
+    """Return the model for the operations of a key, or of a group of keys that transactions link."""
+    return GroupModel(operations) if has_txns(operations) else Model(operations, exact)

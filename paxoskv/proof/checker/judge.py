@@ -10,7 +10,7 @@ from paxoskv.proof.checker import configurations, counterexample, wgl
 from paxoskv.proof.checker.counterexample import Counterexample
 from paxoskv.proof.checker.events import INFO
 from paxoskv.proof.checker.groups import split
-from paxoskv.proof.checker.operations import Operation
+from paxoskv.proof.checker.operations import Operation, end_of
 from paxoskv.proof.checker.revisions import VIOLATED, RevisionReport, check_revisions
 from paxoskv.proof.checker.unknowns import settle
 from paxoskv.proof.checker.witness import flaw
@@ -108,7 +108,7 @@ def _judge_key(key: bytes, operations: Sequence[Operation], budget: int, claimed
     swept = configurations.search(history, budget)
     steps = found.steps + swept.steps
     if swept.linearizable is None and found.linearizable is False:
-        return _Judged(KeyVerdict(key, len(operations), False, steps), max(history.required, key=_end))
+        return _Judged(KeyVerdict(key, len(operations), False, steps), max(history.required, key=end_of))
     return _Judged(KeyVerdict(key, len(operations), swept.linearizable, steps), swept.culprit)
 
 
@@ -117,18 +117,13 @@ def _counterexample(
 ) -> Counterexample | None:
     culprits = [one.culprit for one in judged if one.culprit is not None]
     if culprits:
-        first = min(culprits, key=_end)
+        first = min(culprits, key=end_of)
         own = next(own for own in by_key.values() if any(op.began == first.began for op in own))
         return counterexample.from_search(own, first)
     if revisions.disorders:
         every = [op for own in by_key.values() for op in own]
         return counterexample.from_disorder(every, revisions.disorders[0])
     return None
-
-
-def _end(operation: Operation) -> int:
-    assert operation.ended is not None, f"what a search has to place has an end: {operation}"
-    return operation.ended
 
 
 def _all(verdicts: Iterable[bool | None]) -> bool | None:

@@ -79,3 +79,15 @@ class Operation(NamedTuple):
         if self.outcome == INFO:
             return not self.is_observer
         return self.f == CAS and self.error is None
+
+
+def end_of(operation: Operation) -> int:
+    """Return the position of the completion of an operation whose outcome is known."""
+    assert operation.ended is not None, f"the operation has no end: {operation}"
+    return operation.ended
+
+
+def revision_of(operation: Operation) -> int:
+    """Return the revision of an operation that has one."""
+    assert operation.revision is not None, f"the operation has no revision: {operation}"
+    return operation.revision

@@ -15,10 +15,9 @@ from typing import NamedTuple
 
 from paxoskv.proof.checker.events import DELETE
 from paxoskv.proof.checker.frontier import Frontier
-from paxoskv.proof.checker.groups import Group
+from paxoskv.proof.checker.groups import Group, model_for
 from paxoskv.proof.checker.model import REFUSED, State
-from paxoskv.proof.checker.models import model_for
-from paxoskv.proof.checker.operations import Operation
+from paxoskv.proof.checker.operations import Operation, end_of, revision_of
 from paxoskv.proof.checker.unknowns import noticeable, twins_of
 
 WAYS_MAX = 5_000
@@ -88,7 +87,7 @@ class _Replay:
         counting = [op for op in operations if op.counts]
         model = model_for(counting, exact)
         self._step, self._spend = model.step, model.spend
-        self._stamped = sorted(filter(is_stamped, counting), key=_revision)
+        self._stamped = sorted(filter(is_stamped, counting), key=revision_of)
         writes = [op for op in counting if not is_stamped(op) and not op.is_observer]
         others = [op for op in counting if is_stamped(op) or op.is_observer]
         noticed = {op.began for op in noticeable(writes, others)} if writes else set()
@@ -115,10 +114,10 @@ class _Replay:
 
     def _groups(self) -> Iterator[tuple[int, list[Operation], int]]:
         """Yield (revision, its operations, the earliest completion among these and all later ones)."""
-        groups = [(revision, list(group)) for revision, group in groupby(self._stamped, key=_revision)]
+        groups = [(revision, list(group)) for revision, group in groupby(self._stamped, key=revision_of)]
         deadlines: list[int] = []
         for _, group in reversed(groups):
-            deadlines.append(min([*map(_end, group), *deadlines[-1:]]))
+            deadlines.append(min([*map(end_of, group), *deadlines[-1:]]))
         for (revision, group), deadline in zip(groups, reversed(deadlines), strict=True):
             yield revision, group, deadline
 
@@ -208,8 +207,8 @@ def _first_delete(deletes: Sequence[Operation]) -> tuple[list[Operation], Operat
     distinguished, and neither can deletes without a slot, such as those through etcd's API.
     """
     if len(deletes) > 1 and any(op.slot is None for op in deletes):
-        return [min(deletes, key=_end)], None
-    deletes = sorted(deletes, key=lambda op: (op.slot or 0, _end(op)))
+        return [min(deletes, key=end_of)], None
+    deletes = sorted(deletes, key=lambda op: (op.slot or 0, end_of(op)))
     is_sure = len(deletes) == 1 or (len(deletes) > 1 and (deletes[0].slot or 0) < (deletes[1].slot or 0))
     return deletes[:1], deletes[0] if is_sure else None
 
@@ -217,16 +216,6 @@ def _first_delete(deletes: Sequence[Operation]) -> tuple[list[Operation], Operat
 def _spent(way: tuple[tuple[State | Group, int], Chain]) -> int:
     """Return how many loose writes a way has used."""
     return way[0][1].bit_count()
-
-
-def _end(operation: Operation) -> int:
-    assert operation.ended is not None, f"a reply with a revision has arrived: {operation}"
-    return operation.ended
-
-
-def _revision(operation: Operation) -> int:
-    assert operation.revision is not None, f"only operations with a revision are sorted by it, not {operation}"
-    return operation.revision
 
 
 def _unroll(chain: Chain) -> tuple[Operation, ...]:

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from paxoskv.proof.checker.events import GET
-from paxoskv.proof.checker.operations import Operation
+from paxoskv.proof.checker.operations import Operation, revision_of
 from paxoskv.proof.checker.replay import Mismatch, Replayed, is_stamped, replay
 from paxoskv.proof.checker.words import held_text, operation_text, value_text
 
@@ -65,7 +65,7 @@ def check_revisions(by_key: Mapping[bytes, Sequence[Operation]]) -> RevisionRepo
     if not stamped:
         return RevisionReport(ABSENT, 0, (), {})
     changes = [op for op in stamped if op.surely_changes]
-    taken = sorted({_revision(op) for op in changes})
+    taken = sorted({revision_of(op) for op in changes})
     replays = {key: replay(operations, taken) for key, operations in by_key.items()}
     changes += [op for replayed in replays.values() for op in replayed.deletes]
     disorders = list(_disorders(stamped, changes, replays))[:DISORDERS_MAX]
@@ -101,7 +101,7 @@ def _wrong_reply(mismatch: Mismatch) -> Disorder:
 def _shared(changes: Iterable[Operation]) -> Iterator[Disorder]:
     owner: dict[int, Operation] = {}
     for op in changes:
-        first = owner.setdefault(_revision(op), op)
+        first = owner.setdefault(revision_of(op), op)
         if first is not op:
             why = f"Two changes carry revision {op.revision}: {operation_text(first)}, and {operation_text(op)}."
             yield Disorder("shared revision", why, (first, op))
@@ -116,8 +116,8 @@ def _against_real_time(stamped: Sequence[Operation], own: set[int]) -> Iterator[
     placed = [
         _Placed(
             op,
-            low=2 * _revision(op) + (op.began not in own and op.is_observer),
-            high=2 * _revision(op) + (op.began not in own),
+            low=2 * revision_of(op) + (op.began not in own and op.is_observer),
+            high=2 * revision_of(op) + (op.began not in own),
         )
         for op in stamped
     ]
@@ -161,7 +161,7 @@ def _slots_against_revisions(stamped: Sequence[Operation], own: set[int]) -> Ite
     A delete is ignored if it is unknown whether it removed something.
     """
     known = [op for op in stamped if op.began in own or op.is_observer]
-    known.sort(key=lambda op: (_revision(op), op.began not in own))
+    known.sort(key=lambda op: (revision_of(op), op.began not in own))
     yield from _too_early(known, own)
     yield from _left_out(known, own)
 
@@ -192,11 +192,6 @@ def _left_out(ordered: Sequence[Operation], own: set[int]) -> Iterator[Disorder]
                 f"but {operation_text(following)} made revision {following.revision} in slot {following.slot}."
             )
             yield Disorder("slot", why, (following, op))
-
-
-def _revision(operation: Operation) -> int:
-    assert operation.revision is not None, f"only operations with a revision are compared by it, not {operation}"
-    return operation.revision
 
 
 def _slot(operation: Operation) -> int:

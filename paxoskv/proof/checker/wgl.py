@@ -12,10 +12,9 @@ from typing import NamedTuple
 
 from paxoskv.proof.checker.events import DELETE, PUT
 from paxoskv.proof.checker.frontier import Frontier
-from paxoskv.proof.checker.groups import Group
+from paxoskv.proof.checker.groups import AnyModel, Group, model_for
 from paxoskv.proof.checker.model import REFUSED, State
-from paxoskv.proof.checker.models import AnyModel, model_for
-from paxoskv.proof.checker.operations import Operation
+from paxoskv.proof.checker.operations import Operation, end_of
 from paxoskv.proof.checker.unknowns import KeyHistory
 
 
@@ -78,7 +77,7 @@ class _Walk:
         self._optional = history.optional
         self._twins = history.twins
         self._began = [op.began for op in history.required]
-        self._ended = [_end(op) for op in history.required]
+        self._ended = [end_of(op) for op in history.required]
         self._alive = _alive(history)
         self.model: AnyModel = model_for((*history.required, *history.optional))
         self._step, self._spend = self.model.step, self.model.spend
@@ -154,8 +153,3 @@ def _alive(history: KeyHistory) -> list[int]:
             left ^= 1 << expiring.pop()[0]
         alive.append(left)
     return [*alive, 0]
-
-
-def _end(operation: Operation) -> int:
-    assert operation.ended is not None, f"a required operation has an end: {operation}"
-    return operation.ended

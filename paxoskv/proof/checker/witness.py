@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from paxoskv.proof.checker.groups import model_for
 from paxoskv.proof.checker.model import REFUSED
-from paxoskv.proof.checker.models import model_for
 from paxoskv.proof.checker.operations import Operation
 
 

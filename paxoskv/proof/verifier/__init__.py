@@ -12,7 +12,7 @@ once, and never reports a fault as passed if it could not be injected. Its check
 Where to start reading: `run` (the steps of a run).
 
 - Faults: `faults` (the kinds), `schedule` and `torment` (timing), `stage` (their targets).
-- Recording: `workload` and `recorder` (clients), `watch_recorder` and `readers` (watches), `observer` (node status).
+- Recording: `workload` and `recorder` (clients), `watch_recorder` (watches), `observer` (node status).
 - Through etcd's API: `etcd_workload`, `etcd_watch`.
 - Results: `evidence`, `verdict`, `report`.
 - `exhaustive` tests every sync and every byte.

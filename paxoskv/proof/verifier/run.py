@@ -141,7 +141,8 @@ class Run:
         operations = self._history.operations()
         if not operations:
             raise CannotRun("no client could begin a single operation")
-        short = dict.fromkeys((fault.name for fault in faults if fault.name not in torment.counts), "not enough time")
+        injected = {injection.fault for injection in torment.injections}
+        short = {fault.name: "not enough time" for fault in faults if fault.name not in injected}
         counters = self._workload.counters.all
         return Evidence(
             nodes=self._options.nodes,

@@ -66,12 +66,12 @@ class Stage:
 
     # Processes
 
-    async def bring_back(self, node: int, *, within_s: float = ANSWER_TIMEOUT_S) -> None:
+    async def bring_back(self, node: int) -> None:
         """Start a node unless it is running, and wait until it answers. A timeout is a surprise."""
         if not self.cluster.member(node).runs:
             await self.cluster.start(node)
-        if not await self.cluster.wait_until_it_answers(node, within_s) and self.cluster.member(node).runs:
-            self.surprise(f"node {node} does not answer {within_s:g} s after its start")
+        if not await self.cluster.wait_until_it_answers(node, ANSWER_TIMEOUT_S) and self.cluster.member(node).runs:
+            self.surprise(f"node {node} does not answer {ANSWER_TIMEOUT_S:g} s after its start")
 
     async def bring_back_all(self, nodes: Sequence[int]) -> None:
         """Start nodes at the same time."""

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from random import Random
 
-from paxoskv.proof.verifier.faults import FAULTS, Fault, Lane, Need
+from paxoskv.proof.verifier.faults import Fault, Lane, Need
 from paxoskv.proof.verifier.schedule import Episode, plan
 from paxoskv.proof.verifier.stage import Stage
 
@@ -49,12 +48,6 @@ class Torment:
         self._plans: dict[Lane, Iterator[Episode]] = {
             lane: plan(seed, [fault for fault in faults if fault.lane is lane]) for lane in Lane
         }
-
-    @property
-    def counts(self) -> dict[str, int]:
-        """How often each kind was injected, in the order of the declarations."""
-        counted = Counter(injection.fault for injection in self.injections)
-        return {name: counted[name] for name in FAULTS if counted[name]}
 
     async def run(self, until_s: float) -> None:
         """Inject faults until `until_s`, in loop time. Faults in effect then are healed before this returns."""

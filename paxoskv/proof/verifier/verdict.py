@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from paxoskv.proof.checker import Operation, Verdict as HistoryVerdict, judge
 from paxoskv.proof.verifier.evidence import Counter, Evidence, Final
-from paxoskv.proof.verifier.readers import unseen
+from paxoskv.proof.verifier.watch_recorder import unseen
 from paxoskv.proof.verifier.workload import counter_number
 
 CHANGES = ("put", "cas")
@@ -47,14 +47,7 @@ class Verdict:
     @property
     def passed(self) -> bool:
         """Whether nothing at all is wrong."""
-        return (
-            self.faults > 0
-            and self.linearizable is True
-            and self.agreed
-            and self.digests_equal
-            and not (self.lost_writes or self.phantoms or self.wrong_counters or self.surprises)
-            and not (self.unseen or self.unbalanced)
-        )
+        return not self.complaints()
 
     def complaints(self) -> list[str]:
         """Return a message for each problem, the most serious first."""

@@ -18,7 +18,6 @@ import select
 import shutil
 import signal
 import sys
-from collections.abc import Iterable
 from contextlib import suppress
 from random import Random
 from typing import Any
@@ -30,19 +29,14 @@ LINE_BYTES_MAX = 1 << 20
 
 
 class Proxies:
-    """All links of a cluster. plan: [[dialler, target, port, target_port, is_raw], ...]; an end is `1` or `c`."""
+    """All links of a cluster. An end of a link is a node's number, or `c` for the clients."""
 
-    def __init__(self, plan: Iterable[tuple[str, str, int, int, bool]], seed: int) -> None:
+    def __init__(self, seed: int) -> None:
         self._directions: dict[str, Direction] = {}
         self._guarded: list[int] = []
         self._swept: list[str] = []
         self._seed = seed
-        self._links = [self._link(*planned) for planned in plan]
-
-    async def start(self) -> None:
-        """Listen on every link."""
-        for link in self._links:
-            await link.apply()
+        self._links: list[Link] = []
 
     async def obey(self, order: dict[str, Any]) -> dict[str, Any]:
         """Carry out one order and return the answer."""
@@ -58,16 +52,12 @@ class Proxies:
         return {"counts": {name: direction.counts for name, direction in self._directions.items()}}
 
     def clean_up(self) -> None:
-        """Kill and remove what the owner has left behind."""
-        self._kill_guarded()
-        for directory in self._swept:
-            shutil.rmtree(directory, ignore_errors=True)  # the owner may be at it as well
-
-    def _kill_guarded(self) -> None:
-        """Kill what the owner has left behind. A handle names a process even after its number is reused."""
+        """Kill and remove what the owner has left behind. A pidfd names a process even after its number is reused."""
         for handle in self._guarded:
             with suppress(ProcessLookupError):
                 signal.pidfd_send_signal(handle, signal.SIGKILL)
+        for directory in self._swept:
+            shutil.rmtree(directory, ignore_errors=True)  # the owner may be at it as well
 
     async def _set(self, wishes: dict[str, Disturbance]) -> None:
         for name, wish in wishes.items():
@@ -101,10 +91,9 @@ async def _main() -> None:
     reader = asyncio.StreamReader(limit=LINE_BYTES_MAX)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     plan = json.loads(await reader.readline())
-    proxies = Proxies(plan["links"], plan["seed"])
+    proxies = Proxies(plan["seed"])
     try:
-        await proxies.start()
-        _say({"counts": {}})
+        _say(await proxies.obey(plan))
         while line := await reader.readline():
             _say(await proxies.obey(json.loads(line)))
     finally:

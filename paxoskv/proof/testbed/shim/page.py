@@ -10,25 +10,20 @@ from typing import NamedTuple
 MAGIC = 0x70786B76
 TRUE_RATE_PPM = 1_000_000
 
-_LAYOUT = struct.Struct("=IiiIIIqQQ5Q")
-_NAMES = (
-    "magic",
-    "sync_errno",
-    "write_errno",
-    "sync_delay_ms",
-    "sync_hangs",
-    "rate_ppm",
-    "wall_offset_ns",
-    "kill_at_sync",
-    "lookup_ms",
-)
 _FIELDS = {
-    name: (struct.Struct(f"={code}"), offset)
-    for name, code, offset in zip(_NAMES, "IiiIIIqQQ", (0, 4, 8, 12, 16, 20, 24, 32, 40), strict=True)
+    "magic": ("=I", 0),
+    "sync_errno": ("=i", 4),
+    "write_errno": ("=i", 8),
+    "sync_delay_ms": ("=I", 12),
+    "sync_hangs": ("=I", 16),
+    "rate_ppm": ("=I", 20),
+    "wall_offset_ns": ("=q", 24),
+    "kill_at_sync": ("=Q", 32),
+    "lookup_ms": ("=Q", 40),
 }
+"""The format and offset of each field."""
 _COUNTERS = struct.Struct("=5Q")
 _COUNTERS_AT = 48
-assert _COUNTERS_AT + _COUNTERS.size == _LAYOUT.size, "the parts of the page make up the page"
 
 
 class Counters(NamedTuple):
@@ -102,5 +97,5 @@ class Page:
         self._order("lookup_ms", delay_ms)
 
     def _order(self, name: str, value: int) -> None:
-        field, offset = _FIELDS[name]
-        field.pack_into(self._memory, offset, value)
+        code, offset = _FIELDS[name]
+        struct.pack_into(code, self._memory, offset, value)

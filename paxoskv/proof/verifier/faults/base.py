@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+import asyncio
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 from enum import Enum
@@ -71,3 +72,15 @@ def fault(
         return inject
 
     return declare
+
+
+@asynccontextmanager
+async def in_background(*loops: Coroutine[object, object, None]) -> AsyncIterator[None]:
+    """Run endless loops while the context is open."""
+    tasks = [asyncio.create_task(loop) for loop in loops]
+    try:
+        yield
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from random import Random
 
-from paxoskv.proof.verifier.faults.base import Lane, Need, fault
+from paxoskv.proof.verifier.faults.base import Lane, Need, fault, in_background
 from paxoskv.proof.verifier.faults.disks import page_of
 from paxoskv.proof.verifier.stage import Stage
 
@@ -32,12 +32,10 @@ async def _clock_step(stage: Stage, random: Random) -> AsyncIterator[str]:
             page.step_wall_clock(random.choice(STEPS_S))
             await asyncio.sleep(STEP_INTERVAL_S)
 
-    stepping = asyncio.create_task(loop())
     try:
-        yield f"node {node}"
+        async with in_background(loop()):
+            yield f"node {node}"
     finally:
-        stepping.cancel()
-        await asyncio.wait([stepping])
         page.step_wall_clock(0.0)
 
 

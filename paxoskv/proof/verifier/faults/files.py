@@ -244,8 +244,7 @@ async def _damage_and_restart(stage: Stage, random: Random, damage: Damage) -> s
     how = damage(directory, random)
     refused = await _is_refused(stage, node, how)
     if refused:
-        shutil.rmtree(directory)
-        kept.rename(directory)
+        _put_back(kept, directory)
         await stage.bring_back(node)
         await stage.bring_up_to_date(node)
     else:

@@ -11,7 +11,7 @@ from random import Random
 from paxoskv import PaxoskvError, connect
 from paxoskv.proof.testbed.links.disturbance import CLIENTS, HEALTHY, Disturbance
 from paxoskv.proof.testbed.links.network import Direction
-from paxoskv.proof.verifier.faults.base import Lane, Need, fault
+from paxoskv.proof.verifier.faults.base import Lane, Need, fault, in_background
 from paxoskv.proof.verifier.faults.disks import page_of
 from paxoskv.proof.verifier.stage import Stage
 
@@ -59,13 +59,8 @@ async def large_writes(endpoints: Sequence[str], value_bytes: int) -> AsyncItera
                         await kv.put(b"large-%d" % number, os.urandom(value_bytes))
             await asyncio.sleep(PAUSE_AFTER_ERROR_S)
 
-    writers = [asyncio.create_task(write(number)) for number in range(LARGE_WRITERS)]
-    try:
+    async with in_background(*map(write, range(LARGE_WRITERS))):
         yield
-    finally:
-        for writer in writers:
-            writer.cancel()
-        await asyncio.wait(writers)
 
 
 @fault(
@@ -179,12 +174,8 @@ async def _flap(stage: Stage, random: Random) -> AsyncIterator[str]:
                 await asyncio.sleep(FLAP_S)
             await asyncio.sleep(FLAP_S)
 
-    flapping = asyncio.create_task(loop())
-    try:
+    async with in_background(loop()):
         yield f"node {node}"
-    finally:
-        flapping.cancel()
-        await asyncio.wait([flapping])
 
 
 @fault("delay", "all frames between nodes take 25 to 125 ms more", "R21 S3", Lane.LINKS)

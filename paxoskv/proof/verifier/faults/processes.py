@@ -12,7 +12,7 @@ from random import Random
 
 from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.exits import NOT_YET, OK
-from paxoskv.proof.verifier.faults.base import Lane, fault
+from paxoskv.proof.verifier.faults.base import Lane, fault, in_background
 from paxoskv.proof.verifier.faults.hostile import throw_garbage
 from paxoskv.proof.verifier.stage import ANSWER_TIMEOUT_S, Stage
 
@@ -47,12 +47,8 @@ async def _restart_loop(stage: Stage, random: Random) -> AsyncIterator[str]:
             await stage.cluster.start(node)
             await asyncio.sleep(random.uniform(*RESTART_PAUSE_S))
 
-    looping = asyncio.create_task(loop())
-    try:
+    async with in_background(loop()):
         yield f"node {node}"
-    finally:
-        looping.cancel()
-        await asyncio.wait([looping])
     await stage.bring_back(node)
 
 
@@ -85,12 +81,10 @@ async def _starve(stage: Stage, random: Random) -> AsyncIterator[str]:
             stage.cluster.resume(node)
             await asyncio.sleep(0.1 * STARVE_CYCLE_S)
 
-    starving = asyncio.create_task(loop())
     try:
-        yield f"node {node}"
+        async with in_background(loop()):
+            yield f"node {node}"
     finally:
-        starving.cancel()
-        await asyncio.wait([starving])
         stage.cluster.resume(node)
 
 
