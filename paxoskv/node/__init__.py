@@ -14,7 +14,7 @@ parts that serve clients).
 - Watches: `watches` (scheduling), `watch_groups` (positions in the history), `watch_index` (lookup by key).
 - Peer connections: `mesh`, `inbound`, `redial`, `peer_events`, `catch_up` (sends missing slots), `commits` (announces
   chosen slots early).
-- Peer identity: `handshake`, `founders` (initial states), `life_signs`, `credentials` (TLS).
+- Peer identity: `handshake`, `founders` (initial states), `liveness`, `credentials` (TLS).
 - Membership: `membership`, `member_changes`, `roster` (addresses), `joining` and `newcomers` (the two sides of a join),
   `transfers` (of leadership), `tolerance` (how many nodes can fail).
 - The state: `checkpointer`, `disk_room`, `state_transfer` (from a peer), `backups`, `digests` and `divergence`

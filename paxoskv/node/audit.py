@@ -49,7 +49,7 @@ from paxoskv.kv.schema import Command
 from paxoskv.net import protocol
 from paxoskv.node import membership
 from paxoskv.node.answers import Sink, Waiter
-from paxoskv.node.logs import Whole, cut
+from paxoskv.node.logs import Untruncated, cut
 from paxoskv.untrusted import shown
 
 log = logging.getLogger(__name__)
@@ -126,7 +126,7 @@ class RightsAudit:
             return
         while self._untold:
             then_ms, user, action, code = self._untold.popleft()
-            told = {"by": user, "change": _WORDS[action[0]], "on": Whole(map(_text, _harmless(action)))}
+            told = {"by": user, "change": _WORDS[action[0]], "on": Untruncated(map(_text, _harmless(action)))}
             told["result"] = "done" if code == APPLIED else "refused"
             if (ago_ms := self._machine.now_ms - then_ms) > LEVEL_MS:
                 then = datetime.now(UTC) - timedelta(milliseconds=ago_ms)
@@ -197,12 +197,12 @@ def _text(part: Any) -> str:
     return cut(part) if type(part) is str else shown(part)
 
 
-def _portions(texts: Iterable[str]) -> list[Whole]:
+def _portions(texts: Iterable[str]) -> list[Untruncated]:
     """Split the texts into one list per log line, keeping their order."""
-    portions, size = [Whole()], 0
+    portions, size = [Untruncated()], 0
     for text in texts:
         if portions[-1] and size + len(text) > LINE_CHARS_MAX:
-            portions.append(Whole())
+            portions.append(Untruncated())
             size = 0
         portions[-1].append(text)
         size += len(text)
@@ -212,7 +212,7 @@ def _portions(texts: Iterable[str]) -> list[Whole]:
 class _AuditedSink:
     """Passes an answer on to the client, and logs its outcome. on: see `_portions`."""
 
-    def __init__(self, sink: Sink, told: dict[str, Any], on: list[Whole], is_write: bool) -> None:
+    def __init__(self, sink: Sink, told: dict[str, Any], on: list[Untruncated], is_write: bool) -> None:
         self._sink = sink
         self._told = told
         self._on = on

@@ -15,7 +15,7 @@ from typing import Any
 from paxoskv.kv.limits import ITEMS_MAX, RULES, KvLimits
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX
 from paxoskv.net.tls import Files
-from paxoskv.node.credentials import Terms
+from paxoskv.node.credentials import TlsSettings
 from paxoskv.node.settings import NODE_MAX, VARIABLE_PREFIX, ConfigError, Setting, parse, parse_address, read_toml
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from paxoskv.paxos.quorum import QuorumError, Quorums
@@ -368,11 +368,11 @@ class NodeConfig:
         return LeaseTerms(self.lease_s, self.clock_drift_max) if self.lease_reads else NO_LEASES
 
     @property
-    def tls(self) -> Terms | None:
+    def tls(self) -> TlsSettings | None:
         """The node's TLS settings, or None if it does not use TLS."""
         if self.tls_cert is None or self.tls_key is None or self.tls_ca is None:
             return None
-        return Terms(
+        return TlsSettings(
             node=self.node,
             files=Files(self.tls_ca, self.tls_cert, self.tls_key),
             clients_ca=Files(self.tls_client_ca or self.tls_ca, self.tls_cert, self.tls_key),

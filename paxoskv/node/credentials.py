@@ -46,7 +46,7 @@ peer accepts the node's own certificate, so that the node can request the peer's
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class TlsSettings:
     """The TLS settings of a node.
 
     clients_ca: the CAs of clients. clients: whether clients need certificates. host: the name by which clients address
@@ -90,7 +90,7 @@ class Credentials:
     peers: verifies the names of peers. asking: the context for dialling the client ports of peers.
     """
 
-    def __init__(self, terms: Terms) -> None:
+    def __init__(self, terms: TlsSettings) -> None:
         self._terms = terms
         self._stamp = self._stamps()
         self._loaded = _load(terms)
@@ -210,7 +210,7 @@ class Credentials:
             )
 
 
-def _load(terms: Terms) -> _Loaded:
+def _load(terms: TlsSettings) -> _Loaded:
     """Read all files, and test the certificate as both server and client. Raises: BadCertificates."""
     believed = certificates_in(terms.files.ca), certificates_in(terms.clients_ca.ca)
     for_peers, for_clients = server_side(terms.files), server_side(terms.clients_ca, terms.clients)
@@ -247,7 +247,7 @@ def _days_until(end_s: float) -> int:
     return int((end_s - time.time()) // 86_400)
 
 
-def _check_host(terms: Terms, serving: ssl.SSLContext) -> None:
+def _check_host(terms: TlsSettings, serving: ssl.SSLContext) -> None:
     """Warn if clients will reject this node because its certificate lacks the host that they connect to."""
     try:
         certificate_of(serving, client_side(Files(terms.files.ca)), terms.host)

@@ -60,7 +60,7 @@ def kept(directory: Path) -> Joined | None:
         raise ConfigError(f"{file} cannot be read: {error}. Put the original back, or replace this node") from None
 
 
-class Wanted(NamedTuple):
+class JoinRequest(NamedTuple):
     """A request to join.
 
     through: the peer addresses of members. node: the number of this node, or 0 if none was given. has_lost: the node
@@ -103,7 +103,7 @@ def join(
     return completed(values, settings)
 
 
-def _wanted(values: Mapping[str, Any]) -> Wanted | None:
+def _wanted(values: Mapping[str, Any]) -> JoinRequest | None:
     """Return the request that a node has to send, or None if it can start. Raises: ConfigError; StorageError."""
     if "directory" not in values or kept(values["directory"]) is not None:
         return None
@@ -113,7 +113,7 @@ def _wanted(values: Mapping[str, Any]) -> Wanted | None:
             return None
         if "listen_peer" not in values:
             raise ConfigError("listen_peer is not set: with --join, give --listen-peer the address that was added")
-        return Wanted(values["listen_peer"], through, values.get("node", 0))
+        return JoinRequest(values["listen_peer"], through, values.get("node", 0))
     if values.get("bootstrap") or is_born(values["directory"]):
         return None
     founders, address = dict(values.get("cluster", {})), values.get("listen_peer", "")
@@ -124,7 +124,7 @@ def _wanted(values: Mapping[str, Any]) -> Wanted | None:
         raise ConfigError("listen_peer is not set: with --rejoin, a node that is not in the cluster list needs it")
     if not (through or founders):
         raise ConfigError("rejoin needs the addresses of other members: set cluster (--cluster) or join (--join)")
-    return Wanted(address, through or tuple(founders.values()), has_lost=True, founded_at=founded_at)
+    return JoinRequest(address, through or tuple(founders.values()), has_lost=True, founded_at=founded_at)
 
 
 def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dict[str, Any]:
@@ -163,13 +163,15 @@ def _keep(directory: Path, joined: Joined) -> None:
 
 
 async def _wait(
-    wanted: Wanted, values: Mapping[str, Any], tell: Callable[[str], None], waiting: Waiting
+    wanted: JoinRequest, values: Mapping[str, Any], tell: Callable[[str], None], waiting: Waiting
 ) -> Joined | None:
-    async with ServiceManager().patience("waiting to join"), waiting(values):
+    async with ServiceManager().extended_timeout("waiting to join"), waiting(values):
         return await _wait_for_answer(wanted, values, tell)
 
 
-async def _wait_for_answer(wanted: Wanted, values: Mapping[str, Any], tell: Callable[[str], None]) -> Joined | None:
+async def _wait_for_answer(
+    wanted: JoinRequest, values: Mapping[str, Any], tell: Callable[[str], None]
+) -> Joined | None:
     """Ask the members in turn until one answers. Return None if the lost directory has reappeared.
 
     Raises: ConfigError, if waiting cannot help.
@@ -205,7 +207,7 @@ async def _wait_for_answer(wanted: Wanted, values: Mapping[str, Any], tell: Call
         await asyncio.sleep(RETRY_S)
 
 
-def _has_come(wanted: Wanted, values: Mapping[str, Any]) -> bool:
+def _has_come(wanted: JoinRequest, values: Mapping[str, Any]) -> bool:
     """Return whether a directory that seemed lost has reappeared, as on a disk that was mounted late."""
     return wanted.has_lost and is_born(values["directory"])
 
@@ -244,7 +246,7 @@ class _NotYet(Exception):
         self.leader = leader
 
 
-async def _ask_for_own_place(member: Dialler, wanted: Wanted, is_secure: bool) -> Joined:
+async def _ask_for_own_place(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
     """Ask with the listening address, and if no member has that, with the address in the cluster list.
 
     A founder that has moved is known by the first, and one behind NAT or with a host name by the second. Raises: as
@@ -261,9 +263,9 @@ async def _ask_for_own_place(member: Dialler, wanted: Wanted, is_secure: bool) -
             raise Refused(f"{refused}; {also_refused}") from None
 
 
-async def _ask(member: Dialler, wanted: Wanted, is_secure: bool) -> Joined:
+async def _ask(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
     """Raises: Refused, ProtocolError; OSError, TimeoutError."""
-    question = _Question(wanted.encode(), is_secure)
+    question = _JoinConnection(wanted.encode(), is_secure)
     try:
         await member.connect(lambda: question)
         return await member.step("it accepts connections but does not answer", question.joined)
@@ -271,7 +273,7 @@ async def _ask(member: Dialler, wanted: Wanted, is_secure: bool) -> Joined:
         question.abort("answered")
 
 
-class _Question(FrameStream):
+class _JoinConnection(FrameStream):
     """A connection for one join request and its answer."""
 
     def __init__(self, question: bytes, is_secure: bool) -> None:

@@ -44,7 +44,7 @@ FAILURE_PAUSE_S = 1.0
 WRONG = "wrong user or password, or the token has expired: log in again"
 
 
-class Visitor(Sink, Protocol):
+class ClientConnection(Sink, Protocol):
     """A connection of a client."""
 
     peername: str
@@ -79,7 +79,7 @@ class Logins:
         self._checked: dict[tuple[str, bytes], bytes] = {}
         """(user, digest of a correct password) -> the verifier that it matched."""
 
-    def understand(self, request: tuple[Any, ...], visitor: Visitor) -> Act | None:
+    def understand(self, request: tuple[Any, ...], visitor: ClientConnection) -> Act | None:
         """Return the action for `[LOGIN, number, user, secret]`. Raises: ProtocolError."""
         _, number, user, secret = items(request, 4)
         if not 0 < len(text(user)) <= NAME_CHARS_MAX or not 0 < len(text(secret)) <= SECRET_CHARS_MAX:
@@ -87,7 +87,7 @@ class Logins:
             return None
         return partial(self._begin, visitor, number, user, secret)
 
-    def _begin(self, visitor: Visitor, number: int, user: str, secret: str) -> None:
+    def _begin(self, visitor: ClientConnection, number: int, user: str, secret: str) -> None:
         if secret.startswith(TOKEN_PREFIX):
             if self.user_of(secret) == user:
                 self._accept(visitor, number, user)
@@ -102,7 +102,7 @@ class Logins:
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
-    async def _check(self, visitor: Visitor, number: int, user: str, password: str) -> None:
+    async def _check(self, visitor: ClientConnection, number: int, user: str, password: str) -> None:
         """Check a password in a thread, because the check is slow.
 
         When many processes log in at once with the same password, it is checked only for the first. A wrong password is
@@ -132,7 +132,7 @@ class Logins:
     def _proof(self, user: str, password: str) -> tuple[str, bytes]:
         return user, hmac.digest(self._key, password.encode(), "sha256")
 
-    def _doubt(self, visitor: Visitor, number: int, user: str, secret: str, changes: int) -> None:
+    def _doubt(self, visitor: ClientConnection, number: int, user: str, secret: str, changes: int) -> None:
         """Refuse a secret, or check it again if the rights have changed since they were at version `changes`."""
 
         def refuse(_: Waiter) -> None:
@@ -144,7 +144,7 @@ class Logins:
 
         self._when_fresh(refuse, Waiter(visitor, number))
 
-    def _accept(self, visitor: Visitor, number: int, user: str) -> None:
+    def _accept(self, visitor: ClientConnection, number: int, user: str) -> None:
         visitor.become(user)
         visitor.answer(number, protocol.OK, self._token(user))
 

@@ -32,10 +32,10 @@ from paxoskv.node.membership import (
     FEATURE,
     MOVE,
     PROMOTE,
-    Known,
-    Planned,
+    ChangeRequest,
+    Membership,
+    PlannedChange,
     Refused,
-    Wish,
     plan,
     tidying,
     why_not_able,
@@ -81,7 +81,7 @@ class MemberChanges:
         reads: Reads,
         handshake: Handshake,
         links: Links,
-        founding: Known,
+        founding: Membership,
         durable_slot: Callable[[], Slot],
         fail: Callable[[NodeFailure], None],
         is_well: Callable[[], bool] = lambda: True,
@@ -134,10 +134,10 @@ class MemberChanges:
         member = next((one for one in self._known().members if one.node == node), None)
         if member is None or self._own_wish.is_open:
             return "another change of members is under way", leader
-        self._wish(Wish(ADD, 0, member.address, node))
+        self._wish(ChangeRequest(ADD, 0, member.address, node))
         return self._own_wish.why_not or f"a new member takes the place of node {node}, whose directory is lost", leader
 
-    def _wish(self, wish: Wish) -> None:
+    def _wish(self, wish: ChangeRequest) -> None:
         """Request a change as a client would."""
         self._own_wish = _OwnRequest(is_open=True)
         self._carry_out(wish, False, Waiter(self._own_wish, 0))
@@ -145,7 +145,7 @@ class MemberChanges:
     def _has_settled(self, last: Change) -> bool:
         replica = self._engine.replica
         known = {**self._durable, replica.node: self._durable_slot()}
-        quorums = Planned(last.phase2, last.members, 0).quorums
+        quorums = PlannedChange(last.phase2, last.members, 0).quorums
         return quorums.is_phase2([node for node in quorums.members if known.get(node, 0) >= last.first_slot - 1])
 
     def on_settled(self, peer: NodeId, slot: Slot, asks: bool) -> None:
@@ -162,18 +162,18 @@ class MemberChanges:
             raise ProtocolError("the members are read in mode LINEARIZABLE or STALE")
         return partial(self._reads.read, mode, 0, self._tell, waiter)
 
-    def _known(self) -> Known:
+    def _known(self) -> Membership:
         changes = self._engine.machine.members
         if not changes:
             return self._founding
-        return Known(changes[-1].phase2, changes[-1].highest, changes[-1].members)
+        return Membership(changes[-1].phase2, changes[-1].highest, changes[-1].members)
 
     def _tell(self, waiter: Waiter) -> None:
         known, changes = self._known(), self._engine.machine.members
         has_settled = not changes or self._has_settled(changes[-1])
-        self._answer(waiter, Planned(known.phase2, known.members, 0), has_settled)
+        self._answer(waiter, PlannedChange(known.phase2, known.members, 0), has_settled)
 
-    def _answer(self, waiter: Waiter, planned: Planned, has_settled: bool) -> None:
+    def _answer(self, waiter: Waiter, planned: PlannedChange, has_settled: bool) -> None:
         rows = [(*member[:3], *self._seen(member)) for member in planned.members]
         fields = planned.node, planned.quorums.phase2, int(has_settled), rows
         waiter.sink.answer(waiter.number, *self._reads.header(), *fields)
@@ -208,7 +208,7 @@ class MemberChanges:
 
     def _understand_wish(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act | None:
         _, _, kind, node, address, other, is_rehearsal = items(request, 7)
-        wish = Wish(number(kind), number(node), text(address).strip(), number(other))
+        wish = ChangeRequest(number(kind), number(node), text(address).strip(), number(other))
         if wish.kind in (ADD, MOVE) and (why_not := why_no_address(wish.address)):
             waiter.fail(protocol.BAD_REQUEST, why_not, 0)
             return None
@@ -218,7 +218,7 @@ class MemberChanges:
         # A deposed leader would refuse the change, or report it as done, based on outdated members.
         return partial(self._reads.read, protocol.LINEARIZABLE, 0, carry_out, waiter)
 
-    def _carry_out(self, wish: Wish, is_rehearsal: bool, waiter: Waiter) -> None:
+    def _carry_out(self, wish: ChangeRequest, is_rehearsal: bool, waiter: Waiter) -> None:
         engine, changes = self._engine, self._engine.machine.members
         if not engine.leads:
             leader = engine.replica.leader
@@ -246,7 +246,7 @@ class MemberChanges:
             planned = planned._replace(members=tuple(map(self._with_incarnation, planned.members)))
             self._propose(planned, waiter)
 
-    def _propose(self, planned: Planned, waiter: Waiter) -> None:
+    def _propose(self, planned: PlannedChange, waiter: Waiter) -> None:
         changes = self._engine.machine.members
         command = change_members(changes[-1].slot if changes else 0, planned.phase2, planned.members)
         try:
@@ -257,7 +257,7 @@ class MemberChanges:
         outcome = _Outcome(waiter, partial(self._answer, waiter, planned, False))
         self._proposals.submit(entry, Waiter(outcome, waiter.number))
 
-    def _why_not_yet(self, known: Known, wish: Wish) -> str | None:
+    def _why_not_yet(self, known: Membership, wish: ChangeRequest) -> str | None:
         """Return a reason to retry that may pass soon. A node that has just joined or died may not be noticed yet."""
         at_its_place = any(one.node == wish.other and one.address == wish.address for one in known.members)
         if wish.kind == ADD and at_its_place and self._is_heard(wish.other):
@@ -269,7 +269,7 @@ class MemberChanges:
         how = "has not joined yet, or cannot be reached" if behind is None else f"is {behind} slots behind"
         return f"node {wish.node} {how}: it can become a voter once it has caught up"
 
-    def _why_not(self, known: Known, wish: Wish, planned: Planned) -> str | None:
+    def _why_not(self, known: Membership, wish: ChangeRequest, planned: PlannedChange) -> str | None:
         """Return why a valid change would stop the cluster, or None if it would not."""
         if (node := self._who_may_not_follow(known, wish)) is not None:
             return (
@@ -279,7 +279,7 @@ class MemberChanges:
         able = {member.node for member in planned.members if self._is_able(member.node)}
         return why_not_able(planned, able)
 
-    def _who_may_not_follow(self, known: Known, wish: Wish) -> NodeId | None:
+    def _who_may_not_follow(self, known: Membership, wish: ChangeRequest) -> NodeId | None:
         """Return a member that may not support membership changes, or None if the first change is safe (P35).
 
         Several members may be gone permanently, and none could be replaced if all others had to announce support. So a

@@ -26,7 +26,7 @@ QUORUM: Final = 5
 """Set the phase-2 quorum to `node`, or to a majority if that is 0."""
 
 
-class Wish(NamedTuple):
+class ChangeRequest(NamedTuple):
     """A requested change. kind: one of the constants above, which describe the other fields."""
 
     kind: int
@@ -35,7 +35,7 @@ class Wish(NamedTuple):
     other: int = 0
 
 
-class Known(NamedTuple):
+class Membership(NamedTuple):
     """The members before a change; see `Change`."""
 
     phase2: int
@@ -43,7 +43,7 @@ class Known(NamedTuple):
     members: tuple[Member, ...]
 
 
-class Planned(NamedTuple):
+class PlannedChange(NamedTuple):
     """The members after a change. node: the member that the change concerns."""
 
     phase2: int
@@ -74,7 +74,7 @@ def _quorums(phase2: int, named: Iterable[Member]) -> Quorums:
     return Quorums.of([member.node for member in named if member.part == VOTER], phase2 or None)
 
 
-def plan(known: Known, wish: Wish) -> Planned:
+def plan(known: Membership, wish: ChangeRequest) -> PlannedChange:
     """Return the members after a change, which are unchanged if it has been made already. Raises: Refused.
 
     Members that were removed earlier are dropped from the list. A member that is removed now stays in it, so that it
@@ -89,7 +89,7 @@ def plan(known: Known, wish: Wish) -> Planned:
         phase2, node = wish.node, 0
     elif node not in now:
         if wish.kind == REMOVE and node <= known.highest:
-            return Planned(phase2, known.members, node)
+            return PlannedChange(phase2, known.members, node)
         _check_there(now, node)
     elif wish.kind == PROMOTE:
         _promote(now, known.highest, wish)
@@ -100,14 +100,14 @@ def plan(known: Known, wish: Wish) -> Planned:
         now[node] = now[node]._replace(address=wish.address)
     else:
         raise Refused(f"unknown kind of membership change {wish.kind}: upgrade all nodes")
-    planned = Planned(phase2, tuple(now[number] for number in sorted(now)), node)
+    planned = PlannedChange(phase2, tuple(now[number] for number in sorted(now)), node)
     if (phase2, planned.members) == (known.phase2, tuple(one for one in known.members if one.part != FORMER)):
         return planned._replace(members=known.members)
     _check_quorums(planned)
     return planned
 
 
-def _add(now: dict[int, Member], highest: int, wish: Wish) -> int:
+def _add(now: dict[int, Member], highest: int, wish: ChangeRequest) -> int:
     """Add a learner unless it exists, and return its number."""
     here = [member.node for member in now.values() if member.address == wish.address]
     there = max(here, default=None)
@@ -130,7 +130,7 @@ def _add(now: dict[int, Member], highest: int, wish: Wish) -> int:
     return node
 
 
-def _promote(now: dict[int, Member], highest: int, wish: Wish) -> None:
+def _promote(now: dict[int, Member], highest: int, wish: ChangeRequest) -> None:
     """Make a learner a voter, replacing another node if one is named. Both may have happened already."""
     node, other = wish.node, wish.other
     if other == node:
@@ -155,7 +155,7 @@ def _check_free(now: dict[int, Member], address: str) -> None:
             raise Refused(f"{address} is the address of node {member.node}: each node needs its own")
 
 
-def _check_quorums(planned: Planned) -> None:
+def _check_quorums(planned: PlannedChange) -> None:
     if not any(member.part == VOTER for member in planned.members):
         raise Refused("no voter would be left: add and promote another node first")
     try:
@@ -164,7 +164,7 @@ def _check_quorums(planned: Planned) -> None:
         raise Refused(f"a phase-2 quorum of {planned.phase2} does not suit these members: {error}") from None
 
 
-def tidying(named: Iterable[Member], able: Collection[int]) -> Wish | None:
+def tidying(named: Iterable[Member], able: Collection[int]) -> ChangeRequest | None:
     """Return the next step towards having one member per address, or None if there is nothing to do.
 
     After a directory was lost, two members share an address for a while. The one that is alive and has caught up stays
@@ -181,12 +181,12 @@ def tidying(named: Iterable[Member], able: Collection[int]) -> Wish | None:
             continue
         voter = next((member for member in here if member.part == VOTER), stays)
         if voter is not stays:
-            return Wish(PROMOTE, stays.node, "", voter.node)
-        return Wish(REMOVE, next(member.node for member in here if member is not stays))
+            return ChangeRequest(PROMOTE, stays.node, "", voter.node)
+        return ChangeRequest(REMOVE, next(member.node for member in here if member is not stays))
     return None
 
 
-def why_not_able(planned: Planned, able: Collection[int]) -> str | None:
+def why_not_able(planned: PlannedChange, able: Collection[int]) -> str | None:
     """Return why the cluster would stop if only the nodes in `able` took part, or None if it would keep working.
 
     After the change, the new members must provide one quorum to elect a leader and one to choose a value.

@@ -32,7 +32,7 @@ from paxoskv.node.disk_room import FEATURE as FULL_FEATURE
 from paxoskv.node.forwards import FORWARD as FORWARD, FORWARDED as FORWARDED, FORWARDS, PUT_ANSWERS, PeerSink
 from paxoskv.node.handshake import Handshake
 from paxoskv.node.inbound import Inbound
-from paxoskv.node.life_signs import LivenessProbes
+from paxoskv.node.liveness import LivenessProbes
 from paxoskv.node.membership import FEATURE as MEMBERS_FEATURE
 from paxoskv.node.peer_events import PeerEvents, StatePart
 from paxoskv.node.supervisor import Supervisor
@@ -82,7 +82,7 @@ class Mesh:
         self._sinks: dict[NodeId, Sink] = {}
         self._last: tuple[Message | None, int, tuple[bytes, ...]] = (None, 0, ())
         self._queue_bytes_max = 0
-        self._life_signs = LivenessProbes()
+        self._liveness = LivenessProbes()
 
     def connect(self, events: PeerEvents) -> None:
         """Name who hears of the peers."""
@@ -421,7 +421,7 @@ class Mesh:
             self._links[peer].send_at_once(frame(protocol.encode(MARKED, position)))
 
     def _on_marked(self, peer: int, position: int) -> None:
-        self._life_signs.on_marked(peer, position)
+        self._liveness.on_marked(peer, position)
         if peer in self._links:
             self._links[peer].on_marked(position)
             self._events.on_room()
@@ -432,7 +432,7 @@ class Mesh:
 
     async def _welcome(self, inbound: Inbound, hello: Hello) -> None:
         try:
-            if self._is_here(hello) and await self._life_signs.come(hello.node, self._links.get(hello.node)):
+            if self._is_here(hello) and await self._liveness.is_alive(hello.node, self._links.get(hello.node)):
                 raise Refused(
                     f"node {hello.node} is connected, and answers at its address: this is a copy of it. Stop all nodes"
                     " that run on copied directories"

@@ -57,7 +57,7 @@ class Recent:
         self._totals = totals
         self._clock = clock
         self._samples: deque[Sample] = deque(maxlen=SAMPLES)
-        self._writes, self._reads, self._syncs = map(_News, times)
+        self._writes, self._reads, self._syncs = map(_Increase, times)
         self._minute: deque[Histogram] = deque(maxlen=SYNC_SAMPLES)
         self._former = self._now()
 
@@ -113,7 +113,7 @@ class Recent:
         return minute.percentile_ms(99) if minute.count >= SYNCS_MIN else None
 
 
-class _News:
+class _Increase:
     """The values that a histogram has gained since it was last read."""
 
     def __init__(self, histogram: Histogram) -> None:

@@ -41,7 +41,7 @@ from paxoskv.node.inbound import Inbound
 from paxoskv.node.joining import kept
 from paxoskv.node.log_time import LogTime
 from paxoskv.node.member_changes import MemberChanges
-from paxoskv.node.membership import Known
+from paxoskv.node.membership import Membership
 from paxoskv.node.mesh import Mesh
 from paxoskv.node.ports import bind, cannot_listen
 from paxoskv.node.recent import Recent, Times
@@ -266,7 +266,7 @@ class Node:
     def _member_changes(self, journal: Journal) -> MemberChanges:
         """Create the part that lists and changes the members."""
         service, handshake = self.service, self._mesh.handshake
-        founders = Known(self._config.phase2_quorum or 0, max(self._config.cluster), self._roster.logged_members)
+        founders = Membership(self._config.phase2_quorum or 0, max(self._config.cluster), self._roster.logged_members)
         changes = MemberChanges(
             self._engine,
             service.proposals,

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-TOLD_S = 5.0
+EXTEND_EVERY_S = 5.0
 """The interval at which the start timeout is extended."""
 EXTENSION_S = 30.0
 ALONE_S = 10.0
@@ -59,18 +59,18 @@ class ServiceManager:
             log.warning("cannot notify the service manager", extra={"socket": self._address, "reason": str(error)})
 
     @asynccontextmanager
-    async def patience(self, status: str) -> AsyncIterator[None]:
+    async def extended_timeout(self, status: str) -> AsyncIterator[None]:
         """Keep extending the timeout while the block runs and the event loop is alive. status: the current activity."""
-        task = asyncio.create_task(self._ask_for_time(status), name="patience of the service manager")
+        task = asyncio.create_task(self._extend_timeout(status), name="extend the start timeout")
         try:
             yield
         finally:
             task.cancel()
 
-    async def _ask_for_time(self, status: str) -> None:
+    async def _extend_timeout(self, status: str) -> None:
         while self.listens:
             self.tell(EXTEND_TIMEOUT_USEC=round(EXTENSION_S * 1e6), STATUS=status)
-            await asyncio.sleep(TOLD_S)
+            await asyncio.sleep(EXTEND_EVERY_S)
 
     async def watch(self) -> None:
         """Send watchdog keepalives, if the manager expects them, until cancelled."""
@@ -89,7 +89,7 @@ async def announced(config: NodeConfig, credentials: Credentials | None) -> Asyn
     started: asyncio.Future[Node] = asyncio.get_running_loop().create_future()
 
     async def tell() -> None:
-        async with manager.patience("loading the state"):
+        async with manager.extended_timeout("loading the state"):
             is_served = await _is_served(await started)
         manager.tell(READY=1, STATUS="serving" if is_served else "waiting for other nodes: no quorum")
         await manager.watch()

@@ -41,7 +41,7 @@ class _Unusable(Exception):
     """The received state cannot be used. The message says why."""
 
 
-class Asker(Protocol):
+class Links(Protocol):
     """The part of the mesh that this module uses."""
 
     def ask_state(self, peer: int, slot: Slot, offset: int) -> bool:
@@ -56,7 +56,7 @@ class StateTransfer:
 
     def __init__(
         self,
-        mesh: Asker,
+        mesh: Links,
         engine: Engine,
         journal: Journal,
         checkpoints: Checkpoints,

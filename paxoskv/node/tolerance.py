@@ -17,7 +17,7 @@ from paxoskv.paxos.quorum import Quorums
 FEATURE: Final = "views"
 """A peer that has announced this feature receives the views of the others."""
 
-Sight = Mapping[NodeId, Set[NodeId]]
+Reachability = Mapping[NodeId, Set[NodeId]]
 """For each member, the nodes with which it could form a quorum. A member need not list itself."""
 
 REPEAT_EVERY = 10
@@ -26,7 +26,7 @@ REPEAT_EVERY = 10
 _NOBODY: Set[NodeId] = frozenset()
 
 
-def failure_tolerance(quorums: Quorums, sight: Sight) -> int:
+def failure_tolerance(quorums: Quorums, sight: Reachability) -> int:
     """Return how many arbitrary voters can fail now while the rest can still elect a leader and choose values.
 
     Two voters count as connected if both report it. If k + 1 voters could lead, one of them survives any k failures and
@@ -38,7 +38,7 @@ def failure_tolerance(quorums: Quorums, sight: Sight) -> int:
     return max((failed for failed, there in enumerate(able) if there - failed >= needed), default=0)
 
 
-def gaps(voters: Iterable[NodeId], sight: Sight) -> list[tuple[NodeId, NodeId]]:
+def gaps(voters: Iterable[NodeId], sight: Reachability) -> list[tuple[NodeId, NodeId]]:
     """Return the pairs of voters that do not count as connected."""
     ordered = sorted(voters)
     return [
@@ -100,7 +100,7 @@ class Views:
         self._told[peer] = frozenset(seen)
 
     @property
-    def sight(self) -> Sight:
+    def sight(self) -> Reachability:
         """All views. A member that has sent none, perhaps because it is older, is assumed to have this node's view."""
         own = self.own
         assumed = own | {self._node}

@@ -59,7 +59,7 @@ class Links(Protocol):
         """Answer `ask_transfer`. An empty `why_not` means yes."""
 
 
-class _Wish(NamedTuple):
+class _Request(NamedTuple):
     """A client's request that `successor` should lead. leader: the node that was asked to hand over."""
 
     successor: NodeId
@@ -90,7 +90,7 @@ class Transfers:
         self._engine = engine
         self._links = links
         self._clock = clock
-        self._wishes: list[_Wish] = []
+        self._wishes: list[_Request] = []
         self._asking: dict[NodeId, set[NodeId]] = {}
         self._attempt: _Attempt | None = None
         self._settled = asyncio.Event()
@@ -117,7 +117,7 @@ class Transfers:
         elif not self._engine.leads and (why_not := self._why_not_asked(leader)):
             waiter.unavailable(f"node {leader} leads, and cannot be asked to hand over: {why_not}")
         else:
-            self._wishes.append(_Wish(successor, leader, waiter, self._clock() + WISH_S))
+            self._wishes.append(_Request(successor, leader, waiter, self._clock() + WISH_S))
             if self._engine.leads:
                 self._begin([successor])
             else:
@@ -241,7 +241,7 @@ class Transfers:
             text = f"node {successor} cannot take over: {why_not}. Node {leader} remains the leader"
             wish.waiter.fail(protocol.NOT_TRANSFERRED, text, 0)
 
-    def _take(self, is_due: Callable[[_Wish], bool]) -> list[_Wish]:
+    def _take(self, is_due: Callable[[_Request], bool]) -> list[_Request]:
         """Remove and return the requests that match."""
         due = [wish for wish in self._wishes if is_due(wish)]
         self._wishes = [wish for wish in self._wishes if not is_due(wish)]

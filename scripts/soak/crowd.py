@@ -21,7 +21,7 @@ from scripts.soak.groups import Groups
 from scripts.soak.names import NameServer
 from scripts.soak.niceness import cpu_s, keep_niceness
 from scripts.soak.report import MINUTE_S, Report
-from scripts.soak.town import Leadership, Town
+from scripts.soak.tls_cluster import Leadership, TlsCluster
 from scripts.soak.troubles import TROUBLES, Scene
 
 TIMEOUT_S = 15.0
@@ -38,40 +38,40 @@ class Life:
         self._every_s = every_s
         self._seed = seed
         self._names = NameServer(root / "names.json")
-        self._town = Town(root, slowness)
-        self._clients = Groups(root, self._town, report, TIMEOUT_S * slowness)
+        self._cluster = TlsCluster(root, slowness)
+        self._clients = Groups(root, self._cluster, report, TIMEOUT_S * slowness)
         self._leadership: Leadership | None = None
 
     async def run(self, seconds: float, clients: int) -> None:
         """Run for `seconds`, then check the history."""
         telling = asyncio.create_task(self._report.tell_each_minute(self._progress))
         try:
-            for node in self._town.nodes:
-                await self._town.start(node)
+            for node in self._cluster.nodes:
+                await self._cluster.start(node)
             await self._settle(may_change=True)
             await self._clients.start(clients, self._seed)
-            await self._torment(time.monotonic() + seconds)
+            await self._inject_faults(time.monotonic() + seconds)
             await self._clients.leave()
             operations = await self._clients.operations()
             await self._compare()
         finally:
             telling.cancel()
             await self._clients.close()
-            await self._town.close()
+            await self._cluster.close()
         self._report.say(f"judging {len(operations)} operations")
         if not judge(operations).acceptable:
             self._report.complain("no order explains what clients were told: see paxoskv check history.jsonl")
 
-    async def _torment(self, end_s: float) -> None:
+    async def _inject_faults(self, end_s: float) -> None:
         """Inject one fault after another, each into a healthy cluster."""
-        random, scene = Random(self._seed), Scene(self._town, self._names, self._clients.gather)
+        random, scene = Random(self._seed), Scene(self._cluster, self._names, self._clients.gather)
         for trouble in cycle(TROUBLES):
             await asyncio.sleep(min(self._every_s, end_s - time.monotonic()))
             await self._settle(may_change=False)
             if time.monotonic() >= end_s or self._leadership is None:
                 return
             leader = self._leadership.leader
-            others = [node for node in self._town.nodes if node != leader]
+            others = [node for node in self._cluster.nodes if node != leader]
             node = leader if trouble.strikes_leader else random.choice(others)
             self._clients.happening = f"{trouble.what} (node {node})"
             await trouble.happen(scene, node)
@@ -81,15 +81,15 @@ class Life:
     async def _settle(self, may_change: bool) -> None:
         """Wait until the cluster is healthy, and check that the leadership has not changed unless it may."""
         after, before = self._clients.happening, self._leadership
-        self._leadership = await self._town.settled(SETTLE_S)
+        self._leadership = await self._cluster.settled(SETTLE_S)
         if self._leadership is None:
-            self._report.complain(f"not well after {SETTLE_S:g} s, after this: {after}; {self._town.fallen()}")
+            self._report.complain(f"not well after {SETTLE_S:g} s, after this: {after}; {self._cluster.fallen()}")
         elif before not in (None, self._leadership) and not may_change:
             self._report.complain(f"the leadership went from {before} to {self._leadership}, and all that was: {after}")
 
     async def _compare(self) -> None:
         """Check that the nodes have the same state."""
-        told = await self._town.statuses()
+        told = await self._cluster.statuses()
         if len({(status["applied_slot"], status["digest"]) for status in told}) != 1 or len(told) != 3:
             self._report.complain(f"the nodes differ in the end: {told}")
 

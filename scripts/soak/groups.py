@@ -14,7 +14,7 @@ from paxoskv.proof.verifier.recorder import Recorder
 from scripts.soak.clients import Tally
 from scripts.soak.niceness import keep_niceness
 from scripts.soak.report import Report
-from scripts.soak.town import Town
+from scripts.soak.tls_cluster import TlsCluster
 
 GROUPS = 10
 STOP_TIMEOUT_S = 120.0
@@ -23,11 +23,11 @@ STOP_TIMEOUT_S = 120.0
 class Groups:
     """The processes of the clients. happening: the latest fault, which is named when a client is not served."""
 
-    def __init__(self, root: Path, town: Town, report: Report, timeout_s: float) -> None:
+    def __init__(self, root: Path, cluster: TlsCluster, report: Report, timeout_s: float) -> None:
         self.happening = "nothing"
         self._root = root
         self._timeout_s = timeout_s
-        self._town = town
+        self._cluster = cluster
         self._report = report
         self._processes: list[Process] = []
         self._listeners: list[asyncio.Task[None]] = []
@@ -39,8 +39,8 @@ class Groups:
         for group in range(GROUPS):
             first, after = clients * group // GROUPS, clients * (group + 1) // GROUPS
             arguments = {
-                "endpoints": ",".join(self._town.endpoints),
-                "certs": self._town.certs,
+                "endpoints": ",".join(self._cluster.endpoints),
+                "certs": self._cluster.certs,
                 "history": self._history(group),
                 "first": first,
                 "count": after - first,
@@ -100,7 +100,7 @@ class Groups:
 
     async def _read(self, keys: list[str], history: HistoryWriter) -> None:
         recorder, process = Recorder(history), history.new_process()
-        async with connect(self._town.endpoints, timeout_s=self._timeout_s, ssl=self._town.tls) as kv:
+        async with connect(self._cluster.endpoints, timeout_s=self._timeout_s, ssl=self._cluster.tls) as kv:
             for key in keys:
                 await recorder.get(process, kv, key.encode())
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from scripts.soak.names import NameServer
-from scripts.soak.town import Town, name_of
+from scripts.soak.tls_cluster import TlsCluster, name_of
 
 LOOKUP_S = 5.0
 """The duration of a lookup in the C library when the first of two name servers is down."""
@@ -19,7 +19,7 @@ DOWN_S = 2.0
 class Scene:
     """The targets of a fault. gather: makes all clients reconnect at the same moment."""
 
-    town: Town
+    cluster: TlsCluster
     names: NameServer
     gather: Callable[[], None]
 
@@ -34,20 +34,20 @@ class Trouble:
 
 
 async def _restart(scene: Scene, node: int) -> None:
-    await scene.town.end(node, signal.SIGTERM)
-    await scene.town.start(node)
+    await scene.cluster.end(node, signal.SIGTERM)
+    await scene.cluster.start(node)
 
 
 async def _crash(scene: Scene, node: int) -> None:
-    await scene.town.end(node, signal.SIGKILL)
+    await scene.cluster.end(node, signal.SIGKILL)
     await asyncio.sleep(DOWN_S)
-    await scene.town.start(node)
+    await scene.cluster.start(node)
 
 
 async def _stand_still(scene: Scene, node: int) -> None:
-    scene.town.send(node, signal.SIGSTOP)
+    scene.cluster.send(node, signal.SIGSTOP)
     await asyncio.sleep(DOWN_S)
-    scene.town.send(node, signal.SIGCONT)
+    scene.cluster.send(node, signal.SIGCONT)
 
 
 async def _crowd(scene: Scene, node: int) -> None:

@@ -16,7 +16,7 @@ from paxoskv.cli.authority import Authority
 from paxoskv.net import tls
 from paxoskv.net.node_names import cluster_of, names_a_node
 from paxoskv.net.tls import BadCertificates, Files, client_side
-from paxoskv.node.credentials import MEMBERS_HOST, Credentials, Terms
+from paxoskv.node.credentials import MEMBERS_HOST, Credentials, TlsSettings
 from tests.certificates import Certificates
 from tests.support import LOOPBACK, eventually
 
@@ -27,9 +27,9 @@ def place(tmp_path: Path) -> Path:
     return Certificates(tmp_path).good
 
 
-def terms(place: Path, host: str = LOOPBACK) -> Terms:
+def terms(place: Path, host: str = LOOPBACK) -> TlsSettings:
     files = Files(place / "ca.pem", place / "node-1.pem", place / "node-1.key")
-    return Terms(1, files, files, ssl.CERT_REQUIRED, host)
+    return TlsSettings(1, files, files, ssl.CERT_REQUIRED, host)
 
 
 class Server:
@@ -203,7 +203,7 @@ async def test_where_clients_have_authorities_of_their_own_members_get_in_as_wel
     made = Certificates(tmp_path)
     nodes, clients = made.good, made.foreign
     own = Files(nodes / "ca.pem", nodes / "node-1.pem", nodes / "node-1.key")
-    credentials = Credentials(Terms(1, own, own._replace(ca=clients / "ca.pem"), ssl.CERT_REQUIRED, LOOPBACK))
+    credentials = Credentials(TlsSettings(1, own, own._replace(ca=clients / "ca.pem"), ssl.CERT_REQUIRED, LOOPBACK))
     greeted: list[str] = []
 
     class Greeting(asyncio.Protocol):

@@ -14,7 +14,7 @@ from paxoskv.net.dialling import Dialler
 from paxoskv.net.peering import Refused, Roll
 from paxoskv.node import joining
 from paxoskv.node.config import settings
-from paxoskv.node.joining import Joined, Wanted, join, kept
+from paxoskv.node.joining import Joined, JoinRequest, join, kept
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.errors import DirectoryInUse
 from paxoskv.storage.journal import Journal
@@ -72,7 +72,7 @@ async def test_who_has_lost_its_directory_asks_for_another_number(
     """And follows the word of who does not lead."""
     asked: list[tuple[str, str]] = []
 
-    async def ask(member: Dialler, wanted: Wanted, *_: Any) -> Joined:
+    async def ask(member: Dialler, wanted: JoinRequest, *_: Any) -> Joined:
         asked.append((member.host, wanted.address))
         assert wanted.has_lost
         if member.host == "host1":
@@ -95,7 +95,7 @@ async def test_a_founder_is_known_where_it_listens_or_as_in_the_list(
     """It has moved since, and another member may have its old address; or the list has names, and it has a number."""
     asked: list[str] = []
 
-    async def ask(member: Dialler, wanted: Wanted, *_: Any) -> Joined:
+    async def ask(member: Dialler, wanted: JoinRequest, *_: Any) -> Joined:
         asked.append(wanted.address)
         if wanted.address != known_at:
             raise Refused(f"no member has the address {wanted.address}")

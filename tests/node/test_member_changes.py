@@ -17,7 +17,7 @@ from paxoskv.client.members import ADD, MOVE, QUORUM, REMOVE
 from paxoskv.errors import BadRequest
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.node import member_changes
-from paxoskv.node.membership import Known, Wish, plan
+from paxoskv.node.membership import ChangeRequest, Membership, plan
 from paxoskv.paxos.reads import LeaderReads
 from tests.nodes import config_in, running
 from tests.support import PortLease
@@ -74,20 +74,20 @@ async def test_a_member_that_nobody_can_dial_ends_no_node(kv: paxoskv.Client, mo
 @pytest.mark.parametrize(
     ("wish", "spoken", "holds_up"),
     [
-        (Wish(ADD, 0, "host4:7400", 4), {1, 2, 3}, None),
-        (Wish(ADD, 0, "host6:7400", 5), {1, 2, 3}, None),
-        (Wish(REMOVE, 4), {1, 2, 3}, None),
-        (Wish(ADD, 0, "host6:7400"), {1, 2, 3}, "node 4 has not yet announced"),
-        (Wish(ADD, 6, "host6:7400"), {1, 2, 3}, "node 4 has not yet announced"),
-        (Wish(ADD, 0, "host6:7400", 4), {1, 2, 3, 4}, "node 5 has not yet announced"),
-        (Wish(ADD, 0, "host6:7400", 4), {1, 2, 3, 5}, "node 5 has not yet announced"),
+        (ChangeRequest(ADD, 0, "host4:7400", 4), {1, 2, 3}, None),
+        (ChangeRequest(ADD, 0, "host6:7400", 5), {1, 2, 3}, None),
+        (ChangeRequest(REMOVE, 4), {1, 2, 3}, None),
+        (ChangeRequest(ADD, 0, "host6:7400"), {1, 2, 3}, "node 4 has not yet announced"),
+        (ChangeRequest(ADD, 6, "host6:7400"), {1, 2, 3}, "node 4 has not yet announced"),
+        (ChangeRequest(ADD, 0, "host6:7400", 4), {1, 2, 3, 4}, "node 5 has not yet announced"),
+        (ChangeRequest(ADD, 0, "host6:7400", 4), {1, 2, 3, 5}, "node 5 has not yet announced"),
     ],
 )
 def test_two_nodes_that_are_gone_do_not_hold_up_each_others_replacement(
-    wish: Wish, spoken: set[int], holds_up: str | None
+    wish: ChangeRequest, spoken: set[int], holds_up: str | None
 ) -> None:
     """P35: the leader has started after they had died. Node 5 understands nothing of this where it has spoken."""
-    known = Known(0, 5, tuple(Member(node, VOTER, f"host{node}:7400", "") for node in range(1, 6)))
+    known = Membership(0, 5, tuple(Member(node, VOTER, f"host{node}:7400", "") for node in range(1, 6)))
     replica = SimpleNamespace(node=1, behind=lambda node: 0, hears=lambda node, now: node < 4)
     engine: Any = SimpleNamespace(replica=replica, clock=lambda: 0.0, machine=SimpleNamespace(members=()))
     handshake: Any = SimpleNamespace(

@@ -301,7 +301,7 @@ async def test_a_peer_that_connects_anew_replaces_its_former_connection(node: No
 
 async def test_a_copy_of_a_member_that_answers_is_turned_away(node: Node, peer: Peer, monkeypatch) -> None:
     """It knows no less than the member, whose number would be too low from then on if the copy were believed."""
-    monkeypatch.setattr("paxoskv.node.life_signs.WAIT_S", 60.0)
+    monkeypatch.setattr("paxoskv.node.liveness.WAIT_S", 60.0)
     member = await welcomed(node)
     copy = await node.dial()
     copy.write(frame(replace(HELLO, seq=99).encode()))

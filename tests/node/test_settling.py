@@ -12,7 +12,7 @@ from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter
 from paxoskv.node.exits import NodeFailure, Removed
 from paxoskv.node.member_changes import MemberChanges
-from paxoskv.node.membership import REMOVE, Known
+from paxoskv.node.membership import REMOVE, Membership
 
 FIRST_SLOT = 70
 LAST = FIRST_SLOT - 1
@@ -38,7 +38,7 @@ class Desk:
             anything,
             anything,
             anything,
-            Known(0, 3, members),
+            Membership(0, 3, members),
             lambda: self.durable_slot,
             self.ended.append,
         )

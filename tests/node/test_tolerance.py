@@ -9,18 +9,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.node.tolerance import REPEAT_EVERY, Sight, Views, failure_tolerance, gaps
+from paxoskv.node.tolerance import REPEAT_EVERY, Reachability, Views, failure_tolerance, gaps
 from paxoskv.paxos.quorum import Quorums
 
 
-def sight(nodes: Iterable[int], *apart: tuple[int, int]) -> Sight:
+def sight(nodes: Iterable[int], *apart: tuple[int, int]) -> Reachability:
     """Return what these nodes see, all of each other but for pairs that are apart."""
     nodes = list(nodes)
     cut = {*apart, *((other, one) for one, other in apart)}
     return {node: {other for other in nodes if other != node and (node, other) not in cut} for node in nodes}
 
 
-def exact(quorums: Quorums, seen: Sight) -> int:
+def exact(quorums: Quorums, seen: Reachability) -> int:
     """Return the same by trying every set of nodes that may fail."""
     needed, apart = max(quorums.phase1, quorums.phase2), set(gaps(quorums.members, seen))
 
@@ -53,7 +53,7 @@ def exact(quorums: Quorums, seen: Sight) -> int:
         (Quorums.of(range(1, 6), 2), sight(range(1, 5)), 0),
     ],
 )
-def test_how_many_may_fail(quorums: Quorums, seen: Sight, tolerated: int) -> None:
+def test_how_many_may_fail(quorums: Quorums, seen: Reachability, tolerated: int) -> None:
     assert failure_tolerance(quorums, seen) == tolerated
 
 

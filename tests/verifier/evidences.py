@@ -8,9 +8,9 @@ from typing import Any
 
 from paxoskv.proof.checker import HistoryWriter, Operation
 from paxoskv.proof.verifier.evidence import Counter, Evidence, Final
+from paxoskv.proof.verifier.nemesis import Injection
 from paxoskv.proof.verifier.observer import Sample
-from paxoskv.proof.verifier.torment import Injection
-from paxoskv.proof.verifier.watch_recorder import News
+from paxoskv.proof.verifier.watch_recorder import WatchEvent
 
 MS = 1_000_000
 S = 1_000 * MS
@@ -105,11 +105,11 @@ def evidence(operations: Sequence[Operation] | None = None, **changes: Any) -> E
     return replace(made, **{"news": news_of(changes.get("operations", made.operations)), **changes})
 
 
-def news_of(operations: Sequence[Operation]) -> dict[bytes, list[News]]:
+def news_of(operations: Sequence[Operation]) -> dict[bytes, list[WatchEvent]]:
     """What watches tell when nothing is wrong: of every acknowledged put and cas."""
-    news: dict[bytes, list[News]] = {}
+    news: dict[bytes, list[WatchEvent]] = {}
     for op in operations:
         if op.outcome == "ok" and op.revision is not None and op.f in ("put", "cas"):
             value = op.value[1] if isinstance(op.value, tuple) else op.value
-            news.setdefault(op.key, []).append(News(op.revision, value))
+            news.setdefault(op.key, []).append(WatchEvent(op.revision, value))
     return news

@@ -7,7 +7,7 @@ import pytest
 from paxoskv.cli.app import run
 from paxoskv.etcd import messages as m
 from paxoskv.proof.verifier.etcd_watch import EtcdWatch
-from paxoskv.proof.verifier.watch_recorder import News
+from paxoskv.proof.verifier.watch_recorder import WatchEvent
 
 
 @pytest.mark.cluster
@@ -32,4 +32,4 @@ async def test_a_watch_may_skip_only_what_was_compacted(oldest, revisions, is_ri
     watch = EtcdWatch(b"k", seed=1)
     watch.take(m.WatchResponse(created=True, canceled=oldest > 0, compact_revision=oldest))
     watch.take(m.WatchResponse(events=[m.Event(kv=m.KeyValue(b"k", mod_revision=one)) for one in revisions]))
-    assert (await watch.compare({b"k": [News(one, b"") for one in (2, 3, 4)]}) == []) is is_right
+    assert (await watch.compare({b"k": [WatchEvent(one, b"") for one in (2, 3, 4)]}) == []) is is_right

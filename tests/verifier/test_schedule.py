@@ -8,8 +8,8 @@ import pytest
 
 from paxoskv.node.config import load
 from paxoskv.proof.verifier.faults import FAULTS, Lane, Need
+from paxoskv.proof.verifier.nemesis import unavailable
 from paxoskv.proof.verifier.schedule import plan, tuning
-from paxoskv.proof.verifier.torment import unavailable
 
 ALL = list(FAULTS.values())
 REQUIRED = {

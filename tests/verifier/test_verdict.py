@@ -10,7 +10,7 @@ import pytest
 from paxoskv.proof.checker import judge
 from paxoskv.proof.verifier.evidence import Counter, Final
 from paxoskv.proof.verifier.verdict import Verdict, judge_run
-from paxoskv.proof.verifier.watch_recorder import News
+from paxoskv.proof.verifier.watch_recorder import WatchEvent
 from tests.verifier.evidences import History, evidence, sound_history
 
 KEY = b"key-0001"
@@ -145,15 +145,15 @@ def test_whatever_else_is_wrong_condemns_the_run(changes: dict[str, Any], compla
 
 UNSEEN = [
     ([], "revision 1 was never told"),
-    ([News(1, b"0.2")], "of revision 1 was told b'0.2', not b'0.1'"),
-    ([News(1, None)], "of revision 1 was told None, not b'0.1'"),
-    ([News(1, b"0.1"), News(1, b"0.1")], "revision 1 was told after 1"),
-    ([News(2, b"?"), News(1, b"0.1")], "revision 1 was told after 2"),
+    ([WatchEvent(1, b"0.2")], "of revision 1 was told b'0.2', not b'0.1'"),
+    ([WatchEvent(1, None)], "of revision 1 was told None, not b'0.1'"),
+    ([WatchEvent(1, b"0.1"), WatchEvent(1, b"0.1")], "revision 1 was told after 1"),
+    ([WatchEvent(2, b"?"), WatchEvent(1, b"0.1")], "revision 1 was told after 2"),
 ]
 
 
 @pytest.mark.parametrize(("news", "complaint"), UNSEEN)
-def test_a_watch_has_to_tell_every_acknowledged_write_once_and_in_order(news: list[News], complaint: str) -> None:
+def test_a_watch_has_to_tell_every_acknowledged_write_once_and_in_order(news: list[WatchEvent], complaint: str) -> None:
     """P29."""
     history = History()
     history.put(KEY, b"0.1")
@@ -167,7 +167,7 @@ def test_a_watch_may_tell_what_nobody_is_sure_of() -> None:
     history = History()
     history.put(KEY, b"0.1", outcome="info")
     history.get(KEY, b"0.1")
-    assert verdict_on(history, finals={KEY: Final(b"0.1", 1)}, news={KEY: [News(1, b"0.1")]}).passed
+    assert verdict_on(history, finals={KEY: Final(b"0.1", 1)}, news={KEY: [WatchEvent(1, b"0.1")]}).passed
 
 
 def test_what_was_torn_condemns_the_run() -> None:

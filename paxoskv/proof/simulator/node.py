@@ -14,7 +14,7 @@ from paxoskv.net.dialling import Dialler
 from paxoskv.net.peering import Roll
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.exits import BUG, OK, USAGE, NodeFailure, as_failure
-from paxoskv.node.joining import Wanted, _wait_for_answer
+from paxoskv.node.joining import JoinRequest, _wait_for_answer
 from paxoskv.node.server import Node, recover, replica_arguments
 from paxoskv.node.supervisor import Supervisor
 from paxoskv.proof.simulator.disk import Disk, SimulatedBallast, SimulatedFolder
@@ -137,7 +137,7 @@ class SimulatedNode:
         config = self.config
         if config.has_joined and self.told is None:
             through = tuple(config.join.split(","))
-            joined = await _wait_for_answer(Wanted(config.listen_peer, through, self.node), {}, self._world.tell)
+            joined = await _wait_for_answer(JoinRequest(config.listen_peer, through, self.node), {}, self._world.tell)
             assert joined is not None, "it had no directory that could come back"
             self.told = joined.roll
         connection = Connection(DIRECTORY, cast("aiosqlite.Connection", self.disk.connect(process)))

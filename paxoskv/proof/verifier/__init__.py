@@ -11,7 +11,7 @@ once, and never reports a fault as passed if it could not be injected. Its check
 
 Where to start reading: `run` (the steps of a run).
 
-- Faults: `faults` (the kinds), `schedule` and `torment` (timing), `stage` (their targets).
+- Faults: `faults` (the kinds), `schedule` and `nemesis` (timing), `stage` (their targets).
 - Recording: `workload` and `recorder` (clients), `watch_recorder` (watches), `observer` (node status).
 - Through etcd's API: `etcd_workload`, `etcd_watch`.
 - Results: `evidence`, `verdict`, `report`.

@@ -15,7 +15,7 @@ from paxoskv.grpc.status import Code, RpcError
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.proof.verifier.etcd_workload import is_surprising, revision_of
-from paxoskv.proof.verifier.watch_recorder import SETTLE_TIMEOUT_S, News
+from paxoskv.proof.verifier.watch_recorder import SETTLE_TIMEOUT_S, WatchEvent
 
 SILENCE_S = 2.0
 MOVE_CHANCE = 0.01
@@ -30,7 +30,7 @@ class EtcdWatch:
     def __init__(self, prefix: bytes, seed: int) -> None:
         self._prefix = prefix
         self._random = Random(f"{seed} watch {prefix!r}")
-        self._told: dict[bytes, list[News]] = {}
+        self._told: dict[bytes, list[WatchEvent]] = {}
         self._reached = 0
         self._compacted: list[range] = []
         self._errors: list[str] = []
@@ -69,10 +69,10 @@ class EtcdWatch:
             self._reached = revision_of(response)
         for event in response.events:
             kv = event.kv or m.KeyValue()
-            self._told.setdefault(kv.key, []).append(News(kv.mod_revision, None if event.type else kv.value))
+            self._told.setdefault(kv.key, []).append(WatchEvent(kv.mod_revision, None if event.type else kv.value))
             self._reached = kv.mod_revision
 
-    async def compare(self, ours: Mapping[bytes, Sequence[News]]) -> list[str]:
+    async def compare(self, ours: Mapping[bytes, Sequence[WatchEvent]]) -> list[str]:
         """Wait until the watch has come as far as our own watches. Return the differences, in words."""
         expected = {key: list(news) for key, news in ours.items() if news and key.startswith(self._prefix)}
         goal = max((news[-1].revision for news in expected.values()), default=0)
@@ -83,7 +83,7 @@ class EtcdWatch:
         await poll(has_arrived, deadline(SETTLE_TIMEOUT_S))
         return [*self._errors, *self._differences(expected)]
 
-    def _differences(self, expected: Mapping[bytes, Sequence[News]]) -> Iterator[str]:
+    def _differences(self, expected: Mapping[bytes, Sequence[WatchEvent]]) -> Iterator[str]:
         for key, news in expected.items():
             due = [one for one in news if not any(one.revision in gap for gap in self._compacted)]
             told = [one for one in self._told.get(key, ()) if one.revision <= news[-1].revision]

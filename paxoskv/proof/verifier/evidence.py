@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from paxoskv.proof.checker import Operation
+from paxoskv.proof.verifier.nemesis import Injection
 from paxoskv.proof.verifier.observer import Sample
-from paxoskv.proof.verifier.torment import Injection
-from paxoskv.proof.verifier.watch_recorder import News
+from paxoskv.proof.verifier.watch_recorder import WatchEvent
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class Evidence:
     counters: Mapping[bytes, Counter]
     not_run: Mapping[str, str]
     links: Mapping[str, Mapping[str, int]]
-    news: Mapping[bytes, Sequence[News]]
+    news: Mapping[bytes, Sequence[WatchEvent]]
     unbalanced: Sequence[str]
     etcd_operations: int = 0
     etcd_unseen: Sequence[str] = ()

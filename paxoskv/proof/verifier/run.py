@@ -19,9 +19,9 @@ from paxoskv.proof.verifier.etcd_watch import EtcdWatch
 from paxoskv.proof.verifier.etcd_workload import EtcdWorkload
 from paxoskv.proof.verifier.evidence import Counter, Evidence, Final
 from paxoskv.proof.verifier.faults import Fault
+from paxoskv.proof.verifier.nemesis import Nemesis, mend, unavailable
 from paxoskv.proof.verifier.observer import Observer
 from paxoskv.proof.verifier.stage import Stage
-from paxoskv.proof.verifier.torment import Torment, mend, unavailable
 from paxoskv.proof.verifier.watch_recorder import WatchRecorder
 from paxoskv.proof.verifier.workload import CONNECT_TIMEOUT_S, Workload
 
@@ -81,7 +81,7 @@ class Run:
         shared = (self._workload.keys, self._workload.banks) if options.etcd_clients else ()
         self._etcd_watches = [EtcdWatch(keys.prefix, options.seed) for keys in shared]
         self._began_s = 0.0
-        self._torment: Torment | None = None
+        self._nemesis: Nemesis | None = None
         self._observer: Observer | None = None
 
     async def evidence(self) -> Evidence:
@@ -109,7 +109,7 @@ class Run:
         """Return the current progress."""
         tallies = self._workload.recorder
         leader = self._observer.leader if self._observer else None
-        faults = ", ".join(self._torment.current.values()) if self._torment else ""
+        faults = ", ".join(self._nemesis.current.values()) if self._nemesis else ""
         elapsed_s = time.monotonic() - self._began_s if self._began_s else 0.0
         return Progress(elapsed_s, tallies.operations, tallies.unknown, leader, faults)
 
@@ -117,7 +117,7 @@ class Run:
         await _start(cluster)
         self._observer = observer = Observer(cluster)
         stage = Stage(cluster, observer)
-        self._torment = torment = Torment(stage, faults, self._options.seed)
+        self._nemesis = nemesis = Nemesis(stage, faults, self._options.seed)
         watching = [
             asyncio.create_task(observer.run(), name="observer"),
             asyncio.create_task(
@@ -126,7 +126,7 @@ class Run:
             *(asyncio.create_task(watch.run(lambda: cluster.http_ports)) for watch in self._etcd_watches),
         ]
         try:
-            began_ns, ended_ns = await self._load(cluster, stage, torment)
+            began_ns, ended_ns = await self._load(cluster, stage, nemesis)
             finals = await self._read_back(cluster, stage)
             await self._watch_recorder.settled({key: final.modified for key, final in finals.items()})
             etcd_unseen = await self._etcd_unseen(cluster)
@@ -141,7 +141,7 @@ class Run:
         operations = self._history.operations()
         if not operations:
             raise CannotRun("no client could begin a single operation")
-        injected = {injection.fault for injection in torment.injections}
+        injected = {injection.fault for injection in nemesis.injections}
         short = {fault.name: "not enough time" for fault in faults if fault.name not in injected}
         counters = self._workload.counters.all
         return Evidence(
@@ -152,7 +152,7 @@ class Run:
             began_ns=began_ns,
             ended_ns=ended_ns,
             operations=operations,
-            injections=torment.injections,
+            injections=nemesis.injections,
             samples=observer.samples,
             states=states,
             disagreements=observer.disagreements,
@@ -172,7 +172,7 @@ class Run:
             return []
         return [line for watch in self._etcd_watches for line in await watch.compare(self._watch_recorder.told)]
 
-    async def _load(self, cluster: Cluster, stage: Stage, torment: Torment) -> tuple[int, int]:
+    async def _load(self, cluster: Cluster, stage: Stage, nemesis: Nemesis) -> tuple[int, int]:
         """Run the clients while faults are injected. Return when the faults began and ended."""
         stop = asyncio.Event()
         async with asyncio.TaskGroup() as group:
@@ -184,7 +184,7 @@ class Run:
             await asyncio.sleep(PEACE_S)
             began_ns = time.monotonic_ns()
             self._began_s = time.monotonic()
-            await torment.run(asyncio.get_running_loop().time() + self._options.seconds)
+            await nemesis.run(asyncio.get_running_loop().time() + self._options.seconds)
             await mend(stage)
             ended_ns = time.monotonic_ns()
             await asyncio.sleep(PEACE_S)

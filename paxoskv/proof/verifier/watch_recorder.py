@@ -16,7 +16,7 @@ _POLL_S = 0.05
 _PAUSE_S = 0.1
 
 
-class News(NamedTuple):
+class WatchEvent(NamedTuple):
     """One change of a key, as a watch delivered it. value: None if the key was deleted."""
 
     revision: int
@@ -27,7 +27,7 @@ class WatchRecorder:
     """One watch per key. told: the events of each, in order. troubles: a message for each watch that failed."""
 
     def __init__(self, make_client: Callable[..., Client], timeout_s: float) -> None:
-        self.told: dict[bytes, list[News]] = {}
+        self.told: dict[bytes, list[WatchEvent]] = {}
         self.troubles: list[str] = []
         self._make_client = make_client
         self._timeout_s = timeout_s
@@ -63,13 +63,13 @@ class WatchRecorder:
     async def _watch(self, kv: Client, key: bytes, revision: int) -> None:
         try:
             async for event in kv.watch(key=key, revision=revision):
-                self.told[key].append(News(event.revision, event.value))
+                self.told[key].append(WatchEvent(event.revision, event.value))
                 self._reached[key] = event.revision
         except PaxoskvError as error:
             self.troubles.append(f"the watch of {key.decode()} ended: {type(error).__name__}: {error}")
 
 
-def unseen(operations: Sequence[Operation], news: Mapping[bytes, Sequence[News]]) -> Iterator[str]:
+def unseen(operations: Sequence[Operation], news: Mapping[bytes, Sequence[WatchEvent]]) -> Iterator[str]:
     """Yield a message for each acknowledged write that a watch missed or changed, and each event out of order."""
     told = {key: {item.revision: item.value for item in items} for key, items in news.items()}
     for key, items in news.items():

@@ -26,8 +26,8 @@ from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.testing import cluster
 from paxoskv.testing.faces import AsyncCluster
 from scripts.soak.app import journal, service, verdict
+from scripts.soak.app.nemesis import Nemesis
 from scripts.soak.app.observer import GRACE_S, HELD_S_MAX, Observer, Troubles
-from scripts.soak.app.torment import Torment
 from scripts.soak.app.visitors import Books, Visitor
 from scripts.soak.report import MINUTE_S, Report
 
@@ -49,7 +49,7 @@ class Life:
         self._report = report
         self._troubles = Troubles()
         self._observer = Observer(self._troubles, report.complain)
-        self._torment = Torment(nodes, server, self._troubles, seed)
+        self._nemesis = Nemesis(nodes, server, self._troubles, seed)
         self._books = Books()
 
     async def run(self, seconds: float, rate: float) -> None:
@@ -60,12 +60,12 @@ class Life:
             beside = [
                 tasks.create_task(self._observer.follow(kv, 1)),
                 tasks.create_task(self._troubles.watch_outages(kv)),
-                tasks.create_task(self._torment.note_workers(lambda one: journal.path_of(self._root, one).exists())),
+                tasks.create_task(self._nemesis.note_workers(lambda one: journal.path_of(self._root, one).exists())),
                 tasks.create_task(self._report.tell_each_minute(self._progress)),
             ]
             breaking = [
-                tasks.create_task(self._torment.nodes(_NODE_PAUSE_S)),
-                tasks.create_task(self._torment.workers(_WORKER_PAUSE_S)),
+                tasks.create_task(self._nemesis.nodes(_NODE_PAUSE_S)),
+                tasks.create_task(self._nemesis.workers(_WORKER_PAUSE_S)),
             ]
             enough = asyncio.Event()
             seeds = [f"{self._seed}-{number}" for number in range(VISITORS)]
@@ -75,7 +75,7 @@ class Life:
             for task in breaking:
                 task.cancel()
             await asyncio.wait(breaking)
-            await self._torment.mended()
+            await self._nemesis.mended()
             enough.set()
             await asyncio.wait(visits)
             await self._judge(kv)
@@ -89,7 +89,7 @@ class Life:
             f"requests: {_counted(self._books.answers)}; {observer.bookings} guarded writes; "
             f"{len(outages)} outages, the longest {longest_s:.1f} s; held for {observer.longest_s:.1f} s at most, "
             f"no leader for {observer.leaderless_s:.1f} s at most; "
-            f"troubles: {_counted(self._torment.counts)}"
+            f"troubles: {_counted(self._nemesis.counts)}"
         )
 
     async def _judge(self, kv: paxoskv.Client) -> None:

@@ -31,7 +31,7 @@ class Leadership(NamedTuple):
     ballot: tuple[int, ...]
 
 
-class Town:
+class TlsCluster:
     """The nodes 1 to 3. Call `start` for each, and `close` at the end.
 
     slowness: the factor by which heartbeats and elections are slower than by default.

@@ -26,7 +26,7 @@ class LivenessProbes:
     def __init__(self) -> None:
         self._awaited: dict[int, asyncio.Future[None]] = {}
 
-    async def come(self, peer: int, link: PeerLink | None) -> bool:
+    async def is_alive(self, peer: int, link: PeerLink | None) -> bool:
         """Send a probe to a peer's address, and return whether it answers on its existing connection."""
         if link is None or not link.is_up:
             return False

@@ -19,7 +19,7 @@ from scripts.soak.app.service import TTL_S
 MEND_S = 300.0
 
 
-class Torment:
+class Nemesis:
     """Injects and heals one fault after another. counts: how often each was injected."""
 
     def __init__(self, cluster: AsyncCluster, server: int, troubles: Troubles, seed: int) -> None:

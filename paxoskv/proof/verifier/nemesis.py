@@ -1,4 +1,4 @@
-"""Injects one fault after another in each lane, and heals everything at the end."""
+"""The nemesis, as Jepsen calls it: injects one fault after another in each lane, and heals everything at the end."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def unavailable(fault: Fault, nodes: int, shim_trouble: str | None) -> str | Non
     return None
 
 
-class Torment:
+class Nemesis:
     """Injects the faults of one run. injections: those that are over. current: those in effect, by lane."""
 
     def __init__(self, stage: Stage, faults: list[Fault], seed: int) -> None:
