@@ -146,23 +146,28 @@ def overload_command(parent: Path, beside: Path | None, rounds: int, seconds: fl
 def cost_command(
     parent: Path, beside: Path | None, instructions: bool, rounds: int | None, operations: int | None, value_bytes: int
 ) -> None:
-    """Measure the cost of a put and of a get at 64 clients; `ratio` is this checkout's over that of --beside."""
+    """Measure the cost of a put and of a get at 64 clients; `ratio` is this checkout's over that of --beside.
+
+    `put_with_ttl` is measured in this checkout alone, and its `ratio` is over a plain put.
+    """
     meter, usual_rounds, usual_count = (cost.Callgrind, 1, 2_560) if instructions else (cost.Stopwatch, 9, 12_800)
+    count = operations or usual_count
     pythons = {"paxoskv": sys.executable} | ({"beside": str(beside.absolute())} if beside else {})
     document: dict[str, Any] = {"unit": "instructions" if instructions else "microseconds"}
     with ExitStack() as stack:
         rigs = {name: stack.enter_context(cost.rig(parent, one, meter, value_bytes)) for name, one in pythons.items()}
-        for op, _ in LOADS:
+        rows = {op: {name: (rig, op) for name, rig in rigs.items()} for op, _ in LOADS}
+        rows["put_with_ttl"] = {"paxoskv": (rigs["paxoskv"], "put_with_ttl"), "beside": (rigs["paxoskv"], "put")}
+        for row, turns in rows.items():
             runs = [
-                {name: rig.cost(op, operations or usual_count) for name, rig in rigs.items()}
-                for _ in range(rounds or usual_rounds)
+                {name: rig.cost(op, count) for name, (rig, op) in turns.items()} for _ in range(rounds or usual_rounds)
             ]
-            document[op] = {
+            document[row] = {
                 name: {part: round(statistics.median(run[name][part] for run in runs), 1) for part in parts}
                 for name, parts in runs[0].items()
             }
-            if beside:
-                document[op]["ratio"] = spread([run["paxoskv"]["all"] / run["beside"]["all"] for run in runs])
+            if "beside" in turns:
+                document[row]["ratio"] = spread([run["paxoskv"]["all"] / run["beside"]["all"] for run in runs])
     click.echo(json.dumps(document))
 
 

@@ -22,11 +22,16 @@ CLIENTS = 64
 CONNECTIONS = 8
 KEYS = [b"bench/%08d" % number for number in range(1024)]
 TIMEOUT_S = 300.0
+TTL_S = 3600
 
 
 async def _work(kv: Client, op: str, keys: Iterator[bytes], value: bytes) -> None:
-    for key in keys:
-        await (kv.put(key, value) if op == "put" else kv.get(key))
+    if op == "put_with_ttl":
+        for key in keys:
+            await kv.put(key, value, ttl_s=TTL_S)
+    else:
+        for key in keys:
+            await (kv.put(key, value) if op == "put" else kv.get(key))
 
 
 async def main(endpoints: str, value: bytes) -> None:
