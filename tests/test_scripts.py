@@ -151,7 +151,7 @@ def test_what_security_and_a_replacement_cost_is_measured_and_nothing_is_left(tm
 def test_the_cost_of_an_operation_is_measured_in_turns_and_nothing_is_left(tmp_path: Path) -> None:
     options = ["--dir", str(tmp_path), "cost", "--rounds", "1", "--operations", "640", "--beside", sys.executable]
     output = subprocess.check_output([sys.executable, "-m", "scripts.measure", *options], cwd=ROOT, timeout=100)
-    for row in map(json.loads(output).get, ("put", "get")):
+    for row in map(json.loads(output).get, ("put", "get", "put_with_ttl")):
         assert row["ratio"]["median"] == pytest.approx(row["paxoskv"]["all"] / row["beside"]["all"], rel=0.02)
         assert 0 < row["paxoskv"]["leader"] < row["paxoskv"]["all"]
     assert list(tmp_path.iterdir()) == []

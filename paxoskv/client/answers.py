@@ -32,7 +32,7 @@ from paxoskv.errors import (
 )
 from paxoskv.kv import replies
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import PUT
+from paxoskv.kv.operations import PUT, PUT_WITH
 from paxoskv.kv.schema import KINDS, Found, Number, Record, Unsigned
 from paxoskv.net import protocol
 from paxoskv.net.checks import number, words
@@ -192,6 +192,7 @@ def reply_to(op: int) -> Callable[[tuple[Any, ...]], WriteAnswer]:
 
 write_answer = reply_to(PUT)
 """Checks the answer to any command whose reply is only code, revision and slot."""
+put_with_answer = reply_to(PUT_WITH)
 
 
 def result_of(op: int, raw: Any) -> Any:

@@ -144,6 +144,8 @@ class Connection(FrameStream):
             self._listener.on_checked(self, answers.get_answer, checked)
         elif checked := shapes.PUT_ANSWERS.read(payload):
             self._listener.on_checked(self, answers.write_answer, checked)
+        elif checked := shapes.PUT_WITH_ANSWERS.read(payload):
+            self._listener.on_checked(self, answers.put_with_answer, checked)
         elif pages := shapes.RANGE_ANSWERS.read(payload) or shapes.AGED_RANGE_ANSWERS.read(payload):
             self._on_messages(pages)
         else:

@@ -21,8 +21,10 @@ from msgspec.msgpack import Decoder
 from paxoskv.kv.members import Member
 from paxoskv.kv.operations import (
     DELETE as DELETE,
+    EXPIRES,
     NUMBER_MAX as NUMBER_MAX,
     PUT as PUT,
+    PUT_WITH,
     BadCommand as BadCommand,
     CommandTooLarge as CommandTooLarge,
     Operation,
@@ -94,6 +96,11 @@ NO_COMMANDS = Batch(0, ())
 def put(session: int, seq: int, acked: int, key: bytes, value: bytes, lease: int = 0) -> bytes:
     """Set `key` to `value`, attached to a lease or, with 0, to none."""
     return pack((PUT, session, seq, acked, key, value, lease))
+
+
+def put_expiring(session: int, seq: int, acked: int, key: bytes, value: bytes, ttl_ms: int) -> bytes:
+    """Set `key` to `value` for `ttl_ms`."""
+    return pack((PUT_WITH, session, seq, acked, key, value, ttl_ms, EXPIRES))
 
 
 def delete(session: int, seq: int, acked: int, key: bytes) -> bytes:

@@ -22,7 +22,7 @@ from msgspec.msgpack import Decoder
 from paxoskv.kv import rights
 from paxoskv.kv.commands import CAS, ON_BEHALF, PUT, UnknownCommand, decode_batch
 from paxoskv.kv.limits import ITEMS_MAX, KvLimits
-from paxoskv.kv.operations import BadCommand, CommandTooLarge
+from paxoskv.kv.operations import EXPIRES, PUT_WITH, BadCommand, CommandTooLarge
 from paxoskv.kv.schema import (
     KINDS,
     OPERATIONS,
@@ -74,7 +74,7 @@ COMMANDS: Final = {op: _with_header(kind) for op, kind in KINDS.items() if getat
 """The classes of decoded commands, by number."""
 
 _decode = Decoder(reduce(or_, COMMANDS.values())).decode
-_decode_put = Decoder(COMMANDS[PUT]).decode
+_decode_put = Decoder(COMMANDS[PUT] | COMMANDS[PUT_WITH]).decode
 
 
 # Into the log
@@ -107,7 +107,7 @@ def admit(
 
 def admit_puts(encoded: Sequence[bytes], limits: KvLimits) -> list[Command] | None:
     """Let short puts of no user through, all at once. Return None if any command needs `admit`."""
-    is_short = max(map(len, encoded)) <= limits.key_bytes_max <= limits.value_bytes_max
+    is_short = max(map(len, encoded)) <= min(limits.key_bytes_max, limits.value_bytes_max, limits.command_bytes_max)
     return _decode_puts(encoded) if is_short else None
 
 
@@ -203,9 +203,13 @@ def read(slot: int, value: bytes) -> Decoded:
 
 
 def _decode_puts(encoded: Sequence[bytes]) -> list[Command] | None:
-    """Return what `decode_command` would for each, if all are valid puts. Most batches hold nothing else."""
+    """Return what `decode_command` would for each, if all are valid puts with no option but a TTL.
+
+    Most batches hold nothing else.
+    """
     try:
-        puts = [put for put in map(_decode_put, encoded) if put.acked < put.seq]
+        decoded = map(_decode_put, encoded)
+        puts = [put for put in decoded if put.acked < put.seq and (put.op == PUT or put.options == EXPIRES)]
     except ValueError:
         return None
     return puts if len(puts) == len(encoded) else None

@@ -339,9 +339,9 @@ class Machine:
     # Exactly once
 
     def _put_leading(self, commands: list[Any]) -> list[Reply]:
-        """Execute the plain new puts that a batch begins with, as `_execute` would, but in half the time."""
+        """Execute the unconditional new puts that a batch begins with, as `_execute` would, but faster."""
         replies = self._sessions.accept_puts(commands, self.now_ms, self._store.revision, self.applied_slot)
-        self._store.put_all(commands[: len(replies)])
+        self._store.put_all(commands[: len(replies)], self.now_ms)
         return replies
 
     def _execute(self, command: Command) -> Reply:

@@ -30,6 +30,7 @@ HAS_EXPIRED: Final = 1 << 61
 """Added to it in the record that an expired key has left in the history, so that watches can say why it is gone."""
 _TIME_BITS = (1 << 48) - 1
 """The part of a deadline that holds log time, 8,900 years. All other numbers are free for leases."""
+_NOT_DEADLINE_BITS = ~(HAS_EXPIRED | _TIME_BITS)
 
 LENT_BYTES_MIN = 1024
 """Of smaller records a view would take as much room as a copy."""
@@ -51,7 +52,7 @@ header: Final = _HEADER.unpack_from
 
 def is_deadline(lease: int) -> bool:
     """Whether the lease field of a record holds a deadline. No lease can have such a number."""
-    return lease >= DEADLINE and lease & ~(HAS_EXPIRED | _TIME_BITS) == DEADLINE
+    return lease & _NOT_DEADLINE_BITS == DEADLINE
 
 
 def has_expired(lease: int) -> bool:

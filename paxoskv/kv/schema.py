@@ -171,19 +171,24 @@ class PutWith(Operation, tag=ops.PUT_WITH, kw_only=True):
     options: Annotated[int, Meta(ge=0, lt=2 * ops.MUST_EXIST)]
 
     def __post_init__(self) -> None:
-        options, is_present = self.options, self.options & (ops.IF_PRESENT | ops.MUST_EXIST)
+        options = self.options
+        if options & ops.EXPIRES and not 0 < self.lease <= ops.TTL_MS_MAX:
+            raise BadCommand(f"the TTL of a key must be 1 to {ops.TTL_MS_MAX} ms, not {self.lease}")
+        if options == ops.EXPIRES:  # the most frequent case; the checks below are about other options
+            return
+        is_present = options & (ops.IF_PRESENT | ops.MUST_EXIST)
         if options & ops.KEEP_LEASE and options & ops.EXPIRES:
             raise BadCommand("a put cannot both keep the current lease or TTL and set a time to live: choose one")
         if options & ops.KEEP_LEASE and self.lease:
             raise BadCommand(f"lease {self.lease} cannot be set while the present one is kept")
         if options & ops.IF_ABSENT and is_present:
             raise BadCommand("no key is both absent and present: choose one of the conditions")
-        if options & ops.EXPIRES and not 0 < self.lease <= ops.TTL_MS_MAX:
-            raise BadCommand(f"the TTL of a key must be 1 to {ops.TTL_MS_MAX} ms, not {self.lease}")
         if options & ops.KEEP_VALUE and (self.value or not is_present):
             raise BadCommand("only a key that is present keeps its value, and then none is given")
 
     def features(self) -> Iterable[str]:
+        if self.options == ops.EXPIRES:
+            return (EXPIRING,)
         return (*super().features(), *_features_of_lease(self.lease))
 
     def attaches_to(self) -> Iterable[int]:

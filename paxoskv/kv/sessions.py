@@ -8,7 +8,7 @@ from typing import Any
 
 from paxoskv.kv.kept_replies import KeptReply, identity, opened
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import PUT
+from paxoskv.kv.operations import EXPIRES, PUT, PUT_WITH
 from paxoskv.kv.replies import APPLIED, BARE_ITEMS, Reply
 
 SESSION_BYTES_MAX = 60 << 20
@@ -130,7 +130,7 @@ class Sessions:
         )
 
     def accept_puts(self, commands: Iterable[Any], now_ms: int, revision: int, slot: int) -> list[Reply]:
-        """Keep and return the replies of the leading commands that are new puts without a lease.
+        """Keep and return the replies of the leading commands that are new puts, plain or with only a TTL.
 
         Such a put cannot fail, and makes the next revision. The caller executes exactly these. The session of the
         first other command may have been touched and acknowledged, which its execution does anyway.
@@ -138,7 +138,8 @@ class Sessions:
         replies: list[Reply] = []
         session_id, replies_max = 0, self._limits.session_replies_max
         for put in commands:
-            if put.op != PUT or put.lease:
+            is_plain = put.op == PUT and not put.lease
+            if not is_plain and (put.op != PUT_WITH or put.options != EXPIRES):
                 break
             if put.session != session_id:
                 session_id = put.session
@@ -155,7 +156,7 @@ class Sessions:
             if seq <= session.acked or seq in kept or len(kept) >= replies_max:
                 break
             revision += 1
-            kept[seq] = reply = (APPLIED, revision, slot)
+            kept[seq] = reply = (APPLIED, revision, slot) if is_plain else (APPLIED, revision, slot, None)
             replies.append(reply)
         return replies
 

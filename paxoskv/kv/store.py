@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import islice
+from struct import Struct
 
 from sortedcontainers import SortedList
 
@@ -21,7 +22,7 @@ from paxoskv.kv.records import (
     pack,
     unpack,
 )
-from paxoskv.kv.schema import Put
+from paxoskv.kv.schema import Put, PutWith
 
 EXPIRY_KEYS_MAX = 1024
 """That expire by themselves in one slot: some milliseconds of work, so that writes get between them."""
@@ -32,13 +33,9 @@ _NO_KEYS: dict[bytes, None] = {}
 _NOTHING = (0, 0)
 """Digest and lease of no record."""
 
-
 _DUE_BYTES = 8
-
-
-def _due(deadline: int, key: bytes) -> bytes:
-    """Return what puts a key in its place among the deadlines."""
-    return deadline.to_bytes(_DUE_BYTES) + key
+_due = Struct(">Q").pack
+"""Encodes a deadline so that bytes sort by time. The key follows it in the index of deadlines."""
 
 
 class _Walk:
@@ -151,13 +148,16 @@ class Store:
         self.revision += 1
         self.history.add(key, self._packed[key], prior)
 
-    def put_all(self, puts: Iterable[Put]) -> None:
-        """Do what `put` does for each of these, and update the totals once."""
-        records, walk, revision = self._packed, self._walk, self.revision
+    def put_all(self, puts: Iterable[Put | PutWith], now_ms: int) -> None:
+        """Write each put at its own revision, and update the totals once.
+
+        None has a lease or a condition. Its field `lease` is therefore 0, or its TTL from log time `now_ms`.
+        """
+        records, walk, revision, deadlines = self._packed, self._walk, self.revision, self._deadlines
         events: list[bytes | None] = []
-        digests = grown_bytes = 0
+        digests, grown_bytes, now = 0, 0, DEADLINE + now_ms
         for put in puts:
-            key, value = put.key, put.value
+            key, value, deadline = put.key, put.value, put.lease
             revision += 1
             prior = records.get(key)
             if walk is not None:
@@ -170,11 +170,16 @@ class Store:
                 replaced, created, _, version, lease = header(prior)
                 version += 1
                 grown_bytes += HEADER_BYTES + len(value) - len(prior)
-                if lease:
+                if lease and is_deadline(lease):
+                    deadlines.remove(_due(lease) + key)
+                elif lease:
                     self._move(key, lease, 0)
-            digest = of_record(key, value, created, revision, version, 0)
+            if deadline:
+                deadline += now
+                deadlines.add(_due(deadline) + key)
+            digest = of_record(key, value, created, revision, version, deadline)
             digests += digest - replaced
-            records[key] = packed = pack(digest, created, revision, version, 0, value)
+            records[key] = packed = pack(digest, created, revision, version, deadline, value)
             events += (key, packed, prior)
         self.revision = revision
         self.contents = (self.contents + digests) & MASK
@@ -270,7 +275,7 @@ class Store:
         if prior == lease:
             return
         if is_deadline(prior):
-            self._deadlines.remove(_due(prior, key))
+            self._deadlines.remove(_due(prior) + key)
         elif prior:
             keys = self._leased[prior]
             del keys[key]
@@ -280,7 +285,7 @@ class Store:
             elif prior in self._leased_order:
                 self._leased_order[prior].remove(key)
         if is_deadline(lease):
-            self._deadlines.add(_due(lease, key))
+            self._deadlines.add(_due(lease) + key)
         elif lease:
             self._leased.setdefault(lease, {})[key] = None
             if lease in self._leased_order:
@@ -304,7 +309,7 @@ class Store:
         size = 0
         for due in list(
             islice(
-                self._deadlines.irange(None, _due(DEADLINE + now_ms, b""), (True, False)),
+                self._deadlines.irange(None, _due(DEADLINE + now_ms), (True, False)),
                 min(keys_max, EXPIRY_KEYS_MAX),
             )
         ):
@@ -357,7 +362,7 @@ class Store:
             digest, *_, lease = header(packed)
             self.contents += digest
             if is_deadline(lease):
-                self._taken.append(_due(lease, key))
+                self._taken.append(_due(lease) + key)
             else:
                 self._move(key, 0, lease)
 

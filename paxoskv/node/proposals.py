@@ -150,7 +150,7 @@ class Proposals:
         """Take what `gate.admit_puts` has let through, as `submit` would take each."""
         size = sum(map(len, commands))
         is_refusing = self.closing or self.full_disks is not None or self.bytes_in_flight + size > self._bytes_max
-        if is_refusing or size >= LARGE_BYTES:
+        if is_refusing or size >= LARGE_BYTES or any(map(self.who_lacks, _features_of(puts))):
             for command, put, waiter in zip(commands, puts, waiters, strict=True):
                 self.submit(Entry((command, put)), waiter)
             return
@@ -467,5 +467,4 @@ class Proposals:
 
 def _features_of(batch: Iterable[Command]) -> tuple[str, ...]:
     """Return what every member has to understand for a batch."""
-    needed = [features_needed(fields) for fields in batch if fields.op > CLOSE_SESSION]
-    return tuple(sorted(frozenset().union(*needed)))
+    return tuple(sorted({feature for fields in batch if fields.op > CLOSE_SESSION for feature in fields.features()}))

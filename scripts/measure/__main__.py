@@ -142,9 +142,16 @@ def overload_command(parent: Path, beside: Path | None, rounds: int, seconds: fl
 @click.option("--rounds", type=click.IntRange(1, 100), help="Default: 9, or 1 with --instructions.")
 @click.option("--operations", type=click.IntRange(64), help="In each round. Default: 12800, or 2560.")
 @click.option("--value-bytes", type=click.IntRange(0, 1 << 17), default=256)
+@click.option("--new-keys", is_flag=True, help="Create a key with each put, instead of overwriting one.")
 @click.pass_obj
 def cost_command(
-    parent: Path, beside: Path | None, instructions: bool, rounds: int | None, operations: int | None, value_bytes: int
+    parent: Path,
+    beside: Path | None,
+    instructions: bool,
+    rounds: int | None,
+    operations: int | None,
+    value_bytes: int,
+    new_keys: bool,
 ) -> None:
     """Measure the cost of a put and of a get at 64 clients; `ratio` is this checkout's over that of --beside.
 
@@ -155,8 +162,12 @@ def cost_command(
     pythons = {"paxoskv": sys.executable} | ({"beside": str(beside.absolute())} if beside else {})
     document: dict[str, Any] = {"unit": "instructions" if instructions else "microseconds"}
     with ExitStack() as stack:
-        rigs = {name: stack.enter_context(cost.rig(parent, one, meter, value_bytes)) for name, one in pythons.items()}
+        rigs = {
+            name: stack.enter_context(cost.rig(parent, one, meter, value_bytes, new_keys))
+            for name, one in pythons.items()
+        }
         rows = {op: {name: (rig, op) for name, rig in rigs.items()} for op, _ in LOADS}
+        rigs["paxoskv"].cost("put_with_ttl", len(cost.KEYS))  # creates the keys that are overwritten
         rows["put_with_ttl"] = {"paxoskv": (rigs["paxoskv"], "put_with_ttl"), "beside": (rigs["paxoskv"], "put")}
         for row, turns in rows.items():
             runs = [

@@ -19,7 +19,7 @@ from pathlib import Path
 import click
 
 from scripts.measure.clusters import free_base, processor_s
-from scripts.measure.counted_load import KEYS
+from scripts.measure.counted_load import KEYS as KEYS
 
 NODES = (1, 2, 3)
 _HERE = Path(__file__).resolve().parent
@@ -94,7 +94,7 @@ class Rig:
 
 
 @contextmanager
-def rig(parent: Path, python: str, kind: type[Stopwatch], value_bytes: int) -> Iterator[Rig]:
+def rig(parent: Path, python: str, kind: type[Stopwatch], value_bytes: int, new_keys: bool) -> Iterator[Rig]:
     """Run the version of paxoskv that `python` has installed, with its data below `parent`."""
     base = free_base(len(NODES))
     with ExitStack() as stack:
@@ -112,4 +112,5 @@ def rig(parent: Path, python: str, kind: type[Stopwatch], value_bytes: int) -> I
         common = ["-m", "paxoskv", "node", "--bootstrap", f"--cluster={members}", "--listen-http=none"]
         common += ["--log-level=error", "--election-timeout-s=2"]
         nodes = [spawn(*common, f"--node={n}", f"--dir={n}", f"--listen-client={endpoints[n]}").pid for n in NODES]
-        yield Rig(meter, nodes, spawn(str(_HERE / "counted_load.py"), ",".join(endpoints.values()), str(value_bytes)))
+        load = [str(_HERE / "counted_load.py"), ",".join(endpoints.values()), str(value_bytes)]
+        yield Rig(meter, nodes, spawn(*load, *["new"] * new_keys))

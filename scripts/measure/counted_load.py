@@ -1,7 +1,8 @@
-"""The client process of `scripts.measure cost`: python counted_load.py ENDPOINTS VALUE_BYTES
+"""The client process of `scripts.measure cost`: python counted_load.py ENDPOINTS VALUE_BYTES [new]
 
 It reads lines like "put 6400", carries out that many operations with 64 clients, and answers with the number of the
-leader. It uses only the public API, so the interpreter of any checkout can run it.
+leader. It uses only the public API, so the interpreter of any checkout can run it. With "new", every put creates a
+key.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from paxoskv import Client, connect
 CLIENTS = 64
 CONNECTIONS = 8
 KEYS = [b"bench/%08d" % number for number in range(1024)]
+EXPIRING_KEYS = [b"brief/%08d" % number for number in range(len(KEYS))]
 TIMEOUT_S = 300.0
 TTL_S = 3600
 
@@ -34,13 +36,15 @@ async def _work(kv: Client, op: str, keys: Iterator[bytes], value: bytes) -> Non
             await (kv.put(key, value) if op == "put" else kv.get(key))
 
 
-async def main(endpoints: str, value: bytes) -> None:
+async def main(endpoints: str, value: bytes, creates_keys: bool) -> None:
     """Obey the lines on stdin until it ends."""
+    new_keys = map(b"bench/%08d".__mod__, range(sys.maxsize))
     async with AsyncExitStack() as stack:
         shared = [await stack.enter_async_context(connect(endpoints, timeout_s=TIMEOUT_S)) for _ in range(CONNECTIONS)]
         while line := await asyncio.to_thread(sys.stdin.readline):
             op, count = line.split()
-            keys = islice(cycle(KEYS), int(count))
+            pool = EXPIRING_KEYS if op == "put_with_ttl" else KEYS
+            keys = islice(new_keys if creates_keys and op != "get" else cycle(pool), int(count))
             await asyncio.gather(*(_work(kv, op, keys, value) for kv in islice(cycle(shared), CLIENTS)))
             _, leader = (await shared[0].get(KEYS[0])).ballot
             os.write(sys.stdout.fileno(), b"%d\n" % leader)
@@ -48,4 +52,4 @@ async def main(endpoints: str, value: bytes) -> None:
 
 if __name__ == "__main__":
     gc.set_threshold(50_000, 20, 50)  # as `paxoskv bench` does
-    uvloop.run(main(sys.argv[1], os.urandom(int(sys.argv[2]))))
+    uvloop.run(main(sys.argv[1], os.urandom(int(sys.argv[2])), sys.argv[3:] == ["new"]))

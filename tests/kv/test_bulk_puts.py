@@ -12,7 +12,10 @@ LIMITS = KvLimits(session_replies_max=5, session_reply_bytes_max=8, history_even
 
 
 def batches(random):
-    """Yield mostly puts: new, repeated and late ones, in full and unknown sessions, to leased and deleted keys."""
+    """Yield mostly puts: new, repeated and late ones, in full and unknown sessions, to leased and deleted keys.
+
+    Half of them have a TTL.
+    """
     yield [commands.open_session(), commands.open_session(), commands.grant(1, 1, 0, 60_000)]
     newest = dict.fromkeys((1, 2, 3), 10)
     for _ in range(300):
@@ -26,9 +29,11 @@ def batches(random):
                 commands.delete(*head, key),
                 commands.put(*head, key, value, 1),
                 commands.cas(*head, key, value, commands.ABSENT, None),
-                commands.write(*head, operations.put_with(key, value, 9, operations.EXPIRES)),
+                commands.write(*head, operations.put_with(key, value, 9, operations.EXPIRES | operations.IF_ABSENT)),
+                commands.write(*head, operations.put_with(key, value, 1)),
             ]
-            batch.append(random.choice(others) if random.random() < 0.15 else commands.put(*head, key, value))
+            puts = [commands.put(*head, key, value), commands.put_expiring(*head, key, value, random.choice((1, 9)))]
+            batch.append(random.choice(others if random.random() < 0.15 else puts))
         yield batch
 
 

@@ -11,6 +11,7 @@ CASES = [
     (shapes.GETS, (protocol.GET, 300, 0, b"key"), lambda request: (number(request[2]), blob(request[3]))),
     (shapes.GET_ANSWERS, (300, 0, (1, 2), 2**62, 4, (b"v", 5, 6, 7, 0)), lambda answer: answers.get_answer(answer)[:4]),
     (shapes.PUT_ANSWERS, (300, 0, (1, 2), (0, 2**62, 4)), answers.write_answer),
+    (shapes.PUT_WITH_ANSWERS, (300, 0, (1, 2), (0, 2**62, 4, None)), answers.put_with_answer),
 ]
 
 

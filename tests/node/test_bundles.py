@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from paxoskv import connect
-from paxoskv.kv import commands, gate
+from paxoskv.kv import commands, gate, operations
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.net.stream import BUNDLED_BYTES
@@ -160,3 +160,12 @@ async def test_puts_in_a_bundle_enter_the_log_under_the_name_of_their_user(port,
     monkeypatch.setattr(port.lab.engine, "propose", lambda value, _: proposed.append(value) or propose(value))
     await answers_to(client, *puts)
     assert [command.user for command in gate.read(1, proposed[0]).commands] == ["ana", "ana"]
+
+
+@pytest.mark.parametrize("is_understood", [True, False])
+async def test_puts_with_a_ttl_in_a_bundle_wait_until_all_members_know_them(port, client, is_understood):
+    (plain,) = await puts_of(client, b"a")
+    port.service.proposals.who_lacks = lambda feature: None if is_understood else (3, True)
+    answers = await answers_to(client, plain, (protocol.WRITE, 2, commands.put_expiring(1, 2, 0, b"brief", b"", 9_000)))
+    assert [answer[1] for answer in answers] == [protocol.OK, protocol.OK if is_understood else protocol.BAD_REQUEST]
+    assert port.lab.engine.machine.features == ({operations.EXPIRING} if is_understood else set())

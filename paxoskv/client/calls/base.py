@@ -20,6 +20,7 @@ from paxoskv.untrusted import shown
 Text = str | bytes
 Consistency = Literal["linearizable", "lease", "stale"]
 
+_TTL_S_LIMIT = 10**15
 _MODES = {"linearizable": protocol.LINEARIZABLE, "lease": protocol.LEASE_READ, "stale": protocol.STALE}
 
 
@@ -111,10 +112,12 @@ def lease_id(lease: LeaseLike) -> int:
 
 def to_ttl_ms(ttl_s: float) -> int:
     """Return a time to live in ms. Raises: TypeError, BadRequest."""
+    if type(ttl_s) is int and 0 < ttl_s < _TTL_S_LIMIT:  # the usual case needs none of the checks below
+        return ttl_s * 1000
     number = getattr(ttl_s, "id", ttl_s)
     if isinstance(number, LeaseNumber):
         raise TypeError(f"{number} is the number of a lease, not a time to live: take it over with `existing={number}`")
-    if not 0 < to_seconds("time to live", ttl_s) < 1e15:
+    if not 0 < to_seconds("time to live", ttl_s) < _TTL_S_LIMIT:
         raise BadRequest(f"the time to live is {ttl_s} s: it must be more than 0, and finite")
     return max(round(ttl_s * 1000), 1)
 

@@ -36,6 +36,10 @@ _LARGE_BYTES = 64 << 10
 _new = tuple.__new__
 """Makes a named tuple from all its fields, in half the time that its constructor takes."""
 
+_PLAIN_PUT = answers.write_answer, commands.put
+_EXPIRING_PUT = answers.put_with_answer, commands.put_expiring
+"""How to check the answer, and how to encode the command."""
+
 Items = Mapping[str, Text] | Mapping[bytes, Text] | Iterable[tuple[Text, Text]]
 """Keys and their values."""
 
@@ -65,12 +69,11 @@ class KeyCalls(Calls):
         """
         name, content = self._prefix + to_key(key), value if type(value) is bytes else to_bytes("value", value)
         attached, expiry = (0, 0) if lease is None and ttl_s is None else attachment(lease, ttl_s)
-        if not (expiry or keep_lease or if_absent or if_present or previous or self._guards or attached > NUMBER_MAX):
+        if not (keep_lease or if_absent or if_present or previous or self._guards or attached > NUMBER_MAX):
             deadline_s, writer = self._wire.now_s() + self._timeout_s, self._wire.writer
-            ballot, reply = await writer.write(
-                deadline_s, answers.write_answer, commands.put, (name, content, attached)
-            )
-            return _new(PutResult, (reply[1], reply[2], ballot, True, None))
+            parse, encode = _EXPIRING_PUT if expiry else _PLAIN_PUT
+            ballot, reply = await writer.write(deadline_s, parse, encode, (name, content, attached))
+            return _new(PutResult, (reply[1], reply[2], ballot, reply[0] == replies.APPLIED, None))
         options = expiry | put_options(keep_lease, if_absent, if_present, previous)
         return await self._put_with(name, content, attached, options)
 
