@@ -112,7 +112,7 @@ def test_one_client_writes_to_both_in_turn_and_nothing_is_left(tmp_path: Path) -
 
 
 def test_large_values_on_slow_links_are_measured_and_nothing_is_left(tmp_path: Path) -> None:
-    options = ["--dir", str(tmp_path), "links", "16-writers", "--seconds", "0.5", "--writers", "2"]
+    options = ["--dir", str(tmp_path), "links", "16-writers", "--seconds", "3", "--writers", "2"]
     options += ["--value-bytes", "100000", "--bytes-per-s", "2000000"]
     output = subprocess.check_output([sys.executable, "-m", "scripts.measure", *options], cwd=ROOT, timeout=100)
     figures = json.loads(output)["16-writers"]

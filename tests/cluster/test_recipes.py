@@ -29,6 +29,8 @@ from tests.support import eventually
 
 PATIENCE_S = 60.0
 SHORT_S = 1.5
+MEDIUM_S = 5.0
+"""For a lease that must last until the test lets it expire, even if the machine stalls or an election happens."""
 LONG_S = 15.0
 """Long enough for any failover, on a machine as busy as this one may be."""
 
@@ -87,7 +89,7 @@ async def test_what_is_held_survives_the_leader(cluster: testing.AsyncCluster) -
 
 
 async def test_a_holder_that_is_paused_for_too_long_is_refused(cluster: testing.AsyncCluster) -> None:
-    async with cluster.client(timeout_s=PATIENCE_S) as kv, holders(cluster, SHORT_S) as started:
+    async with cluster.client(timeout_s=PATIENCE_S) as kv, holders(cluster, MEDIUM_S) as started:
         for kind, holder in started.items():
             assert await holder.asked("write", "before") == "done", kind
             holder.pause()
@@ -114,7 +116,7 @@ async def test_who_waits_outlives_a_quorum_that_is_lost_for_longer_than_its_leas
 ) -> None:
     """The leader of the election knows that it may lead no more, and nobody says meanwhile that it does."""
     async with cluster.client(timeout_s=PATIENCE_S) as one, cluster.client(timeout_s=PATIENCE_S) as two:
-        leading, standby = Election(one, "election", ttl_s=SHORT_S), Election(two, "election", ttl_s=SHORT_S)
+        leading, standby = Election(one, "election", ttl_s=MEDIUM_S), Election(two, "election", ttl_s=MEDIUM_S)
         await leading.campaign()
         campaign = asyncio.ensure_future(standby.campaign())
         await eventually(lambda: has_contenders(leading, 2), PATIENCE_S)

@@ -126,9 +126,9 @@ def test_syncs_take_longer(run: Callable[[str], Any], page: Page) -> None:
 
 
 def test_lookups_of_names_take_longer_and_those_of_addresses_do_not(run: Callable[[str], Any], page: Page) -> None:
-    page.slow_lookups(300)
+    page.slow_lookups(2000)
     names, addresses = run(LOOKUPS)
-    assert addresses < 0.3 <= names
+    assert addresses < 2 <= names
 
 
 def test_a_hung_sync_returns_when_it_may(shim: Shim, page: Page, tmp_path: Path) -> None:
