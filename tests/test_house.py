@@ -140,10 +140,11 @@ def test_the_lowest_versions_are_those_that_the_project_allows() -> None:
     """`.ci/run` tries them: an older one that is there already is kept by pip."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     needed = [*project["dependencies"], *project["optional-dependencies"]["certs"]]
-    tried = dict(line.split("==") for line in (ROOT / ".ci" / "lowest.txt").read_text(encoding="utf-8").splitlines())
+    lowest = (ROOT / ".ci" / "lowest.txt").read_text(encoding="utf-8").lower()  # package names ignore case
+    tried = dict(line.split("==") for line in lowest.splitlines())
     wrong = []
     for requirement in needed:
-        name, _, version = requirement.partition(";")[0].strip().partition(">=")
+        name, _, version = requirement.lower().partition(";")[0].strip().partition(">=")
         if re.sub(r"(\.0)+$", "", tried[name]) != re.sub(r"(\.0)+$", "", version):
             wrong.append(f"{requirement}: {tried[name]} is tried")
     assert wrong == []
