@@ -61,9 +61,9 @@ def to_limit_s(given: float | None, blocking: bool = True) -> float | None:
 
 def to_items(what: str, expected: str, given: Iterable[T], is_item: Callable[[T], bool]) -> tuple[T, ...]:
     """Return the items of a collection. Raises: TypeError if it is none, or text, or an item is not as expected."""
-    if hasattr(given, "__iter__") and not isinstance(given, (str, bytes)):
+    if isinstance(given, (list, tuple)) or (hasattr(given, "__iter__") and not isinstance(given, (str, bytes))):
         items = tuple(given)
-        if all(map(is_item, items)):
+        if not items or all(map(is_item, items)):
             return items
     raise TypeError(f"{what} must be {expected}, not {shown(given)}")
 
@@ -130,9 +130,9 @@ def within(scope: bytes, start: bytes, end: bytes) -> Interval:
 
 def to_revision(what: str, given: int) -> int:
     """Return a revision that a caller names. Raises: BadRequest, TypeError."""
-    if not 0 <= to_int(what, given) <= NUMBER_MAX:
-        raise BadRequest(f"the {what} is {shown(given)}: revisions are numbers from 0 to 2**63 - 1")
-    return given
+    if type(given) is int and 0 <= given <= NUMBER_MAX:
+        return given
+    raise BadRequest(f"the {what} is {shown(to_int(what, given))}: revisions are numbers from 0 to 2**63 - 1")
 
 
 def to_bounds(what: str, given: Revisions) -> Revisions:

@@ -100,6 +100,8 @@ def put(
 ) -> Operation[Written]:
     """Set a key, as `put` of the client does; a condition that fails does not fail the transaction."""
     name, content = to_key(key), to_bytes("value", value)
+    if lease is None and ttl_s is None and not (keep_lease or if_absent or if_present or previous):
+        return Operation((operations.PUT, name, content, 0))
     attached, expiry = attachment(lease, ttl_s)
     options = expiry | put_options(keep_lease, if_absent, if_present, previous)
     if not options:
@@ -188,11 +190,12 @@ def txn(
 
 def _check_depth(branches: Iterable[Iterable[operations.Operation]], left: int = DEPTH_MAX - 1) -> None:
     """Refuse more nested transactions than any node takes: deep ones cannot even be sent. Raises: TooLarge."""
-    nested = [one for branch in branches for one in branch if one[0] == operations.TXN]
-    if nested and not left:
-        raise TooLarge(f"more than {DEPTH_MAX} transactions are nested in one another")
-    if nested:
-        _check_depth([branch for one in nested for branch in one[2:]], left - 1)
+    for branch in branches:
+        for one in branch:
+            if one[0] == operations.TXN:
+                if not left:
+                    raise TooLarge(f"more than {DEPTH_MAX} transactions are nested in one another")
+                _check_depth(one[2:], left - 1)
 
 
 # Compares
@@ -248,6 +251,8 @@ def _compare(target: int, where: Text | Interval, relation: Relation, operand: b
         how = _RELATIONS[relation]
     except (KeyError, TypeError):
         raise BadRequest(f"relation {shown(relation)} is unknown: choose =, !=, < or >") from None
+    if type(where) is bytes and where:
+        return target, how, where, None, operand
     if isinstance(where, Interval):
         return target, how, where.start, where.end, operand
     return target, how, to_key(where), None, operand

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import repeat
 from typing import Any, NamedTuple
 
 from paxoskv.client import answers
@@ -51,14 +50,15 @@ def carried_out(operation: Operation, raw: Any, scope: bytes, place: Place) -> T
     """Return what `[succeeded, [result, ...]]` says; its keys have `scope` before them. Raises: ProtocolError."""
     succeeded, results = items(raw, 2)
     branch = operation[2 if number(succeeded) else 3]
-    decoded = map(_result, branch, items(results, len(branch)), repeat(scope), repeat(place))
-    return TxnResult(bool(succeeded), tuple(decoded), branch, *place)
+    decoded = []
+    for at, result in enumerate(items(results, len(branch))):
+        is_plain_put = result is None and branch[at][0] == operations.PUT
+        decoded.append(_WRITTEN if is_plain_put else _result(branch[at], result, scope, place))
+    return tuple.__new__(TxnResult, (bool(succeeded), tuple(decoded), branch, *place))  # quicker than the constructor
 
 
 def _result(operation: Operation, raw: Any, scope: bytes, place: Place) -> Any:
     op = operation[0]
-    if op == operations.PUT and raw is None:
-        return _WRITTEN
     answers.result_of(op, raw)
     match op:
         case operations.PUT_WITH:

@@ -22,6 +22,9 @@ class Operation(tuple[Any, ...], Generic[T]):
     __slots__ = ()
 
 
+_is_operation = Operation.__instancecheck__
+
+
 class Guard(tuple[int, int, bytes, None, int]):
     """A compare whose key is whole: no view puts its prefix before it."""
 
@@ -81,9 +84,5 @@ def _scoped_compare(compare: Compare, scope: bytes) -> Compare:
     return target, relation, *within(scope, start, end), operand
 
 
-def _is_operation(one: object) -> bool:
-    return isinstance(one, Operation)
-
-
 def _is_compare(one: object) -> bool:
-    return isinstance(one, tuple) and not isinstance(one, Operation)
+    return type(one) is tuple or (isinstance(one, tuple) and not isinstance(one, Operation))

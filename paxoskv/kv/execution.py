@@ -37,6 +37,7 @@ from paxoskv.kv.operations import (
 from paxoskv.kv.queries import Query, Shape, ordered, scan
 from paxoskv.kv.records import DEADLINE, LEASE, VALUE, Record, header, lend, unpack_bare, value_head
 from paxoskv.kv.replies import (
+    APPLIED,
     KEY_NOT_FOUND,
     NOT_A_NUMBER,
     NUMBER_OVERFLOW,
@@ -62,6 +63,8 @@ def execute(
 
     now_ms: log time. Returns the code of the reply and what follows revision and slot in it.
     """
+    if isinstance(operation, schema.Txn) and (outcome := _plain_transaction(store, operation)):
+        return outcome
     op = operation.op
     change = Change(store, leases, limits, now_ms)
     try:
@@ -74,6 +77,29 @@ def execute(
 
 
 # Transactions
+
+
+def _plain_transaction(store: Store, txn: schema.Txn) -> tuple[Any, ...] | None:
+    """Carry out the commonest transaction: compares of single keys, then puts without a lease.
+
+    It cannot be refused, so it needs no `Change`. Return None for any other, and change nothing.
+    """
+    succeeded = 1
+    for target, relation, key, end, operand in txn.compares:
+        if end is not None:
+            return None
+        if not _holds_for(store.packed(key), target, relation, operand):
+            succeeded = 0
+            break
+    branch = txn.then if succeeded else txn.otherwise
+    last_puts = {}
+    for one in branch:
+        if type(one) is not schema.Put or one.lease:
+            return None
+        last_puts[one.key] = one
+    if last_puts:
+        store.put_together(map(last_puts.__getitem__, sorted(last_puts)))
+    return APPLIED, succeeded, (None,) * len(branch)
 
 
 _Decided = tuple[int, list[Any]]

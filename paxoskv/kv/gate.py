@@ -133,11 +133,10 @@ def _check_limits(command: Command, size_bytes: int, limits: KvLimits) -> None:
     if command.is_for_leaders:
         raise BadCommand(f"only a leader may {command.name}")
     if isinstance(command, Txn):
-        for what, count in zip(("operations", "compares"), _count(command, limits, 1), strict=True):
-            if count > limits.txn_operations_max:
-                raise CommandTooLarge(
-                    f"the transaction has {count} {what}: at most {limits.txn_operations_max} are allowed"
-                )
+        (operations, compares), most = _count(command, limits, 1), limits.txn_operations_max
+        if operations > most or compares > most:
+            counted = f"{operations} operations" if operations > most else f"{compares} compares"
+            raise CommandTooLarge(f"the transaction has {counted}: at most {most} are allowed")
     elif isinstance(command, Grant) and not limits.lease_ttl_ms_min <= command.ttl_ms <= limits.lease_ttl_ms_max:
         raise BadCommand(
             f"the TTL of a lease must be {limits.lease_ttl_ms_min} to {limits.lease_ttl_ms_max} ms, not"
@@ -158,7 +157,10 @@ def _count(txn: Txn, limits: KvLimits, depth: int) -> tuple[int, int]:
             if type(one) is Txn:
                 nested = _count(one, limits, depth + 1)
                 operations, compares = operations + nested[0], compares + nested[1]
-        most_operations, most_compares = max(most_operations, operations), max(most_compares, compares)
+        if operations > most_operations:
+            most_operations = operations
+        if compares > most_compares:
+            most_compares = compares
     return most_operations, len(txn.compares) + most_compares
 
 

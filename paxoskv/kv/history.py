@@ -184,6 +184,21 @@ class History:
             for key in filter(self._graves.__contains__, keys):
                 self._graves.pop(key)
 
+    def add_together(self, events: list[Any]) -> None:
+        """Remember that the next revision wrote these keys. events: as in `add_each`, at least one, ordered by key."""
+        items = iter(events)
+        kept = tuple(zip(items, items, items))  # noqa: B905 - a keyword makes the call twice as slow
+        size_bytes = 0
+        for key, _, before in kept:
+            if before is None:
+                size_bytes += len(key)
+                self._graves.pop(key, None)
+            else:
+                size_bytes += len(key) + len(before)
+        self._fresh += events if len(kept) == 1 else (kept, None, None)
+        self._tail.events += len(kept) - 1
+        self._tail.bytes += size_bytes
+
     def add_all(
         self, revision: int, priors: Sequence[tuple[bytes, bytes | None]], present: Callable[[bytes], bytes | None]
     ) -> None:

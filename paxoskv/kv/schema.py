@@ -31,8 +31,8 @@ Unsigned = Annotated[int, Meta(ge=0)]
 _Target = Annotated[int, Meta(ge=ops.VALUE, le=ops.ABSENT)]
 _Relation = Annotated[int, Meta(ge=ops.EQUAL, le=ops.GREATER)]
 _Compare = tuple[_Target, _Relation, bytes, bytes | None, Unsigned | bytes | None]
-_OPERANDS: Final[dict[int, type]] = {ops.VALUE: bytes, ops.ABSENT: type(None)}
-"""The type of a compare's operand, by its target. All others are numbers."""
+_OPERANDS: Final = (bytes, int, int, int, int, type(None))
+"""The type of a compare's operand, by its target. Only ABSENT has none."""
 
 
 class Record(Struct, array_like=True, gc=False):
@@ -294,9 +294,9 @@ class Txn(Operation, tag=ops.TXN, kw_only=True):
             if not start and end is None:
                 raise BadCommand("the key of a compare is empty")
             is_too_large = type(operand) is int and operand > NUMBER_MAX and target != ops.LEASE
-            if type(operand) is not _OPERANDS.get(target, int) or is_too_large:
+            if type(operand) is not _OPERANDS[target] or is_too_large:
                 raise BadCommand(f"target {target} cannot be compared with {shown(operand)}")
-            if target == ops.ABSENT and relation > ops.NOT_EQUAL:
+            if operand is None and relation > ops.NOT_EQUAL:
                 raise BadCommand("absence is compared only by = and !=")
         self._check_depth(1)
 
@@ -307,12 +307,15 @@ class Txn(Operation, tag=ops.TXN, kw_only=True):
             if type(one) is Txn:
                 one._check_depth(depth + 1)
 
-    def features(self) -> Iterator[str]:
+    def features(self) -> Iterable[str]:
+        found: list[str] = []
         for target, _, _, _, operand in self.compares:
             if target == ops.LEASE:
-                yield from _features_of_lease(operand)
+                found += _features_of_lease(operand)
         for one in self.then + self.otherwise:
-            yield from one.features()
+            if type(one) is not Put:  # the commonest one needs none
+                found += one.features()
+        return found
 
     def needs(self) -> Iterator[rights.Need]:
         for _, _, start, end, _ in self.compares:

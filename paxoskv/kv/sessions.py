@@ -52,7 +52,7 @@ class Session:
 
     def keep(self, seq: int, reply: Reply) -> None:
         """Remember the reply of the write `seq` until it is acknowledged."""
-        if len(reply) > BARE_ITEMS and any(type(part) is tuple for part in reply):
+        if len(reply) > BARE_ITEMS and type(reply[-1]) is tuple and any(reply[-1]):  # only that can hold records
             self.replies[seq] = kept = KeptReply(reply)
             self.reply_bytes += kept.held_bytes
         else:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import islice
 from struct import Struct
+from typing import Any
 
 from sortedcontainers import SortedList
 
@@ -149,16 +150,23 @@ class Store:
         self.history.add(key, self._packed[key], prior)
 
     def put_all(self, puts: Iterable[Put | PutWith], now_ms: int) -> None:
-        """Write each put at its own revision, and update the totals once.
+        """Write each put at its own revision.
 
         None has a lease or a condition. Its field `lease` is therefore 0, or its TTL from log time `now_ms`.
+        """
+        self.history.add_each(self._write_all(puts, 1, now_ms))
+
+    def _write_all(self, puts: Iterable[Put | PutWith], step: int, now_ms: int = 0) -> list[Any]:
+        """Write such puts, and update the totals once. step: by how much the revision grows before each put.
+
+        Returns the key, the new record and the previous record of each put, in one flat list.
         """
         records, walk, revision, deadlines = self._packed, self._walk, self.revision, self._deadlines
         events: list[bytes | None] = []
         digests, grown_bytes, now = 0, 0, DEADLINE + now_ms
         for put in puts:
             key, value, deadline = put.key, put.value, put.lease
-            revision += 1
+            revision += step
             prior = records.get(key)
             if walk is not None:
                 walk.keep(key, prior)
@@ -184,7 +192,7 @@ class Store:
         self.revision = revision
         self.contents = (self.contents + digests) & MASK
         self.size_bytes += grown_bytes
-        self.history.add_each(events)
+        return events
 
     def delete(self, key: bytes) -> bool:
         """Remove `key`: one revision if it was there, else nothing. Return whether it was."""
@@ -221,6 +229,11 @@ class Store:
         if lease != prior_lease:
             self._move(key, prior_lease, lease)
         return prior
+
+    def put_together(self, puts: Iterable[Put]) -> None:
+        """Carry out puts without leases as one revision. Their keys are distinct and in order."""
+        self.revision += 1
+        self.history.add_together(self._write_all(puts, 0))
 
     def replace(self, key: bytes, packed: bytes | None) -> bytes | None:
         """Set the record of `key` as it is kept, None to remove it, and return the one before."""

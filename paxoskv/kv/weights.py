@@ -74,7 +74,10 @@ def _transaction(store: Store, txn: schema.Txn) -> float:
     for _, _, start, end, _ in txn.compares:
         if end is not None:
             compared += store.count(start, end)
-    return compared / COMPARES_PER_MS + max(_branch(store, txn.then), _branch(store, txn.otherwise))
+    weight = _branch(store, txn.then)
+    if txn.otherwise:
+        weight = max(weight, _branch(store, txn.otherwise))
+    return compared / COMPARES_PER_MS + weight
 
 
 def _branch(store: Store, branch: Sequence[schema.Step]) -> float:

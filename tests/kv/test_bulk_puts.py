@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.kv import commands, machine as machines, operations
+from paxoskv.kv import commands, execution, machine as machines, operations
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 
@@ -37,7 +37,22 @@ def batches(random):
         yield batch
 
 
-def observed(seed):
+def transactions(random):
+    """Yield mostly transactions of compares and plain puts, among deletions and keys with leases or deadlines."""
+    yield [commands.open_session(), commands.grant(1, 1, 0, 60_000)]
+    for seq in range(2, 300):
+        keys = [b"%d" % random.randrange(9) for _ in range(4)]
+        compares = [
+            operations.compare(operations.VERSION, operations.LESS, key, 6, random.choice((None,) * 9 + (b"",)))
+            for key in keys[: random.randrange(3)]
+        ]
+        steps = [operations.put(key, bytes(random.randrange(20)), int(random.random() < 0.05)) for key in keys]
+        txn = operations.txn(compares, steps[: random.randrange(5)], steps[random.randrange(5) :])
+        expiring = operations.put_with(keys[0], b"", 9, operations.EXPIRES)
+        yield [commands.write(1, seq, seq - 1, random.choice([txn, txn, txn, operations.delete(keys[0]), expiring]))]
+
+
+def observed(seed, batches=batches):
     """Yield all that can be seen after each slot, and what a snapshot has that began before the slot."""
     machine = Machine(LIMITS)
     store = machine.store
@@ -57,4 +72,12 @@ def test_puts_have_the_same_effect_together_and_one_by_one(seed, monkeypatch):
     together = list(observed(seed))
     monkeypatch.setattr(machines, "BULK_MIN", 10**9)
     for one, other in zip(together, observed(seed), strict=True):
+        assert one == other
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_plain_transactions_have_the_same_effect_on_their_short_path(seed, monkeypatch):
+    short = list(observed(seed, transactions))
+    monkeypatch.setattr(execution, "_plain_transaction", lambda store, txn: None)
+    for one, other in zip(short, observed(seed, transactions), strict=True):
         assert one == other
