@@ -1,4 +1,4 @@
-"""The process behind `paxoskv` and `python -m paxoskv`: the command line."""
+"""The entry point of `paxoskv` and `python -m paxoskv`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from paxoskv.garbage import collect_seldom
 
 
 def main() -> None:
-    """Run the command line of this process and leave with its exit code."""
+    """Run the command line of this process, and exit with its code."""
     _open_missing_streams()
     if os.getpid() == 1:
-        # The kernel spares the first process of a container every signal for which it has no handler. Whoever wants to
-        # end in order puts another one in the place of this.
+        # The first process of a container ignores signals that have no handler. Commands that need to clean up
+        # replace this handler.
         signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     collect_seldom()  # before the rest is imported
     from paxoskv import cli
@@ -27,9 +27,9 @@ def main() -> None:
 
 
 def _open_missing_streams() -> None:
-    """Put /dev/null in the place of standard streams that were closed, as by `2>&-`.
+    """Open /dev/null for standard streams that were closed, as by `2>&-`.
 
-    Something else would get their numbers, and be written to and closed as if it were they.
+    Otherwise other files would get their descriptors, and would receive the output.
     """
     for fd in range(3):
         try:

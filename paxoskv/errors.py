@@ -51,7 +51,7 @@ class Unavailable(PaxoskvError):
 
 
 class DiskFull(Unavailable):
-    """No leader was to be found, and the node that was asked has a full disk; the message names it."""
+    """There is no leader, and the node that was asked has a full disk. The message names that node."""
 
 
 class NoAnswer(Unavailable, TimeoutError):

@@ -1,4 +1,4 @@
-"""How often Python looks for garbage, and how soon freed memory goes back to the system."""
+"""Tunes Python's garbage collector."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ import gc
 def collect_seldom() -> None:
     """Make collections rare in this process.
 
-    What lives long here are tuples of atoms, which make no cycles (P42), and what a start imports is there to stay:
-    looking at it again and again, at the usual pace, takes an eighth of the time until a command begins.
+    Long-lived objects are imported modules and tuples of atoms, which form no cycles (P42). Scanning them at the
+    default rate takes an eighth of a command's start time.
     """
     gc.set_threshold(50_000, 20, 50)
 

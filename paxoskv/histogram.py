@@ -1,4 +1,4 @@
-"""Latencies counted in buckets that are the same everywhere, so that histograms of many processes add up exactly."""
+"""Latency histograms with fixed buckets, so that those of several processes add up exactly."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Histogram:
 
     @property
     def counts(self) -> Counter[int]:
-        """How many there were, by the number of their bucket."""
+        """The counts, by bucket number."""
         self._count_noted()
         return self._counts
 
@@ -38,7 +38,7 @@ class Histogram:
         return self.counts.total()
 
     def record(self, latency_ns: int, times: int = 1) -> None:
-        """Count a latency, not negative, that was met so many times."""
+        """Count `times` occurrences of a latency, which must not be negative."""
         shift = latency_ns.bit_length() - _SUB_BUCKET_BITS
         bucket = (shift << _SUB_BUCKET_BITS) + (latency_ns >> shift) if shift > 0 else latency_ns
         self._counts[bucket] += times
@@ -46,7 +46,7 @@ class Histogram:
             self._max_ns = latency_ns
 
     def record_s(self, latency_s: float, times: int = 1) -> None:
-        """Note a latency in seconds, as clocks give it; whoever is in a hurry need not wait until it is counted."""
+        """Record a latency in seconds. It is assigned to a bucket later, which keeps this call cheap."""
         self._noted.append((latency_s, times))
         if len(self._noted) > _NOTED_MAX:
             self._count_noted()
@@ -62,7 +62,7 @@ class Histogram:
         self._max_ns = max(self._max_ns, max_ns)
 
     def copy(self) -> Histogram:
-        """Return one that does not change any more."""
+        """Return an independent copy."""
         copied = Histogram()
         copied.merge(self.counts, self.max_ns)
         return copied
@@ -75,9 +75,9 @@ class Histogram:
         return recent
 
     def percentile_ms(self, percent: float) -> float:
-        """Return a latency in ms that `percent` of all are not above; 0 if nothing was recorded.
+        """Return the percentile in ms, or 0 if nothing was recorded.
 
-        The upper edge of its bucket, so never flattering, but no longer than the longest.
+        The result is the upper edge of its bucket, so it is never too low. It does not exceed the maximum.
         """
         rank = math.ceil(self.count * percent / 100)
         seen = 0
@@ -88,14 +88,14 @@ class Histogram:
         return 0.0
 
     def cumulative(self, bounds_ns: Sequence[int]) -> list[int]:
-        """Return for each bound, ascending, how many latencies were not above it, to the width of a bucket."""
+        """Return the number of latencies at or below each of the ascending bounds, accurate to one bucket."""
         within = [0] * (len(bounds_ns) + 1)
         for bucket, count in self.counts.items():
             within[bisect_left(bounds_ns, _lower_edge_ns(bucket))] += count
         return list(accumulate(within))[:-1]
 
     def total_ns(self) -> int:
-        """Return the sum of all latencies, each taken for the middle of its bucket."""
+        """Return the sum of all latencies, using the middle of each bucket."""
         return (
             sum(count * (_lower_edge_ns(bucket) + _upper_edge_ns(bucket)) for bucket, count in self.counts.items()) // 2
         )

@@ -1,8 +1,7 @@
-"""The one encoder of msgpack: commands, messages, answers and records are made by `pack`.
+"""The msgpack encoder for all commands, messages, answers and records.
 
-What it makes is the same on every node, byte for byte: digests are taken of it, and a value that is proposed again has
-to be the value that was voted for. What others send is read by `untrusted`, or where its types are known by a decoder
-that checks them (`net.codec`).
+Its output is identical on every node. Digests depend on that, and a value that is proposed again must equal the value
+that was voted for. Input is decoded by `untrusted`, or by the typed decoder in `net.codec`.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ _PLAIN: tuple[type, ...] = (bytes, str, int, float)
 
 
 def _plain(value: object) -> object:
-    """Return what a value of a subclass stands for: programs may bring their own kinds of numbers and text."""
+    """Convert an instance of a subclass of bytes, str, int or float to its base type."""
     for kind in _PLAIN:
         if isinstance(value, kind):
             return kind(value)

@@ -1,13 +1,13 @@
-"""The pytest plugin: clusters and nodes as fixtures, and what the nodes logged beside a failure.
+"""The pytest plugin: clusters and nodes as fixtures, and node logs in the reports of failed tests.
 
     paxoskv_cluster           a cluster of real nodes for one test
     paxoskv_module_cluster    one for all tests of a module
     paxoskv_session_cluster   one for all tests of a session, or of a worker of pytest-xdist
     paxoskv_node              one node inside the test's process, for one test
 
-All of them are for blocking tests; their attribute `aio` is the same for asyncio tests, with any plugin that runs
-those. A cluster that tests share is as the last one left it: `restore` mends it. To choose the number of nodes, or what
-they are set to, override `paxoskv_nodes` or `paxoskv_settings`:
+The fixtures are for blocking tests. Their attribute `aio` offers the same for asyncio tests, with any asyncio plugin. A
+shared cluster stays as the previous test left it, and `restore` repairs it. To choose the number of nodes or their
+settings, override `paxoskv_nodes` or `paxoskv_settings`:
 
     @pytest.fixture(scope="session")
     def paxoskv_nodes():
@@ -37,23 +37,23 @@ Sections = list[tuple[str, str]]
 
 
 class Logs:
-    """What the nodes of all clusters have logged that fixtures made, ours or somebody's own."""
+    """The node logs of all clusters that fixtures have created, including the user's own fixtures."""
 
     def __init__(self) -> None:
         self._open: dict[str, Cluster | AsyncCluster] = {}
         self._closed: dict[str, Sections] = {}
 
     def begin(self, fixture: str, cluster: Cluster | AsyncCluster) -> None:
-        """A fixture has made a cluster."""
+        """Register the cluster of a fixture."""
         self._open[fixture] = cluster
 
     def end(self, fixture: str) -> None:
-        """It is about to close it: what relied on the cluster may have failed just now, in its own last part."""
+        """Save the logs before the cluster closes. The teardown of a fixture that uses it may just have failed."""
         self._closed[fixture] = self.of([fixture])
         self._open.pop(fixture, None)
 
     def forget_closed(self) -> None:
-        """The test that saw their end has been reported."""
+        """Discard the saved logs after the test has been reported."""
         self._closed.clear()
 
     def of(self, fixtures: Iterable[str]) -> Sections:
@@ -118,33 +118,33 @@ def _cluster(nodes: int, settings: Mapping[str, object]) -> Iterator[Cluster]:
 
 
 class AsWritten:
-    """Lets Python import our modules by itself.
+    """An import hook that exempts paxoskv from pytest's assertion rewriting.
 
-    pytest rewrites the assertions of every package that brings a plugin. For the whole of paxoskv that takes a second
-    in each process, wherever pytest cannot keep the result.
+    pytest rewrites every package that provides a plugin. For paxoskv that takes a second in each process if pytest
+    cannot cache the result.
     """
 
     @staticmethod
     def find_spec(name: str, path: Sequence[str] | None = None, target: ModuleType | None = None) -> ModuleSpec | None:
-        """Find a module of ours in the usual places; leave all others to whoever comes next in `sys.meta_path`."""
+        """Find a paxoskv module in the usual places. Leave other modules to the next finder in `sys.meta_path`."""
         return PathFinder.find_spec(name, path, target) if name.startswith("paxoskv.") else None
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_load_initial_conftests() -> Generator[None, None, None]:
-    """Come before the first import of somebody's conftest.py."""
+    """Install the import hook before any conftest.py is imported."""
     if AsWritten not in sys.meta_path:
         sys.meta_path.insert(0, AsWritten)
     yield
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Know of no cluster yet."""
+    """Create the registry of clusters."""
     config.stash[LOGS] = Logs()
 
 
 def pytest_unconfigure() -> None:
-    """Leave the process as it was: a program may run pytest and go on."""
+    """Remove the import hook, because the program that ran pytest may continue."""
     if AsWritten in sys.meta_path:
         sys.meta_path.remove(AsWritten)
 
@@ -167,7 +167,7 @@ def pytest_fixture_setup(
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Show what the nodes have logged last beside a test that failed, or one of its fixtures."""
+    """Add the end of the node logs to the report of a failed test or fixture."""
     report = yield
     logs = item.config.stash[LOGS]
     if report.failed:

@@ -15,11 +15,12 @@ from typing import Protocol
 
 UTF_8 = ("utf-8", "utf-8-sig")
 TYPOGRAPHIC_QUOTES = "“”„‟‘‚‛«»"
-"""What text editors make of " and '. Without ’, which is an apostrophe more often than a quote."""
+"""The characters that editors substitute for " and '. The character ’ is omitted, because it is usually an apostrophe.
+"""
 
 
 class NotText(ValueError):
-    """Something is no text in any encoding that a file can tell of. problem: without the line. line: counted from 1."""
+    """The data is not text in a detectable encoding. problem: the message without the line. line: counted from 1."""
 
     def __init__(self, problem: str, line: int) -> None:
         super().__init__(f"line {line}: {problem}")
@@ -32,11 +33,11 @@ def to_utf8(data: bytes) -> bytes:
     encoding = json.detect_encoding(data)
     text = data.removeprefix(codecs.BOM_UTF8) if encoding in UTF_8 else _decoded(data, encoding).encode()
     _check(text)
-    return text if b"\n" in text else text.replace(b"\r", b"\n")  # old programs on a Mac end lines like this
+    return text if b"\n" in text else text.replace(b"\r", b"\n")  # classic Mac OS line endings
 
 
 class Readable(Protocol):
-    """A file of bytes, as far as it is read here."""
+    """The methods of a binary file that this module uses."""
 
     def readline(self) -> bytes:
         """Return the next line, b"" at the end."""
@@ -46,15 +47,15 @@ class Readable(Protocol):
 
 
 def utf8_lines(file: Readable) -> Iterator[bytes]:
-    """Yield the lines of a file with their ends, each as soon as it is there: somebody may be writing them right now.
+    """Yield the lines of a file with their endings, each as soon as it arrives: a user may be typing them.
 
     Raises: NotText.
     """
     first = file.readline()
-    if not first.endswith(b"\n"):  # the end: a terminal would wait for another one
+    if not first.endswith(b"\n"):  # end of input: reading again would block on a terminal
         yield from io.BytesIO(to_utf8(first))
         return
-    if json.detect_encoding(first) not in UTF_8:  # nobody types that: it is all there
+    if json.detect_encoding(first) not in UTF_8:  # terminals send UTF-8, so this file is complete
         yield from io.BytesIO(to_utf8(first + file.read()))
         return
     line, number = first.removeprefix(codecs.BOM_UTF8), 1
@@ -74,7 +75,7 @@ def check_quotes(word: str) -> None:
 
 
 def quotes_hint(text: str) -> str:
-    """Return what to add when `text` cannot be parsed and holds typographic quotes; else nothing."""
+    """Return a hint for a parse error if `text` contains typographic quotes, and otherwise ""."""
     found = next((char for char in text if char in TYPOGRAPHIC_QUOTES), None)
     return "" if found is None else f'; it has typographic quotes ({found}): replace them with "'
 

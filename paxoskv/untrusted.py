@@ -1,8 +1,7 @@
-"""What others bring, within bounds: `unpack` decodes it, `shown` and `prose` put it into messages.
+"""Decodes untrusted input within limits (`unpack`), and quotes it in messages (`shown` and `prose`).
 
-Clients, peers, servers and files may bring anything (H1, H3). What they say in msgpack goes through `unpack`, and
-every error message or line in a log that tells what somebody else has sent goes through one of the other two.
-Nothing here knows what a payload means.
+Clients, peers, servers and files may send anything (H1, H3). Their msgpack goes through `unpack`. Every error message
+or log line that quotes them uses one of the other two functions. This module does not interpret payloads.
 """
 
 from __future__ import annotations
@@ -15,9 +14,9 @@ import msgpack
 from msgpack import unpackb
 
 DEPTH_MAX: Final = 32
-"""Arrays and maps within one another. What transactions nested to their limit answer has 21."""
+"""The maximum nesting of arrays and maps. The reply to the most deeply nested transaction has 21 levels."""
 SHORT_ITEMS_MAX: Final = 256
-"""Most payloads have no longer array; what nested headers of so few items reserve is no burden."""
+"""Most payloads have no longer array. Nested headers of this size reserve little memory."""
 
 SHOWN_CHARS_MAX = 60
 PROSE_CHARS_MAX = 1_000
@@ -28,10 +27,10 @@ _CONTROL = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160))}
 
 
 def unpack(payload: bytes, items_max: int) -> tuple[Any, ...]:
-    """Return the array that `payload` is in msgpack, with all arrays in it as tuples.
+    """Decode the msgpack array `payload`, with all nested arrays as tuples.
 
-    items_max: of any array or map. What is returned is nested no deeper than DEPTH_MAX, so that it can be compared,
-    printed and encoded again; extension types are no data of ours (P43).
+    items_max: the limit for any array or map. The result has at most DEPTH_MAX levels, so that it can be compared,
+    printed and encoded again. Extension types are rejected (P43).
     Raises: ValueError, also for an empty array.
     """
     short_max = SHORT_ITEMS_MAX if items_max > SHORT_ITEMS_MAX else items_max
@@ -56,10 +55,10 @@ def unpack(payload: bytes, items_max: int) -> tuple[Any, ...]:
 
 
 def _unpack_long(payload: bytes, items_max: int) -> Any:
-    """Do the same where arrays may be longer.
+    """Decode a payload that may contain long arrays.
 
-    Each header makes the decoder reserve memory for all the items that it claims, at every level: a first pass that
-    makes nothing sees whether they are there, so that 64 KiB cannot cost half a gigabyte (H3).
+    The decoder reserves memory for all items that a header claims, at every level. A first pass checks that the items
+    exist without creating them, so that 64 KiB of input cannot take half a gigabyte (H3).
     """
     try:
         whole = msgpack.Unpacker(max_buffer_size=len(payload))
@@ -78,7 +77,7 @@ def _unpack_long(payload: bytes, items_max: int) -> Any:
 
 
 def _complaint(error: Exception) -> str:
-    """Return what is wrong with a payload, also where msgpack does not say it."""
+    """Describe a decoding error, including those for which msgpack has no message."""
     if isinstance(error, msgpack.exceptions.StackError | RecursionError):
         return _TOO_DEEP
     if isinstance(error, msgpack.exceptions.OutOfData):
@@ -87,7 +86,7 @@ def _complaint(error: Exception) -> str:
 
 
 def _check_depth(level: list[Any]) -> None:
-    """Go down from the items of the second level, each time to all the items of the next one at once."""
+    """Check the nesting depth level by level, starting with the items of the second level."""
     for _ in range(DEPTH_MAX - 1):
         level = get_referents(*level)
         if not level:
@@ -96,14 +95,14 @@ def _check_depth(level: list[Any]) -> None:
 
 
 def _refuse_extension(kind: int, data: bytes) -> NoReturn:
-    """An extension type of which an empty one has no length to refuse."""
+    """Reject an empty extension type, which passes the length limit."""
     raise ValueError(f"extension type {kind}")
 
 
 def shown(raw: Any) -> str:
-    """Return how a message calls a value that somebody else chose: short, on one line, whatever it is.
+    """Describe any untrusted value in one short line.
 
-    Of bytes, which may be a secret, and of what has items only the length is told: to print what is nested can fail.
+    Only the length of bytes and containers is shown. Bytes may be secret, and printing nested values can fail.
     """
     if isinstance(raw, str):
         return repr(raw) if len(raw) <= SHOWN_CHARS_MAX else f"{raw[:SHOWN_CHARS_MAX]!r}... of length {len(raw)}"
@@ -120,6 +119,6 @@ def shown(raw: Any) -> str:
 
 
 def prose(text: str) -> str:
-    """Return what the other side says to people, in one line and no longer than anybody reads."""
+    """Return an untrusted message as one line of limited length."""
     short = text if len(text) <= PROSE_CHARS_MAX else f"{text[:PROSE_CHARS_MAX]}... ({len(text)} characters)"
     return short.translate(_CONTROL)

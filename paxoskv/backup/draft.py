@@ -31,7 +31,7 @@ LARGE_BYTES_MAX = 1 << 30
 
 _BEGIN = (
     "PRAGMA locking_mode = EXCLUSIVE",
-    "PRAGMA journal_mode = OFF",  # a draft that is not finished is worth nothing
+    "PRAGMA journal_mode = OFF",  # an unfinished draft is discarded anyway
     "PRAGMA synchronous = OFF",  # it is flushed at the end
     f"PRAGMA application_id = {APPLICATION_ID}",
     f"PRAGMA user_version = {FORMAT}",
@@ -41,13 +41,13 @@ _BEGIN = (
 
 
 class StateDamaged(Exception):
-    """What a node has sent is no whole state. The message says what is wrong with it."""
+    """The state that a node has sent is incomplete or invalid. The message gives the reason."""
 
 
 class Draft:
-    """A backup under way, beside its `path`, with SUFFIX. All calls in one thread, `begin` first, `discard` last.
+    """A backup that is being written to `path` plus SUFFIX. overwrite: whether `path` may be replaced.
 
-    overwrite: whether a file at `path` may be replaced.
+    Make all calls from one thread, `begin` first and `discard` last.
     """
 
     def __init__(self, path: Path, overwrite: bool) -> None:
@@ -112,9 +112,9 @@ class Draft:
         return pieces
 
     def finish(self, cluster: str, node: int) -> Backup:
-        """Verify what is on the disk, and give it its name; durable when this returns.
+        """Verify the file on disk, and rename it. It is durable when this returns.
 
-        cluster, node: whose state it is. Raises: StateDamaged, BackupDamaged, FileExistsError, OSError.
+        cluster, node: the source of the state. Raises: StateDamaged, BackupDamaged, FileExistsError, OSError.
         """
         with _understood():
             self._reading.end()
@@ -127,8 +127,8 @@ class Draft:
             connection.execute("COMMIT")
             self._close()
         _write_through(self._draft)
-        seal(self._draft, self._go_on)
-        backup = open_backup(self._draft, self._go_on)
+        seal(self._draft, self._check_running)
+        backup = open_backup(self._draft, self._check_running)
         self._check_name()
         self._draft.rename(self._path)
         backup.path = self._path
@@ -136,7 +136,7 @@ class Draft:
         return backup
 
     def discard(self) -> None:
-        """Leave nothing behind but what is finished."""
+        """Close the draft, and delete it unless it was finished."""
         self._close()
         if self._lock is not None:
             with suppress(OSError):
@@ -145,13 +145,13 @@ class Draft:
             os.close(self._lock)
             self._lock = None
 
-    def _go_on(self) -> None:
-        """Raises: InterruptedError, if nobody waits any more."""
+    def _check_running(self) -> None:
+        """Raises: InterruptedError after `give_up`."""
         if self._is_given_up:
             raise InterruptedError(EINTR, "given up", str(self._draft))
 
     def _check_name(self) -> None:
-        """Raises: OSError, if nothing may be written there."""
+        """Raises: OSError if `path` must not be written."""
         if self._path.is_dir():
             raise IsADirectoryError(EISDIR, "it is a directory: give a file name", str(self._path))
         if self._path.exists() and not (self._overwrite and self._path.is_file()):
@@ -164,7 +164,7 @@ class Draft:
 
     @contextmanager
     def _writing(self) -> Iterator[sqlite3.Connection]:
-        """Translate the errors of SQLite, which all are errors of the disk here."""
+        """Yield the connection. Errors of SQLite are disk errors here, and become OSError."""
         try:
             if self._connection is None:
                 self._connection = sqlite3.connect(self._draft, isolation_level=None)
@@ -219,12 +219,12 @@ def _row(key: bytes, packed: bytes) -> tuple[Any, ...]:
 
 
 def _locked(draft: Path) -> int:
-    """Return an open file at `draft`, empty, and ours alone. Raises: FileExistsError, OSError."""
+    """Open, lock and truncate the file `draft`, and return its descriptor. Raises: FileExistsError, OSError."""
     while True:
         fd = os.open(draft, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if _is_at(fd, draft):  # and not, meanwhile, a finished backup
+            if _is_at(fd, draft):  # another process may have just renamed it to a finished backup
                 os.ftruncate(fd, 0)
                 return fd
         except BlockingIOError:
@@ -241,7 +241,7 @@ def _is_at(fd: int, path: Path) -> bool:
 
 
 def _write_through(path: Path) -> None:
-    """Flush a file, and have the system forget its copy: what is verified then comes from the disk."""
+    """Sync a file and drop it from the page cache, so that the verification reads from the disk."""
     fd = os.open(path, os.O_RDONLY)
     try:
         os.fsync(fd)

@@ -42,10 +42,10 @@ GAP = 1_000_000_000
 async def found_node(
     backup: Backup, directory: Path, cluster: str, node: int, limits: KvLimits, token: str | None = None
 ) -> None:
-    """Make the directory of one founder; it is the same state for each of them.
+    """Create the data directory of one founding member. All members get the same state.
 
-    token: of the new cluster, known to nobody else; without one it has no users.
-    The journal comes first: it names the state that it continues, and without that no node starts.
+    token: the secret token of the new cluster, or None to omit the users.
+    The journal is created first. It names the checkpoint that it continues, and no node starts without that checkpoint.
     Raises: BackupDamaged, StorageError.
     """
     facts = backup.facts
@@ -71,15 +71,15 @@ async def _pieces(backup: Backup, limits: KvLimits, rights: Rights, cluster: str
 
 
 class NotEmpty(Exception):
-    """A directory has something in it. The message says what to do."""
+    """A directory is not empty. The message says what to do."""
 
 
 @contextmanager
 def whole_or_nothing(directory: Path, command: str) -> Iterator[None]:
-    """Let a block fill a directory that is missing or empty; if it fails, the directory is again as it was.
+    """Let the block fill a missing or empty directory. If the block fails, the directory is restored.
 
-    Whatever ends the process meanwhile, nobody takes the directory for a complete one (P55). command: that to repeat.
-    Raises: NotEmpty; StorageError; OSError.
+    If the process dies meanwhile, the directory stays marked as unfinished (P55). command: the command to repeat then.
+    Raises: NotEmpty, StorageError, OSError.
     """
     existed = directory.is_dir()
     if existed:
@@ -102,6 +102,6 @@ def whole_or_nothing(directory: Path, command: str) -> Iterator[None]:
 
 
 def _clear(directory: Path) -> None:
-    """Remove all that is in a directory, the mark that it is unfinished last. Raises: OSError."""
+    """Empty a directory, and remove its unfinished mark last. Raises: OSError."""
     for path in sorted(directory.iterdir(), key=lambda path: path.name == UNFINISHED_NAME):
         rmtree(path) if path.is_dir() else path.unlink()

@@ -19,7 +19,7 @@ _NUMBER_MAX = (1 << 63) - 1
 
 
 class Lease(NamedTuple):
-    """A lease in a backup. remaining_ms: below 0 if its time was over, and nobody had ended it yet."""
+    """A lease in a backup. remaining_ms: negative if it was due but had not expired yet."""
 
     lease: int
     ttl_ms: int
@@ -27,10 +27,10 @@ class Lease(NamedTuple):
 
 
 class Backup:
-    """A file that has proven to be whole, made by `open_backup`.
+    """A verified backup, created by `open_backup`.
 
-    facts: what it says of itself. size_bytes: of the file. leases: all of them. rights: users and roles.
-    contents: digest of all records, see `paxoskv.kv.digest`. has_expiring: whether keys expire by themselves.
+    facts: its metadata. size_bytes: the file size. leases: all leases. rights: users and roles. contents: the digest of
+    all records, see `paxoskv.kv.digest`. has_expiring: whether any key has a TTL.
     """
 
     def __init__(self, path: Path, look: Callable[[], None]) -> None:
@@ -94,7 +94,7 @@ class Backup:
 
     @contextmanager
     def _query(self, sql: str) -> Iterator[sqlite3.Cursor]:
-        """Run a query on a connection of its own, and take whatever goes wrong with the rows for damage."""
+        """Run a query on a new connection. Any error in reading the rows means that the backup is damaged."""
         try:
             with closing(
                 sqlite3.connect(f"{self.path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)
@@ -109,9 +109,9 @@ class Backup:
 
 
 def open_backup(path: Path, look: Callable[[], None] = lambda: None) -> Backup:
-    """Return the backup in a file once every byte and every number in it has proven right.
+    """Verify every byte and every number of a backup file, and return the backup.
 
-    look: called now and then, and may raise to end it.
+    look: called periodically, and may raise to abort.
     Raises: NotABackup, BackupDamaged, OSError.
     """
     check_seal(path, look)

@@ -20,13 +20,13 @@ def packed(rights: Rights) -> bytes:
 
 
 def features(rights: Rights) -> frozenset[str]:
-    """Return what a version has to understand, or it would lock users out."""
+    """Return the features that a version needs for these users. Without them it would lock users out."""
     needed = [features_of((SET_USER, name, user.verifier, b"")) for name, user in rights.users.items()]
     return frozenset({NEWER_ACTIONS[COPY]} if rights.copiers else ()).union(*needed)
 
 
 def unpacked(data: object) -> Rights:
-    """Return what `packed` has packed; nobody has any rights if that is None. Raises: ValueError."""
+    """Decode the result of `packed`. None means that there are no users or roles. Raises: ValueError."""
     rights = Rights()
     if data is not None:
         try:

@@ -9,7 +9,7 @@ FORMAT = 1
 NEWER_FORMAT = 2
 """The format of a backup that older versions must refuse, because they would keep expiring keys or lock users out."""
 APPLICATION_ID = int.from_bytes(b"pxkv", "big")
-"""By this SQLite files tell whose they are (`PRAGMA application_id`)."""
+"""Identifies the file as a paxoskv backup (`PRAGMA application_id`)."""
 
 FACTS = "CREATE TABLE facts(name TEXT PRIMARY KEY, value, meaning TEXT) WITHOUT ROWID"
 
@@ -25,7 +25,7 @@ READABLE = (
     "CASE WHEN value_is_text THEN CAST(value AS TEXT) ELSE quote(value) END AS value, "
     "created, modified, version, lease FROM keys"
 )
-"""The same for eyes: text as text, all else as X'00FF'."""
+"""A readable view of the keys: text appears as text, and other data as X'00FF'."""
 
 STATEMENTS = (FACTS, KEYS, LEASES, READABLE)
 
@@ -50,13 +50,13 @@ _MEANINGS = {
 }
 
 RIGHTS = "rights"
-"""The fact that has users and roles: not a table, since versions before it take a file with another one for damaged."""
+"""The fact that holds users and roles. It is not a table, because older versions reject files with extra tables."""
 RIGHTS_MEANING = "users, roles and password hashes, encoded for `paxoskv restore`"
 
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """What a backup says of itself: the rows of `facts`, each with its meaning there."""
+    """The metadata of a backup: the rows of the table `facts`."""
 
     written_by: str
     taken_at: str
@@ -82,7 +82,7 @@ class Facts:
 
     @classmethod
     def of(cls, rows: dict[Any, Any]) -> Facts:
-        """Return the facts in `rows`, by name; what a later version adds is left out. Raises: ValueError."""
+        """Return the facts in `rows`, by name. Facts from later versions are ignored. Raises: ValueError."""
         found: dict[str, Any] = {}
         for field in fields(cls):
             value = rows.get(field.name, None if field.default is MISSING else field.default)
@@ -95,7 +95,7 @@ class Facts:
 
 
 def signed(lease: int) -> int:
-    """Return the number of a lease as a table holds it: the integers of SQLite have a sign."""
+    """Return a lease number as the signed 64-bit integer that SQLite stores."""
     return lease - (lease >> 63 << 64)
 
 

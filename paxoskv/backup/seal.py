@@ -1,6 +1,6 @@
-"""The last line of a backup: a checksum of all bytes before it. SQLite does not look there.
+"""The last line of a backup: a checksum of all bytes before it. SQLite ignores it.
 
-head -c -89 FILE | sha256sum      prints the checksum that stands in the last 89 bytes of FILE
+head -c -89 FILE | sha256sum      prints the checksum that is stored in the last 89 bytes of FILE
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ _READ_BYTES = 1 << 20
 
 _SQLITE = b"SQLite format 3\0"
 _VERSIONS = struct.Struct(">16s 44x i 4x i")
-"""The first bytes of an SQLite file: what it is, `PRAGMA user_version`, `PRAGMA application_id`."""
+"""The start of an SQLite file: the magic string, `PRAGMA user_version` and `PRAGMA application_id`."""
 
 
 class NotABackup(Exception):
-    """A file is something else, or of a later version. The message says what to do."""
+    """A file is not a backup, or is from a later version. The message says what to do."""
 
 
 class BackupDamaged(Exception):
-    """A backup is not what was written. The message says what to do."""
+    """A backup is damaged. The message says what to do."""
 
 
 def seal(path: Path, look: Callable[[], None]) -> None:
-    """Add the last line to a file whose bytes are those that stay. Raises: OSError.
+    """Append the checksum line to a finished file. Raises: OSError.
 
-    look: called now and then, and may raise to end it.
+    look: called periodically, and may raise to abort.
     """
     checksum = _checksum(path, path.stat().st_size, look)
     with path.open("ab") as file:
@@ -44,9 +44,9 @@ def seal(path: Path, look: Callable[[], None]) -> None:
 
 
 def check_seal(path: Path, look: Callable[[], None]) -> None:
-    """Read a whole file, and see whether every byte is as it was. look: as of `seal`.
+    """Verify the checksum of a file. look: as in `seal`.
 
-    Raises: NotABackup, BackupDamaged; OSError.
+    Raises: NotABackup, BackupDamaged, OSError.
     """
     size = path.stat().st_size
     with path.open("rb") as file:

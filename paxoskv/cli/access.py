@@ -18,9 +18,10 @@ PASSWORD_VARIABLE = "PAXOSKV_PASSWORD"
 
 
 class Access(NamedTuple):
-    """PEM files for TLS; without `ca` connections are in plain text. cert, key: the client's own.
+    """The PEM files and the login. Without `ca`, connections use plain text. cert, key: the client's own.
 
-    user: who logs in, with what the environment has for a password; token: what `paxoskv login` has left for one.
+    user: the user name, whose password is in the environment. token: saved by `paxoskv login`, and used instead of the
+    password.
     """
 
     ca: str | None = None
@@ -30,7 +31,7 @@ class Access(NamedTuple):
     token: str | None = None
 
     def arguments(self) -> dict[str, Any]:
-        """Return what `connect` takes beside endpoints and timeout. Raises: BadRequest, LoginFailed, UsageError."""
+        """Return the TLS and login arguments of `connect`. Raises: BadRequest, LoginFailed, UsageError."""
         if self.user is None:
             return self.tls()
         password = self.token or os.environ.get(PASSWORD_VARIABLE)
@@ -65,7 +66,7 @@ class Access(NamedTuple):
 
 @cache
 def _context(ca: str, cert: str | None, key: str | None) -> SSLContext:
-    """Return the context for some files: it reads them again when they change."""
+    """Return the TLS context for these files. It reloads them when they change."""
     from paxoskv.client import tls_context  # imported late, so that nodes start faster
 
     return tls_context(ca, cert, key)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Verb(NamedTuple):
-    """module: defines the command, under the verb's name with `_command` behind it. summary: for the list of verbs."""
+    """A command. module: defines it as VERB_command. summary: its line in the list of commands."""
 
     module: str
     summary: str
@@ -71,7 +71,7 @@ COMMANDS = {
 
 
 class LazyGroup(HelpfulGroup):
-    """Finds its commands in `COMMANDS`, so that `paxoskv get` does not pay for the import of a server."""
+    """Imports a command only when it is called, so that `paxoskv get` does not load the server."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted(COMMANDS)
@@ -110,7 +110,7 @@ def root(**_: object) -> None:
 
 
 def main() -> None:
-    """Run the command line of this process and leave with its exit code."""
+    """Run the command line of this process, and exit with its code."""
     arguments = sys.argv[1:]
     with output.guarded():
         is_node = arguments[:1] == ["node"]  # it has signal handlers of its own
@@ -125,6 +125,6 @@ def run(arguments: Sequence[str]) -> int:
         code = root.main(list(arguments), prog_name="paxoskv", standalone_mode=False)
     except (click.Abort, KeyboardInterrupt):
         return failures.INTERRUPTED
-    except Exception as error:  # noqa: BLE001 - the border to the user: reported with its own exit code
+    except Exception as error:  # noqa: BLE001 - every error becomes a message and an exit code
         return failures.report(error, as_json)
     return code if isinstance(code, int) else failures.DONE

@@ -38,9 +38,9 @@ class FileName(click.Path):
 
 @contextmanager
 def replaced(path: Path) -> Iterator[TextIO]:
-    """Give a draft to write to, which replaces `path` in one step at the end; after an error `path` is as it was.
+    """Yield a temporary file that atomically replaces `path` at the end. After an error, `path` is unchanged.
 
-    Raises: Failure, before anything is done, if there is no way to write it.
+    Raises: Failure, before the block runs, if `path` cannot be written.
     """
     target = path.resolve()  # a link stays a link
     if path.exists() and not path.is_file():  # test `path`: /dev/stdout in a pipe resolves to no file
@@ -68,7 +68,7 @@ def replaced(path: Path) -> Iterator[TextIO]:
 
 @contextmanager
 def written_to(path: Path, as_json: bool) -> Iterator[Path]:
-    """Give the file to write: `path`, or for - one that goes to standard output when it is whole. Raises: Failure."""
+    """Yield `path`, or for - a temporary file that is copied to standard output at the end. Raises: Failure."""
     if path != STANDARD_STREAM:
         yield path
         return
@@ -89,14 +89,14 @@ def written_to(path: Path, as_json: bool) -> Iterator[Path]:
 
 
 def tell_written(path: Path, text: str) -> None:
-    """Say what is in a file that was written; on standard error if it is standard output."""
+    """Print a summary of a written file. It goes to stderr if the file went to stdout."""
     is_output = path == STANDARD_STREAM
     click.echo(f"{'standard output' if is_output else path}: {text}", err=is_output)
 
 
 @contextmanager
 def read_from(path: Path) -> Iterator[Path]:
-    """Give a file that can be read in any order: `path`, or for - a copy of standard input. Raises: Failure."""
+    """Yield a seekable file: `path`, or for - a copy of standard input. Raises: Failure."""
     if path != STANDARD_STREAM:
         yield path
         return

@@ -4,8 +4,7 @@
     node-2.pem, node-2.key         of a node
     client-ana.pem, client-ana.key of a client
 
-Keys are of mode 0600. No file is ever overwritten but by `renew`, which keeps the keys and replaces certificates in
-one step.
+Keys have mode 0600. Only `renew` overwrites files. It keeps the keys, and replaces certificates atomically.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ _EARLIER = timedelta(hours=1)
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """What a certificate says. name: of its file, without the ending. names: of hosts, nodes or the client."""
+    """A certificate. name: its file name without the extension. names: the hosts, node or client that it is for."""
 
     file: Path
     name: str
@@ -45,7 +44,7 @@ class Certificate:
 
     @property
     def days_left(self) -> int:
-        """For how long it is valid."""
+        """The number of days until it expires."""
         return (self.expires - datetime.now(UTC)).days
 
 
@@ -61,7 +60,7 @@ class Authority:
 
     @classmethod
     def found(cls, directory: Path, cluster: str, days: int) -> Authority:
-        """Make an authority for a cluster, and its directory if need be. Raises: Failure."""
+        """Create the CA of a cluster, and its directory if necessary. Raises: Failure."""
         if not _CLUSTER.fullmatch(cluster):
             raise UsageFailure(
                 f"{cluster!r} is not a valid cluster name: use up to 40 lowercase letters, digits and dashes"
@@ -90,7 +89,7 @@ class Authority:
     def node(self, number: int | str, hosts: Iterable[str], days: int) -> Certificate:
         """Make the certificate of a node that clients reach at `hosts`, names or addresses. Raises: Failure.
 
-        number: `ANY` for one that serves for all of them.
+        number: `ANY` for a certificate that is valid for all nodes.
         """
         names: list[x509.GeneralName] = [x509.DNSName(f"node-{number}.{self.cluster}")]
         names += [_general_name(host) for host in dict.fromkeys(hosts)]
@@ -104,7 +103,7 @@ class Authority:
         return self._certify(f"client-{name}", name, [ExtendedKeyUsageOID.CLIENT_AUTH], days)
 
     def renew(self, name: str, days: int) -> Certificate:
-        """Replace a certificate by one with the same key and names, from now on; also the authority's own."""
+        """Replace a certificate, or the CA's own, with a new one that has the same key and names."""
         file = self._directory / f"{name}.pem"
         old = _read(file, f"`paxoskv certs show --dir {self._directory}` lists them")
         try:
@@ -147,7 +146,7 @@ class Authority:
 
 
 def look(file: Path) -> Certificate:
-    """Return what the certificate in a file says. Raises: Failure."""
+    """Read the certificate in a file. Raises: Failure."""
     certificate = _read(file, "give the path of a PEM certificate")
     try:
         alternatives = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -158,7 +157,7 @@ def look(file: Path) -> Certificate:
 
 
 def certificates_in(directory: Path) -> list[Certificate]:
-    """Return what is in a directory, the authority first. Raises: Failure."""
+    """Return the certificates in a directory, the CA first. Raises: Failure."""
     files = sorted(directory.glob("*.pem"), key=lambda file: (file.stem != AUTHORITY, file.stem))
     if not files:
         raise UsageFailure(f"there is no certificate in {directory}: create a CA with `paxoskv certs init`")

@@ -78,7 +78,7 @@ def backup_command(
 
 @contextmanager
 def explained(path: Path) -> Iterator[None]:
-    """Translate what is wrong with a backup, or with the directory that is made of one. Raises: Failure."""
+    """Translate errors of a backup file, or of a directory restored from it. Raises: Failure."""
     try:
         yield
     except BackupDamaged as error:
@@ -94,7 +94,7 @@ def explained(path: Path) -> Iterator[None]:
 
 
 def _what_else(path: Path) -> str:
-    """Return what to add about a file that is no backup."""
+    """Return a hint about a file that is not a backup."""
     beginning = b""
     with suppress(OSError), path.open("rb") as file:
         beginning = file.read(64)

@@ -1,4 +1,4 @@
-"""`bench`: closed-loop load from several processes, and what the clients saw of it."""
+"""`bench`: run a closed-loop load from several processes, and report throughput and latency."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from paxoskv.interpreter import module_command
 
 CLIENTS_PER_PROCESS = 64
 CLIENTS_PER_CONNECTION = 8
-"""As a program does that has many tasks and one client object."""
+"""Like a program with many tasks and one client object."""
 
 WATCHERS = 100
 WATCHERS_PER_CONNECTION = 100
@@ -42,15 +42,15 @@ _LINE_BYTES_MAX = 1 << 22
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What is run. loads: one job per load process. watching: the job of the process with the watchers, if any.
+    """A run. loads: one job per load process. watching: the job of the watchers' process, if there is one.
 
-    leases: how many live meanwhile. is_told: what is measured is what watchers are told, not the load itself.
+    leases: the number of background leases. measures_events: the result describes the watchers' events, not the load.
     """
 
     loads: Sequence[Job]
     watching: Job | None
     leases: int
-    is_told: bool
+    measures_events: bool
 
 
 @click.command("bench")
@@ -106,17 +106,17 @@ def bench_command(
       paxoskv bench --op range --keys 1000         each operation reads all keys
       paxoskv bench --op watch --watchers 100 --clients 8
     """
-    is_told = op == "watch"
-    if is_told and value_size < STAMP_BYTES:
+    measures_events = op == "watch"
+    if measures_events and value_size < STAMP_BYTES:
         raise click.UsageError(f"--op watch needs values of at least {STAMP_BYTES} bytes, to hold a timestamp.")
     endpoints = parse_endpoints(client.endpoints)
     sharing = min(clients, connections or max(processes or 1, -(-clients // CLIENTS_PER_CONNECTION)))
     count = min(sharing, processes or _processes(clients))
-    load = "put" if is_told else op
+    load = "put" if measures_events else op
     target = client.endpoints, load, clients, sharing
     job = Job(*target, seconds, warmup, value_size, keys, client.timeout_s, seed=0, access=client.access)
-    watching = _watching(job, is_told, WATCHERS if watchers is None and is_told else watchers or 0)
-    results = asyncio.run(_run(Plan(_shares(job, count), watching, leases, is_told)))
+    watching = _watching(job, measures_events, WATCHERS if watchers is None and measures_events else watchers or 0)
+    results = asyncio.run(_run(Plan(_shares(job, count), watching, leases, measures_events)))
     document = {"op": op, "clients": clients, **results, "value_size": value_size, "nodes": len(endpoints)}
     document |= {"processes": count, "connections": sharing, "keys": keys, "leases": leases}
     document["bytes_per_s"] = round(document["ops_per_s"] * VALUES.get(op, keys) * value_size)
@@ -129,12 +129,12 @@ def bench_command(
     return DONE
 
 
-def _watching(job: Job, is_told: bool, watchers: int) -> Job | None:
+def _watching(job: Job, measures_events: bool, watchers: int) -> Job | None:
     """Return the job of the process with the watchers, None if there are none."""
     if not watchers:
         return None
     sharing = -(-watchers // WATCHERS_PER_CONNECTION)
-    return replace(job, op="watch" if is_told else "watch one", clients=watchers, connections=sharing)
+    return replace(job, op="watch" if measures_events else "watch one", clients=watchers, connections=sharing)
 
 
 def _processes(clients: int) -> int:
@@ -155,7 +155,7 @@ def _shares(job: Job, count: int) -> list[Job]:
 
 
 def _share(total: int, count: int, number: int) -> int:
-    """Return what the process `number` of `count` gets of `total`."""
+    """Return the share of `total` for process `number` of `count`."""
     return total // count + (number < total % count)
 
 
@@ -167,29 +167,29 @@ async def _run(plan: Plan) -> dict[str, Any]:
     jobs = [*plan.loads, *([plan.watching] if plan.watching else [])]
     async with live_leases(first.client(), plan.leases), _load_processes(jobs) as processes:
         for process in processes:
-            await _hear(process)
+            await _receive(process)
         start_s = time.monotonic() + HEAD_START_S + first.warmup_s
         for process in processes:
-            _tell(process, json.dumps(start_s).encode() + b"\n")
+            _send(process, json.dumps(start_s).encode() + b"\n")
         progress = asyncio.create_task(_show_progress(start_s, first.seconds))
         try:
-            tallies = [await _hear(process) for process in processes]
+            tallies = [await _receive(process) for process in processes]
         finally:
             progress.cancel()
     return _figures(plan, tallies, start_s)
 
 
 def _figures(plan: Plan, tallies: Sequence[dict[str, Any]], start_s: float) -> dict[str, Any]:
-    """Return what was measured, and beside it what the other side did."""
+    """Return the main figures, with the rate of the background load or the background watchers."""
     seconds = plan.loads[0].seconds
     loaded = _merge(tallies[: len(plan.loads)], start_s, seconds)
     if plan.watching is None:
         return {**loaded, "watchers": 0}
-    told = _merge(tallies[len(plan.loads) :], start_s, seconds)
+    events = _merge(tallies[len(plan.loads) :], start_s, seconds)
     watchers = {"watchers": plan.watching.clients}
-    if plan.is_told:
-        return {**told, **watchers, "puts_per_s": loaded["ops_per_s"]}
-    return {**loaded, **watchers, "events_per_s": told["ops_per_s"]}
+    if plan.measures_events:
+        return {**events, **watchers, "puts_per_s": loaded["ops_per_s"]}
+    return {**loaded, **watchers, "events_per_s": events["ops_per_s"]}
 
 
 def _merge(tallies: Sequence[dict[str, Any]], start_s: float, seconds: float) -> dict[str, Any]:
@@ -227,7 +227,7 @@ async def _preload(job: Job) -> None:
                 for _ in range(PRELOADING_MAX):
                     group.create_task(put_some())
         except ExceptionGroup as errors:
-            first = errors.exceptions[0]  # they all ask the same cluster: one tells enough
+            first = errors.exceptions[0]  # all use the same cluster, so one error is enough
             if not isinstance(first, PaxoskvError):
                 raise
             if isinstance(first, LoginFailed | PermissionDenied):
@@ -248,7 +248,7 @@ async def _load_processes(jobs: Sequence[Job]) -> AsyncIterator[list[asyncio.sub
                 limit=_LINE_BYTES_MAX,
             )
             processes.append(process)
-            _tell(process, job_line(job))
+            _send(process, job_line(job))
         yield processes
     finally:
         for process in processes:
@@ -257,12 +257,12 @@ async def _load_processes(jobs: Sequence[Job]) -> AsyncIterator[list[asyncio.sub
             await process.wait()
 
 
-def _tell(process: asyncio.subprocess.Process, line: bytes) -> None:
+def _send(process: asyncio.subprocess.Process, line: bytes) -> None:
     assert process.stdin is not None, "load processes are started with a pipe"
     process.stdin.write(line)
 
 
-async def _hear(process: asyncio.subprocess.Process) -> Any:
+async def _receive(process: asyncio.subprocess.Process) -> Any:
     """Return the next document of a load process. Raises: Failure if it reports one, or ended."""
     assert process.stdout is not None, "load processes are started with a pipe"
     line = await process.stdout.readline()

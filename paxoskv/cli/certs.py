@@ -41,7 +41,7 @@ DAYS = 365
 
 
 def load_authority() -> ModuleType:
-    """Return the module that makes certificates. Raises: Failure if what it is built on is not installed."""
+    """Import the module that creates certificates. Raises: Failure if cryptography is not installed."""
     try:
         from paxoskv.cli import authority
     except ModuleNotFoundError as error:
@@ -78,7 +78,7 @@ def init_command(name: str, days: int, directory: Path, as_json: bool) -> int:
     """Create the CA. Its certificate ca.pem is public. Keep its key ca.key on this machine."""
     authority = load_authority()
     authority.Authority.found(directory, name, days)
-    return _tell([authority.look(directory / "ca.pem")], as_json)
+    return _print([authority.look(directory / "ca.pem")], as_json)
 
 
 @certs_command.command("node", short_help="Create a node certificate.")
@@ -99,7 +99,7 @@ def node_command(node: int | str, hosts: tuple[str, ...], days: int, directory: 
 
     `any` creates one certificate for all nodes. Use it with --rejoin, which gives a node a new number.
     """
-    return _tell([load_authority().Authority(directory).node(node, hosts, days)], as_json)
+    return _print([load_authority().Authority(directory).node(node, hosts, days)], as_json)
 
 
 @certs_command.command("client", short_help="Create a client certificate.")
@@ -109,7 +109,7 @@ def node_command(node: int | str, hosts: tuple[str, ...], days: int, directory: 
 @output_option
 def client_command(name: str, days: int, directory: Path, as_json: bool) -> int:
     """Create the certificate of the client NAME: client-NAME.pem and client-NAME.key."""
-    return _tell([load_authority().Authority(directory).client(name, days)], as_json)
+    return _print([load_authority().Authority(directory).client(name, days)], as_json)
 
 
 @certs_command.command("renew", short_help="Renew certificates.")
@@ -128,7 +128,7 @@ def renew_command(names: tuple[str, ...], days: int | None, directory: Path, as_
         names = tuple(each.name for each in authority.certificates_in(directory) if each.name != authority.AUTHORITY)
     issuer = authority.Authority(directory)
     usual = {authority.AUTHORITY: AUTHORITY_DAYS}
-    return _tell([issuer.renew(name, days or usual.get(name, DAYS)) for name in names], as_json)
+    return _print([issuer.renew(name, days or usual.get(name, DAYS)) for name in names], as_json)
 
 
 @certs_command.command("show", short_help="Show certificates and their expiry.")
@@ -138,10 +138,10 @@ def renew_command(names: tuple[str, ...], days: int | None, directory: Path, as_
 def show_command(files: tuple[Path, ...], directory: Path, as_json: bool) -> int:
     """Show the names and expiry of the certificates in the FILEs, or in --dir."""
     authority = load_authority()
-    return _tell([authority.look(file) for file in files] or authority.certificates_in(directory), as_json)
+    return _print([authority.look(file) for file in files] or authority.certificates_in(directory), as_json)
 
 
-def _tell(certificates: Iterable[Certificate], as_json: bool) -> int:
+def _print(certificates: Iterable[Certificate], as_json: bool) -> int:
     rows: list[dict[str, Any]] = [
         {
             "name": each.name,

@@ -38,12 +38,11 @@ def check_command(name: str) -> None:
 
 
 async def run_child(command: Sequence[str], variables: Mapping[str, str], holding: Holding) -> int:
-    """Run `command` to its end and return its exit code as a shell does: 128 + N if signal N ended it.
+    """Run `command` and return its exit code, or 128 + N if signal N ended it. Call this within `run_loop`.
 
-    variables: added to its environment. Once `holding` is lost, the command and all that it has started get SIGTERM,
-    and 10 s later SIGKILL. SIGTERM and SIGHUP to us do the same, and so does our death. Ctrl-C is the command's own
-    business: it has got the signal from the terminal, or gets it from us if there is none, and we wait for what it
-    makes of it. To be called in a loop of `run_loop`.
+    variables: added to its environment. If `holding` is lost, the command and its descendants get SIGTERM, and SIGKILL
+    10 s later. The same happens if this process gets SIGTERM or SIGHUP, or dies. The command handles Ctrl-C itself: it
+    gets SIGINT from the terminal, or from this process if there is no terminal.
     Raises: Failure if it cannot be started.
     """
     ours, theirs = socket.socketpair()
@@ -51,7 +50,7 @@ async def run_child(command: Sequence[str], variables: Mapping[str, str], holdin
         ours.setblocking(False)
 
         def order(number: int = 0) -> None:
-            with suppress(OSError):  # the supervisor has ended, or stands still: nobody can be told
+            with suppress(OSError):  # the supervisor has exited or is stopped
                 ours.send(supervise.ORDER.pack(number, supervise.now_s() + holding.left_s))
 
         order()
@@ -84,7 +83,7 @@ async def _start(
 
 
 async def _ended(process: asyncio.subprocess.Process, holding: Holding, order: Callable[[int], None]) -> None:
-    """Wait until the supervisor has ended; tell it meanwhile for how long the lock is held, and when that is lost."""
+    """Wait until the supervisor exits. Meanwhile send it the lock's deadline, and SIGTERM if the lock is lost."""
     ended = asyncio.create_task(process.wait())
     lost = asyncio.create_task(holding.lost.wait())
     try:
@@ -101,7 +100,7 @@ async def _ended(process: asyncio.subprocess.Process, holding: Holding, order: C
 
 
 def _exit_code(code: int, channel: socket.socket, command: str) -> int:
-    """Return the exit code of the command; make an end of it if somebody has killed its supervisor.
+    """Return the exit code of the command. Kill the command if its supervisor was killed.
 
     Raises: Failure if it could not be started.
     """
@@ -126,7 +125,7 @@ def _not_found(command: str) -> Failure:
 
 @contextmanager
 def _signals(order: Callable[[int], None]) -> Iterator[None]:
-    """While the command runs, what asks us to end goes to the command, and so does SIGINT unless it has got that."""
+    """Forward stop signals to the command. Forward SIGINT too, unless the terminal has already sent it."""
     loop = asyncio.get_running_loop()
     before = signal.getsignal(signal.SIGINT)
 
@@ -146,7 +145,7 @@ def _signals(order: Callable[[int], None]) -> Iterator[None]:
 
 
 def _has_terminal() -> bool:
-    """Whether we run in the foreground of a terminal, which sends Ctrl-C to us and to the command alike."""
+    """Whether this process is in the foreground of a terminal, which sends Ctrl-C to the command too."""
     try:
         return os.tcgetpgrp(0) == os.getpgrp()
     except OSError:

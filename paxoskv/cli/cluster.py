@@ -89,16 +89,16 @@ def up_command(
         if runs and not detach:
             raise UsageFailure(f"{_already(layout, runs)}: `paxoskv cluster down` stops them")
         startup.check_ports(layout, missing)
-        layout = startup.give_birth(layout)
-        _tell_ignored(layout)
+        layout = startup.create(layout)
+        _warn_ignored(layout)
         if runs:
             print_message(_already(layout, runs))
-        with _telling_what_runs(layout) as started:
+        with _reporting_survivors(layout) as started:
             for node in missing:  # one by one, so that a failure does not hide the nodes that were started before it
                 started.append(processes.start(layout, node, startup.http_address(layout, node)))
             if detach:
-                picture = asyncio.run(waiting.wait_for_leader(layout, started))
-                return _end_of_detached(layout, started, picture, as_json)
+                found = asyncio.run(waiting.wait_for_leader(layout, started))
+                return _end_of_detached(layout, started, found, as_json)
     return _in_foreground(layout, started, as_json)
 
 
@@ -108,8 +108,8 @@ def up_command(
 def status_command(directory: Path, as_json: bool) -> int:
     """Show every node and its process. The exit code is 3 unless there is a leader that can commit writes."""
     layout = files.read(directory)
-    picture = asyncio.run(survey.ask(layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **layout.access.tls()))
-    return status.show(with_processes(layout, picture), as_json)
+    found = asyncio.run(survey.ask(layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **layout.access.tls()))
+    return status.show(with_processes(layout, found), as_json)
 
 
 @cluster_command.command("start", short_help="Start a stopped node.")
@@ -127,7 +127,7 @@ def start_command(node: int, directory: Path, as_json: bool) -> int:
                 raise UsageFailure(f"the cluster in {directory} was never up: start it with `cluster up`")
             startup.check_ports(layout, [node])
             files.write_configs(layout)
-            _tell_ignored(layout)
+            _warn_ignored(layout)
             started = processes.start(layout, node, startup.http_address(layout, node))
             asyncio.run(waiting.wait_for_answer(layout, started))
     return _report(as_json, node, "already runs" if pid else "started", pid or processes.pid_of(layout, node))
@@ -239,9 +239,9 @@ def _layout(directory: Path, node: int) -> Layout:
 
 @contextmanager
 def _running(directory: Path, node: int | None = None) -> Iterator[Layout]:
-    """Give a cluster, which has `node`, while no other command changes its nodes.
+    """Yield the cluster, locked against other commands that change its nodes.
 
-    Raises: Failure, at once if there is no such cluster, or if none of its nodes runs to be asked for anything.
+    Raises: Failure if there is no such cluster or `node`, or if none of its nodes is running.
     """
     files.read(directory)
     with files.locked(directory):
@@ -253,15 +253,15 @@ def _running(directory: Path, node: int | None = None) -> Iterator[Layout]:
 
 
 def _access(layout: Layout, user: str | None) -> Access:
-    """Return how the user who gives the command gets into the cluster."""
+    """Return the certificates and login of the user who runs the command."""
     return as_user(layout.access, user, ",".join(layout.endpoints))
 
 
-def _tell_ignored(layout: Layout) -> None:
-    """Say which settings in the environment have no effect."""
+def _warn_ignored(layout: Layout) -> None:
+    """Report the settings in the environment that have no effect."""
     configs = []
     for node in layout.nodes:
-        with suppress(ConfigError):  # the node itself says what is wrong with its file
+        with suppress(ConfigError):  # the node reports errors in its own file
             configs.append(layout.config(node))
     for line in environment.ignored(os.environ, layout.directory, configs):
         print_message(line)
@@ -276,11 +276,8 @@ def _send(layout: Layout, node: int, signal_number: int) -> int:
 
 
 @contextmanager
-def _telling_what_runs(layout: Layout) -> Iterator[list[Started]]:
-    """After a failure or Ctrl-C, say which nodes go on without anybody who waits for them.
-
-    Gives the list for those that are started.
-    """
+def _reporting_survivors(layout: Layout) -> Iterator[list[Started]]:
+    """Yield a list for the started nodes. After a failure or Ctrl-C, report the nodes that are still running."""
     started: list[Started] = []
     try:
         yield started
@@ -294,13 +291,13 @@ def _telling_what_runs(layout: Layout) -> Iterator[list[Started]]:
 
 
 def _in_foreground(layout: Layout, started: list[Started], as_json: bool) -> int:
-    """Tell what happens until Ctrl-C, or until nobody listens any more, and stop every node."""
+    """Report events until Ctrl-C or until stdout is closed, and then stop every node."""
     narrator, endpoints, directory = Narrator(as_json), layout.endpoints, str(layout.directory)
     text = f"starting {len(started)} nodes, data and logs in {directory}, clients connect to {','.join(endpoints)}"
     try:
         narrator.tell(text, "started", endpoints=endpoints, directory=directory)
         return asyncio.run(follow(layout, started, narrator))
-    except OutputLost:  # whoever has listened is gone, like a terminal that was closed
+    except OutputLost:  # for example, the terminal was closed
         processes.wait_found(layout, started)
         processes.stop_all(layout)
         raise
@@ -311,15 +308,15 @@ def _already(layout: Layout, runs: dict[int, int]) -> str:
     return f"already running in {layout.directory}: {pids}"
 
 
-def _end_of_detached(layout: Layout, started: list[Started], picture: Survey, as_json: bool) -> int:
-    """Show the state of the cluster that was started. Raises: Failure for a node that did not stay."""
+def _end_of_detached(layout: Layout, started: list[Started], found: Survey, as_json: bool) -> int:
+    """Show the state of the started cluster. Raises: Failure if a node has exited."""
     for item in started:
         if not item.process.runs:
             raise waiting.ended(item)
-    pages = [row["http"] for row in picture.rows if row.get("http")]
+    pages = [row["http"] for row in found.rows if row.get("http")]
     if pages and not as_json:
         print_message(f"in a browser: {' '.join(pages)}")
-    return status.show(with_processes(layout, picture), as_json)
+    return status.show(with_processes(layout, found), as_json)
 
 
 def _report(as_json: bool, node: int, what: str, pid: int | None) -> int:

@@ -66,9 +66,9 @@ def delete_command(
         if limit is not None:
             raise click.UsageError("--limit requires --prefix or --range.")
         result = perform(client, lambda kv: kv.delete(where["key"], previous=previous))
-        return _tell_one(client, where["key"], result, previous, is_raw)
+        return _print_one(client, where["key"], result, previous, is_raw)
     several = perform(client, lambda kv: kv.delete_range(**where, limit=limit or 0, previous=previous))
-    return _tell_several(client, several, previous)
+    return _print_several(client, several, previous)
 
 
 @click.command("compact")
@@ -88,7 +88,7 @@ def compact_command(client: ClientOptions, revision: int) -> int:
     return DONE
 
 
-def _tell_one(client: ClientOptions, key: bytes, result: DeleteResult, previous: bool, is_raw: bool) -> int:
+def _print_one(client: ClientOptions, key: bytes, result: DeleteResult, previous: bool, is_raw: bool) -> int:
     if client.as_json:
         before: dict[str, Any] = {"previous": optional_document(result.previous)} if previous else {}
         print_document({"deleted": result.deleted, **place(result), **before})
@@ -102,7 +102,7 @@ def _tell_one(client: ClientOptions, key: bytes, result: DeleteResult, previous:
     return DONE
 
 
-def _tell_several(client: ClientOptions, result: DeleteRangeResult, previous: bool) -> int:
+def _print_several(client: ClientOptions, result: DeleteRangeResult, previous: bool) -> int:
     if client.as_json:
         before = {"previous": [entry_document(entry) for entry in result.previous]} if previous else {}
         print_document({"deleted": result.deleted, "more": result.more, **place(result), **before})

@@ -15,11 +15,11 @@ from paxoskv.cli.output import print_document, table
 
 _PACKAGE = Path(paxoskv.__file__).parent
 _IN_WHEEL = _PACKAGE / "manual"
-"""Where pyproject.toml has the build put a copy of the README and of all that it links to."""
+"""The wheel's copy of the README and of the files that it links to; see pyproject.toml."""
 
 
 class Page(NamedTuple):
-    """A text of the manual. summary: what is in it, in a few words."""
+    """A page of the manual, with a short summary."""
 
     path: Path
     summary: str

@@ -37,7 +37,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
 
 
 def text_of(survey: Survey, found: list[Problem]) -> str:
-    """Return the verdict with the facts that matter, and below it two lines for each problem."""
+    """Return the verdict and key facts, followed by two lines for each problem."""
     return "\n".join(
         [advice.heading(survey, found), *(f"{one.severity}: {one.what}\n    {one.remedy}" for one in found)]
     )

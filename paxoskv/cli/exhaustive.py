@@ -19,7 +19,7 @@ from paxoskv.proof.verifier.run import CannotRun
 KINDS = ("syncs", "bytes")
 VIOLATIONS_SHOWN = 10
 MEMORY = Path("/dev/shm")
-"""Files in memory are opened several times faster; where there is no such place, a temporary directory has to do."""
+"""Files in memory open several times faster. Without this folder, the usual temporary directory is used."""
 
 
 def run_exhaustive(kind: str, every: int, as_json: bool) -> int:

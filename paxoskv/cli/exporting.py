@@ -1,4 +1,4 @@
-"""`export`: keys as JSON Lines, all as they are at one revision."""
+"""`export`: print keys as JSON Lines, all at one revision."""
 
 from __future__ import annotations
 

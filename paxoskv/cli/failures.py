@@ -22,11 +22,11 @@ OUTCOME_UNKNOWN = 4
 CORRUPT = 5
 BUG = 70
 DENIED = 77
-"""Nobody has logged in, or the user may not do that (EX_NOPERM of sysexits)."""
+"""The client has not logged in, or lacks the permission (EX_NOPERM of sysexits)."""
 OUTPUT_LOST = 74
 INTERRUPTED = 130
 UNREAD = 141
-"""What a shell shows for a command that ended by SIGPIPE: most do when the reader of their output has left."""
+"""The shell's exit code for SIGPIPE, which ends most commands when their reader closes the pipe."""
 
 TRACEBACK_VARIABLE = "PAXOSKV_TRACEBACK"
 
@@ -60,7 +60,7 @@ _KINDS: tuple[tuple[type[Exception], int, str], ...] = (
 
 
 class Failure(Exception):
-    """A command cannot do what it was asked to. code: the exit code. kind: its name in JSON."""
+    """A command has failed. code: the exit code. kind: the error's name in JSON."""
 
     def __init__(self, code: int, kind: str, message: str) -> None:
         super().__init__(message)
@@ -81,13 +81,13 @@ def unwritable(path: object, error: OSError) -> Failure:
 
 
 def failure_of(kind: str, message: str) -> Failure:
-    """Return the failure for an error of ours by the name of its class, as another process tells it."""
+    """Return the failure for an error that another process has reported by its class name."""
     found = ((code, name) for error, code, name in _KINDS if error.__name__ == kind)
     return Failure(*next(found, (UNAVAILABLE, "unavailable")), message)
 
 
 def report(error: Exception, as_json: bool) -> int:
-    """Tell the user about `error`, and return the exit code."""
+    """Print `error`, and return the exit code."""
     if os.environ.get(TRACEBACK_VARIABLE):
         traceback.print_exception(error)
     if isinstance(error, OutputLost):
@@ -99,7 +99,7 @@ def report(error: Exception, as_json: bool) -> int:
     line = " ".join(message.split())
     print_message(line)
     if as_json:
-        with suppress(OutputLost):  # stderr has said it, and its exit code tells more
+        with suppress(OutputLost):  # the error is on stderr, and its exit code matters more
             print_document({"error": line, "code": kind})
     return code
 
@@ -132,7 +132,7 @@ def _describe(error: Exception) -> tuple[int, str, str]:
 
 
 def _as_argument(ctx: click.Context) -> str:
-    """Say how what begins with a dash is given as a key or a value; nothing if the command takes none."""
+    """Explain how to pass an argument that begins with a dash. Return "" if the command takes no arguments."""
     arguments = [piece for piece in ctx.command.collect_usage_pieces(ctx) if piece != ctx.command.options_metavar]
     takes_any = any(isinstance(parameter, click.Argument) for parameter in ctx.command.params)
     return (

@@ -1,4 +1,4 @@
-"""Maps commands and options of etcd, Redis, Consul and the shell to their paxoskv equivalents."""
+"""Suggests the right command or option after a typo, or after one of etcd, Redis, Consul or the shell."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ COMMANDS = {
     "user": {"passwd": "add", "create": "add", "grant-role": "grant", "revoke-role": "revoke", "ls": "list"},
     "role": {"add": "allow", "grant-permission": "allow", "revoke-permission": "forbid", "ls": "list"},
 }
-"""Group -> what people type -> what they mean."""
+"""Group -> typed command -> intended command."""
 
 _MANY = "use `paxoskv range PREFIX` to list keys, with `--end` for an interval"
 _TTL = "use --ttl, in seconds"
@@ -81,21 +81,21 @@ OPTIONS = {
         **dict.fromkeys(("--password", "--token"), "set PAXOSKV_PASSWORD, or run `paxoskv login`"),
     },
 }
-"""Command, "" for any -> what people type -> what to do instead."""
+"""Command ("" for any) -> typed option -> hint."""
 
 
 def option_hint(command: str, option: str) -> str | None:
-    """Return what to do instead of giving an option that there is not, None if nobody knows."""
+    """Return the hint for an unknown option, or None if there is none."""
     return OPTIONS.get(command, {}).get(option) or OPTIONS[""].get(option)
 
 
 class HelpfulGroup(click.Group):
-    """A group that says what was probably meant."""
+    """A command group that suggests the intended command."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Return what click does. Raises: UsageError for a command that there is not, with the one that is meant."""
+        """Resolve the command. Raises: UsageError, with a suggestion, if it does not exist."""
         typed = args[0]
         if ctx.resilient_parsing or typed.startswith("-") or self.get_command(ctx, typed) is not None:
             return super().resolve_command(ctx, args)

@@ -14,23 +14,23 @@ MARKS: Final = {
     CONSUL: frozenset({"flags", "Flags"}),
     ETCD: frozenset({"create_revision", "mod_revision"}),
 }
-"""Fields by which an entry says who has written it: `consul kv export` or Consul's HTTP API, `etcdctl -w json`."""
+"""The fields that identify an entry's format: ours, `consul kv export` or Consul's HTTP API, and `etcdctl -w json`."""
 
 
 def formats_of(document: Mapping[str, Any]) -> list[str]:
-    """Return whose marks an entry has: nobody's if it was written by hand, several if nobody can tell."""
+    """Return the formats whose fields an entry has: none if it was written by hand, several if it is ambiguous."""
     return [name for name, marks in MARKS.items() if not marks.isdisjoint(document)]
 
 
 def converted(document: Mapping[str, Any], format: str) -> Mapping[str, Any]:
-    """Return an entry of another tool with the names and encodings of an export of ours."""
+    """Convert an entry from another tool to the fields and encodings of `paxoskv export`."""
     if format == CONSUL:
         given = {name.lower(): content for name, content in document.items()}
         if "value" in given and given["value"] is None:
             given["value"] = ""
         ours = {"key": "key", "value": "value_base64", "flags": "flags", "session": "lease"}
         return {ours[name]: content for name, content in given.items() if name in ours}
-    if format == ETCD:  # it leaves out what is empty
+    if format == ETCD:  # etcd omits empty fields
         encoded = {f"{name}_base64": document.get(name, "") for name in ("key", "value")}
         return {**encoded, "lease": document.get("lease")}
     return document
@@ -45,13 +45,13 @@ _PACKED: Final = {
 _REDIS: Final = {b"REDIS": "a dump (RDB)", b"*": "a log (AOF)", b"file appendonly": "a list of logs (AOF)"}
 _SQLITE: Final = b"SQLite format 3\0"
 _BBOLT: Final = 16, b"\xed\xda\x0c\xed"
-"""Where, and with what, a database of etcd begins."""
+"""The offset and the magic number of an etcd database."""
 
 
 def name_of(beginning: bytes, command: str) -> str | None:
-    """Return what a file is that begins so, and what to do with it; None if nobody knows, or it may be text.
+    """Identify a file by its first bytes, and say what to do with it. Return None if it is unknown or may be text.
 
-    command: of ours, that was given the file.
+    command: the paxoskv command that was given the file.
     """
     for magic, (program, unpack) in _PACKED.items():
         if beginning.startswith(magic):

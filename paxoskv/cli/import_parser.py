@@ -14,27 +14,27 @@ from paxoskv.textfiles import quotes_hint, utf8_lines
 from paxoskv.untrusted import shown
 
 LINE_BYTES_MAX = 256 << 20
-"""A line is read as a whole. Those of an export have some MiB at most; `range -o json` prints everything in one."""
+"""Each line is read whole. Lines of an export have a few MiB at most, but `range -o json` prints only one line."""
 
 _NOTHING = (None, 0, "0", "")
 """Tools that edit these files may turn numbers into strings."""
 
 
 class BadLine(BadRequest):
-    """A line of a file cannot be taken; the message says which one, and why."""
+    """A line cannot be imported. The message gives its number and the reason."""
 
     def __init__(self, number: int, problem: str) -> None:
         super().__init__(f"line {number}: {problem}")
 
 
 class WrongFile(BadRequest):
-    """A file has no keys as text; the message says what it is, and what to do with it."""
+    """The file is not an export. The message says what it is, and what to do with it."""
 
 
 class Line(NamedTuple):
-    """A key in a file, and the line in which it stands. has_lease: it was attached to one when it was written down.
+    """A key in a file, with its line number. has_lease: it had a lease when it was exported.
 
-    has_flags: a number of the user's own stood beside the value in Consul.
+    has_flags: it had non-zero flags in Consul.
     """
 
     number: int
@@ -45,7 +45,7 @@ class Line(NamedTuple):
 
 
 class _Bounded:
-    """A file of which no line, and no text that has to be read whole, takes more memory than is meant."""
+    """A file whose reads are limited to LINE_BYTES_MAX, to bound the memory use."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
@@ -71,20 +71,20 @@ class _Bounded:
 
 
 def read_entries(file: BinaryIO, format: str | None = None) -> Iterator[Line]:
-    """Yield what stands in a file, as soon as it is there.
+    """Yield the entries of a file as soon as they arrive.
 
-    format: one of `import_formats.MARKS`; without it each entry tells by its fields who has written it.
-    Raises: BadLine, WrongFile; NotText.
+    format: one of `import_formats.MARKS`, or None to detect each entry's format from its fields.
+    Raises: BadLine, WrongFile, NotText.
     """
     for number, document in _documents(utf8_lines(_Bounded(file))):
         yield from _found(document, number, format)
 
 
 def _documents(lines: Iterator[bytes]) -> Iterator[tuple[int, Any]]:
-    """Yield each JSON document, and the line in which it begins: `jq` and people spread one over several lines.
+    """Yield each JSON document with its first line. A document may span several lines, as in the output of `jq`.
 
-    One that has not ended is tried again when twice as many lines are there, so that a mistake is found soon, and a
-    long document is read in a time that grows with its length.
+    An incomplete document is parsed again when its number of lines has doubled. Errors are thus found early, and a long
+    document takes linear time.
     """
     text, begins, depth, next_try = "", 0, 0, 0
     for number, line in enumerate(lines, start=1):
@@ -112,14 +112,14 @@ def _documents(lines: Iterator[bytes]) -> Iterator[tuple[int, Any]]:
 
 
 class _Unfinished(Exception):
-    """A document is right as far as it goes, and does not end there."""
+    """A document is valid so far, but incomplete."""
 
 
 _TOKEN = re.compile(rb'"(?:[^"\\]|\\.)*"|[\[{]|[\]}]')
 
 
 def _depth(line: bytes) -> int:
-    """Return how many more brackets a line opens than it closes; none of those in texts, which end in their line."""
+    """Return the number of opening minus closing brackets in a line, ignoring those in strings."""
     tokens = _TOKEN.findall(line)
     return sum((token in b"[{") - (token in b"]}") for token in tokens if len(token) == 1)
 
@@ -154,9 +154,9 @@ def _found(document: Any, number: int, format: str | None) -> Iterator[Line]:
 
 
 def _entry(document: Any, number: int, which: str, format: str | None, has_values: bool) -> Line:
-    """Return the key in a document. has_values: whether one stands beside any key there.
+    """Return the entry in a document. has_values: whether any key in the same list has a value.
 
-    Raises: BadLine, with `which` before what is wrong.
+    Raises: BadLine, whose description begins with `which`.
     """
     if not isinstance(document, dict):
         hint = ": `redis-cli --json` prints values without their keys, see `paxoskv docs export`"
@@ -192,5 +192,5 @@ def _blob(document: Mapping[str, Any], name: str, number: int, which: str) -> by
         raise BadLine(number, f'{which}has a "{given[0]}" that is not a string: {shown(content)}')
     try:
         return content.encode() if given[0] == name else base64.b64decode(content, validate=True)
-    except ValueError as error:  # half a character, or no base64
+    except ValueError as error:  # a lone surrogate, or invalid base64
         raise BadLine(number, f'{which}has a "{given[0]}" that cannot be read: {error}') from None

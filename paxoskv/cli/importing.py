@@ -30,21 +30,21 @@ from paxoskv.proof.checker.words import count_text
 from paxoskv.textfiles import NotText
 
 BATCH_KEYS = 60
-"""In a transaction, which has at most 128 operations, and needs two for each key."""
+"""Keys per transaction. A transaction has at most 128 operations, and each key needs two."""
 
 BATCH_BYTES = 256 << 10
 BATCHES_MAX = 8
-"""Transactions under way at a time."""
+"""Concurrent transactions."""
 
 KEPT_SHOWN = 3
 
 _PEM = click.Path(exists=True, dir_okay=False)
 _LOST = {"lost_lease": "a lease or a time to live", "lost_flags": "flags in Consul"}
-"""Counted beside what became of the keys: what they had, and cannot have here."""
+"""The attributes of keys that an import cannot preserve. They are counted separately."""
 
 
 class Rules(NamedTuple):
-    """What to do with the keys of a file. strip: what each begins with, and loses. add: what it gets instead."""
+    """The options for a file. strip: the prefix to remove from every key. add: the prefix to add."""
 
     overwrite: bool
     skip_leased: bool
@@ -132,7 +132,7 @@ def _import_file(client: ClientOptions, path: str, format: str | None, rules: Ru
             raise
         progress.end()
         assert work is not None, "it has run"
-        return _tell(client, work)
+        return _print(client, work)
 
 
 def _opened(path: str, stack: ExitStack) -> BinaryIO:
@@ -146,7 +146,7 @@ def _opened(path: str, stack: ExitStack) -> BinaryIO:
         raise UsageFailure(f"cannot read {path}: {error.strerror or error}") from None
 
 
-def _tell(client: ClientOptions, work: _Import) -> int:
+def _print(client: ClientOptions, work: _Import) -> int:
     counts = {name: work.counts[name] for name in ("created", "unchanged", "overwritten", "kept", *_LOST)}
     if client.as_json:
         print_document(counts)
@@ -164,7 +164,7 @@ def _tell(client: ClientOptions, work: _Import) -> int:
 
 
 def _chosen(lines: Iterable[Line], rules: Rules) -> Iterator[Line]:
-    """Yield the lines that are to be written, under the names that they get. Raises: BadLine."""
+    """Yield the lines to import, with their new keys. Raises: BadLine."""
     for line in lines:
         if line.number < rules.from_line or (line.has_lease and rules.skip_leased):
             continue
@@ -177,7 +177,7 @@ def _chosen(lines: Iterable[Line], rules: Rules) -> Iterator[Line]:
 
 
 def _batches(lines: Iterable[Line]) -> Iterator[list[Line]]:
-    """Yield lines that fit in a transaction; no key stands twice in one."""
+    """Yield batches of lines that fit in a transaction. No batch has the same key twice."""
     batch: dict[bytes, Line] = {}
     size = 0
     for line in lines:
@@ -198,7 +198,7 @@ async def _next(batches: Iterator[list[Line]]) -> list[Line] | None:
         come.set_running_or_notify_cancel()
         try:
             come.set_result(next(batches, None))
-        except Exception as error:  # noqa: BLE001 - raised where it is waited for
+        except Exception as error:  # noqa: BLE001 - raised again in the waiting task
             come.set_exception(error)
 
     Thread(target=read, name="import", daemon=True).start()
@@ -206,10 +206,10 @@ async def _next(batches: Iterator[list[Line]]) -> list[Line] | None:
 
 
 class _Import:
-    """Some transactions under way, and what came of the others.
+    """The running transactions of an import, and the results of the finished ones.
 
-    A key is created only where there is none. Where there is one, the store compares: so nothing is written again, and
-    nobody's change is undone. counts: of keys. kept: the first ones that hold something else.
+    A key is created only if it is absent. Otherwise the store compares the values, so nothing is written twice and no
+    other client's change is undone. counts: keys by outcome. kept: the first keys that have a different value.
     """
 
     def __init__(self, kv: Store, overwrite: bool, progress: ProgressLine) -> None:
@@ -224,7 +224,7 @@ class _Import:
         self._last_line = 0
 
     async def run(self, batches: Iterator[list[Line]]) -> None:
-        """Write everything. Raises: BadLine, NotText, PaxoskvError, when what was under way is done."""
+        """Write all batches. Raises: BadLine, NotText or PaxoskvError, after the running transactions have ended."""
         try:
             while batch := await _next(batches):
                 keys = {line.key for line in batch}
@@ -238,7 +238,7 @@ class _Import:
                 await self._take_finished(asyncio.ALL_COMPLETED)
 
     def how_to_resume(self) -> str:
-        """Return how to go on after a failure: at the last line again, in which there may be more keys."""
+        """Explain how to resume after a failure. The last line is repeated, because it may contain more keys."""
         line = min(self._open_lines, default=self._last_line)
         if line <= 1:
             return "The same command can be run again"
@@ -248,7 +248,7 @@ class _Import:
         )
 
     def _is_under_way(self, keys: set[bytes]) -> bool:
-        """Whether an earlier line with one of these keys is not written yet: the last one counts."""
+        """Whether an earlier line with one of these keys is still being written. The last line must win."""
         return any(line.key in keys for batch in self._under_way.values() for line in batch)
 
     async def _take_finished(self, when: str) -> None:
@@ -265,7 +265,7 @@ class _Import:
         self._progress.show(f"import: {keys:,} keys, {keys / (time.monotonic() - self._began_s):,.0f}/s")
 
     async def _write(self, batch: list[Line]) -> None:
-        """Create the keys that are missing, and see to the others."""
+        """Create the missing keys, and compare or overwrite the others."""
         created = await self._each(batch, lambda line: ops.txn([ops.absent(line.key)], [_put(line)]))
         self._count("created", created[True])
         if not created[False]:
@@ -285,10 +285,10 @@ class _Import:
         self.counts["lost_flags"] += sum(line.has_flags for line in lines)
 
     async def _each(self, lines: list[Line], make: Callable[[Line], Operation[TxnResult]]) -> dict[bool, list[Line]]:
-        """Do something for each line, all in one transaction; return those for which it was done, and the others.
+        """Run a nested transaction for each line, all in one write. Return the lines grouped by success.
 
-        If the nodes do not take it, the lines are tried in halves, so that the one that is too large can be named.
-        Raises: BadLine; PaxoskvError.
+        If the nodes refuse the write, it is split in halves to find the line that is too large.
+        Raises: BadLine, PaxoskvError.
         """
         try:
             results: tuple[Any, ...] = (await self._kv.txn(then=[make(line) for line in lines])).results

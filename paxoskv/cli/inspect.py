@@ -54,8 +54,8 @@ def inspect_command(path: Path, as_json: bool, file: Path | None) -> int:
 
 
 def check_directory(directory: Path) -> None:
-    """Refuse what is no data directory. Raises: Failure."""
-    logging.getLogger("paxoskv").addHandler(logging.NullHandler())  # what a start logs is told here in another form
+    """Check that this is a node's data directory. Raises: Failure."""
+    logging.getLogger("paxoskv").addHandler(logging.NullHandler())  # the report covers what a start would log
     if not any((directory / name).exists() for name in _TRACES):
         hint = f": choose one of its nodes, such as {directory / 'node1'}" if (directory / FILE_NAME).exists() else ""
         raise UsageFailure(f"{directory} is not a node's data directory{hint}")
@@ -116,7 +116,7 @@ def _document(found: Found) -> dict[str, Any]:
 
 
 def _lines(found: Found) -> list[str]:
-    """Return the same for people."""
+    """Return the report as lines of text."""
     lines = [str(found.directory)]
     if found.identity is not None:
         others = f", with known peers {', '.join(map(str, found.peers))}" if found.peers else ""
@@ -142,7 +142,7 @@ def _lines(found: Found) -> list[str]:
 
 
 def _open(slots: Collection[int]) -> str:
-    """Tell the votes of which nobody knows here whether they were chosen."""
+    """Describe the votes that this node does not know to be chosen."""
     if not slots:
         return "no open vote"
     more = ", ..." if len(slots) > SLOTS_SHOWN else ""

@@ -1,4 +1,4 @@
-"""`put`, `get`, `cas`, `incr`, `append`: one key."""
+"""`put`, `get`, `cas`, `touch`, `ttl`, `incr` and `append`: commands on one key."""
 
 from __future__ import annotations
 
@@ -157,7 +157,7 @@ def _names(key: str, is_base64: bool, is_raw: bool) -> list[bytes]:
 
 
 async def _first(kv: Client, names: Sequence[bytes], options: Mapping[str, Any]) -> tuple[bytes, GetResult]:
-    """Return the first key that exists and what it holds; the first of all if none does."""
+    """Return the first key that exists and its result, or the first key if none exists."""
     results = []
     for name in names:
         results.append((name, await kv.get(name, **options)))
@@ -295,7 +295,7 @@ def append_command(client: ClientOptions, key: str, text: str, is_base64: bool) 
 
 
 def _put_document(result: PutResult, is_detailed: bool) -> dict[str, Any]:
-    """Return the document of a put. is_detailed: it had a condition, or was asked what was there before."""
+    """Return the document of a put. is_detailed: it had a condition, or asked for the previous value."""
     details = {"written": result.written, "previous": optional_document(result.previous)} if is_detailed else {}
     return {**place(result), **details}
 

@@ -1,4 +1,4 @@
-"""`lease`: grant, keep alive, revoke and look at leases."""
+"""`lease`: grant, renew, revoke and show leases."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from paxoskv.client import Client, LeaseInfo
 
 TTL_S_MAX = 366 * 86_400
 RENEWALS_PER_TTL = 3
-"""So that two of them may fail."""
+"""Two renewals in a row may then fail."""
 
 _id_argument = click.argument("lease", type=click.IntRange(min=1), metavar="ID")
 

@@ -1,7 +1,8 @@
-"""One load process of `paxoskv bench`: many clients in closed loops, several of them on one connection, or watchers.
+"""One load process of `paxoskv bench`. It runs watchers, or closed-loop clients that share connections.
 
-It reads a job as one line of JSON on stdin and answers `"ready"` when all clients are connected; the next line holds
-the time at which to start, of the machine's monotonic clock. The results are one more line. End of input ends it.
+It reads a job as one line of JSON on stdin, and answers `"ready"` when all clients are connected. The next line holds
+the start time, on the machine's monotonic clock. The process prints its results as one more line. It exits at the end
+of its input.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ Call = Callable[[], Awaitable[Any]]
 Make = Callable[[Client, "Keys", Random, int], Call]
 
 STAMP_BYTES = 8
-"""At the beginning of a value: when it was written, by the machine's monotonic clock in nanoseconds."""
+"""Each value begins with the time of its write, in nanoseconds of the machine's monotonic clock."""
 
 TXN_KEYS = 3
 _KEY = b"bench/%08d"
@@ -40,7 +41,7 @@ _NEVER = 2**62
 
 @dataclass(slots=True)
 class Tally:
-    """What the clients of one process did. errors: counts by kind. ended_s: when the last operation ended."""
+    """The results of one process. errors: counts by kind. ended_s: when the last operation ended."""
 
     histogram: Histogram = field(default_factory=Histogram)
     errors: Counter[str] = field(default_factory=Counter)
@@ -95,7 +96,7 @@ def read_all(kv: Client, keys: Keys, random: Random, value_bytes: int) -> Call:
 
 
 def txn(kv: Client, keys: Keys, random: Random, value_bytes: int) -> Call:
-    """Compare three keys, all of which holds, and set them."""
+    """Compare three keys with conditions that are always true, and set them."""
     filler = _filler(value_bytes)
 
     def transaction() -> Awaitable[Any]:
@@ -121,7 +122,7 @@ def lease(kv: Client, keys: Keys, random: Random, value_bytes: int) -> Call:
 OPERATIONS: dict[str, Make] = {"put": put, "get": get, "range": read_all, "txn": txn, "lease": lease}
 
 VALUES = {"put": 1, "get": 1, "txn": TXN_KEYS, "lease": 0, "watch": 1}
-"""How many values one operation carries, or one event that a watcher is told. A range carries all."""
+"""The number of values in one operation or event. A range carries all keys."""
 
 
 def written_ns(value: bytes) -> int:
@@ -138,7 +139,7 @@ def _value(filler: bytes, value_bytes: int) -> bytes:
 
 
 WATCH_KINDS = ("watch", "watch one")
-"""Every watcher is told every change; or those of one key, another one for each watcher."""
+"""Either every watcher gets all changes, or each gets those of its own key."""
 
 PREFIX = b"bench/"
 GRACE_S = 0.2
@@ -153,9 +154,9 @@ async def run_watchers(
     seconds: float,
     tally: Tally,
 ) -> None:
-    """Begin a watch through each of `clients`, then count what they are told while the load lasts.
+    """Start a watch on each of `clients`, and count their events while the load runs.
 
-    keep_step: tells that all watches stand, and returns when the counted seconds begin, by the monotonic clock.
+    keep_step: reports that all watches are ready, and returns the start time on the monotonic clock.
     """
     async with AsyncExitStack() as stack:
         watches = [_watch(kind, kv, keys.key(number)) for number, kv in enumerate(clients)]
@@ -172,7 +173,7 @@ def _watch(kind: str, kv: Client, key: bytes) -> Watch:
 
 
 async def _count(watch: Watch, start_s: float, seconds: float, tally: Tally) -> None:
-    """Count what one watch is told until it is cancelled, or has failed."""
+    """Count the events of one watch until it is cancelled or fails."""
     start_ns = round(start_s * 1e9)
     end_ns = start_ns + round(seconds * 1e9)
     try:
@@ -199,10 +200,10 @@ PAUSE_AFTER_ERROR_S = 0.01
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """What one load process does. seconds follow warmup_s, in which nothing is counted.
+    """The job of one load process. seconds: the measured time, which follows warmup_s.
 
-    op: one of `OPERATIONS`, or of `WATCH_KINDS`. connections: at most as many as clients; each is one client object,
-    shared by tasks. access: the fields of `Access`.
+    op: one of `OPERATIONS` or `WATCH_KINDS`. connections: client objects, shared by tasks; at most as many as clients.
+    access: the fields of `Access`.
     """
 
     endpoints: str
@@ -282,12 +283,12 @@ async def _connect(job: Job, stack: AsyncExitStack) -> list[Client]:
 
 
 async def _keep_step() -> float:
-    """Tell the parent that all are connected, and return its answer: when to start."""
+    """Report to the parent that all clients are connected, and return the start time that it sends."""
     _say("ready")
     line = await asyncio.to_thread(sys.stdin.readline)
     if not line:
         raise EOFError("the parent of this load process is gone")
-    asyncio.get_running_loop().add_reader(sys.stdin.fileno(), os._exit, 1)  # nothing follows but the parent's end
+    asyncio.get_running_loop().add_reader(sys.stdin.fileno(), os._exit, 1)  # readable only when the parent has exited
     return float(json.loads(line))
 
 
@@ -297,7 +298,7 @@ def _say(document: Any) -> None:
 
 
 def main() -> None:
-    """Do the job on stdin; an error of the cluster is a document like the results."""
+    """Run the job on stdin. Print the results, or an error of the cluster, as a document."""
     collect_seldom()
     job = Job(**json.loads(sys.stdin.readline()))
     try:

@@ -21,7 +21,7 @@ from paxoskv.client.recipes.periods import LONGEST_S
 from paxoskv.errors import LeaseLost, NoAnswer
 
 _COMMAND_COMES_LAST = {"ignore_unknown_options": True, "allow_interspersed_args": False}
-"""What stands after the arguments of ours belongs to the command, options too."""
+"""Everything after NAME belongs to CMD, including options."""
 
 _ttl_option = click.option(
     "--ttl",
@@ -106,7 +106,7 @@ def lock_command(
 
 
 def _lock(kv: Client, name: str, period_s: float | None, **more: Any) -> Lock | PeriodicJob:
-    """Return what is to be held."""
+    """Return the lock, or the periodic job if there is a period."""
     if period_s is None:
         return Lock(kv, os.fsencode(name), **more)
     return PeriodicJob(kv, os.fsencode(name), period_s, **more)
@@ -147,12 +147,12 @@ def elect_command(
     if listen:
         return run_loop(connected(client, lambda kv: _listen(kv, name, client.as_json)))
     return run_loop(
-        connected(client, lambda kv: _stand(kv, client, name, os.fsencode(value or ""), command, **waiting))
+        connected(client, lambda kv: _campaign(kv, client, name, os.fsencode(value or ""), command, **waiting))
     )
 
 
 def _words(command: Sequence[str]) -> Sequence[str]:
-    """Return the command without the -- that may stand before it. Raises: UsageError for an option of ours in it."""
+    """Return CMD without a leading --. Raises: UsageError if it begins with an option."""
     if command[:1] == ("--",):
         return command[1:]
     if command and command[0].startswith("-"):
@@ -160,7 +160,7 @@ def _words(command: Sequence[str]) -> Sequence[str]:
     return command
 
 
-async def _stand(
+async def _campaign(
     kv: Client,
     client: ClientOptions,
     name: str,
@@ -183,7 +183,7 @@ async def _stand(
 
 
 async def _listen(kv: Client, name: str, as_json: bool) -> int:
-    """Print whoever leads, now and after every change."""
+    """Print the leader, now and after every change."""
     async for leader in Election(kv, os.fsencode(name)).observe():
         if as_json:
             print_document({"leader": optional_document(leader)})
@@ -193,7 +193,7 @@ async def _listen(kv: Client, name: str, as_json: bool) -> int:
 
 
 async def _show(holding: Holding, as_json: bool) -> int:
-    """Print who has it and who waits for it."""
+    """Print the holder and the waiters."""
     found = await holding.contenders()
     if as_json:
         documents = [{**blob_field("value", one.value), "token": one.token, "holds": one.is_holder} for one in found]
@@ -205,9 +205,9 @@ async def _show(holding: Holding, as_json: bool) -> int:
 
 
 async def _run(client: ClientOptions, holding: Holding, name: str, command: Sequence[str], wait_s: float | None) -> int:
-    """Run the command while we hold it; return its exit code. Raises: LeaseLost, Failure.
+    """Run the command while holding the lock, and return its exit code. Raises: LeaseLost, Failure.
 
-    A job that was done in this period is not run, and one whose command fails is still to be done.
+    A job that is already done in this period is not run. A job whose command fails does not count as done.
     """
     check_command(command[0])
     job = holding if isinstance(holding, PeriodicJob) else None
@@ -232,9 +232,9 @@ async def _run(client: ClientOptions, holding: Holding, name: str, command: Sequ
 
 @asynccontextmanager
 async def _held(holding: Holding, name: str, wait_s: float | None) -> AsyncIterator[None]:
-    """Acquire, and release at the end.
+    """Hold the lock during the block.
 
-    Raises: LeaseLost if it was lost meanwhile; Failure if it is somebody else's; Unavailable if that is not known.
+    Raises: LeaseLost if it is lost; Failure if another client holds it; Unavailable if no node answers.
     """
     try:
         await holding.acquire(wait_s)
@@ -245,12 +245,12 @@ async def _held(holding: Holding, name: str, wait_s: float | None) -> AsyncItera
     try:
         yield
     except BaseException:
-        with suppress(LeaseLost):  # the other error says more
+        with suppress(LeaseLost):  # the original error is more useful
             await holding.release()
         raise
     await holding.release()
 
 
 def _owner() -> str:
-    """Return what others see of us in the lock's entry."""
+    """Return the value of the lock's entry, which identifies this process."""
     return f"{socket.gethostname()} process {os.getpid()}"

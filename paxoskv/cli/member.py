@@ -77,7 +77,7 @@ def add_command(
 
     It gets the next unused number unless you give N. Numbers are never reused.
     """
-    return _run(client, dry_run, lambda kv: _bring_in(client, kv, address, 0, is_learner, patience_s, dry_run))
+    return _run(client, dry_run, lambda kv: _add_member(client, kv, address, 0, is_learner, patience_s, dry_run))
 
 
 @member_command.command("promote", short_help="Make a learner a voter.")
@@ -109,7 +109,7 @@ def replace_command(client: ClientOptions, old: int, address: tuple[int, str], p
 
     If OLD is dead or has lost its directory, the new node may use the same address.
     """
-    return _run(client, dry_run, lambda kv: _bring_in(client, kv, address, old, False, patience_s, dry_run))
+    return _run(client, dry_run, lambda kv: _add_member(client, kv, address, old, False, patience_s, dry_run))
 
 
 @member_command.command("move", short_help="Change a node's peer address.")
@@ -165,7 +165,7 @@ def _run(client: ClientOptions, dry_run: bool, work: Callable[[Client], Awaitabl
     return _print(client, found, {"dry_run": dry_run})
 
 
-async def _bring_in(
+async def _add_member(
     client: ClientOptions,
     kv: Client,
     address: tuple[int, str],
@@ -188,7 +188,7 @@ async def _bring_in(
 
 def _how_to_start(found: Membership, newcomer: Member) -> str:
     voters = [member for member in found.members if member.part == "voter"]
-    other = next((member for member in voters if member.behind is not None), voters[0])  # the first may be a dead one
+    other = next((member for member in voters if member.behind is not None), voters[0])  # the first voter may be dead
     return shlex.join(["paxoskv", "node", "--join", other.address, "--listen-peer", newcomer.address, "--dir", "DIR"])
 
 

@@ -17,7 +17,7 @@ _POLL_S = 0.2
 
 
 async def change(kv: Client, dry_run: bool, kind: int, node: int = 0, address: str = "", other: int = 0) -> Membership:
-    """Ask for a change, and return the members once it has settled."""
+    """Request a change, and return the members once it has taken effect."""
     found = await members.change(kv, kind, node, address, other, dry_run)
     return found if dry_run else (await members.settled(kv))._replace(node=found.node)
 

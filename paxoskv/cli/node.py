@@ -64,14 +64,14 @@ def node_command(file: Path | None, **flags: str | bool | None) -> int:
 
 
 def _waiting(values: Mapping[str, Any]) -> AbstractAsyncContextManager[None]:
-    """Return what answers probes while a node with these settings waits to join."""
+    """Return the HTTP port that answers probes while the node waits to join."""
     from paxoskv.web.joining import waiting_port
 
     return waiting_port(values)
 
 
 def _doors(config: NodeConfig) -> list[Door]:
-    """Return the ports that a node has beside its own two. What nobody wants is not even loaded."""
+    """Return the node's additional ports. The HTTP code is imported only if that port is enabled."""
     if config.http_address is None:
         return [announced]
     from paxoskv.web import http_port

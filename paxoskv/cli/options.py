@@ -21,7 +21,7 @@ from paxoskv.errors import TooLarge
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 
 LOCAL_ENDPOINTS = "127.0.0.1:7301,127.0.0.1:7302,127.0.0.1:7303"
-"""Where the nodes of `paxoskv cluster up` listen unless it is told otherwise."""
+"""The default client addresses of `paxoskv cluster up`."""
 
 TIMEOUT_S_MIN = 0.05
 TIMEOUT_S_MAX = 3600.0
@@ -42,7 +42,7 @@ class Seconds(click.FloatRange):
 
 
 class ClientOptions(NamedTuple):
-    """What every command that talks to nodes was told. timeout_s: for connecting, and then for each request."""
+    """The options of every command that contacts nodes. timeout_s: for connecting, and for each request."""
 
     as_json: bool
     endpoints: str
@@ -51,14 +51,14 @@ class ClientOptions(NamedTuple):
 
 
 def root_options(command: Command) -> Command:
-    """Add the options of clients to the root command, where they take what the environment says."""
+    """Add the client options to the root command, with defaults from the environment."""
     return _add(command, is_root=True)
 
 
 def client_options(timeout_s: float = 5.0) -> Callable[[Callable[..., int]], Callable[..., int]]:
-    """Add the options of clients to a verb and pass them on as `client`; what stands after the verb wins.
+    """Add the client options to a command, and pass them as `client`. They override those before the verb.
 
-    timeout_s: the verb's own default.
+    timeout_s: the command's own default.
     """
 
     def decorate(command: Callable[..., int]) -> Callable[..., int]:
@@ -93,7 +93,7 @@ def client_options(timeout_s: float = 5.0) -> Callable[[Callable[..., int]], Cal
 
 
 def as_user(access: Access, user: str | None, endpoints: str) -> Access:
-    """Return `access` for the user whom the command names, else the environment, else for who has logged in there."""
+    """Return `access` for the user named by the option, the environment or the saved login, in this order."""
     named = user or click.get_current_context().find_root().params["user"]
     return remembered(access._replace(user=named or None), endpoints)
 
@@ -110,9 +110,9 @@ def output_option(command: Callable[..., int]) -> Callable[..., int]:
 
 
 def _local_endpoints() -> str:
-    """Return where the cluster in the default directory listens; one that is elsewhere is taken to use the usual ports.
+    """Return the endpoints of the cluster in the default directory, or the default ports if there is none.
 
-    Raises: Failure if there is a file of a cluster that cannot be read.
+    Raises: Failure if the cluster's file cannot be read.
     """
     try:
         cluster = choices.read(choices.DEFAULT_DIRECTORY)
@@ -122,7 +122,7 @@ def _local_endpoints() -> str:
 
 
 def _local_access(endpoints: str) -> Access:
-    """Return how to get into the cluster in the default directory, if it is the one that is asked."""
+    """Return the certificates of the cluster in the default directory, if the endpoints belong to it."""
     with suppress(Failure):  # a damaged file there must not affect commands for other clusters
         cluster = choices.read(choices.DEFAULT_DIRECTORY)
         if cluster is not None and set(endpoints.split(",")) <= set(cluster.endpoints):
@@ -241,7 +241,7 @@ def read_value(argument: str, is_base64: bool) -> bytes:
 
 
 def read_input(what: str) -> bytes:
-    """Return all of standard input, up to what a frame can hold. Raises: TooLarge, which says `what`; UsageError."""
+    """Return standard input, up to the size of a frame. what: its name in errors. Raises: TooLarge, UsageError."""
     data = standard_input().buffer.read(CLIENT_FRAME_BYTES_MAX + 1)
     if len(data) > CLIENT_FRAME_BYTES_MAX:
         raise TooLarge(f"{what} on standard input exceeds the request limit of {CLIENT_FRAME_BYTES_MAX} bytes")

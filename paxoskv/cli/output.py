@@ -36,7 +36,7 @@ def blob_field(name: str, data: bytes) -> dict[str, str]:
 
 
 def asks_for_json(arguments: Sequence[str]) -> bool:
-    """Whether a command line, which need not be a valid one, asks for JSON: its error is then a document too."""
+    """Whether a command line, even an invalid one, asks for JSON. Errors are then printed as JSON too."""
     for place, argument in enumerate(arguments):
         if argument == "--":
             return False
@@ -56,7 +56,7 @@ def table(rows: Sequence[Sequence[str]]) -> str:
 
 
 class Placed(Protocol):
-    """Any result of a client: it says where in the cluster's order it stands."""
+    """Any result of a client call, with its position in the cluster's order."""
 
     @property
     def revision(self) -> int:
@@ -73,7 +73,7 @@ def place(result: Placed) -> dict[str, int]:
 
 
 def age(age_s: float | None) -> dict[str, float]:
-    """Return the field of a read that asked one node only; nothing for other reads."""
+    """Return the field `age_s` of a read from a single node. Other reads have no such field."""
     return {} if age_s is None else {"age_s": age_s}
 
 
@@ -107,7 +107,7 @@ def print_message(message: str) -> None:
 
 
 class OutputLost(Exception):
-    """Standard output cannot be written. is_unread: its reader has left, as `head` does when it has enough."""
+    """Standard output cannot be written. is_unread: the reader has closed the pipe, as `head` does."""
 
     def __init__(self, cause: OSError) -> None:
         super().__init__(cause.strerror)
@@ -136,20 +136,20 @@ class _Messages(io.FileIO):
 
 @contextmanager
 def guarded() -> Iterator[None]:
-    """In the block, what cannot be written to stdout raises `OutputLost`, and to stderr is dropped."""
+    """Within the block, a write error on stdout raises `OutputLost`, and one on stderr is ignored."""
     before = sys.stdout, sys.stderr
     sys.stdout, sys.stderr = _over(sys.stdout, _Output), _over(sys.stderr, _Messages)
     try:
         yield
     finally:
         for stream in (sys.stdout, sys.stderr):
-            with suppress(OutputLost):  # it was raised before, for what is still in the buffer
+            with suppress(OutputLost):  # already raised for the data that is still buffered
                 stream.close()
         sys.stdout, sys.stderr = before
 
 
 def _over(stream: TextIO | None, kind: type[io.FileIO]) -> TextIO:
-    """Return a stream like `stream` on the same file; one that takes anything for None: we were started without it."""
+    """Return a stream of class `kind` on the same file, or /dev/null if the process started without it."""
     if stream is None:
         return open(os.devnull, "w", encoding="utf-8")
     buffer = io.BufferedWriter(kind(stream.fileno(), "w", closefd=False))

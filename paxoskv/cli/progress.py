@@ -10,21 +10,21 @@ from paxoskv.cli.output import print_message
 
 
 class ProgressLine:
-    """A line that is written again and again, and is empty in the end."""
+    """A line that is overwritten repeatedly, and cleared at the end."""
 
     def __init__(self) -> None:
         self._shows = sys.stderr.isatty()
 
     def show(self, text: str) -> None:
-        """Replace what the line says."""
+        """Replace the text of the line."""
         if self._shows:
             click.echo(f"\r\033[K{text}", nl=False, err=True)
 
     def end(self) -> None:
-        """Leave an empty line."""
+        """Clear the line."""
         self.show("")
 
     def tell(self, text: str) -> None:
-        """Print a line that stays, also where stderr is no terminal."""
+        """Print a permanent message, even if stderr is not a terminal."""
         self.end()
         print_message(text)

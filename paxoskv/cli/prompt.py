@@ -21,13 +21,13 @@ _HISTORY_MODE = 0o600
 
 
 class VerbCompleter(Completer):
-    """Completes what the command line itself knows: verbs, options and choices."""
+    """Completes commands, options and choices, using click's completion."""
 
     def __init__(self) -> None:
         self._verbs = ShellComplete(root, {}, "paxoskv", "_PAXOSKV_COMPLETE")
 
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterator[Completion]:
-        """Yield what may stand in the place of the word before the cursor."""
+        """Yield the completions of the word before the cursor."""
         *before, word = document.text_before_cursor.lstrip().split(" ")
         for item in self._verbs.get_completions([each for each in before if each], word):
             if item.type == "plain":
@@ -50,12 +50,12 @@ def lines() -> Iterator[str]:
 
 
 def history_path() -> Path:
-    """Return where the history is kept, as the XDG directories say."""
+    """Return the path of the history file, following the XDG specification."""
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state") / "paxoskv" / "history"
 
 
 def _history() -> History:
-    """Return the history of all shells of this user; of this shell alone if no file can be kept."""
+    """Return the user's saved history, or a history in memory if the file cannot be written."""
     path = history_path()
     try:
         path.parent.mkdir(parents=True, exist_ok=True)

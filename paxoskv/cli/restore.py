@@ -106,7 +106,7 @@ def _local(
 
 
 def _founder(backup: Backup, flags: dict[str, str | None], file: Path | None) -> NodeConfig:
-    """Return the configuration of a founder. Raises: Failure, if it would fit into an older cluster."""
+    """Return the configuration of a founding member. Raises: Failure if it could match the old cluster."""
     try:
         config = load(flags, os.environ, file)
     except ConfigError as error:

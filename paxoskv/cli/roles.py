@@ -21,7 +21,7 @@ _NAMES = {access: name for name, access in _ACCESS.items()}
 
 
 def _keys(command: Callable[..., int]) -> Callable[..., int]:
-    """Add what names the keys: one, a prefix, or an interval."""
+    """Add the arguments ROLE and KEY, and the options that turn KEY into a prefix or an interval."""
     for decorate in (client_options(), base64_option, end_option, prefix_option, click.argument("key")):
         command = decorate(command)
     return click.argument("role")(command)
@@ -103,7 +103,7 @@ def list_command(client: ClientOptions) -> int:
 
 
 def _interval(key: str, is_prefix: bool, end: str | None, is_base64: bool) -> tuple[bytes, bytes]:
-    """Return the first of some keys, and the end of them, b"" for that of all keys. Raises: UsageError."""
+    """Return the start and end of the named keys. An end of b"" means no upper bound. Raises: UsageError."""
     start = to_bytes(key, is_base64)
     named = span(key, is_prefix, end, is_base64)
     if "key" in named and not start:

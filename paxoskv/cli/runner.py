@@ -25,10 +25,9 @@ async def connected(client: ClientOptions, work: Callable[[Client], Awaitable[Re
 
 
 def run_loop(work: Coroutine[Any, Any, Result]) -> Result:
-    """Run `work` to its end, on uvloop where it is installed, on asyncio's own loop elsewhere.
+    """Run `work` with `run_fast`.
 
-    SIGTERM, and SIGHUP from a terminal that closes, are taken for Ctrl-C, so that `work` is cancelled and can take down
-    what it has started.
+    SIGTERM and SIGHUP act like Ctrl-C: they cancel `work`, which can then stop what it has started.
     Raises: KeyboardInterrupt.
     """
     try:
@@ -38,7 +37,7 @@ def run_loop(work: Coroutine[Any, Any, Result]) -> Result:
 
 
 def take_signals_for_interrupt() -> None:
-    """From now on `stop_signals` cancel the task that calls this: also where SIGINT is ignored, as in a shell's `&`."""
+    """Make `stop_signals` cancel the calling task, even if SIGINT is ignored, as in a shell's background job."""
     task = asyncio.current_task()
     assert task is not None, "called from a coroutine"
     for number in stop_signals():

@@ -17,7 +17,7 @@ from paxoskv.textfiles import TYPOGRAPHIC_QUOTES, NotText, check_quotes, utf8_li
 
 _LEAVING = ("exit", "quit")
 _PROMPTS = ("$", "paxoskv>", "paxoskv")
-"""What a line begins with that was copied from a terminal or from the manual."""
+"""Prefixes of lines that were copied from a terminal or from the manual."""
 
 _QUOTED = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*\"""")
 _COMMENT = re.compile(r"(?<!\S)#")
@@ -92,7 +92,7 @@ def _run(client: ClientOptions, line: str) -> int | None:
 
 
 def _words(line: str) -> list[str]:
-    """Return the words of a line; as in any shell, a # in the middle of one begins no comment. Raises: ValueError."""
+    """Split a line into words. As in any shell, a # inside a word does not start a comment. Raises: ValueError."""
     outside = _QUOTED.sub(lambda quoted: "_" * len(quoted[0]), line)
     comment = _COMMENT.search(outside)
     end = comment.start() if comment else len(line)

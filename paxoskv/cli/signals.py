@@ -16,7 +16,7 @@ REPEATED_WITHIN_S = 1.0
 
 
 class _Ended(SystemExit):
-    """A signal asks us to end. Unlike any other, an event loop lets this exception through."""
+    """A stop signal has arrived. It derives from SystemExit, which an event loop does not catch."""
 
     def __init__(self, number: int) -> None:
         super().__init__(128 + number)
@@ -24,13 +24,13 @@ class _Ended(SystemExit):
 
 
 def stop_signals() -> Sequence[signal.Signals]:
-    """Return the signals that ask a command to end, besides Ctrl-C: not SIGHUP where `nohup` has it ignored."""
+    """Return the stop signals other than SIGINT. SIGHUP is omitted if it is ignored, as under `nohup`."""
     has_hangup = signal.getsignal(signal.SIGHUP) != signal.SIG_IGN
     return (signal.SIGTERM, signal.SIGHUP) if has_hangup else (signal.SIGTERM,)
 
 
 def run_to_end(work: Callable[[], Result]) -> Result:
-    """Run `work`. A signal ends it like an exception, so that it removes its drafts and processes, then ends us."""
+    """Run `work`. A stop signal raises an exception in it, so that it cleans up, and then ends the process."""
     first_s = 0.0
 
     def end(number: int, _: object) -> None:
@@ -51,7 +51,7 @@ def run_to_end(work: Callable[[], Result]) -> Result:
 
 
 def _die(number: int) -> None:
-    """End at once by a signal, as whoever has sent it expects. Output that nobody reads must not hold us up."""
+    """Exit at once by the signal, as its sender expects. Buffered output is dropped, because writing it may block."""
     if os.getpid() == 1:  # a container's init process ignores default signal actions
         os._exit(128 + number)
     signal.signal(number, signal.SIG_DFL)
@@ -60,7 +60,7 @@ def _die(number: int) -> None:
 
 @contextmanager
 def interruptible() -> Iterator[None]:
-    """Take `stop_signals` for Ctrl-C in a block that runs in no loop of `run_loop`: it takes back what it has begun."""
+    """Make `stop_signals` raise KeyboardInterrupt in a block outside `run_loop`, so that it can undo its work."""
 
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt

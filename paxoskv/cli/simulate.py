@@ -176,7 +176,7 @@ def _listed(title: str, names: Sequence[str]) -> str:
 
 
 def _run_one(as_json: bool, plan: Plan, trace: bool, save: Path | None) -> int:
-    """Run one plan; tell it, or shrink it if it fails."""
+    """Run one plan and print the result. Shrink the plan if it fails."""
     result = run_plan(plan, _narrator(as_json) if trace else None)
     document = _one(result)
     if not result.passed and not trace:
@@ -195,7 +195,7 @@ def _run_one(as_json: bool, plan: Plan, trace: bool, save: Path | None) -> int:
 
 
 def _draw_one(as_json: bool, plan: Plan, html: Path) -> int:
-    """Live a small life and draw it. Raises: Failure, before the life, if the page cannot be written."""
+    """Run a short plan and draw it. Raises: Failure, before the run, if the page cannot be written."""
     with replaced(html) as page:
         chronicle = Chronicle()
         result = run_plan(plan, chronicle=chronicle)
@@ -236,7 +236,7 @@ def _one_text(document: dict[str, Any]) -> str:
 
 
 def _narrator(as_json: bool) -> Callable[[float, str], None]:
-    """Return what tells the story: on stderr if stdout is for a document."""
+    """Return the function that prints the trace. With -o json it prints to stderr."""
     return lambda now, line: click.echo(f"{now:10.4f}  {line}", err=as_json)
 
 

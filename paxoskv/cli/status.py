@@ -26,7 +26,7 @@ def status_command(client: ClientOptions) -> int:
 
 
 def show(survey: Survey, as_json: bool) -> int:
-    """Print a survey and return the exit code that it deserves."""
+    """Print a survey, and return the exit code."""
     if as_json:
         print_document(survey.document())
     else:

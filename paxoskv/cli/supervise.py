@@ -1,17 +1,18 @@
-"""Runs a command that must not outlive the keeper of its lock: `python supervise.py SOCKET PLACE COMMAND...`.
+"""Runs a command that must not outlive its lock: `python supervise.py SOCKET PLACE COMMAND...`.
 
-A process of its own between the keeper (`child.py`) and the command, since the keeper can be killed, or stand still,
-without noticing it. It imports the standard library alone, and starts quickly.
+This process stands between the lock's keeper (`child.py`) and the command, because the keeper may be killed or paused.
+It imports only the standard library, and starts quickly.
 
-The keeper says through the socket, again and again, until when the lock is surely held, and which signals the command
-shall get. Once the socket closes, the keeper is gone: the command gets SIGTERM, and SIGKILL before anybody else can
-hold the lock. Once the time is over, the keeper stands still or is cut off, and the lock is lost: SIGTERM as well, and
-SIGKILL after `GRACE_S`.
+The keeper repeatedly sends the time until which the lock is certainly held, and signals for the command. If the socket
+closes, the keeper has died. The command then gets SIGTERM, and SIGKILL before another client can get the lock. If the
+time passes, the keeper is paused or cut off, and the lock is lost. The command then gets SIGTERM, and SIGKILL after
+`GRACE_S`.
 
-PLACE is `session`: the command gets a session of its own, so that signals reach all that it has started. Or `terminal`:
-the command stays in the foreground, where Ctrl-C and Ctrl-Z reach it as usual. A shell ends at once, and what it had
-begun would go on without the lock; so whatever a command that has to end leaves behind in its session ends after it.
-Elsewhere than on Linux, where nobody tells what that is, this holds for `session` and the command's own group alone.
+PLACE is `session` or `terminal`. With `session`, the command gets its own session, so that signals reach its
+descendants. With `terminal`, it stays in the foreground, where Ctrl-C and Ctrl-Z reach it. A signalled shell exits at
+once, and its children would continue without the lock. Processes that a stopped command leaves in its session are
+therefore stopped too. Only Linux lists them. On other systems this works only with `session`, and only for the
+command's own process group.
 """
 
 from __future__ import annotations
@@ -29,21 +30,21 @@ from contextlib import suppress
 GRACE_S = 10.0
 """From SIGTERM to SIGKILL."""
 ORDER = struct.Struct("=Bd")
-"""To the supervisor: a signal for the command, 0 for none; until when the lock is surely held, by `now_s`."""
+"""To the supervisor: a signal for the command or 0, and the time (`now_s`) until which the lock is held."""
 REPORT = struct.Struct("=ii")
-"""From the supervisor, once: the error that kept the command from starting, 0 for none; its process."""
+"""From the supervisor, once: the errno of starting the command or 0, and its process ID."""
 
 _POLL_S = 0.02
 _PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
 
 
 def now_s() -> float:
-    """Return seconds of the clock by which clients judge their leases; it goes on in a suspended machine."""
+    """Return the time on the clock that clients use for leases. It keeps running while the machine is suspended."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
 def main(channel: int, place: str, command: list[str]) -> int:
-    """Run the command to its end; return its exit code as a shell does: 128 + N if signal N ended it."""
+    """Run the command and return its exit code, or 128 + N if signal N ended it."""
     wakes, wake = os.pipe()
     os.set_blocking(wake, False)
     signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
@@ -63,7 +64,7 @@ def _start(command: list[str], has_session: bool) -> subprocess.Popen[bytes]:
     foreground = os.getpgrp()
     if not has_session:
         os.setpgid(0, 0)  # Ctrl-Z must not stop us too
-    _control_process(_PR_SET_CHILD_SUBREAPER, 1)  # in a container's first process they would stay zombies for ever
+    _control_process(_PR_SET_CHILD_SUBREAPER, 1)  # a container's first process would never reap orphans
     return subprocess.Popen(
         command,
         start_new_session=has_session,
@@ -73,13 +74,13 @@ def _start(command: list[str], has_session: bool) -> subprocess.Popen[bytes]:
 
 
 def _control_process(option: int, value: int) -> None:
-    """Call prctl, where it exists: elsewhere the command outlives us if somebody kills us as well as the keeper."""
+    """Call prctl on Linux. On other systems the command survives if both this process and the keeper are killed."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(option, *(ctypes.c_ulong(each) for each in (value, 0, 0, 0)))
 
 
 class _Supervision:
-    """A command that runs, and what is known of its keeper. has_session: the command leads one."""
+    """A running command and the state of its keeper. has_session: the command is a session leader."""
 
     def __init__(self, channel: int, wakes: int, process: subprocess.Popen[bytes], has_session: bool) -> None:
         self._channel = channel
@@ -92,7 +93,7 @@ class _Supervision:
         self._expires_s = self._kill_s = float("inf")
 
     def run(self) -> int:
-        """Return the exit code of the command; if it was made to end, once all has ended that it had started."""
+        """Return the exit code of the command. If it was stopped, first wait for its descendants."""
         while self._process.returncode is None or (self._is_ending and (self._send(0) or self._orphans())):
             self._wait()
             self._reap()
@@ -110,7 +111,7 @@ class _Supervision:
         return self._kill_s != float("inf")
 
     def _wait(self) -> None:
-        """Return when there is something to do; while the command ends, soon."""
+        """Wait for a signal, an order or the deadline. Poll while the command is being stopped."""
         left_s = _POLL_S if self._is_ending else self._expires_s - now_s()
         sources = [self._wakes, self._channel] if self._has_keeper else [self._wakes]
         ready, _, _ = select.select(sources, [], [], None if left_s == float("inf") else max(left_s, 0.0))
@@ -120,7 +121,7 @@ class _Supervision:
             self._hear()
 
     def _hear(self) -> None:
-        """Carry out an order of the keeper; if there is none, it has gone."""
+        """Run the keeper's next order. End of input means that the keeper has died."""
         order = b""
         with suppress(ConnectionError):
             order = os.read(self._channel, ORDER.size)
@@ -136,13 +137,13 @@ class _Supervision:
             self._send(number)
 
     def _end(self) -> None:
-        """Ask the command to end; once `GRACE_S` is over it has no choice."""
+        """Send SIGTERM to the command, and schedule SIGKILL after `GRACE_S`."""
         if not self._is_ending:
             self._kill_s = now_s() + GRACE_S
             self._send(signal.SIGTERM)
 
     def _end_orphans(self) -> None:
-        """Do the same with what the command has left behind where its signals do not reach."""
+        """Stop the descendants that signals to the command do not reach."""
         for pid in self._orphans():
             with suppress(ProcessLookupError, PermissionError):
                 if now_s() >= self._kill_s:
@@ -152,9 +153,10 @@ class _Supervision:
                     os.kill(pid, signal.SIGTERM)
 
     def _orphans(self) -> list[int]:
-        """Return the processes of the command's session that have lost their parent and come to us.
+        """Return the orphans in the command's session that this process has adopted.
 
-        Not those in the command's own group, if it has one: they get what that gets. Daemons have left the session.
+        Members of the command's own process group are omitted, because they get its signals. Daemons have left the
+        session.
         """
         try:
             with open(f"/proc/self/task/{os.getpid()}/children") as file:
@@ -170,14 +172,14 @@ class _Supervision:
         return found
 
     def _reap(self) -> None:
-        """Take notice of whoever has ended: the command, and what it had started and left behind."""
+        """Reap the command and its orphans if they have exited."""
         with suppress(ChildProcessError):
             while (ended := os.waitpid(-1, os.WNOHANG))[0]:
                 if ended[0] == self._process.pid:
                     self._process.returncode = os.waitstatus_to_exitcode(ended[1])
 
     def _send(self, number: int) -> bool:
-        """Signal the command and all of its group, if it has one; 0 for nothing. Return whether anybody is left."""
+        """Signal the command, or its process group if it has one. 0 only probes. Return whether any process is left."""
         try:
             if self._has_session:
                 os.killpg(self._process.pid, number)
@@ -187,7 +189,7 @@ class _Supervision:
                 return False
         except ProcessLookupError:
             return False
-        except PermissionError:  # it runs as somebody else, under sudo: the lock is kept for as long as it lives
+        except PermissionError:  # it runs as another user, under sudo: keep the lock while it lives
             return True
         return True
 

@@ -34,7 +34,7 @@ from paxoskv.client.survey import Survey
 from paxoskv.node import audit
 
 LOG_BYTES_MAX = 4 << 20
-"""Of each log: its end."""
+"""Only the end of each log is included."""
 METRICS_BYTES_MAX = 4 << 20
 METRICS_TIMEOUT_S = 3.0
 
@@ -74,7 +74,7 @@ def sysdump_command(client: ClientOptions, path: Path, directory: Path | None, o
 
 
 def versions() -> dict[str, Any]:
-    """Return what this command runs on."""
+    """Return the versions of paxoskv, its dependencies and the system."""
     ours = metadata.distribution("paxoskv")
     needed = {re.split(r"[^\w.-]", one, maxsplit=1)[0] for one in ours.requires or () if "extra ==" not in one}
     return {
@@ -100,7 +100,7 @@ def _packed(name: str, parts: Mapping[str, str]) -> bytes:
 
 
 def _write(path: Path, data: bytes, overwrite: bool) -> None:
-    """Write a file for its owner alone; it appears when it is whole. Raises: Failure."""
+    """Atomically write a file that only its owner can read. Raises: Failure."""
     if path.exists() and not overwrite:
         raise Failure(USAGE, "exists", f"{path} exists. Choose another name, or use --overwrite")
     draft = path.with_name(f"{path.name}.new")
@@ -142,7 +142,7 @@ def _fetched(host: str, port: int | None, context: SSLContext | None) -> str:
 
 
 def _files(layout: Layout) -> Iterator[tuple[str, str]]:
-    """Yield settings without their secrets, and logs without what the audit log tells of keys."""
+    """Yield the settings without secrets, and the logs without audit lines, which name keys."""
     for node in layout.nodes:
         for file in (layout.config_file(node), layout.log_file(node)):
             try:
@@ -162,6 +162,6 @@ def _end_of(file: Path) -> str:
 
 
 def harmless(text: str) -> str:
-    """Return settings or a log without the lines and values that may tell a secret or a key."""
+    """Remove the lines and values that may reveal a secret or a key from settings or a log."""
     kept = (line for line in text.split("\n") if audit.__name__ not in line)  # keys may have other separators
     return SECRET_SETTING.sub(r"\1 (left out)", "\n".join(kept))

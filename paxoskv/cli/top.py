@@ -22,7 +22,7 @@ from paxoskv.client import advice
 from paxoskv.client.survey import Survey
 
 INTERVAL_S = 2.0
-"""A node samples itself no more often."""
+"""Nodes update their figures at this interval."""
 QUIT = (ord("q"), ord("Q"), 27)
 
 Row = Mapping[str, Any]
@@ -76,14 +76,14 @@ def top_command(client: ClientOptions, directory: Path | None, interval: float, 
 
 
 def document(survey: Survey) -> dict[str, Any]:
-    """Return a sample: when, what all nodes do together, and the status of each."""
+    """Return a sample: the time, the totals, and the status of each node."""
     reads = sum(_figure(row, "reads_per_s") or 0 for row in survey.rows)
     totals = {"writes_per_s": _most(survey, "writes_per_s"), "reads_per_s": reads}
     return {"time": datetime.now(UTC).isoformat(timespec="milliseconds"), **totals, **survey.document()}
 
 
 def lines(survey: Survey) -> list[str]:
-    """Return a sample in words, for people."""
+    """Return a sample as lines of text."""
     found = advice.problems(survey)
     told = document(survey)
     writes, reads = told["writes_per_s"], told["reads_per_s"]
@@ -98,12 +98,12 @@ def lines(survey: Survey) -> list[str]:
 
 
 def _most(survey: Survey, name: str) -> float:
-    """Return a figure that is the same on all nodes, but for those that are behind."""
+    """Return the highest value of a figure, which differs only on nodes that are behind."""
     return max((_figure(row, name) or 0 for row in survey.rows), default=0)
 
 
 def _has_screen() -> bool:
-    """Whether this is a terminal on which any place can be written to."""
+    """Whether this is a terminal with cursor addressing."""
     if sys.stdin is None or not (sys.stdin.isatty() and sys.stdout.isatty()):
         return False
     try:
@@ -114,7 +114,7 @@ def _has_screen() -> bool:
 
 
 def _fill(screen: curses.window, samples: Iterator[Survey], interval_s: float) -> None:
-    """Show samples on the whole screen until there are no more, or somebody wants to leave."""
+    """Show samples full-screen until they end or the user quits."""
     with suppress(curses.error):  # some terminals have no colours, or cannot hide their cursor
         curses.use_default_colors()
         curses.curs_set(0)
@@ -157,7 +157,7 @@ def _times(row: Row, *names: str) -> str:
 
 
 def _size(row: Row, name: str) -> str:
-    """Return a number of bytes in the largest unit that leaves something before the point."""
+    """Format a number of bytes in the largest unit in which it is at least 1."""
     value = _figure(row, name)
     if value is None:
         return "-"

@@ -100,7 +100,7 @@ def _read(path: Path) -> bytes:
 
 
 def _ask() -> Plan:
-    """Read a transaction line by line, saying what comes next. Raises: BadRequest, unless one can correct a line."""
+    """Prompt for a transaction line by line. Raises: BadRequest for an invalid line, except on a terminal."""
     plan = Plan()
     typed = standard_input().buffer
     next_line = typed.readline if standard_input().isatty() else partial(next, utf8_lines(typed), b"")
@@ -112,7 +112,7 @@ def _ask() -> Plan:
 
 
 def _add(plan: Plan, section: int, line: bytes) -> None:
-    """Add a line; on a terminal one that is wrong is told, and left out."""
+    """Add a line to the plan. On a terminal, an invalid line is reported and skipped."""
     try:
         text.add(plan, section, line)
     except BadRequest as error:

@@ -149,7 +149,7 @@ def login_command(client: ClientOptions, is_over: bool) -> int:
 
 
 async def _set(kv: Client, name: str, password: str | None) -> bool:
-    """Make a user, or give another password; return whether there was none of this name, which may be mistyped."""
+    """Create a user or reset the password. Return whether the user is new, which may indicate a typo."""
     known = await users.known(kv)
     is_new = all(name != one for one, _, _ in known.users)
     verifier = b"" if password is None else await asyncio.to_thread(make_verifier, password, known.takes_hard)
@@ -164,13 +164,13 @@ async def _token(kv: Client) -> str:
 
 
 def change(client: ClientOptions, text: str, *actions: Action) -> int:
-    """Carry out changes of users or roles, and say so."""
+    """Apply changes to users or roles, and print `text`."""
     perform(client, lambda kv: users.govern(kv, *actions))
     return tell(client, text)
 
 
 def tell(client: ClientOptions, text: str) -> int:
-    """Say what was done."""
+    """Print the result of a change."""
     print_result(client.as_json, {"done": text}, text)
     return DONE
 

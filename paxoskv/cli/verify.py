@@ -160,7 +160,7 @@ def _run(options: Options, history_file: Path, page_file: Path) -> Evidence:
 
 
 async def _show_progress(run: Run, seconds: float) -> None:
-    """Tell on a terminal what is going on."""
+    """Show the progress on a terminal."""
     progress = ProgressLine()
     while sys.stderr.isatty():
         now = run.progress()
@@ -212,7 +212,7 @@ def _root(directory: Path | None) -> Path:
 
 
 def _clean(root: Path, directory: Path | None, keep: Sequence[Path]) -> None:
-    """Remove all but `keep` from a directory of our own, and itself if nothing is left; not one that was named."""
+    """Clear a temporary directory except for `keep`, and remove it if empty. A directory from --dir is kept."""
     if directory is not None:
         return
     for path in root.iterdir():

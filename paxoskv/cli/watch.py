@@ -1,4 +1,4 @@
-"""`watch`: every change of some keys, as it happens."""
+"""`watch`: print the changes of keys as they happen."""
 
 from __future__ import annotations
 
@@ -78,10 +78,10 @@ def watch_command(
             which["revision"] = present + 1
         async with kv.watch(**where, **which) as watch:
             print_message(f"watching from revision {watch.revision + 1}")
-            async with aclosing(_told(kv, watch, where, present)) as events:
+            async with aclosing(_events(kv, watch, where, present)) as events:
                 for _ in count() if limit is None else range(limit):
                     event = await anext(events)
-                    _tell(event, client.as_json, which["previous"])
+                    _print(event, client.as_json, which["previous"])
                     code = DONE if command is None else await _run(command, event)
                     if code:
                         print_message(f"{command!r} failed for revision {event.revision}: the watch ends")
@@ -91,8 +91,8 @@ def watch_command(
     return perform(client, work)
 
 
-async def _told(kv: Client, watch: Watch, where: dict[str, Any], present: int) -> AsyncGenerator[Event, None]:
-    """Yield what was there at the revision `present`, 0 for nothing, and then every change."""
+async def _events(kv: Client, watch: Watch, where: dict[str, Any], present: int) -> AsyncGenerator[Event, None]:
+    """Yield the entries at revision `present`, unless it is 0, and then every change."""
     keys = {"start": where["key"], "end": where["key"] + _NUL} if "key" in where else where
     if present:
         async for entry in kv.scan(**keys, revision=present):
@@ -101,7 +101,7 @@ async def _told(kv: Client, watch: Watch, where: dict[str, Any], present: int) -
         yield event
 
 
-def _tell(event: Event, as_json: bool, previous: bool) -> None:
+def _print(event: Event, as_json: bool, previous: bool) -> None:
     if as_json:
         print_document(event_document(event, previous))
         return
@@ -112,7 +112,7 @@ def _tell(event: Event, as_json: bool, previous: bool) -> None:
 
 
 def event_document(event: Event, previous: bool = False) -> dict[str, Any]:
-    """Return a change: of a put all that the key is now, of a deletion the key alone."""
+    """Return the document of an event: the whole entry for a put, and only the key for a deletion."""
     now = blob_field("key", event.key) if event.entry is None else entry_document(event.entry)
     before = {"previous": optional_document(event.previous)} if previous else {}
     why = {"expired": True} if event.has_expired else {}
@@ -134,11 +134,11 @@ async def _run(command: str, event: Event) -> int:
 
 
 def _environment(event: Event) -> dict[bytes, bytes]:
-    """Return the variables of a command. A key with a NUL in it, which no variable can hold, is not told."""
-    told = {b"PAXOSKV_WATCH_TYPE": _type(event).encode(), b"PAXOSKV_WATCH_REVISION": str(event.revision).encode()}
+    """Return the environment for CMD. A key that contains NUL is omitted, because no variable can hold it."""
+    variables = {b"PAXOSKV_WATCH_TYPE": _type(event).encode(), b"PAXOSKV_WATCH_REVISION": str(event.revision).encode()}
     if _NUL not in event.key:
-        told[b"PAXOSKV_WATCH_KEY"] = event.key
-    return {**os.environb, **told}
+        variables[b"PAXOSKV_WATCH_KEY"] = event.key
+    return {**os.environb, **variables}
 
 
 def _type(event: Event) -> str:

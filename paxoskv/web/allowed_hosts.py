@@ -19,7 +19,7 @@ _ADVICE = "use the node's listen address, or add the name to its http_hosts sett
 
 
 class AllowedHosts:
-    """names: of this node, besides `localhost`. is_local: whether only this machine can connect."""
+    """Checks request headers. names: this node's, besides `localhost`. is_local: only this machine can connect."""
 
     def __init__(self, names: Collection[str], is_local: bool) -> None:
         self._listed = {_name_in(name.strip()) for name in names} - {""}
@@ -39,7 +39,7 @@ class AllowedHosts:
         return None
 
     def _is_our_page(self, origin: str, host: str, site: str | None) -> bool:
-        """Whether a page is this node's own, as it is here or behind a proxy."""
+        """Whether the origin is this node's own page, directly or behind a proxy."""
         if origin.lower() == host.lower():
             return True
         name = _name_in(origin)

@@ -21,27 +21,27 @@ from paxoskv.web.visitor import Visitor
 
 TIMEOUT_S = 5.0
 PATIENCE_S = 1.0
-"""For so long beyond that an answer is waited for, which tells more than that there was none."""
+"""Extra time to wait for an answer, which is more informative than a timeout."""
 PAUSE_S = 0.1
 AGAIN = (protocol.UNAVAILABLE, protocol.OUTCOME_UNKNOWN, protocol.OVERLOADED)
-"""After these the same write may be sent once more: it has its number."""
+"""The statuses after which a write is resent. Its sequence number prevents a second execution."""
 
 
 class Changed(Exception):
-    """The key is not any more what was seen."""
+    """The key has changed since the user saw it."""
 
 
 def may_change(visitor: Visitor, key: bytes) -> bool:
-    """Whether somebody may change a key here; that it still is what was seen takes the right to read."""
+    """Whether the visitor may edit a key. The check that it is unchanged also needs the read permission."""
     rights, user, end = visitor.service.rights, visitor.present_user, key + b"\0"
     return user is not None and rights.allows_all(user, ((READ, key, end), (WRITE, key, end)))
 
 
 async def change(visitor: Visitor, key: bytes, value: bytes | None, modified: int | None) -> int:
-    """Set a key, or delete it where `value` is None; return the revision. A key stays attached to its lease.
+    """Set a key, keeping its lease, or delete it if `value` is None. Return the revision.
 
-    modified: the revision at which it had changed last when it was seen, 0 if there was none; None: whatever it is now.
-    Raises: Changed; Failed.
+    modified: the key's revision when the user saw it, 0 if it was absent, or None to skip the check.
+    Raises: Changed, Failed.
     """
     operation = delete(key) if value is None else put_with(key, value, options=KEEP_LEASE)
     seen = [] if modified is None else [(MODIFIED, EQUAL, key, None, modified)]
@@ -54,7 +54,7 @@ async def change(visitor: Visitor, key: bytes, value: bytes | None, modified: in
 
 
 async def once(visitor: Visitor, command: Callable[[int], bytes], timeout_s: float = TIMEOUT_S) -> Reply:
-    """Have a command carried out once, the first one of a session of its own; return the reply. Raises: Failed."""
+    """Run a command exactly once, in a new session, and return the reply. Raises: Failed."""
     until_s = asyncio.get_running_loop().time() + timeout_s
     connection = visitor.connect()
     session = (await _write(connection, commands.open_session(), until_s))[3]
@@ -65,7 +65,7 @@ async def once(visitor: Visitor, command: Callable[[int], bytes], timeout_s: flo
 
 
 async def _write(connection: LocalConnection, command: bytes, until_s: float) -> Reply:
-    """Return the reply to a command, which is carried out once however often it is sent. Raises: Failed."""
+    """Send a command until it gets a reply. It runs only once, however often it is sent. Raises: Failed."""
     loop, may_be_done = asyncio.get_running_loop(), False
     while True:
         try:

@@ -15,11 +15,11 @@ VALUE_BYTES_SHOWN = 64 << 10
 
 
 class BadId(ValueError):
-    """What the page has sent back is no id that it was given."""
+    """The page has sent an invalid id."""
 
 
 def to_id(key: bytes) -> str:
-    """Return a key as it stands in an address."""
+    """Encode a key for use in a URL."""
     return urlsafe_b64encode(key).decode().rstrip("=")
 
 
@@ -32,12 +32,12 @@ def from_id(text: str) -> bytes:
 
 
 def identity(key: bytes) -> dict[str, Any]:
-    """Return what names a key, or the beginning of keys, exactly."""
+    """Return the fields that identify a key or a prefix exactly."""
     return {"id": to_id(key), "text": exact(key)}
 
 
 def entry(state: State, key: bytes, record: Record | None, value_bytes: int) -> dict[str, Any]:
-    """Return a key and what it holds now, `value_bytes` of the value at most. record: None if there is no such key."""
+    """Describe a key as it is now, with at most `value_bytes` of its value. record: None if it does not exist."""
     described = version(state, key, record, value_bytes)
     if record is None:
         return described
@@ -54,7 +54,7 @@ def entry(state: State, key: bytes, record: Record | None, value_bytes: int) -> 
 
 
 def version(state: State, key: bytes, record: Record | None, value_bytes: int) -> dict[str, Any]:
-    """Return a key and what it held at some time. record: None if it did not exist."""
+    """Describe one version of a key. record: None if it did not exist."""
     described: dict[str, Any] = {"key": name(key), **identity(key), "exists": record is not None}
     if record is None:
         return described

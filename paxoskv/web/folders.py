@@ -1,4 +1,4 @@
-"""Keys as folders: what lies right below a prefix, and a search in names anywhere below it."""
+"""Lists the keys and folders directly below a prefix, and searches the names of all keys below it."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from paxoskv.web.text import name
 
 ROWS = 100
 NAMES_BYTES_MAX = 64 << 10
-"""Names in one answer; where they are long it has fewer rows, but one at least."""
+"""The total size of the names in one answer. Long names reduce the number of rows, to a minimum of one."""
 _CHUNK = 1000
 
 SEPARATOR = b"/"
 
 
 def rows(prefix: bytes, after: bytes, is_flat: bool) -> Work:
-    """Return what finds folders and keys below a prefix, from `after` on."""
+    """Return the work that lists the folders and keys below a prefix, starting at `after`."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
         store, size_bytes, following = state.machine.store, 0, None
@@ -49,7 +49,7 @@ def rows(prefix: bytes, after: bytes, is_flat: bool) -> Work:
 
 
 def search(prefix: bytes, after: bytes, text: str) -> Work:
-    """Return what finds the keys below a prefix, from `after` on, whose names contain a text, capitals or not."""
+    """Return the work that finds the keys below a prefix that contain `text` in any case, starting at `after`."""
     wanted = text.encode().lower()
 
     def work(state: State) -> Steps[dict[str, Any]]:
@@ -61,7 +61,7 @@ def search(prefix: bytes, after: bytes, text: str) -> Work:
             while not is_last and following is None:
                 names = list(islice(store.keys_between(at, end), _CHUNK))
                 is_last = len(names) < _CHUNK
-                for key in names if wanted in b"\n".join(names).lower() else ():  # mostly it is in none
+                for key in names if wanted in b"\n".join(names).lower() else ():  # most chunks have no match
                     if wanted in key.lower():
                         if len(found) == ROWS:
                             following = key

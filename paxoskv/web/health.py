@@ -16,7 +16,7 @@ READ_TIMEOUT_S = 0.8
 
 
 class Check(NamedTuple):
-    """One thing that was looked at. detail: what was found."""
+    """The result of one check, with an optional explanation."""
 
     name: str
     is_ok: bool
@@ -24,7 +24,7 @@ class Check(NamedTuple):
 
 
 def report(probe: str, checks: Iterable[Check], is_verbose: bool) -> tuple[bool, str]:
-    """Return whether all checks passed, and the text that says so, in the words of Kubernetes and etcd."""
+    """Return whether all checks passed, and a report in the format of Kubernetes and etcd."""
     checks = list(checks)
     passed = all(check.is_ok for check in checks)
     if passed and not is_verbose:
@@ -35,7 +35,7 @@ def report(probe: str, checks: Iterable[Check], is_verbose: bool) -> tuple[bool,
 
 
 async def readiness(node: Node | None) -> list[Check]:
-    """Return whether clients are served here. node: None while it loads its state."""
+    """Check whether this node can serve clients. node: None while it loads its state."""
     if node is None:
         return [Check("started", False, "the node is loading its state from disk")]
     status = node.status.report()
@@ -52,7 +52,7 @@ async def readiness(node: Node | None) -> list[Check]:
 
 
 def tolerated(now: int, at_best: int) -> str:
-    """Return how many nodes may fail, in words. That is no matter of whether clients are served here."""
+    """Describe how many nodes may fail. This does not affect readiness."""
     may_fail = f"{now} more {'node' if now == 1 else 'nodes'} may fail"
     return may_fail if now == at_best else f"{may_fail}; {at_best} if all were healthy and connected"
 

@@ -14,15 +14,15 @@ from paxoskv.web.slices import Steps
 
 CHANGES = 50
 _REVISIONS = 1000
-"""So many are looked at in one step."""
+"""The number of revisions that one step examines."""
 
 
 class NoValue(LookupError):
-    """There is no such key, or was not then."""
+    """The key does not exist, or did not exist at that revision."""
 
 
 def key(wanted: bytes, revision: int) -> Work:
-    """Return what tells a key as it was at a revision, 0 for now."""
+    """Return the work that describes a key at a revision, or now if that is 0."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
         if not revision:
@@ -37,7 +37,7 @@ def key(wanted: bytes, revision: int) -> Work:
 
 
 def value(wanted: bytes, revision: int) -> Work:
-    """Return what finds the whole value that a key has, or had at a revision. Raises: NoValue."""
+    """Return the work that reads a key's whole value at a revision, or now if that is 0. Raises: NoValue."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
         record = yield from _record_at(state, wanted, revision or state.machine.revision)
@@ -49,7 +49,7 @@ def value(wanted: bytes, revision: int) -> Work:
 
 
 def changes(wanted: bytes, before: int) -> Work:
-    """Return what finds the latest changes of a key below a revision, 0 for all."""
+    """Return the work that lists a key's latest changes before a revision, or up to now if that is 0."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
         yield from prepare(state, 0)
@@ -65,7 +65,7 @@ def changes(wanted: bytes, before: int) -> Work:
 
 
 def recent(prefix: bytes) -> Work:
-    """Return what finds the latest changes of keys with a prefix, as far as the visitor may see them."""
+    """Return the work that lists the latest changes below a prefix that the visitor may read."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
         described: list[dict[str, Any]] = []
@@ -103,6 +103,6 @@ def _record_at(state: State, wanted: bytes, revision: int) -> Steps[Record | Non
 
 
 def prepare(state: State, revision: int) -> Steps[None]:
-    """Let the history index what lies after a revision, or all that it still has, a piece at a time."""
+    """Index the history after a revision, or all that remains of it, in small steps."""
     while state.machine.store.history.prepare(max(revision, state.machine.compacted_revision)):
         yield

@@ -33,7 +33,7 @@ SHOWN_MAX = 10
 
 
 def leases(after: int) -> Work:
-    """Return what lists leases with higher numbers."""
+    """Return the work that lists the leases with numbers above `after`."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
         machine, owners = state.machine, state.machine.rights.owners
@@ -93,7 +93,7 @@ def locks(prefix: bytes, after: bytes, text: str) -> Work:
 
 
 def _lines(state: State, leases: list[int]) -> set[bytes]:
-    """Return the lines in which somebody stands under one of these leases, each as its keys begin."""
+    """Return the key prefixes of the lines that have a waiter with one of these leases."""
     held = state.machine.store.leased_by(leases)
     some: Iterable[Iterable[bytes]] = held
     if sum(map(len, held)) > _KEYS_OF_A_PLACE * len(held):
@@ -106,13 +106,13 @@ _ENDINGS = tuple(f"/.{kind}/".encode() for kind in RULES)
 
 
 def _split(line: bytes) -> tuple[bytes, str]:
-    """Return what a line is called, and its kind."""
+    """Return the name and the kind of a line."""
     called, _, kind = line[:-1].rpartition(b"/.")
     return called, kind.decode()
 
 
 def _line(state: State, line: bytes) -> Iterator[dict[str, Any]]:
-    """Yield a line as the page is told, unless everybody has left."""
+    """Yield the description of a line, unless it is empty."""
     store, (called, kind) = state.machine.store, _split(line)
     rule = RULES[kind]
     standing = [_entry(key, store.packed(key)) for key in islice(store.keys_between(line, prefix_end(line)), LINE_MAX)]
@@ -158,7 +158,7 @@ def _holder(
 
 
 def _gone(state: State, line: bytes) -> list[tuple[int, Entry]]:
-    """Return who has left a line, and at which revisions, the last one first; as far as the history tells."""
+    """Return the former waiters that are still in the history, with the revisions of their exits, newest first."""
     store, found = state.machine.store, []
     for key in islice(store.history.deleted_keys(line, prefix_end(line), descending=True), GONE_MAX):
         for revision, (_, _, before) in islice(store.history.changes_of(key, store.revision + 1), 1):

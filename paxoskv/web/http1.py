@@ -16,12 +16,12 @@ from paxoskv.web.page import BODY_BYTES_MAX
 log = logging.getLogger(__name__)
 
 IDLE_S = 75.0
-"""A connection that has asked for nothing for so long is closed, also one that never finishes its question."""
+"""A connection is closed after this time without a complete request."""
 END_S = 0.2
-"""For so long answers may go on when the node has ended; a watch would for ever."""
+"""The time that responses get to finish after the node has stopped. A watch would never finish."""
 
 OPEN = ("/livez", "/readyz", "/health", "/metrics")
-"""What anybody may know who reaches the port: those who probe a node have no certificate."""
+"""The paths that need no client certificate, because probes do not have one."""
 
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -35,7 +35,7 @@ HEADERS = {
 
 
 class Answers(Protocol):
-    """What is answered; see `Site`."""
+    """The routes to serve; see `Site`."""
 
     def routes(self) -> Iterable[web.RouteDef]: ...
 
@@ -79,9 +79,9 @@ class Http1:
 
 
 def _guard(hosts: AllowedHosts, wants_certificate: bool) -> Middleware:
-    """Return what every request passes.
+    """Return the middleware that checks every request.
 
-    wants_certificate: of whoever asks for more than what `OPEN` names, as clients need one too.
+    wants_certificate: paths outside `OPEN` need a client certificate, as the client port does.
     """
 
     @web.middleware

@@ -27,9 +27,9 @@ WAITS = "the node is waiting to join the cluster: see its log"
 
 @asynccontextmanager
 async def waiting_port(values: Mapping[str, Any]) -> AsyncIterator[None]:
-    """Answer probes until the block ends, if a port for HTTP was asked for: the usual one depends on the node's number.
+    """Answer probes until the block ends, if listen_http is set. The default port needs the node's number.
 
-    values: settings by the name of their field. Raises: NodeFailure, if the port cannot be had.
+    values: settings by field name. Raises: NodeFailure if the port cannot be opened.
     """
     address = values.get("listen_http", "")
     if address in ("", NO_HTTP):
@@ -45,13 +45,13 @@ async def waiting_port(values: Mapping[str, Any]) -> AsyncIterator[None]:
 
 
 class _Site:
-    """What there is to say of a node that is none yet."""
+    """The routes of a node that has not joined yet."""
 
     async def close(self) -> None:
         """Nothing is open."""
 
     def routes(self) -> Iterable[web.RouteDef]:
-        """Return what is answered where."""
+        """Return the routes."""
         return [web.get("/livez", self._livez), web.get("/{path:.*}", self._not_ready)]
 
     async def _livez(self, request: web.Request) -> web.Response:
@@ -62,7 +62,7 @@ class _Site:
 
 
 class _Presented:
-    """A certificate whose node has no number yet, so nothing is checked; it may be there later than the port."""
+    """Serves TLS without checking the certificate, because the node has no number yet. Its files may appear later."""
 
     def __init__(self, files: Files) -> None:
         self._files = files
@@ -81,4 +81,4 @@ class _Presented:
         try:
             return server_side(self._files, ssl.CERT_NONE)
         except BadCertificates as error:
-            raise OSError(str(error)) from None  # as which a handshake fails
+            raise OSError(str(error)) from None  # an OSError fails the handshake

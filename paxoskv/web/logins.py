@@ -27,16 +27,16 @@ from paxoskv.untrusted import unpack
 
 LOGIN_S = 12 * 3600
 OWN_MAX = 1000
-"""Logins that count on this node alone."""
+"""The maximum number of logins that are valid only on this node."""
 _PURPOSE = b"logins on the page"
 _SIGNATURE_BYTES = 32
 _FIELDS = 6
 
 
 class Login(NamedTuple):
-    """epoch: of the password. lease, slot: the lease, and the slot in which it was granted; 0 where there is none.
+    """The contents of a cookie. epoch: the password version. nonce: identifies a login without a lease.
 
-    nonce: of a login without a lease.
+    lease, slot: the lease and the slot that granted it, or 0 and 0.
     """
 
     user: str
@@ -48,7 +48,7 @@ class Login(NamedTuple):
 
 
 class Logins:
-    """Makes and checks the cookies of one cluster. machine: its state on this node. cluster: what it is called."""
+    """Creates and checks the cookies of one cluster. machine: the state on this node. cluster: the cluster's ID."""
 
     def __init__(self, machine: Machine, cluster: str, now_s: Callable[[], float] = time.time) -> None:
         self.cookie = f"paxoskv-{blake2b(cluster.encode(), digest_size=6).hexdigest()}"
@@ -70,13 +70,13 @@ class Logins:
         return urlsafe_b64encode(claim + self._signature(claim)).decode()
 
     def read(self, request: web.Request) -> Login | None:
-        """Return the login that a request comes with, None without one that counts. Raises: as `check`."""
+        """Return the login of a request, or None if it has no valid one. Raises: as `check`."""
         return self.check(request.cookies.get(self.cookie, ""))
 
     def check(self, cookie: str) -> Login | None:
-        """Return the login that a cookie stands for, None if it does not count, or not any more.
+        """Return the login in a cookie, or None if it is invalid or has ended.
 
-        Raises: HTTPServiceUnavailable, if this node cannot know that yet.
+        Raises: HTTPServiceUnavailable if this node is too far behind to decide.
         """
         try:
             raw = urlsafe_b64decode(cookie)
@@ -89,7 +89,7 @@ class Logins:
         return login if self._counts(login) else None
 
     def forget(self, login: Login) -> None:
-        """End a login that counts on this node alone."""
+        """End a login that is valid only on this node."""
         self._own.pop(login.nonce, None)
 
     def _counts(self, login: Login) -> bool:
@@ -98,7 +98,7 @@ class Logins:
             return False
         is_behind = machine.applied_slot < login.slot
         if login.user not in rights.users or login.epoch != rights.epoch_of(login.user):
-            if is_behind:  # the password is newer than what this node knows, and good on the others
+            if is_behind:  # the password may be newer than this node's state
                 raise web.HTTPServiceUnavailable(text="this node is behind, and does not know this login yet\n")
             return False
         if not login.lease:
@@ -108,5 +108,7 @@ class Logins:
         return machine.lease(login.lease) is not None and rights.owners.get((Rights.LEASE, login.lease)) == login.user
 
     def _signature(self, claim: bytes) -> bytes:
-        key = hmac.digest(self._machine.rights.secret, _PURPOSE, "sha256")  # signs nothing that a client could show
+        key = hmac.digest(
+            self._machine.rights.secret, _PURPOSE, "sha256"
+        )  # a separate key: cookies are not valid as tokens
         return hmac.digest(key, claim, "sha256")

@@ -1,7 +1,7 @@
-"""What a node measures, as Prometheus reads it. The manual has the same table for people, and a test compares them.
+"""The node's Prometheus metrics. The manual has the same table, and a test compares them.
 
-Names are those of etcd, with another prefix, wherever the meaning is the same. The node only counts; the work of
-telling it is done when somebody asks, and all but a look at the numbers beside the event loop.
+Names are those of etcd, with another prefix, wherever the meaning is the same. The node only updates counters. A
+request copies their values on the event loop, and formats them in a thread.
 """
 
 from __future__ import annotations
@@ -32,14 +32,14 @@ COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"
 _FAMILIES: dict[str, Any] = {COUNTER: CounterMetricFamily, GAUGE: GaugeMetricFamily, HISTOGRAM: HistogramMetricFamily}
 
 BOUNDS_S = tuple(0.00025 * 2**power for power in range(16))
-"""Of the buckets: from a quarter of a millisecond to 8 seconds."""
+"""The bucket bounds, from a quarter of a millisecond to 8 seconds."""
 _BOUNDS_NS = [round(bound * 1e9) for bound in BOUNDS_S]
 
 KINDS = {0: "unknown", **protocol.KINDS}
 
 
 class Source(NamedTuple):
-    """Where the numbers come from. status: of the node, as it tells everybody."""
+    """The sources of the metrics. status: the node's public status."""
 
     node: Node
     status: Mapping[str, Any]
@@ -47,12 +47,12 @@ class Source(NamedTuple):
 
     @property
     def parts(self) -> Parts:
-        """Where the node counts."""
+        """The parts of the node that hold counters."""
         return self.node.parts
 
 
 class Metric(NamedTuple):
-    """One line of the table. read: returns a value, or for labels a value for each tuple of theirs."""
+    """A metric. read: returns its value, or a value for each tuple of labels."""
 
     name: str
     kind: str
@@ -240,7 +240,7 @@ def measure(node: Node, taken: Footprint) -> Measured:
 
 
 def _fixed(value: Any) -> Any:
-    """Return a value that does not change any more."""
+    """Return a copy that the node does not update."""
     if isinstance(value, dict):
         return {labels: _fixed(one) for labels, one in value.items()}
     return value.copy() if isinstance(value, Histogram) else value
@@ -257,7 +257,7 @@ def expose(measured: Measured, accept: str) -> tuple[bytes, str]:
 
 
 class _Exposition(Collector):
-    """Tells values that were measured."""
+    """A collector for values that have already been measured."""
 
     def __init__(self, measured: Measured) -> None:
         self._measured = measured

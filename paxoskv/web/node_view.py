@@ -1,4 +1,4 @@
-"""A node that serves, and the other members as it sees them."""
+"""The page's view of a running node, and of the other members."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from paxoskv.web.times import Timekeeper, Times
 
 
 class NodeView:
-    """A node, and who asks the others. dialling: how to ask them, None for plain text.
+    """A running node with the parts that the page needs. dialling: the TLS context for querying other members.
 
-    logins: on the page. slices: of its reads.
+    logins: the page's logins. slices: schedules the page's reads.
     """
 
     def __init__(self, node: Node, config: NodeConfig, dialling: SSLContext | None, timekeeper: Timekeeper) -> None:
@@ -31,18 +31,18 @@ class NodeView:
 
     @property
     def times(self) -> Times:
-        """When revisions came."""
+        """The wall-clock times of revisions."""
         return self._timekeeper.times
 
 
 FRESH_S = 0.5
-"""However many ask, the members are not asked more often than this."""
+"""The minimum interval between two surveys, whatever the number of visitors."""
 
 
 class Members:
-    """Asks every other member for its status, once for all who want to know at the same time.
+    """Queries the status of all members, as `paxoskv status` does. Concurrent requests share one survey.
 
-    dialling: the context for these connections, or None for plain text.
+    dialling: the TLS context for these connections, or None for plain text.
     """
 
     def __init__(self, node: Node, number: int, dialling: SSLContext | None) -> None:
@@ -61,7 +61,7 @@ class Members:
         return await asyncio.shield(self._asking)
 
     async def close(self) -> None:
-        """Ask nobody any more."""
+        """Cancel the running survey."""
         if self._asking is not None:
             self._asking.cancel()
             await asyncio.gather(self._asking, return_exceptions=True)

@@ -1,4 +1,4 @@
-"""The cluster as the page shows it: in words first."""
+"""Builds the page's summary of the cluster."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ _ROLES = {"leader": "leads", "follower": "follows", "candidate": "stands for ele
 
 
 def overview(survey: Survey, node: int) -> dict[str, Any]:
-    """Return what the page of `node` tells about the members.
+    """Return the overview that the page of `node` shows.
 
-    failure_tolerance: how many of those that decide may fail now, whichever they are, while the cluster goes on; None
-    if that is not known. failure_tolerance_max: how many, if all were well and reached each other.
+    failure_tolerance: the number of arbitrary voters that can fail now without stopping the cluster, or None if it is
+    unknown. failure_tolerance_max: the same if all voters were healthy and connected.
     """
     found = advice.problems(survey)
     return {
@@ -31,11 +31,11 @@ def overview(survey: Survey, node: int) -> dict[str, Any]:
 
 
 def _summary(survey: Survey) -> str:
-    """Return who leads and since when, and how much there is."""
+    """Describe the leader, its time in office, the members and the size of the store."""
     there = [row for row in survey.rows if advice.answers(row)]
     newest = max(there, key=lambda row: row["applied_slot"])
     leader = survey.leader
-    known_s = [row["leader_for_s"] for row in there if row["leader"] == leader]  # who was restarted knows it for less
+    known_s = [row["leader_for_s"] for row in there if row["leader"] == leader]  # a restarted node reports less
     leads = f"Node {leader} has led for {_duration(max(known_s))}" if known_s else "No leader is known"
     members = f"{len(there)} of {len(survey.rows)} members answer"
     keys = newest["keys"]

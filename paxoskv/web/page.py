@@ -1,7 +1,7 @@
-"""The page for people: its files, and what they ask for; what is below /page/ is theirs alone, and changes with them.
+"""The web page: its files and its API. Everything below /page/ is private to these files, and changes with them.
 
-Each answer is complete in itself, and bounded in bytes and in work. Addresses are relative, since the page may lie
-below a path of a proxy. These are all requests:
+Each response is self-contained, and bounded in size and work. URLs are relative, because a proxy may serve the page
+below a path. The requests are:
 
     GET  overview                               the cluster in words, its members, and curves of the last minutes
     GET  who                                    WHO
@@ -17,35 +17,35 @@ below a path of a proxy. These are all requests:
     GET  leases  after                          STATE, leases: [LEASE], next, total
     GET  locks   prefix after text              STATE, locks: [LOCK], next, total
 
-    STATE   revision; mark (changes with it, and with the rights; null where times are told that change without them);
+    STATE   revision; mark (changes with the revision and the permissions; null if the response has remaining times);
             oldest (revision that can be read); age_ms (how old this is at most, null: unknown); leader (0: none is
             known); now_s; times_since_s
     WHO     user (null: nobody); ends_s; is_admin; may_write (some key at least); starts (prefixes that the user may
             read, [] for all keys); has_users; is_enforced (without users, or while permissions do not count, all
-            may read; nobody changes anything without a login)
+            may read; changes always need a login)
     FOLDER  folder: NAME up to the next "/", which is included; id; text; count (of the keys in it that one may read)
     KEY     key: NAME; id; text; exists; if it does: value: PARTS, value_text, value_bytes, is_cut, created, modified,
             version, created_s, modified_s, expires_ms (left, null: it does not expire by itself), lease (0: none),
             lease_ms (left, null: none), lease_ttl_ms
-    CHANGE  revision; time_s; KEY as it was then, without when it ends; has_expired (it is gone since its time was over)
+    CHANGE  revision; time_s; KEY as it was then, without its expiry; has_expired (its TTL deleted it)
     LEASE   lease; ttl_ms; left_ms; keys (how many); first: [{key, id, text}]; user (null: nobody)
     LOCK    name: NAME; kind ("lock", "rwlock", "semaphore", "election"); id; text; holders: [HOLDER] (the first ones);
             holding, waiting (how many)
     HOLDER  key; id; text; value: PARTS; since_s (when it acquired); came_s (when it began to wait); lease; left_ms
 
-An `id` is a key, or the beginning of keys, as URL-safe base64; so are `prefix` and `after`. PARTS are texts, in turns
-plain and escaped; a NAME is the same for a key, whole, and its line ends and the spaces that could be overlooked are
-escapes. `text` and `value_text` are the exact text, null where it is none or was cut. What ends in `_s` is a Unix time
-of this node, null where it does not know: changes before `times_since_s`, or while the node was away.
+`id`, `prefix` and `after` are keys or prefixes in URL-safe base64. PARTS is a list of strings, alternately plain and
+escaped. A NAME is a whole key in that form, with line breaks and easily overlooked spaces escaped too. `text` and
+`value_text` are the exact text, or null if the data is binary or truncated. Fields that end in `_s` are Unix times of
+this node. They are null for changes before `times_since_s`, or while the node was down.
 
-after: the `next` of the answer before, where null was the end. text: only keys whose names contain it, anywhere below
-the prefix, capitals or not; if `is_partial`, the search goes on from `next`, even if `rows` is empty. flat: 1 for no
-folders. seen: the `mark` of the answer before; if nothing has changed since, the answer is STATE and is_same: true.
-modified: that of the key as it was seen, 0 if there was none, null to replace whatever is there.
+after: `next` from the previous response, which is null at the end. text: a case-insensitive filter on all key names
+below the prefix. If `is_partial` is true, the search continues at `next`, even if `rows` is empty. flat: 1 for no
+folders. seen: `mark` from the previous response. If nothing has changed, the response is STATE and is_same: true.
+modified: the key's revision when the user saw it, 0 if it was absent, or null to replace any value.
 
-An answer that is none is a line of text. 400: the request is wrong; 401: nobody has logged in, or the login has ended;
-403: no role allows that; 404: there is no such value; 409: the key is not any more what was seen; 410: the history does
-not reach back so far; 503: the node cannot answer now, try again. Reads end within 6 s, changes within 8 s.
+An error is a line of text. 400: the request is invalid; 401: the user is not logged in; 403: no role allows the
+request; 404: there is no such value; 409: the key has changed; 410: the revision was compacted; 503: the node cannot
+answer now, try again. Reads end within 6 s, and changes within 8 s.
 
 Requests that change something are JSON, sent as application/json: no other site can make a browser send that.
 """
@@ -89,25 +89,25 @@ TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".s
 STATUSES = {protocol.BAD_REQUEST: 400, protocol.TOO_LARGE: 400, protocol.DENIED: 403}
 
 BODY_BYTES_MAX = 1 << 19
-"""Of what the page sends; the values that it lets people change are smaller."""
+"""The size limit of a request. The values that the page can edit are smaller."""
 
 READ_S = 5.0
 LOGIN_WRITE_S = 2.0
-"""Without a leader a login counts on one node alone, and nobody waits for that for long."""
+"""The wait for a login's lease. Without a leader, the login is valid only on this node."""
 
 _NAME_CHARS = 100
 _encode = msgspec.json.Encoder().encode
 
 
 class Page:
-    """look: returns the node, or raises HTTPServiceUnavailable while it loads its state."""
+    """Serves the page. view: returns the node, or raises HTTPServiceUnavailable while it loads its state."""
 
     def __init__(self, view: Callable[[], NodeView]) -> None:
         self._view = view
         self._files = {file.name: file.read_bytes() for file in (resources.files(__package__) / "files").iterdir()}
 
     def routes(self) -> Iterable[web.RouteDef]:
-        """Return what is answered where."""
+        """Return the routes."""
         return [
             web.get("/", self._file),
             web.get("/page/overview", self._overview),
@@ -134,7 +134,7 @@ class Page:
         return _json({**overview(survey, view.number), "recent": recent, **users})
 
     async def _read(self, name: str, request: web.Request) -> web.Response:
-        """Answer one of the questions about keys, leases and locks."""
+        """Serve a read of keys, leases or locks."""
         visitor = self._visitor(request)
         try:
             asked = READS[name](request.query)
@@ -158,7 +158,7 @@ class Page:
         return self._login_answer(self._view().logins.read(request), request)
 
     async def _log_in(self, request: web.Request) -> web.Response:
-        """Begin a login with a password; a lease of the user's stands for it in the store."""
+        """Log in with a password. A lease of the user represents the login in the store."""
         sent, view = await _sent(request), self._view()
         user, password = sent.get("user"), sent.get("password")
         if not isinstance(user, str) or not isinstance(password, str) or len(password) > SECRET_CHARS_MAX:
@@ -198,7 +198,7 @@ class Page:
         return answer
 
     def _login_answer(self, login: Login | None, request: web.Request, cookie: str | None = None) -> web.Response:
-        """Return the answer that tells who has logged in, and keeps the browser's cookie in line with it."""
+        """Return the response that describes the login, and set or delete the cookie to match."""
         view = self._view()
         answer = _json(_login_document(view.node.service.rights, login))
         if cookie is not None:
@@ -211,7 +211,7 @@ class Page:
         return answer
 
     def _visitor(self, request: web.Request) -> Visitor:
-        """Return who asks. Raises: HTTPServiceUnavailable; HTTPUnauthorized, if a login has ended."""
+        """Return the sender of a request. Raises: HTTPServiceUnavailable; HTTPUnauthorized if the login has ended."""
         logins = self._view().logins
         login = logins.read(request)
         if login is None and logins.cookie in request.cookies:
@@ -228,7 +228,7 @@ class Page:
     # Changes
 
     async def _change(self, request: web.Request) -> web.Response:
-        """Set, restore or delete a key, for somebody who has logged in."""
+        """Set, restore or delete a key. This needs a login."""
         visitor, sent = self._visitor(request), await _sent(request)
         if visitor.user is None:
             raise web.HTTPUnauthorized(text="log in first: the page is read-only without a login\n")
@@ -260,7 +260,7 @@ class Page:
 async def _sent(request: web.Request) -> dict[str, Any]:
     """Return the JSON object that the page has sent. Raises: HTTPBadRequest, HTTPRequestEntityTooLarge."""
     try:
-        sent = msgspec.json.decode(await request.read())  # takes no half characters, which nothing else could encode
+        sent = msgspec.json.decode(await request.read())  # rejects lone surrogates, which cannot be encoded
     except (ValueError, RecursionError):
         sent = None
     except web.HTTPRequestEntityTooLarge as error:
@@ -276,12 +276,12 @@ def _json(found: dict[str, Any]) -> web.Response:
 
 
 def _failure(failed: Failed, first: str = "") -> web.Response:
-    """Return why the node has not told or done something."""
+    """Return the response for a request that the node has refused or failed."""
     return web.Response(status=STATUSES.get(failed.status, 503), text=f"{first}{': ' if first else ''}{failed}\n")
 
 
 def _file(request: web.Request, value: bytes) -> web.Response:
-    """Return a value as a file that a browser saves, called like the end of its key."""
+    """Return a value as a download, named after the last part of its key."""
     called = from_id(request.query["id"]).decode("utf-8", "replace").rstrip("/").rpartition("/")[2]
     name = re.sub(r"[^A-Za-z0-9._-]+", "_", called)[-_NAME_CHARS:].lstrip(".") or "value"
     headers = {"Content-Disposition": f'attachment; filename="{name}"'}
@@ -292,7 +292,7 @@ STARTS_MAX = 100
 
 
 def _login_document(rights: Rights, login: Login | None) -> dict[str, Any]:
-    """Return what the page is told about a login. login: None if nobody has logged in."""
+    """Describe a login and its permissions. login: None if the visitor has not logged in."""
     user = None if login is None else login.user
     return {
         "user": user,
@@ -317,6 +317,6 @@ def _may_write(rights: Rights, user: str) -> bool:
 
 
 def _starts(rights: Rights, user: str) -> list[dict[str, Any]]:
-    """Return the prefixes that a user may read; what is no prefix is found in the folders."""
+    """Return the prefixes that a user may read. Other readable ranges appear in the folders."""
     prefixes = (start for start, end in rights.readable_by(user) if end == prefix_end(start))
     return [{"key": key_name(start), **identity(start)} for start in islice(prefixes, STARTS_MAX)]

@@ -17,7 +17,7 @@ Query = Mapping[str, str]
 
 
 class BadParameter(ValueError):
-    """A parameter that no page sends."""
+    """A query parameter is invalid."""
 
 
 def _below(query: Query, work: Callable[[bytes], Work]) -> ReadRequest:

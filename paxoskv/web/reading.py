@@ -24,7 +24,7 @@ SEARCH_S = 1.0
 
 
 class Readable:
-    """The keys that a visitor may read: intervals in their order, which do not touch; b"" is the end of all keys."""
+    """The keys that a visitor may read, as sorted intervals that do not touch. An end of b"" is unbounded."""
 
     def __init__(self, intervals: list[Interval]) -> None:
         self._intervals = intervals
@@ -50,7 +50,7 @@ def _start(interval: Interval) -> bytes:
 
 
 class State(NamedTuple):
-    """What a piece of work reads, as it is at that step. seen: the node. now_s: when the reading began."""
+    """The context of a read. The node's state may change between steps. now_s: when the read began."""
 
     view: NodeView
     visitor: Visitor
@@ -68,11 +68,11 @@ class State(NamedTuple):
         return time.time() - self.now_s > SEARCH_S
 
     def time_s(self, revision: int) -> float | None:
-        """Return when a revision came, None if this node does not know."""
+        """Return the time of a revision, or None if this node does not know it."""
         return self.view.times.of(revision, self.now_s)
 
     def left_ms(self, remaining_ms: int) -> int:
-        """Return what a lease has left now: log time stands still since the last slot."""
+        """Return the time that a lease has left now. Log time has not advanced since the last slot."""
         return max(0, remaining_ms - self.view.node.service.freshness.since_applied_ms())
 
 
@@ -80,9 +80,9 @@ Work = Callable[[State], Steps[dict[str, Any]]]
 
 
 class ReadRequest(NamedTuple):
-    """What somebody wants to know. start, end: keys of start <= key < end are read.
+    """A read of the keys start <= key < end.
 
-    is_for_admins: nobody else may know, once permissions count.
+    is_for_admins: only administrators may run it if permissions are enforced.
     """
 
     start: bytes
@@ -92,11 +92,11 @@ class ReadRequest(NamedTuple):
 
 
 async def read(view: NodeView, visitor: Visitor, asked: ReadRequest, mark: str | None = None) -> dict[str, Any]:
-    """Return what the work of a question finds, and how the state is.
+    """Run a read, and return its result with a description of the node's state.
 
-    mark: of the last answer to the same question; if nothing has changed since, there is no work. What tells how long
-    leases still live finds the mark None: they are renewed, and end, without a revision.
-    Raises: Failed, if the visitor may read nothing there.
+    mark: from the previous response to the same request. The work is skipped if nothing has changed since. Results that
+    contain the remaining time of leases set the mark to None, because leases are renewed and end without a revision.
+    Raises: Failed if the visitor may not read any of the keys.
     """
     while True:
         present = _mark(view, visitor)
@@ -110,7 +110,7 @@ async def read(view: NodeView, visitor: Visitor, asked: ReadRequest, mark: str |
 
 
 def _mark(view: NodeView, visitor: Visitor) -> str:
-    """Return what changes with the state, and with what the visitor may see of it."""
+    """Return a string that changes with the revision, and with the visitor's permissions."""
     return f"{_rights(view, visitor)}-{view.node.parts.engine.machine.revision}"
 
 

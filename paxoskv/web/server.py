@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 CONNECTIONS_MAX = 4096
-"""With HTTP/1. Those with gRPC are bounded by the setting connections_max."""
+"""The limit for HTTP/1 connections. The setting connections_max limits gRPC connections."""
 
 WANTS_TLS = b"""HTTP/1.1 400 Bad Request\r
 Content-Type: text/plain\r
@@ -39,17 +39,17 @@ Connection: close\r
 \r
 this port speaks TLS: write https:// in front of its address
 """
-"""The last words to somebody who speaks plain text to a port with TLS."""
+"""The response to a plain-text request on a port with TLS."""
 
 ETCD_IS_OFF = "paxoskv: etcd's API is switched off on this node: set etcd_api to on (--etcd-api on)"
 
 
 @asynccontextmanager
 async def http_port(config: NodeConfig, credentials: Credentials | None) -> AsyncIterator[Callable[[Node], None]]:
-    """Serve HTTP until the block ends; gives what has to be called with the node once it serves its clients.
+    """Serve HTTP until the block ends. Yield a function to call with the node once it serves clients.
 
-    credentials: what it serves with; without any it speaks plain text.
-    Raises: NodeFailure, if a port that was asked for cannot be had.
+    credentials: the TLS certificates, or None for plain text.
+    Raises: NodeFailure if a configured port cannot be opened.
     """
     address = config.http_address
     sock = None if address is None else await _listen(address, config)
@@ -96,14 +96,14 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
 
 
 async def _listen(address: str, config: NodeConfig) -> socket.socket | None:
-    """Return a socket that listens, None if the port is taken that nobody has asked for. Raises: NodeFailure."""
+    """Return a listening socket, or None if the default port is taken. Raises: NodeFailure."""
     try:
         if address in (config.listen_client, config.listen_peer):
             raise NodeFailure(USAGE, f"cannot listen on {address} for HTTP: it is another port of this node")
         sock = await bind(address, "HTTP")
         try:
             sock.listen()
-        except OSError as error:  # somebody else has bound it too, and was faster to listen
+        except OSError as error:  # another process has bound it too, and listened first
             sock.close()
             raise cannot_listen(address, "HTTP", error) from error
     except NodeFailure as failure:
@@ -115,7 +115,7 @@ async def _listen(address: str, config: NodeConfig) -> socket.socket | None:
 
 
 def _allowed_hosts(config: NodeConfig, address: str) -> AllowedHosts:
-    """Return how this node may be called: as its operator calls it, and no other way."""
+    """Return the host names that this node's configuration mentions. No others are accepted."""
     own = config.cluster.get(config.node, config.listen_peer)
     known = [
         parse_address(text)[0] for text in (address, config.advertise_client, config.advertise_http or address, own)
@@ -152,13 +152,13 @@ class _OnDemand:
     async def _run(self) -> None:
         try:
             self._server = await self._start()
-        except Exception as error:  # the node goes on, and the next request tries again
+        except Exception as error:  # the node continues, and the next request tries again
             log.error("cannot load the HTTP server; if paxoskv was upgraded, restart the node", exc_info=error)
             self._starting = None
 
 
 class Serves(Protocol):
-    """What opens a port with TLS; see `Credentials`."""
+    """Opens a port with TLS; see `Credentials`."""
 
     def serve(
         self, whom: str, plain_answer: bytes, sock: socket.socket, make: Callable[[], asyncio.Protocol], backlog: int

@@ -1,4 +1,4 @@
-"""What the HTTP port tells programs about its node."""
+"""The routes of the HTTP port."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from paxoskv.web.times import Timekeeper
 
 
 class Site:
-    """Answers for a node. seen: that node once it serves; before that, only probes and the files of the page answer."""
+    """Serves the routes. view: None until the node has started; only probes and the page's files work then."""
 
     def __init__(self, config: NodeConfig, dialling: SSLContext | None) -> None:
         self._config = config
@@ -36,12 +36,12 @@ class Site:
         self.view = NodeView(node, self._config, self._dialling, timekeeper)
 
     async def close(self) -> None:
-        """Look at the node no more."""
+        """Stop querying the other members."""
         if self.view is not None:
             await self.view.members.close()
 
     def routes(self) -> Iterable[web.RouteDef]:
-        """Return what is answered where."""
+        """Return the routes."""
         return [
             web.get("/livez", self._livez),
             web.get("/readyz", self._readyz),

@@ -17,12 +17,11 @@ REST = 9
 T = TypeVar("T")
 
 Steps = Generator[None, None, T]
-"""Work that returns something. It yields wherever it may be interrupted, after some 0.1 ms: when it goes on, the state
-of the node may be another one."""
+"""Work that yields about every 0.1 ms, and returns a result. The node's state may change at each yield."""
 
 
 class Slices:
-    """Carries out such work for all who ask at the same time, in turns."""
+    """Runs the work of concurrent requests in turns."""
 
     def __init__(self) -> None:
         self._turn = asyncio.Lock()
@@ -34,7 +33,7 @@ class Slices:
         while True:
             async with self._turn:
                 await asyncio.sleep(max(0.0, self._rests_until_s - loop.time()))
-                began_s = thread_time()  # not that of the clock, which goes on while other processes have the processor
+                began_s = thread_time()  # processor time: wall time would include other processes
                 try:
                     while thread_time() - began_s < SLICE_S:
                         next(steps)

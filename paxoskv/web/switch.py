@@ -1,4 +1,4 @@
-"""Tells gRPC from HTTP/1 by the first bytes of a connection, so that both share one port."""
+"""Distinguishes gRPC from HTTP/1 by the first bytes of a connection, so that both share one port."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Choose = Callable[[asyncio.Transport, bool], asyncio.Protocol | None]
 class Switch(asyncio.Protocol):
     """A connection until its protocol is known.
 
-    prepare_http1: returns what has to finish before `choose` is asked for HTTP/1.
+    prepare_http1: returns a future that must be done before `choose` is called for HTTP/1.
     undecided: all such connections of the port. has_room: whether the port takes another connection (H7).
     """
 

@@ -15,17 +15,17 @@ _HIDDEN = frozenset({"Cc", "Cf", "Co", "Cn", "Cs", "Zl", "Zp"})
 _JOINERS = "\u200c\u200d"
 """Parts of words in some scripts, and of emoji."""
 _BEGIN, _END = "\ue000", "\ue001"
-"""Stand around an escape for a while. Nothing else brings them: they are hidden characters themselves."""
+"""Temporary markers around an escape. They cannot come from the data, where they would be escaped."""
 _SPACES = re.compile(r"^ | $|(?<= ) | (?= )")
 _KEPT_BELOW = 0x10000
-"""Characters that are looked up once; there are a million rare ones beyond."""
+"""Only characters below this code are cached. There are a million rare ones above it."""
 
 ESCAPED_BYTES_MAX = 4096
-"""Of what is no text so much is shown: nobody reads more of it, and to escape it takes long."""
+"""The limit for showing binary data. More would not be useful, and escaping is slow."""
 
 
 class _Shown(dict[int, str]):
-    """What a character is shown as, by its code. plain: characters that are no escapes here, though they are hidden."""
+    """Maps a character code to its display form. plain: hidden characters that are not escaped here."""
 
     def __init__(self, plain: str) -> None:
         super().__init__((ord(character), character) for character in plain)
@@ -55,9 +55,9 @@ _IN_NAMES |= {
 
 
 def readable(data: bytes, bytes_max: int) -> list[str]:
-    """Return `data` as texts, in turns plain and escaped; the first one, plain, may be empty.
+    """Return `data` as strings that are alternately plain and escaped. The first is plain, and may be empty.
 
-    Only the first `bytes_max` bytes are looked at, and of these no part of a character; of what is no text, fewer.
+    At most `bytes_max` bytes are shown, without a partial character. Binary data is limited to ESCAPED_BYTES_MAX.
     """
     text = _decoded(data, bytes_max, "strict")
     if text is None:
@@ -79,7 +79,7 @@ def name(key: bytes) -> list[str]:
 
 
 def exact(data: bytes) -> str | None:
-    """Return the text that `data` is, None if it is none."""
+    """Return `data` as text, or None if it is not UTF-8."""
     try:
         return data.decode()
     except UnicodeDecodeError:
@@ -95,7 +95,7 @@ def _decoded(data: bytes, bytes_max: int, errors: str) -> str | None:
 
 
 def _parts(marked: str) -> list[str]:
-    """Return what stands outside and inside of the marks of escapes, in turns."""
+    """Split at the markers into alternately plain and escaped strings."""
     parts = re.split(f"[{_BEGIN}{_END}]", marked.replace(_END + _BEGIN, ""))
     return parts if parts[-1] else parts[:-1]
 

@@ -22,23 +22,23 @@ from paxoskv.storage.directory import FILE_MODE
 
 LOOK_S = 1.0
 PRECISION = 50
-"""A time is told if it lies between two looks that are no further apart than this part of its age."""
+"""A time is reported only if the two samples around it are at most its age divided by this number apart."""
 PRECISE_S = 2.5 * LOOK_S
-"""So far apart they may always be."""
+"""Samples this close together are always precise enough."""
 THIN_EVERY = 512
-"""So many new looks are kept before the old ones are looked through."""
+"""The old samples are thinned out after this many new ones."""
 AGE_MS_MAX = 1000
 """A node whose state may be older than this takes no sample."""
 
 SAVE_S = 300.0
 NAME = "times"
-"""Of the file in the directory of the node. Without it only the times are lost."""
+"""The file in the node's directory. Losing it loses only the times."""
 
 log = logging.getLogger(__name__)
 
 
 class Span(NamedTuple):
-    """Revisions up to `revision`, from that of the span before on, came after `from_s` and not later than `until_s`."""
+    """The revisions after the previous span, up to `revision`, were applied between `from_s` and `until_s`."""
 
     revision: int
     from_s: float
@@ -46,7 +46,7 @@ class Span(NamedTuple):
 
 
 class Times:
-    """What the looks have found. looked_s: when the last one was, None without any."""
+    """The samples. looked_s: the time of the last one, or None if there is none."""
 
     def __init__(self, spans: list[Span] | None = None, looked_s: float | None = None) -> None:
         self._spans = spans or []
@@ -55,11 +55,11 @@ class Times:
 
     @property
     def since_s(self) -> float | None:
-        """When the first look was: changes before are older than that."""
+        """The time of the first sample. Earlier changes are older than that."""
         return self._spans[0].until_s if self._spans else None
 
     def look(self, revision: int, log_s: float, now_s: float) -> None:
-        """The state is at `revision`, and knows of all that was committed. log_s: for how long there has been a log."""
+        """Record a sample of an up-to-date state at `revision`. log_s: the age of the log."""
         if not self._spans or revision != self._spans[-1].revision:
             from_s = now_s - log_s if self._looked_s is None else self._looked_s
             self._spans.append(Span(revision, from_s, now_s))
@@ -68,15 +68,15 @@ class Times:
         self._looked_s = now_s
 
     def of(self, revision: int, now_s: float) -> float | None:
-        """Return when a revision came, None if that is not known well enough."""
+        """Return the time of a revision, or None if it is not known precisely enough."""
         at = bisect_left(self._spans, revision, key=_revision)
-        if at == len(self._spans):  # since the last look
+        if at == len(self._spans):  # after the last sample
             return now_s if self._looked_s is not None and now_s - self._looked_s <= PRECISE_S else None
         span = self._spans[at]
         return span.until_s if _is_precise(span.from_s, span.until_s, now_s) else None
 
     def _thin(self, now_s: float) -> None:
-        """Join spans that are as good as one by now."""
+        """Merge spans that are old enough to count as one."""
         thinned = self._spans[:1]
         for span in self._spans[1:]:
             last = thinned[-1]
@@ -89,13 +89,13 @@ class Times:
     # In a file
 
     def dump(self) -> bytes:
-        """Return it for `load`."""
+        """Serialize the samples, with a checksum."""
         text = json.dumps([self._looked_s, *self._spans], separators=(",", ":"))
         return f"{crc32(text.encode()):08x} {text}".encode()
 
     @staticmethod
     def load(data: bytes) -> Times:
-        """Return what `dump` was called on. Raises: ValueError."""
+        """Parse the result of `dump`. Raises: ValueError."""
         checksum, _, text = data.partition(b" ")
         if checksum != b"%08x" % crc32(text):
             raise ValueError("it is damaged")
@@ -167,7 +167,7 @@ def _read(path: Path) -> Times:
 
 
 def _write(path: Path, data: bytes) -> None:
-    """Replace the file, or let it be where there is no room: it only helps people."""
+    """Replace the file. An error, such as a full disk, is only logged: the times are not essential."""
     draft = path.with_suffix(".draft")
     try:
         with open(draft, "wb", opener=lambda name, flags: os.open(name, flags, FILE_MODE)) as file:

@@ -25,5 +25,5 @@ class Visitor(NamedTuple):
         return self.user if self.service.rights.epoch_of(self.user) == self.epoch else None
 
     def connect(self) -> LocalConnection:
-        """Return a connection of theirs."""
+        """Return a connection to the node as this user."""
         return LocalConnection(self.service, self.user, self.address)

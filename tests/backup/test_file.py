@@ -51,7 +51,7 @@ def test_it_holds_what_the_state_held(tmp_path: Path, seed: int) -> None:
 
 
 def test_nodes_of_older_versions_may_send_large_pieces(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever upgrades them wants a backup before."""
+    """Operators take a backup before they upgrade."""
     state = sent(machine_of(1))
     monkeypatch.setattr(pieces, "PIECE_BYTES_MAX", 30)
     assert write(tmp_path / "backup", state, Random(1)).facts.digest == machine_of(1).digest()
@@ -142,7 +142,7 @@ def test_older_versions_refuse_what_they_would_get_wrong(
 
 @pytest.mark.parametrize("seed", range(40))
 def test_a_forged_file_raises_nothing_else(tmp_path: Path, small: bytes, seed: int) -> None:
-    """Whoever can write a file can seal it: what is in it is looked at all the same."""
+    """Anyone can recompute the checksum, so the contents are validated too."""
     random, forged = Random(seed), bytearray(small[:-SEAL_BYTES])
     for _ in range(random.randint(1, 8)):
         forged[random.randrange(100, len(forged))] = random.randrange(256)

@@ -129,7 +129,7 @@ def test_whatever_is_in_a_state_has_its_place_in_a_backup() -> None:
 
 
 async def test_users_come_along_but_no_token_does(tmp_path: Path) -> None:
-    """What is in the file lets nobody log in, and signs nothing that the old cluster would take."""
+    """The file does not allow a login, or signing anything that the old cluster accepts."""
     d = Driver()
     govern = [
         (rights.SET_USER, "root", b"verifier", b"the old secret"),
@@ -172,7 +172,7 @@ async def test_a_founder_without_its_state_does_not_start(tmp_path: Path) -> Non
 
 
 async def test_the_checkpoint_of_another_cluster_is_not_taken_for_one_of_ours(tmp_path: Path) -> None:
-    """P50: somebody copies one into the directory of a node that has lost its own, from the wrong machine."""
+    """P50: an operator copies one from the wrong machine into the directory of a node that has lost its own."""
     backup = write(tmp_path / "backup", sent(machine_of(1)))
     ours = founder(tmp_path / "1", 1)
     theirs = replace(founder(tmp_path / "2", 1), cluster_token="another")

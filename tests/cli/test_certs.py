@@ -1,4 +1,4 @@
-"""`paxoskv certs`: an authority that anybody can use, and that overwrites nothing."""
+"""`paxoskv certs`: creating and renewing certificates, without overwriting files."""
 
 from __future__ import annotations
 

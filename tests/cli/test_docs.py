@@ -31,7 +31,7 @@ def test_a_page_is_printed_as_it_is(call: Call) -> None:
 
 
 def test_every_file_for_deployments_is_printed(call: Call) -> None:
-    """The manual tells operators to make their files of these."""
+    """The manual recommends these as templates for operators."""
     files = sorted(file for file in (ROOT / "deploy").iterdir())
     assert [call("docs", file.name).out == file.read_bytes() for file in files] == [True] * len(files)
 

@@ -1,4 +1,4 @@
-"""Whom a command asks that was not told: the cluster of this directory, or the usual ports."""
+"""The default endpoints: those of the cluster in the current directory, or the usual ports."""
 
 from __future__ import annotations
 

@@ -105,7 +105,7 @@ def test_documents_may_be_spread_over_lines(indent: int | str) -> None:
 
 
 def test_a_mistake_in_a_long_document_is_found_before_its_end() -> None:
-    """Whoever forgets a bracket in the first line need not wait until the memory is full."""
+    """A missing bracket in the first line is reported before the file fills the memory."""
     lines = io.BytesIO(b'{"key": "a"\n' + b'{"key": "b", "value": "1"}\n' * 100_000)
     with pytest.raises(BadLine, match="line 2: the document that begins in line 1 cannot be read"):
         list(read_entries(lines))

@@ -137,7 +137,7 @@ async def test_keys_can_move_on_the_way(shell: Shell, monkeypatch: pytest.Monkey
 
 
 async def test_leases_stay_behind(shell: Shell, tmp_path: Path) -> None:
-    """Their numbers mean others in another cluster: a key must not vanish with somebody else's."""
+    """The same number names another lease in another cluster, and the key must not expire with that one."""
     path = written(tmp_path / "f", {"lock": "me"}, lease=7)
     assert (await shell("import", path, "--skip-leased")).out == b"no keys\n"
     outcome = await shell("import", path)

@@ -1,4 +1,4 @@
-"""`inspect` tells what a start would find, and whatever it finds, it changes nothing (P3, P5)."""
+"""`inspect` reports what a start would find, and never changes the directory (P3, P5)."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_a_directory_of_a_node_that_was_killed_stays_as_it_is(call: Call, crashe
     assert found.code == 0, found
     told = found.document
     assert (told["sound"], told["node"], told["keys"], told["revision"]) == (True, 1, 19, 19)
-    assert told["open_slots"] == [told["commit_slot"] + 1]  # the last put: nobody here knows that it was chosen
+    assert told["open_slots"] == [told["commit_slot"] + 1]  # the last put: this node does not know that it was chosen
     assert told["files"] == {name: len(content) for name, (content, _) in before.items()}
     assert picture(crashed) == before
 

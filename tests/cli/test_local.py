@@ -16,7 +16,7 @@ from paxoskv.cli.local import waiting
 from paxoskv.cli.local.environment import ignored
 from paxoskv.cli.local.layout import Layout, plan, read
 from paxoskv.cli.local.processes import Started
-from paxoskv.cli.local.startup import give_birth, http_address, prepare
+from paxoskv.cli.local.startup import create, http_address, prepare
 from paxoskv.client import survey
 from paxoskv.client.survey import Survey
 from paxoskv.launcher.process import NodeProcess
@@ -34,13 +34,13 @@ def born(directory: Path, environ: dict[str, str], **given: Any) -> Layout:
     """Make a cluster of one node; nothing runs."""
     directory.mkdir(exist_ok=True)
     flags = {"nodes": 1, "base_port": None, "phase2_quorum": None, "lease_reads": False, **given}
-    return give_birth(prepare(directory, **flags, environ=environ))
+    return create(prepare(directory, **flags, environ=environ))
 
 
 def test_ports_that_outgoing_connections_may_hold_are_told_at_birth(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Twice a node could not start again, because the system had given its port to somebody who connected elsewhere."""
+    """A node cannot restart if the system has given its port to an outgoing connection."""
     for name, content in (("OUTGOING", "32768\t60999\n"), ("RESERVED", "41000-41300,50000\n")):
         (tmp_path / name).write_text(content)
         monkeypatch.setattr(ports, name, tmp_path / name)
@@ -79,7 +79,7 @@ def test_settings_in_the_environment_count_at_the_birth_of_a_cluster(tmp_path: P
     config = layout.config(1)
     assert (config.sessions_max, config.lease_reads, config.log_format) == (300, True, "json")
     layout.config_file(1).unlink()
-    again = give_birth(prepare(tmp_path, None, None, None, False, {}))
+    again = create(prepare(tmp_path, None, None, None, False, {}))
     assert again.config(1) == config, "the same without the environment"
     assert list(ignored(environ, tmp_path, [config])) == []
 

@@ -1,4 +1,4 @@
-"""lock and elect: what runs while it is held, what it is told, and that nothing stays held (P27)."""
+"""`lock` and `elect`: running a command under a lock, its environment, and releasing the lock (P27)."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def is_alive(pid: int) -> bool:
 
 
 def is_free(shell: Shell, name: bytes = b"jobs") -> bool:
-    """Whether nobody holds or waits for anything called `name`."""
+    """Whether `name` has no holder and no waiter."""
     return not shell.keys(name)
 
 
@@ -186,7 +186,7 @@ async def test_a_lock_goes_to_who_waits(shell: Shell, spawn: Spawn) -> None:
 
 
 async def test_a_command_runs_once_in_a_period(shell: Shell, spawn: Spawn) -> None:
-    """Whoever comes while it runs waits for its end, and runs it if it fails."""
+    """A second host waits for the running job, and runs it if it fails."""
     jobs = ["lock", "--once-per", "15000000", "jobs"]
     failing = await spawn(*jobs, *python(WAITING))
     await started(failing)
@@ -240,7 +240,7 @@ async def test_without_a_quorum_nobody_is_said_to_hold_it(shell: Shell, spawn: S
 
 
 async def test_a_lock_that_is_lost_ends_the_command(shell: Shell, spawn: Spawn) -> None:
-    """P27: the holder cannot be sure any more, so its command is told; the exit code says that all is in doubt."""
+    """P27: the holder may have lost the lock, so its command is signalled, and the exit code reports the doubt."""
     locked = await spawn("lock", "--ttl", "1.5", "jobs", *python(WAITING))
     await started(locked)
     shell.nodes[0].store.pass_time(60)
@@ -256,7 +256,7 @@ async def test_what_cannot_be_run_has_the_codes_of_a_shell(shell: Shell, spawn: 
 
 
 async def test_nobody_waits_for_a_lock_to_run_what_is_not_there(spawn: Spawn) -> None:
-    """A slip of the finger was told when the lock was free, perhaps hours later."""
+    """Otherwise a typo would be reported only when the lock is free, perhaps hours later."""
     holder = await spawn("lock", "jobs", *python(WORKING))
     await line(holder)
     assert (await ending(await spawn("lock", "jobs", "no-such-command")))[0] == NOT_FOUND

@@ -1,4 +1,4 @@
-"""What `paxoskv member` tells people to type, and why a node has refused something."""
+"""The command line that `paxoskv member` suggests, and its explanation of a node's refusals."""
 
 from __future__ import annotations
 

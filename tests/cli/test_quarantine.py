@@ -1,4 +1,4 @@
-"""A node that its peers will not have back is told from one that merely does not run (P4)."""
+"""The status distinguishes a node in quarantine from one that is only stopped (P4)."""
 
 from __future__ import annotations
 

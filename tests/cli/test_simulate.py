@@ -49,7 +49,7 @@ def document(capsys: pytest.CaptureFixture[str]) -> dict[str, Any]:
 
 @pytest.fixture(autouse=True)
 def short_work(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Lives of seconds, and plans that are shrunk for a minute, tell nothing more about the command."""
+    """Long runs and long shrinking would test nothing more about the command."""
     monkeypatch.setattr(swarm, "SAFETY_S", (1.0,))
     monkeypatch.setattr(simulate, "SHRINKING_RUNS_MAX", 6)
 

@@ -37,7 +37,7 @@ def tells(**fields: Any) -> Action:
 
 
 def play(nodes: list[FakeNode], *roles: str, leader: int = 1) -> None:
-    """Let each node tell its role."""
+    """Make each node report its role."""
     for node, role in zip(nodes, roles, strict=True):
         node.always["status"] = tells(role=role, leader=leader, cluster="c1", spare=7)
 

@@ -1,4 +1,4 @@
-"""Output that nobody can take: what was done stays done, and the exit code says so."""
+"""Output that cannot be written: the command's effect remains, and the exit code says so."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""sysdump: one archive for support, without anything that is nobody's business."""
+"""`sysdump`: one archive for support, without keys, values or secrets."""
 
 from __future__ import annotations
 

@@ -143,7 +143,7 @@ def test_in_json_the_error_is_exactly_one_document(call: Call, tmp_path: Path, a
 
 
 def test_every_command_has_help_that_says_all_in_full(call: Call) -> None:
-    """No summary that is cut in the middle, and no number that nobody can read."""
+    """The help has no truncated summary and no unreadably long number."""
     verbs = {tuple(name.split()[1:]) for name, _ in leaves(root, "paxoskv")}
     for verb in sorted(verbs | {verb[:1] for verb in verbs} | {()}):
         outcome = call(*verb, "--help")

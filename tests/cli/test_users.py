@@ -119,7 +119,7 @@ def test_without_a_password_every_command_asks_for_a_login(call: Call, endpoints
 def test_a_password_that_no_node_would_take_is_none(
     call: Call, endpoints: str, monkeypatch: pytest.MonkeyPatch, password: str
 ) -> None:
-    """Or the only administrator gives himself one, and nobody changes users any more."""
+    """Otherwise the only administrator could set such a password, and lose the ability to manage users."""
     monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", password)
     monkeypatch.setenv("PAXOSKV_PASSWORD", "correct-horse")
     outcome = call("user", "password", "--user", "root", "--endpoints", endpoints)
@@ -131,7 +131,7 @@ def test_a_password_that_no_node_would_take_is_none(
 def test_who_is_refused_as_an_administrator_hears_why(
     call: Call, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """`no role of the user allows that` is not true of somebody whose role allows everything."""
+    """`no role of the user allows that` is not true of a user whose role allows everything."""
     monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", "correct-horse")
     with paxoskv.testing.node() as node:
 
@@ -165,7 +165,7 @@ def test_who_is_refused_as_an_administrator_hears_why(
 def test_members_of_a_local_cluster_are_changed_by_who_gives_the_command(
     call: Call, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str
 ) -> None:
-    """Nobody could, once permissions counted."""
+    """This must work while permissions are enforced."""
     seen: list[Access] = []
 
     def change(layout: object, access: Access, *_: int) -> NoReturn:

@@ -1,4 +1,4 @@
-"""watch: what it tells, where it begins, and the commands that it runs."""
+"""`watch`: its output, its starting revision, and the commands that it runs."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ PASSWORD = "correct-horse"
 
 
 class Stage(NamedTuple):
-    """A cluster of two nodes with users, somebody who may do everything there, and a browser.
+    """A cluster of two nodes with users, a client with all permissions, and a browser.
 
     `root` administers; `ana` reads and writes all keys, `bo` reads those that begin with `jobs/`.
     """
@@ -104,7 +104,7 @@ async def _people(kv: paxoskv.Client) -> None:
 
 @asynccontextmanager
 async def enforced(stage: Stage) -> AsyncIterator[paxoskv.Client]:
-    """Permissions count until the end of the block; gives somebody who may do everything."""
+    """Enforce permissions during the block. Yield an administrator's client."""
     async with paxoskv.connect(stage.cluster.endpoints, timeout_s=60, user="root", password=PASSWORD) as root:
         await users.govern(root, (rights.ENFORCE, 1))
         try:

@@ -1,4 +1,4 @@
-"""One node with its HTTP port, in this process, and who asks it."""
+"""One node with its HTTP port in this process, and a client for that port."""
 
 from __future__ import annotations
 
@@ -60,5 +60,5 @@ async def running(config: NodeConfig, is_ready: bool = True, ssl: SSLContext | N
 
 
 def on_its_default_port(config: NodeConfig) -> NodeConfig:
-    """Return the same configuration where nobody has asked for a port for HTTP."""
+    """Return the same configuration without listen_http."""
     return replace(config, listen_http="")

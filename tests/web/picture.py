@@ -23,7 +23,7 @@ async def main() -> None:
 
 
 async def picture(stage: Stage) -> bytes:
-    """Return what somebody sees who looks at the history of a key."""
+    """Return a screenshot of the history of a key."""
     for name in ("cache", "database", "features/beta", "features/dark-mode", "limits", "log-level"):
         await stage.kv.put(f"config/prod/{name}", json.dumps(DATABASE if name == "database" else {"value": len(name)}))
     changed = {**DATABASE, "host": "db2.example"}

@@ -49,7 +49,7 @@ def test_a_request_without_a_host_is_refused() -> None:
 
 
 def test_beyond_loopback_any_address_will_do_but_no_other_name() -> None:
-    """Nobody can bend an address; behind NAT or in a container it need not be one that this node knows."""
+    """An IP address cannot be rebound. Behind NAT or in a container, the node may not know its own address."""
     assert REMOTE.refusal({"Host": "192.168.1.7:7501"}) is None
     assert REMOTE.refusal({"Host": "evil.example:7501"})
 
@@ -65,7 +65,7 @@ def test_beyond_loopback_any_address_will_do_but_no_other_name() -> None:
         ("localhost:7501", "http://evil.example", "cross-site", False),
         ("localhost:7501", "null", "cross-site", False),
         ("localhost:7501", "http://[", None, False),
-        # A proxy asks under the address that it was told, and the browser knows another one.
+        # A proxy uses its configured address, and the browser uses another one.
         ("127.0.0.1:7501", "http://kv.example", None, True),
         ("127.0.0.1:7501", "https://kv.example:8443", "same-origin", True),
         ("127.0.0.1:7501", "https://kv.example:8443", "same-site", False),

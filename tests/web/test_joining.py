@@ -1,4 +1,4 @@
-"""A node that waits to join answers probes, so that nobody ends it for waiting."""
+"""A node that waits to join answers probes, so that its supervisor does not kill it."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from tests.kv.driver import Driver
 
 
 class Town:
-    """Two replicas of one cluster; the second one applies what the first one has applied when it is told to."""
+    """Two replicas of one cluster. The second catches up with the first only on request."""
 
     def __init__(self) -> None:
         self.first, self.second = Driver(), Driver()

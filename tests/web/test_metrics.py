@@ -25,7 +25,7 @@ LABEL = re.compile(r"`(\w+)`")
 
 
 async def samples(visitor: Visitor) -> dict[str, float]:
-    """Return what a scrape tells, by name and labels."""
+    """Return the samples of a scrape, by name and labels."""
     _, text = await visitor.get("/metrics")
     return {
         "/".join([sample.name, *sample.labels.values()]): sample.value

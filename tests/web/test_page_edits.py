@@ -37,7 +37,7 @@ async def test_a_new_key_whose_name_is_changed_leaves_the_other_one_alone(stage:
         await tab.click("#draft .main")
         await tab.sees("mine", "#entry pre")
         assert (await value(stage, "new/a"), await value(stage, "new/b")) == (b"old", b"mine")
-        await tab.until("document.activeElement.id === 'edit'")  # the keyboard goes on where it was
+        await tab.until("document.activeElement.id === 'edit'")  # the focus returns to where it was
 
 
 async def test_typed_text_waits_while_people_look_elsewhere(stage: Stage) -> None:

@@ -1,4 +1,4 @@
-"""What the page is told of keys, their past, and who holds what."""
+"""The page's reads of keys, their history, leases and locks."""
 
 from __future__ import annotations
 

@@ -130,7 +130,7 @@ async def test_what_is_no_http_ends_its_connection_alone(tmp_path: Path, ports: 
 async def test_a_connection_too_many_is_closed(
     tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """H7: whoever opens connections takes no more of the node than these."""
+    """H7: the number of connections is limited."""
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 2)
     config = config_in(tmp_path, ports)
     async with http_port(config, None):

@@ -105,7 +105,7 @@ async def test_only_who_has_logged_in_changes_keys_and_only_what_was_seen(
 
 
 async def logged_in(visitor: Visitor, user: str = "ana") -> dict[str, str]:
-    """Log in, and return the cookie for somebody who has a copy of it."""
+    """Log in, and return a copy of the cookie."""
     async with visitor.session.post("/page/login", json={"user": user, "password": "password"}) as response:
         assert response.status == 200
         [cookie] = response.headers.getall("Set-Cookie")

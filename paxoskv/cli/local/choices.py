@@ -23,20 +23,20 @@ DEFAULT_DIRECTORY = ".paxoskv"
 HOST = "127.0.0.1"
 CERTIFICATES = "certs"
 ADMIN = "client-admin"
-"""Whose certificate the commands use."""
+"""The name of the certificate that commands use."""
 NODES_MAX = 9
 NUMBER_MAX = 99
-"""Of a node: its ports are those of the cluster plus its number, and those for peers begin a hundred later."""
+"""The highest node number. A node's port is the base port plus its number, and peer ports start 100 higher."""
 BASE_PORT_MIN = 1024
 BASE_PORT_MAX = 65_000
 
 
 class Choices(NamedTuple):
-    """What the cluster was born with, and its nodes.
+    """The options that the cluster was created with, and its nodes.
 
-    nodes: how many founders, with numbers from 1. joined, removed: who came later, and who is gone, ascending.
-    is_born: all journals exist; from then on no node is bootstrapped (P3). settings: further ones of each node, by key.
-    tls: everything is encrypted. What has a default is absent in older files.
+    nodes: the number of founding members, numbered from 1. joined, removed: nodes added and removed later, ascending.
+    is_born: all journals exist, so no node is bootstrapped again (P3). settings: further settings of each node, by key.
+    tls: all connections are encrypted. Fields with defaults are absent in older files.
     """
 
     nodes: int
@@ -65,7 +65,7 @@ class Choices(NamedTuple):
         return self.base_port + node
 
     def access(self, directory: str | Path) -> Access:
-        """Return how clients get into the cluster, whose files are in `directory`."""
+        """Return the client certificates of the cluster in `directory`."""
         if not self.tls:
             return Access()
         names = "ca.pem", f"{ADMIN}.pem", f"{ADMIN}.key"
@@ -73,7 +73,7 @@ class Choices(NamedTuple):
 
 
 def read(directory: str | Path) -> Choices | None:
-    """Return what was chosen in `directory`, None if no cluster was begun there. Raises: Failure for a damaged file."""
+    """Read cluster.json in `directory`, or return None if there is none. Raises: Failure if it is damaged."""
     file = os.path.join(directory, FILE_NAME)
     try:
         with open(file, "rb") as stream:
@@ -88,12 +88,12 @@ def read(directory: str | Path) -> Choices | None:
 
 
 def write(directory: Path, choices: Choices) -> None:
-    """Replace cluster.json in one step, durably: a crash leaves the old one or the new one."""
+    """Replace cluster.json atomically and durably."""
     write_whole(directory / FILE_NAME, json.dumps({"format": FORMAT, **choices._asdict()}, indent=1))
 
 
 def write_whole(file: Path, text: str) -> None:
-    """Make or replace a file in one step, durably."""
+    """Create or replace a file atomically and durably."""
     draft = file.with_name(f"{file.name}.new")
     with draft.open("w") as stream:
         stream.write(text)
@@ -108,7 +108,7 @@ def write_whole(file: Path, text: str) -> None:
 
 
 def _checked(file: str, stored: Any) -> Choices:
-    """Return what cluster.json holds, checked. Raises: Failure."""
+    """Validate the contents of cluster.json. Raises: Failure."""
     if not isinstance(stored, dict) or stored.pop("format", None) != FORMAT:
         raise _damaged(file, f"not of format {FORMAT}")
     stored = {"lease_reads": False, "settings": {}, "tls": False, "joined": [], "removed": [], **stored}

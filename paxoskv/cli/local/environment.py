@@ -1,4 +1,4 @@
-"""Settings of nodes in the environment of `paxoskv cluster`: they count when a cluster is born, and never again."""
+"""Node settings in the environment of `paxoskv cluster`. They apply only when a cluster is created."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ _DECIDED = (
 """What a local cluster decides for each of its nodes."""
 
 
-def wanted_at_birth(environ: Mapping[str, str], nodes: int) -> dict[str, Any]:
-    """Return what the environment wants of a new cluster of so many nodes: the values of settings, by key.
+def initial_settings(environ: Mapping[str, str], nodes: int) -> dict[str, Any]:
+    """Return the settings in the environment for a new cluster of `nodes` nodes, by key.
 
-    Raises: Failure if one is wrong, or does not go with the others.
+    Raises: Failure if a setting is invalid, or conflicts with another.
     """
     wanted = {name: setting for name, setting in _given(environ).items() if not _is_decided(setting, environ)}
     variables = {setting.variable: environ[setting.variable] for setting in wanted.values()}
@@ -66,7 +66,7 @@ def _given(environ: Mapping[str, str]) -> dict[str, Setting]:
 
 
 def _is_decided(setting: Setting, environ: Mapping[str, str]) -> bool:
-    """Whether the cluster decides it. One address for HTTP cannot be that of all nodes; none can."""
+    """Whether `paxoskv cluster` decides this setting. Nodes cannot share an HTTP address, but can all have none."""
     return setting.key in _DECIDED or (setting.key == "listen_http" and environ[setting.variable] != NO_HTTP)
 
 

@@ -1,4 +1,4 @@
-"""What `paxoskv cluster up` does until Ctrl-C: tell what happens in the cluster, then stop it."""
+"""`paxoskv cluster up` in the foreground: report events until Ctrl-C, and then stop the cluster."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ class Narrator:
 
 
 class Watcher:
-    """Follows a running cluster and tells of changes: leaders, nodes that answer or not, nodes that end.
+    """Reports changes in a running cluster: new leaders, and nodes that answer, fall silent or exit.
 
-    A node that was restarted from elsewhere is followed too, though it is not our child.
+    It also follows nodes that another command has restarted.
     """
 
     def __init__(self, layout: Layout, started: Collection[Started], narrator: Narrator) -> None:
@@ -47,7 +47,7 @@ class Watcher:
         self.exit_codes: dict[int, int] = {}
 
     async def watch(self, stop: asyncio.Event) -> None:
-        """Look again and again until `stop` is set, or no node is left."""
+        """Poll the nodes until `stop` is set or no node is left."""
         while not stop.is_set():
             self._layout = files.current(self._layout)
             self.look(await survey.ask(self._layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **self._layout.access.tls()))
@@ -60,11 +60,11 @@ class Watcher:
             except TimeoutError:
                 continue
 
-    def look(self, picture: Survey) -> None:
-        """Tell what has changed since the last look."""
+    def look(self, found: Survey) -> None:
+        """Report the changes since the previous survey."""
         self._tell_ends()
         self._tell_progress()
-        http = {row["node"]: row.get("http") for row in picture.rows if row["error"] is None}
+        http = {row["node"]: row.get("http") for row in found.rows if row["error"] is None}
         answering = http.keys()
         for node in sorted(answering - self._answering):
             where = f", more on {http[node]}" if http[node] else ""
@@ -72,13 +72,13 @@ class Watcher:
         for node in sorted(self._answering - answering):
             self._narrator.tell(f"node {node} does not answer", "silent", node=node)
         self._answering = set(answering)
-        if picture.leader != self._leader:
-            self._leader = picture.leader
-            text = "no leader is known" if picture.leader is None else f"node {picture.leader} leads"
-            self._narrator.tell(text, "leader", leader=picture.leader)
+        if found.leader != self._leader:
+            self._leader = found.leader
+            text = "no leader is known" if found.leader is None else f"node {found.leader} leads"
+            self._narrator.tell(text, "leader", leader=found.leader)
 
     def _tell_progress(self) -> None:
-        """Say how far our children are that still load their journals."""
+        """Report the progress of child processes that are loading their journals."""
         for node, child in self._children.items():
             progress = child.progress()
             if progress and progress != self._progress.get(node):
@@ -100,9 +100,9 @@ class Watcher:
 
 
 async def follow(layout: Layout, started: Collection[Started], narrator: Narrator) -> int:
-    """Tell what happens until a stop signal, then stop every node; return the exit code of the command.
+    """Report events until a stop signal, stop every node, and return the exit code.
 
-    A second signal kills what has not stopped yet.
+    A second signal kills the nodes that are still running.
     """
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
@@ -132,7 +132,7 @@ def _kill_all(layout: Layout) -> None:
 
 
 def _worst(exit_codes: dict[int, int]) -> int:
-    """Return the exit code after all nodes have ended by themselves: the one that asks most of the user."""
+    """Return the most serious exit code after all nodes have exited by themselves."""
     codes = set(exit_codes.values())
     for code in (CORRUPT, USAGE):
         if code in codes:

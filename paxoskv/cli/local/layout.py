@@ -74,11 +74,11 @@ class Layout:
 
     @property
     def access(self) -> Access:
-        """How clients get in."""
+        """The client certificates, if the cluster uses TLS."""
         return self.choices.access(self.directory)
 
     def flags(self, node: int) -> dict[str, str]:
-        """Return the settings, by key, that a node is given beside its file: they name files, which may be moved."""
+        """Return the settings that are passed as flags, by key. They are paths, and the cluster may be moved."""
         if not self.choices.tls:
             return {"dir": str(self.data(node))}
         own = self.directory / CERTIFICATES / f"node-{node}"
@@ -98,7 +98,7 @@ class Layout:
 
 
 def exists(directory: Path) -> bool:
-    """Whether a cluster was ever begun in `directory`."""
+    """Whether `directory` contains a cluster, complete or not."""
     return (directory / FILE_NAME).exists()
 
 
@@ -121,25 +121,25 @@ def plan(
 ) -> Layout:
     """Return a new cluster for `directory`, with a token of its own; nothing is written yet.
 
-    settings: further ones of every node, by key.
+    settings: further settings of every node, by key.
     """
     token = secrets.token_hex(8)
     return Layout(directory, Choices(nodes, base_port, token, phase2_quorum, False, lease_reads, settings or {}, tls))
 
 
 def found(layout: Layout) -> None:
-    """Note durably that a birth has begun, unless one was noted before."""
+    """Write cluster.json for a new cluster, unless it exists."""
     if not exists(layout.directory):
         choices.write(layout.directory, layout.choices)
 
 
 def mark_born(layout: Layout) -> Layout:
-    """Note durably that every journal exists."""
+    """Record that every journal exists."""
     return _keep(layout, layout.choices._replace(is_born=True))
 
 
 def write_configs(layout: Layout) -> None:
-    """Write the TOML files and certificates that are missing; those that are there may have been edited and stay."""
+    """Write the missing TOML files and certificates. Existing ones are kept, because they may have been edited."""
     if layout.choices.tls:
         certify(layout.directory / CERTIFICATES, layout.nodes)
     for node in layout.nodes:
@@ -171,7 +171,7 @@ def _of_later(layout: Layout, node: int) -> dict[str, object]:
 
 
 def encrypt(layout: Layout) -> Layout:
-    """Give all nodes of a cluster certificates, and note durably that it has them. Raises: Failure."""
+    """Create certificates for all nodes, and record that the cluster uses TLS. Raises: Failure."""
     if runs := [node for node in layout.nodes if holder(layout.data(node)) is not None]:
         raise UsageFailure(
             f"node {runs[0]} is running without TLS, and cannot communicate with nodes that use it. Stop all nodes"
@@ -181,20 +181,20 @@ def encrypt(layout: Layout) -> Layout:
     return _keep(layout, layout.choices._replace(tls=True))
 
 
-def let_in(layout: Layout, node: int) -> Layout:
-    """Note durably that a node has come, or is about to."""
+def add_node(layout: Layout, node: int) -> Layout:
+    """Record that a node has joined, or is about to."""
     return _keep(layout, layout.choices._replace(joined=[*layout.choices.joined, node]))
 
 
-def let_go(layout: Layout, node: int) -> Layout:
-    """Remove all files of a node that is gone for good, and note that."""
+def remove_node(layout: Layout, node: int) -> Layout:
+    """Record that a node was removed, and delete its files."""
     later = _keep(layout, layout.choices._replace(removed=[*layout.choices.removed, node]))
     _wipe_node(layout, node)
     return later
 
 
 def current(layout: Layout) -> Layout:
-    """Return the cluster as it is by now: others may have changed its nodes, or removed it."""
+    """Read the cluster again, because another command may have changed its nodes. Keep `layout` if it was wiped."""
     return read(layout.directory) if exists(layout.directory) else layout
 
 
@@ -214,7 +214,7 @@ def _wipe_node(layout: Layout, node: int) -> None:
 
 
 def wipe(layout: Layout) -> None:
-    """Remove what `up` has made, cluster.json last, and the directory if nothing else is in it."""
+    """Delete the files that `up` created, cluster.json last, and the directory if it is then empty."""
     for node in layout.nodes:
         _wipe_node(layout, node)
     if layout.choices.tls and (layout.directory / CERTIFICATES).is_dir():
@@ -227,9 +227,9 @@ def wipe(layout: Layout) -> None:
 
 @contextmanager
 def locked(directory: Path) -> Iterator[None]:
-    """Keep other `paxoskv cluster` commands from starting or wiping nodes in `directory` meanwhile.
+    """Keep other `paxoskv cluster` commands from starting or wiping nodes in `directory` during the block.
 
-    Raises: Failure if one is at it for too long, or if the block cannot make, write or remove a file.
+    Raises: Failure if another command holds the lock too long, or if the block cannot create, write or remove a file.
     """
     try:
         with _locked(directory):
@@ -266,7 +266,7 @@ def _try_lock(fd: int) -> bool:
 
 
 def certify(directory: Path, nodes: Iterable[int]) -> None:
-    """Make what is missing in `directory`. Raises: Failure."""
+    """Create the missing certificates in `directory`: the CA's, the nodes' and the client's. Raises: Failure."""
     missing = [node for node in nodes if not (directory / f"node-{node}.pem").exists()]
     has_admin = (directory / f"{ADMIN}.pem").exists()
     if has_admin and not missing:

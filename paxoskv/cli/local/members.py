@@ -1,4 +1,4 @@
-"""Nodes of a local cluster that come and go while it runs, with their processes and files."""
+"""Adds and removes nodes of a running local cluster, with their processes and files."""
 
 from __future__ import annotations
 
@@ -20,44 +20,45 @@ from paxoskv.client.members import ADD, REMOVE, Membership
 T = TypeVar("T")
 
 LEADER_PATIENCE_S = 10.0
-"""For the first answer, which takes a quorum that runs. Meanwhile no `cluster up` can start the others."""
+"""The timeout of the first request, which needs a quorum. It is short, because the lock blocks `cluster up`."""
 
 
 def add(layout: Layout, access: Access, old: int = 0) -> tuple[Layout, int]:
-    """Start one more node, and let it decide; return its number.
+    """Start one more node and make it a voter. Return the new layout and the node's number.
 
-    access: of an administrator, once permissions count. old: whose place it takes, 0 for nobody's.
-    What an earlier try has left is gone on with. The caller holds the directory's lock. Raises: Failure, PaxoskvError.
+    access: an administrator's, if permissions are enforced. old: the node that it replaces, or 0. An interrupted
+    attempt is resumed. The caller holds the directory's lock.
+    Raises: Failure, PaxoskvError.
     """
     known = _ask(layout, access, members.known, LEADER_PATIENCE_S)
     node = _next(layout, known)
     if node not in layout.nodes:
         startup.check_ports(layout, [node])
         _ask(layout, access, lambda kv: members.change(kv, ADD, node, _address(layout, node), old))
-        layout = files.let_in(layout, node)
+        layout = files.add_node(layout, node)
     files.write_configs(layout)
     if processes.pid_of(layout, node) is None:
         started = processes.start(layout, node, startup.http_address(layout, node))
         asyncio.run(waiting.wait_for_answer(layout, started))
     _ask(layout, access, lambda kv: promote(kv, node, old, PATIENCE_S))
-    return (layout if not old else _let_go(layout, old)), node
+    return (layout if not old else _retire(layout, old)), node
 
 
 def remove(layout: Layout, access: Access, node: int) -> Layout:
-    """Remove a node for good, with its files. As `add`."""
+    """Remove a node and its files. The other arguments and the errors are those of `add`."""
     _ask(layout, access, members.known, LEADER_PATIENCE_S)
     _ask(layout, access, lambda kv: change(kv, False, REMOVE, node))
-    return _let_go(layout, node)
+    return _retire(layout, node)
 
 
-def _let_go(layout: Layout, node: int) -> Layout:
-    """Wait for the end of a node that was removed, and remove its files."""
+def _retire(layout: Layout, node: int) -> Layout:
+    """Wait until a removed node has exited, and delete its files."""
     processes.end(layout, node)
-    return files.let_go(layout, node)
+    return files.remove_node(layout, node)
 
 
 def _next(layout: Layout, known: Membership) -> int:
-    """Return the number of the next node: that of one which was to come before, if there is any."""
+    """Return the next unused node number, or that of a learner left by an interrupted attempt."""
     for member in known.members:
         if member.part == "learner" and member.address == _address(layout, member.node):
             return member.node

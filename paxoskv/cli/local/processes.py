@@ -20,7 +20,7 @@ from paxoskv.storage.precheck import JOURNAL_NAME
 from paxoskv.storage.recovery import LOADING
 
 LOG_BYTES_MAX = 16 << 20
-"""A log longer than this when its node starts is put aside; the one put aside before is dropped."""
+"""A longer log is rotated when its node starts. Only one older log is kept."""
 
 FOUND_TIMEOUT_S = 5.0
 KILL_TIMEOUT_S = 5.0
@@ -37,11 +37,11 @@ class Started:
     is_wiped: bool = False
 
     def code_after(self, code: int) -> int:
-        """Return an exit code as it is meant here: on one machine, no disk with a journal is yet to come."""
+        """Interpret an exit code. In a local cluster, a missing journal is lost, not on a disk yet to be mounted."""
         return exits.QUARANTINED if self.is_wiped and code == exits.NOT_YET else code
 
     def progress(self) -> str | None:
-        """Return what the node says of loading its journal, if that is the last that it has said."""
+        """Return the node's progress in loading its journal, if that is its last log line."""
         last = "".join(self.process.tail()[-1:])
         return last[last.index(LOADING) :] if LOADING in last else None
 
@@ -92,7 +92,7 @@ def wait_gone(layout: Layout, nodes: Iterable[int], timeout_s: float) -> list[in
 
 
 def end(layout: Layout, node: int) -> None:
-    """Wait until a node has ended that is about to; one that does not is killed."""
+    """Wait for a node that is about to exit, and kill it if it does not."""
     if wait_gone(layout, [node], STOP_TIMEOUT_S):
         send(layout.data(node), signal.SIGKILL)
         wait_gone(layout, [node], KILL_TIMEOUT_S)
@@ -101,7 +101,7 @@ def end(layout: Layout, node: int) -> None:
 def stop_all(layout: Layout) -> dict[int, str]:
     """Stop every node that runs; return how each of them ended: `stopped`, or `killed` when it took too long.
 
-    A paused node gets its SIGTERM as soon as it goes on.
+    A paused node is resumed, so that it receives the SIGTERM.
     """
     nodes = sorted(running(layout))
     for node in nodes:
@@ -128,18 +128,18 @@ def explain_exit(code: int) -> str:
     return f"exit code {code}" + (f" ({meaning})" if meaning else "")
 
 
-def with_processes(layout: Layout, picture: Survey) -> Survey:
-    """Return the survey with what is known of the processes: pid and `process`, and the number of silent nodes."""
+def with_processes(layout: Layout, found: Survey) -> Survey:
+    """Add each node's number, process ID, process state and log file to a survey, even if the node is silent."""
     rows = []
-    for node, row in zip(layout.nodes, picture.rows, strict=False):  # members elsewhere come behind those
+    for node, row in zip(layout.nodes, found.rows, strict=False):  # the rows of remote members follow
         pid = pid_of(layout, node)
         known = {"node": node, "pid": pid, "process": state_of(pid), "log": str(layout.log_file(node))}
         rows.append({**row, **known, **_quarantine(layout, node)})
-    elsewhere = [row for row in picture.rows[len(rows) :] if row["node"] not in layout.nodes]
+    elsewhere = [row for row in found.rows[len(rows) :] if row["node"] not in layout.nodes]
     return Survey((*rows, *elsewhere))
 
 
 def _quarantine(layout: Layout, node: int) -> dict[str, Any]:
-    """Return what a node that its peers will not have back has left behind."""
+    """Return the fields that say whether a node is in quarantine, and why."""
     reason = reason_of_quarantine(layout.data(node))
     return {"quarantined": False} if reason is None else {"quarantined": True, "error": f"in quarantine: {reason}"}

@@ -1,4 +1,4 @@
-"""From flags and files to nodes that can be started."""
+"""Creates a local cluster, and checks that its nodes can be started."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 from paxoskv.cli.failures import CORRUPT, USAGE, Failure, UsageFailure
 from paxoskv.cli.local import layout as files
 from paxoskv.cli.local.choices import HOST
-from paxoskv.cli.local.environment import wanted_at_birth
+from paxoskv.cli.local.environment import initial_settings
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.output import print_message
 from paxoskv.launcher.ports import why_taken
@@ -27,7 +27,7 @@ DEFAULT_BASE_PORT = 7300
 _KINDS = {USAGE: "usage", CORRUPT: "corrupt"}
 
 MakeFounder = Callable[[NodeConfig], Coroutine[Any, Any, None]]
-"""Makes the data directory of one founder, which need not exist."""
+"""Creates the data directory of one founding member."""
 
 
 def prepare(
@@ -39,14 +39,14 @@ def prepare(
     environ: Mapping[str, str],
     tls: bool = False,
 ) -> Layout:
-    """Return the cluster in `directory`, or the plan of one. None or False means: as stored, or the default.
+    """Return the cluster in `directory`, or plan a new one. None or False means the stored value or the default.
 
-    environ: may hold further settings for a new cluster; what is given otherwise has precedence.
-    The caller holds the directory's lock. Raises: Failure if stored and given settings differ.
+    environ: may contain further settings for a new cluster. The arguments take precedence.
+    The caller holds the directory's lock. Raises: Failure if an argument differs from the stored value.
     """
     if not files.exists(directory):
         members = DEFAULT_NODES if nodes is None else nodes
-        wanted = wanted_at_birth(environ, members)
+        wanted = initial_settings(environ, members)
         quorum_wanted = wanted.pop("phase2_quorum", None)
         phase2_quorum = quorum_wanted if phase2_quorum is None else phase2_quorum
         lease_reads = wanted.pop("lease_reads", False) or lease_reads
@@ -79,11 +79,11 @@ def prepare(
     return files.encrypt(layout) if tls and not layout.choices.tls else layout
 
 
-def give_birth(layout: Layout) -> Layout:
-    """Make the configurations and, once in the life of the cluster, the journals of all nodes.
+def create(layout: Layout) -> Layout:
+    """Write the configurations and, for a new cluster, create the journals of all nodes.
 
-    No node runs before cluster.json says that all journals exist. So after a crash in between everything made here
-    may be made again, and after it nothing ever is (P3). Raises: Failure.
+    No node runs until cluster.json records that all journals exist. After a crash before that point, they can safely be
+    created again. After it, they never are (P3). Raises: Failure.
     """
     files.found(layout)
     files.write_configs(layout)
@@ -98,9 +98,9 @@ def give_birth(layout: Layout) -> Layout:
 
 
 def found_with_state(layout: Layout, make: MakeFounder) -> Layout:
-    """Make the configurations of a new cluster, and its founders with the state that `make` gives them.
+    """Write the configurations of a new cluster, and create its members with the state that `make` writes.
 
-    They count as born from the beginning, so that nobody ever makes one without that state beside the others (P50).
+    The cluster is marked as born first, so that no later command creates an empty member beside the others (P50).
     Raises: Failure.
     """
     layout = files.mark_born(layout)
@@ -130,7 +130,7 @@ def check_complete(directory: Path) -> None:
 
 
 def read_config(layout: Layout, node: int) -> NodeConfig:
-    """Return the configuration of a node. Raises: Failure if its file was edited into something wrong."""
+    """Return the configuration of a node. Raises: Failure if its file is invalid."""
     try:
         return layout.config(node)
     except ConfigError as error:
@@ -150,8 +150,8 @@ def check_ports(layout: Layout, nodes: Collection[int]) -> None:
 
 
 def http_address(layout: Layout, node: int) -> str | None:
-    """Return where a node is to serve HTTP, None if its file says it. No port is worth a start that fails."""
-    with suppress(ConfigError):  # the node itself says what is wrong with its file
+    """Return a node's HTTP address, or None if its file sets one. If the port is taken, HTTP is disabled."""
+    with suppress(ConfigError):  # the node reports errors in its own file
         if layout.config(node).listen_http:
             return None
     port = layout.http_port(node)

@@ -1,4 +1,4 @@
-"""From nodes that were started to a cluster that answers and has a leader."""
+"""Waits until started nodes answer and have a leader."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from paxoskv.client.survey import Survey
 from paxoskv.launcher.nodes import poll
 
 READY_TIMEOUT_S = 30.0
-"""For what takes a moment; the time in which nodes load their journals comes on top, however long it is."""
+"""The time limit without progress. Loading a journal counts as progress, however long it takes."""
 _ASK_TIMEOUT_S = 0.5
 _POLL_S = 0.05
 _TELL_S = 1.0
-"""For so long at most we wait until the nodes have told one another whom they see; some may be missing on purpose."""
+"""The longest wait for all nodes to see each other. Some may be stopped on purpose."""
 
 
 class _Patience:
-    """Lasts for `timeout_s` after the last progress of any node, and tells of that."""
+    """A deadline that moves to `timeout_s` after each progress of any node. It prints that progress."""
 
     def __init__(self, started: Collection[Started], timeout_s: float) -> None:
         self._started = started
@@ -35,7 +35,7 @@ class _Patience:
         self._progress: dict[int, str] = {}
 
     def is_over(self) -> bool:
-        """Look at the nodes; return whether there is nothing to wait for."""
+        """Check the nodes' progress, and return whether the deadline has passed."""
         for item in self._started:
             progress = item.progress()
             if progress and progress != self._progress.get(item.node):
@@ -57,18 +57,18 @@ async def wait_for_leader(layout: Layout, started: Collection[Started], timeout_
 
     async def look() -> Survey | None:
         nonlocal told_s
-        picture = await survey.ask(layout.endpoints, _ASK_TIMEOUT_S, **layout.access.tls())
-        following = {row["node"] for row in picture.rows if row.get("leader") == picture.leader}
-        if picture.leader is not None and alive() <= following:
+        found = await survey.ask(layout.endpoints, _ASK_TIMEOUT_S, **layout.access.tls())
+        following = {row["node"] for row in found.rows if row.get("leader") == found.leader}
+        if found.leader is not None and alive() <= following:
             told_s = told_s or time.monotonic()
-            if picture.failure_tolerance == picture.failure_tolerance_max or time.monotonic() - told_s > _TELL_S:
-                return picture
+            if found.failure_tolerance == found.failure_tolerance_max or time.monotonic() - told_s > _TELL_S:
+                return found
         if started and not alive() and not processes.running(layout):
             raise ended(next(iter(started)))
         return None
 
-    if picture := await poll(look, patience.is_over, _POLL_S):
-        return picture
+    if found := await poll(look, patience.is_over, _POLL_S):
+        return found
     raise Failure(
         UNAVAILABLE,
         "unavailable",
@@ -87,8 +87,8 @@ async def wait_for_answer(layout: Layout, started: Started, timeout_s: float = R
     async def answers() -> bool:
         if not started.process.runs:
             raise ended(started)
-        picture = await survey.ask([endpoint], _ASK_TIMEOUT_S, **layout.access.tls())
-        return bool(picture.rows[0]["node"] == started.node)
+        found = await survey.ask([endpoint], _ASK_TIMEOUT_S, **layout.access.tls())
+        return bool(found.rows[0]["node"] == started.node)
 
     if not await poll(answers, _Patience([started], timeout_s).is_over, _POLL_S):
         problem = f"node {started.node} runs but does not answer on {endpoint}: see {started.process.log}"
@@ -96,7 +96,7 @@ async def wait_for_answer(layout: Layout, started: Started, timeout_s: float = R
 
 
 def ended(started: Started) -> Failure:
-    """Show the last words of a node that ended, and return the failure with its exit code."""
+    """Print the last log lines of a node that has exited, and return the failure with its exit code."""
     code = started.code_after(started.process.join())
     for line in started.process.tail():
         click.echo(f"node {started.node}: {line}", err=True)

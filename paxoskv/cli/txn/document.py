@@ -1,10 +1,10 @@
-"""Transactions as JSON, with the names of fields that documents of results have.
+"""Parses transactions in JSON. The field names are those of the results.
 
     {"compare": [{"target": "version", "key": "k", "relation": "=", "operand": 0}],
      "then": [{"op": "put", "key": "k", "value": "v"}, {"op": "txn", "compare": [], "then": [], "else": []}],
      "else": [{"op": "get", "key": "k"}]}
 
-A field of bytes may be given as `..._base64` instead. What is not known is an error.
+A field of bytes may be given as `..._base64` instead. Unknown fields are errors.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ def _text(value: str, is_base64: bool) -> bytes:
 
 @contextmanager
 def _place(name: str) -> Iterator[None]:
-    """Say in errors where in the document they are."""
+    """Prefix errors with their position in the document."""
     try:
         yield
     except BadRequest as error:

@@ -1,6 +1,6 @@
-"""What the operations and compares of a transaction may say, and what becomes of it: a plan that is ready to be sent.
+"""The fields of operations and comparisons, and the `Plan` that is built from them.
 
-A field is bytes, a number or a flag. Which keys are meant is said by `key`, by `prefix`, or by `start` and `end`.
+A field is bytes, a number or a flag. Keys are selected by `key`, by `prefix`, or by `start` and `end`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class Step:
 
 @dataclass(slots=True)
 class Plan:
-    """A transaction. Its operations are told in the order of the branch that was carried out."""
+    """A transaction. Results are printed in the order of the branch that ran."""
 
     compare: list[ops.Compare] = field(default_factory=list)
     then: list[Step] = field(default_factory=list)
@@ -49,10 +49,10 @@ _SPAN = {"prefix": bytes, "start": bytes, "end": bytes}
 
 
 class Form(NamedTuple):
-    """How an operation is written.
+    """The syntax of an operation.
 
-    make: makes it of its fields. fields: with their types. unnamed: how many of them, the first ones, stand in a text
-    without their names. needed: how many have to be there. result: what a number that comes of it is called.
+    make: builds it from its fields. fields: their names and types. unnamed: how many leading fields are positional in
+    the text syntax. needed: how many leading fields are required. result: the name of a numeric result.
     """
 
     make: Callable[..., ops.Operation[Any]]
@@ -63,7 +63,7 @@ class Form(NamedTuple):
 
 
 def _delete(**fields: Any) -> ops.Operation[Any]:
-    """Return the deletion of a range, or of one key, in the form that tells what it was if that is asked for."""
+    """Return the deletion of a range or of one key. Only the range form can return the previous value."""
     if "key" not in fields:
         return ops.delete_range(**fields)
     if len(fields) == 1:
@@ -83,7 +83,7 @@ def _range(count: bool = False, sort_by: Any = None, **others: Any) -> ops.Opera
 
 
 def _flags(make: Callable[..., object]) -> dict[str, type]:
-    """Return the arguments of a function of `ops` that are true or false, so that a new one needs no line here."""
+    """Return the boolean arguments of a function in `ops`, so that a new one needs no change here."""
     return {name: bool for name, annotation in make.__annotations__.items() if annotation == "bool"}
 
 

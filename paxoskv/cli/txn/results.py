@@ -1,4 +1,4 @@
-"""What came of a transaction, operation by operation."""
+"""Formats the results of a transaction's operations."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def documents(plan: Plan, outcome: TxnResult) -> list[dict[str, Any]]:
 
 
 def lines(plan: Plan, outcome: TxnResult) -> Iterator[bytes]:
-    """Yield the same for people."""
+    """Yield the results as lines of text."""
     for step, result in zip(plan.branch(outcome.succeeded), outcome.results, strict=True):
         yield from _lines(step, result)
 

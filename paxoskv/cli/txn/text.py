@@ -1,4 +1,4 @@
-"""The little language: sections of lines, a compare or an operation on each."""
+"""Parses the text syntax of transactions: three sections, with one comparison or operation per line."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ _PUNCTUATION = re.compile(rb"(!=|[()=<>])")
 
 @dataclass(frozen=True, slots=True)
 class Word:
-    """A word. is_quoted: it stood in quotes, and so is never an option, a number sign or punctuation."""
+    """A word. A quoted word is never an option, a comment or punctuation."""
 
     text: bytes
     is_quoted: bool
 
     def means(self, *texts: bytes) -> bool:
-        """Whether this is one of these, as it stands, without quotes."""
+        """Whether this word is unquoted and equal to one of `texts`."""
         return not self.is_quoted and self.text in texts
 
 
@@ -94,7 +94,7 @@ SECTIONS = ("if", "then", "else")
 _SHORT = {"val": "value", "ver": "version", "c": "created", "create": "created", "m": "modified", "mod": "modified"}
 _SHORT_OPTIONS = {"range": "end", "ttl": "ttl_s"}
 _SHORT_OPERATIONS = {"del": "delete"}
-"""What users of etcdctl type."""
+"""The abbreviations of etcdctl."""
 
 
 def parse(text: bytes) -> Plan:
@@ -143,7 +143,7 @@ def _next_section(section: int, heading: str) -> int:
 
 
 def _compare(words: Sequence[Word]) -> ops.Compare:
-    """Return the compare that stands on a line: TARGET(KEY) RELATION OPERAND. Raises: BadRequest."""
+    """Parse a comparison: TARGET(KEY) RELATION OPERAND. Raises: BadRequest."""
     target = words[0].text.decode(errors="replace")
     target = _SHORT.get(target, target)
     close = next((place for place, word in enumerate(words) if word.means(b")")), 0)
@@ -163,7 +163,7 @@ def _operand(target: str, word: Word) -> bytes | int:
 
 
 def _step(words: Sequence[Word]) -> Step:
-    """Return the operation that stands on a line: its name, arguments, options. Raises: BadRequest."""
+    """Parse an operation: its name, arguments and options. Raises: BadRequest."""
     op = words[0].text.decode(errors="replace")
     op = _SHORT_OPERATIONS.get(op, op)
     if op not in fields.OPERATIONS:
@@ -179,7 +179,7 @@ def _step(words: Sequence[Word]) -> Step:
 
 
 def _span(given: dict[str, Any], first: str) -> dict[str, Any]:
-    """Say by `prefix`, or by `start` and `end`, what options make of the first argument. Raises: BadRequest."""
+    """Turn the first argument into `prefix` or `start` if --prefix or --end was given. Raises: BadRequest."""
     is_prefix = first != "prefix" and given.pop("prefix", False)
     if is_prefix and "end" in given:
         raise BadRequest("--prefix or --end, not both")
@@ -239,7 +239,7 @@ def _shown(word: Word) -> str:
 
 @contextmanager
 def _line(number: int) -> Iterator[None]:
-    """Say in errors which line is wrong."""
+    """Prefix errors with their line number."""
     try:
         yield
     except BadRequest as error:

@@ -1,12 +1,12 @@
-// What the node has said. Each question is asked again and again while it is shown, one request at a time: so its last
-// answer is the newest, and an answer to what is not shown any more goes nowhere.
+// The node's responses. Each visible question is polled, one request at a time, so its last response is the newest.
+// Responses to questions that are no longer shown are dropped.
 
 import { changed } from "./model.js";
 import { ask } from "./node.js";
 
 const EVERY_MS = 1000;
-const OPEN = ["who", "overview"]; // what anybody may know
-const REST = 10; // times as long as an answer about keys took: no page takes more than a tenth of a node
+const OPEN = ["who", "overview"]; // these need no login
+const REST = 10; // the pause as a multiple of a request's time: a page uses at most a tenth of a node
 const REST_MS_MAX = 10_000;
 const REFUSED_MS = 5000;
 const SILENT_S = 3;
@@ -16,10 +16,10 @@ const SOON_MS = 30;
 class Answer {
   data = null; // the latest
   error = null; // why there is no newer one
-  dueMs = null; // since when an answer is missing
-  turn = new AbortController(); // ends the present request, or the rest after it
+  dueMs = null; // when the missing response was due
+  turn = new AbortController(); // aborts the current request, or the pause after it
 
-  // For how long the node has not answered this, 0 while that is nothing to speak of.
+  // How long the node has not answered this question, or 0 if the delay is negligible.
   get silentS() {
     const silentS = this.dueMs === null ? 0 : (performance.now() - this.dueMs) / 1000;
     return silentS < SILENT_S ? 0 : silentS;
@@ -29,7 +29,7 @@ class Answer {
 const answers = new Map();
 let saved = { revision: 0, untilMs: 0 }; // the last change made here
 
-// Ask these from now on, and nothing else.
+// Poll these questions from now on, and no others.
 export function follow(questions) {
   for (const [question, answer] of answers) {
     if (questions.includes(question)) continue;
@@ -47,7 +47,7 @@ export function answerTo(question) {
   return answers.get(question) ?? new Answer();
 }
 
-// Take what the node has said elsewhere.
+// Store a response that came from another request.
 export function tell(question, data) {
   hear(answerTo(question), data);
   answerTo(question).turn.abort();
@@ -58,14 +58,14 @@ function askAgain() {
   for (const answer of answers.values()) answer.turn.abort();
 }
 
-// Somebody else looks from now on: what was said of keys is not for them.
+// The user has changed: discard the responses about keys.
 export function forgetAnswers() {
   const questions = [...answers.keys()];
   follow(OPEN);
   follow(questions);
 }
 
-// Wait until the answers show a change that was made here: the node that made it may be another one.
+// Wait until the responses show a change made on this page. Another node may have applied it first.
 export async function showChange(revision) {
   saved = { revision, untilMs: performance.now() + CATCH_UP_MS };
   askAgain();
@@ -77,7 +77,7 @@ function isBehind(question, { data }) {
   return !isFixed(question) && data?.revision < saved.revision && performance.now() < saved.untilMs;
 }
 
-// What was, stays.
+// Past revisions do not change.
 function isFixed(question) {
   return question.includes("revision=");
 }
@@ -108,7 +108,7 @@ function hear(answer, data) {
   answer.dueMs = null;
 }
 
-// The node has answered that there is nothing to be told, or not to us.
+// The node has refused the request, or has nothing to return.
 function isRefused({ error }) {
   return error?.status >= 400 && error.status < 500;
 }
@@ -119,7 +119,7 @@ function restMs(question, answer, tookMs) {
   return Math.max(EVERY_MS, Math.min(REST * tookMs, REST_MS_MAX));
 }
 
-// The node need not tell again what has not changed.
+// Let the node skip a response that has not changed.
 function seen(question, { data }) {
   return data?.mark ? `${question.includes("?") ? "&" : "?"}${new URLSearchParams({ seen: data.mark })}` : "";
 }

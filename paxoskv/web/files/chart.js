@@ -7,7 +7,8 @@ import { changed, model } from "./model.js";
 const WIDTH = 300;
 const HEIGHT = 100;
 
-// series: [{name, values}], one or two; tell: how a value is written; stepS: between two values. Null if there are none.
+// series: one or two of {name, values}. tell: formats a value. stepS: the interval between values. Returns null if
+// there are no values.
 export function chart(title, tell, series, stepS) {
   const { length } = series[0].values;
   if (series.every(({ values }) => values.every((value) => value === null))) return null;
@@ -96,7 +97,7 @@ function area(values, x, y) {
   return `M0 ${HEIGHT}${curve(values, x, y).replace("M", "L")}L${WIDTH} ${HEIGHT}Z`;
 }
 
-// The next 1, 2 or 5 with zeros: so the scale stays while values change a little.
+// Round up to 1, 2 or 5 times a power of ten, so that small changes keep the scale.
 function round(value) {
   if (!(value > 0)) return 1;
   const unit = 10 ** Math.floor(Math.log10(value));

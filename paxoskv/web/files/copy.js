@@ -5,7 +5,7 @@ import { say } from "./model.js";
 export async function copy(text, done) {
   try {
     if (navigator.clipboard) await navigator.clipboard.writeText(text);
-    else copyOldStyle(text); // where the page came without TLS, and not from this machine
+    else copyOldStyle(text); // a remote page without TLS has no clipboard API
     say(done);
   } catch (error) {
     say(`Not copied: ${error.message}`);

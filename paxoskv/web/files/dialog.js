@@ -1,4 +1,4 @@
-// What the page asks before it goes on. model.dialog: {draw}, a function that describes what it shows.
+// Modal dialogs. model.dialog is {draw}, with a function that describes the content.
 
 import { draw, h } from "./draw.js";
 import { changed, model } from "./model.js";
@@ -12,14 +12,14 @@ export function closeDialog() {
 
 export function drawDialog() {
   if (!model.dialog) {
-    if (box.open) box.close(); // what had the keyboard before gets it back
+    if (box.open) box.close(); // this restores the previous focus
     return draw(box);
   }
   draw(box, model.dialog.draw(model.dialog));
   if (!box.open) box.showModal();
 }
 
-// Return whether somebody has said yes. The safe answer comes first, and has the keyboard.
+// Return whether the user confirmed. The safe answer comes first, and has the focus.
 export function confirmed({ title, text, yes, no }) {
   return new Promise((answer) => {
     const say = (isSure) => (event) => {

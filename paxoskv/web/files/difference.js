@@ -1,6 +1,6 @@
 // What differs between two texts, line by line.
 
-const CELLS_MAX = 1_000_000; // beyond, all that lies between the first and the last difference counts as changed
+const CELLS_MAX = 1_000_000; // above this, everything between the first and last difference counts as changed
 
 // Returns [{sign: " ", "-" or "+", line}].
 export function difference(before, after) {

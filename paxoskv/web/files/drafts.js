@@ -1,4 +1,4 @@
-// What has been typed and not saved. It stays until it is saved or thrown away, wherever people go meanwhile.
+// Unsaved edits. A draft survives navigation until it is saved or discarded.
 
 import { showChange } from "./answers.js";
 import { toId } from "./ids.js";
@@ -7,8 +7,8 @@ import { ask, send } from "./node.js";
 
 export const NEW = "new";
 
-// id: of the key, or NEW. name: typed for a new one. user: who types. was: the key when that began. theirs: the key when
-// saving failed, since somebody else had changed it; conflicts: how often.
+// id: the key's, or NEW. name: the name of a new key. user: the author. was: the key when editing began. theirs: the
+// key after another user's change made saving fail. conflicts: how often that happened.
 const drafts = new Set();
 
 export function draftOf(id) {
@@ -41,7 +41,7 @@ export function discard(draft) {
   changed();
 }
 
-// What would be missed. isMine: only what the present user has typed.
+// The drafts with unsaved changes. isMine: only those of the current user.
 export function unsaved(isMine = true) {
   return [...drafts].filter((draft) => isTyped(draft) && (!isMine || draft.user === model.user));
 }
@@ -50,17 +50,17 @@ function isTyped({ name, value, was }) {
   return value !== (was.exists ? was.value_text : "") || name !== (was.name ?? "");
 }
 
-// A form that was left as it was is no draft: the next one begins with what is there then.
+// An unchanged form is not kept as a draft, so the next one starts from the current value.
 export function dropUntyped(openId) {
   for (const draft of drafts) if (draft.id !== openId && !isTyped(draft)) drafts.delete(draft);
 }
 
-// Save it if the key still is what was seen; isForced: or whatever it holds now.
+// Save the draft if the key is unchanged, or in any case if isForced.
 export async function save(draft, isForced = false) {
   if (draft.isSaving) return;
   const { value } = draft;
   const id = draft.id === NEW ? toId(draft.name) : draft.id;
-  // What was seen of one key says nothing of another, if the name was changed meanwhile.
+  // If the name was edited, the revision that was seen belongs to another key.
   const seen = [draft.theirs, draft.was].find((one) => one?.id === id);
   type(draft, { isSaving: true, complaint: null });
   try {
@@ -80,11 +80,11 @@ async function finish(draft, saved) {
   const isOpen = model.place.key === draft.id;
   if (isOpen) model.focus = "#edit";
   if (draft.value === saved.value_text) discard(draft);
-  else Object.assign(draft, { id: saved.id, name: "", was: saved, theirs: null }); // somebody has typed on
+  else Object.assign(draft, { id: saved.id, name: "", was: saved, theirs: null }); // the user kept typing
   if (isOpen && model.place.key !== saved.id) go({ ...model.place, key: saved.id });
 }
 
-// Show what somebody else has written, before it can be replaced.
+// Show the other user's value before it can be overwritten.
 async function compare(draft, id) {
   try {
     const theirs = await ask(`key?id=${id}`);

@@ -1,11 +1,10 @@
-// Makes elements what a view describes, and leaves alone what is so already: focus, selection, scrolling and typed text
-// survive. Texts only ever become text nodes: whatever a key is called, it does nothing.
+// Updates elements to match a view, and touches only those that differ. Focus, selection, scrolling and typed text
+// survive. Strings become only text nodes, so a key cannot inject markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 const description = Symbol("what an element was made from");
 
-// Describe an element. `key` tells it from its neighbours when they move; `on...` are listeners; false and null are left
-// out.
+// Describe an element. `key` identifies it when siblings move. `on...` are listeners. False and null are omitted.
 export function h(tag, attributes, ...children) {
   const { key = null, ...rest } = attributes ?? {};
   return { tag, key, attributes: rest, children: children.flat(Infinity).filter(isThere) };
@@ -62,7 +61,7 @@ function update(node, child) {
   for (const name of Object.keys(old)) if (!(name in child.attributes)) set(node, name, null);
   for (const [name, value] of Object.entries(child.attributes)) if (old[name] !== value) set(node, name, value);
   fill(node, child.children);
-  // What people type changes the property alone, so it is compared with that; a <select> needs its options first.
+  // Typing changes only the property, so compare with that. A <select> needs its options first.
   const { value } = child.attributes;
   if (value !== undefined && node.value !== value) node.value = value;
   node[description] = child;

@@ -6,7 +6,7 @@ import { bytes } from "./format.js";
 import { model, say } from "./model.js";
 import { send } from "./node.js";
 
-// Text fields keep any text, except that each of them has its own idea of "\r".
+// Text fields preserve any text, except that they handle "\r" inconsistently.
 export function isEditable({ exists, value_text }) {
   return !exists || (value_text !== null && !value_text.includes("\r"));
 }
@@ -21,7 +21,7 @@ export async function restore(entry, revision) {
   if (await change(entry, { restore: revision })) say("The old version was restored");
 }
 
-// Change a key if it is what was seen, or if somebody says that it does not matter. Return whether that was done.
+// Change a key if it is unchanged, or if the user confirms anyway. Return whether it was changed.
 async function change(entry, what) {
   const request = { id: entry.id, modified: entry.exists ? entry.modified : 0, ...what };
   try {

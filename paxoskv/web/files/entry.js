@@ -1,4 +1,4 @@
-// One key: what it holds, what can be done with it, and its history.
+// The view of one key: its value, its actions and its history.
 
 import { answerTo } from "./answers.js";
 import { copy } from "./copy.js";

@@ -5,7 +5,7 @@ import { toText } from "./ids.js";
 
 const TAIL = 12;
 
-// A value as the node tells it: texts, in turns plain and escaped. <bdi> keeps its direction to itself.
+// A value from the node: strings, alternately plain and escaped. <bdi> isolates its text direction.
 export function bytes(parts, attributes = {}) {
   if (parts.length === 0) return h("bdi", attributes, h("span", { class: "quiet" }, "(empty)"));
   return h(
@@ -23,7 +23,7 @@ export function name(parts) {
   return h("bdi", { class: "name" }, h("span", {}, children), tail && h("span", { class: "tail" }, tail));
 }
 
-// The name as it is in a folder: without that of the folder itself, whose id is `prefix`.
+// The name relative to the folder whose id is `prefix`.
 export function below(prefix, parts) {
   const folder = (toText(prefix) ?? "").replace(/[^/]*$/, "");
   const isAll = parts.length === 1 && parts[0] === folder;
@@ -61,7 +61,7 @@ export function duration(seconds) {
 
 const clock = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "medium" });
 
-// How long ago something was, with the moment itself for who points at it. Both times are Unix times of the node.
+// A relative time, with the exact time as a tooltip. Both arguments are Unix times of the node.
 export function ago(timeS, nowS) {
   if (timeS === null || timeS === undefined) return null;
   const date = new Date(timeS * 1000);

@@ -9,7 +9,7 @@ import { formatted } from "./json.js";
 import { address, query } from "./place.js";
 
 const NOW = "now";
-const GONE = 410; // the history does not reach back so far
+const GONE = 410; // the revision was compacted
 
 const listQuestion = ({ key, before }) => `history${query({ id: key, before })}`;
 const versionQuestion = ({ key }, revision) => `key${query({ id: key, revision })}`;

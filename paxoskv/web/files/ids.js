@@ -8,7 +8,7 @@ export function toId(text) {
   return btoa(binary).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
 }
 
-// The exact text of a key, null where it is none.
+// The exact text of a key, or null if it is not UTF-8.
 export function toText(id) {
   try {
     return strict.decode(

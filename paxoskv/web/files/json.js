@@ -2,7 +2,7 @@
 
 const PART = /"(?:[^"\\]|\\.)*"|[[\]{},:]|[^\s[\]{},:"]+/gs;
 
-// Null if the text is no JSON object or array.
+// Returns null unless the text is a JSON object or array.
 export function formatted(text) {
   if (!/^\s*[[{]/.test(text)) return null;
   try {

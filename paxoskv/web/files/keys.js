@@ -50,7 +50,7 @@ function adding(place) {
   return who().may_write && h("a", { class: "button", id: "new", href: address({ ...place, key: NEW }) }, "New key");
 }
 
-// Where we are: each folder on the way is a link.
+// The breadcrumbs: a link for each parent folder.
 function folders({ view, prefix, order }) {
   const step = (label, start) =>
     h("li", {}, h("a", { href: address({ view, prefix: start, order }) }, h("bdi", {}, label)));
@@ -77,7 +77,7 @@ function folders({ view, prefix, order }) {
   );
 }
 
-// What has been typed elsewhere, so that nobody forgets it.
+// A reminder of unsaved drafts of other keys.
 function typed(place) {
   const others = unsaved().filter((draft) => draft.id !== place.key);
   if (others.length === 0) return null;
@@ -131,7 +131,7 @@ function changeRow(place, one, { now_s }) {
 }
 
 function keyRow(place, one, key, timeS, nowS, mark) {
-  // Each change has another animation than the one before, so that it begins anew.
+  // Consecutive changes use different animations, so that each one restarts.
   const isNew = timeS && nowS - timeS < 2 && `changed ${one.modified % 2 ? "odd" : "even"}`;
   return h(
     "li",

@@ -1,4 +1,4 @@
-// Who looks, and the form to log in. The browser keeps the login for all nodes, as a cookie that no script can read.
+// The current user and the login form. The login is a cookie for all nodes, which scripts cannot read.
 
 import { answerTo, forgetAnswers, tell } from "./answers.js";
 import { confirmed, closeDialog } from "./dialog.js";
@@ -13,13 +13,13 @@ export function who() {
   return answerTo("who").data ?? NOBODY;
 }
 
-// Whether keys are told to nobody in particular.
+// Whether the page may request keys: a user has logged in, or permissions are not enforced.
 export function mayRead() {
   const { user, is_enforced } = who();
   return Boolean(user) || !is_enforced;
 }
 
-// If somebody else looks than before, nothing stays that was told to others.
+// If the user has changed, discard everything that was shown to the previous one.
 export function noticeUser() {
   const { user } = who();
   if (answerTo("who").data === null || user === model.user) return;

@@ -1,5 +1,5 @@
-// What the page knows. Elements are drawn from it, and never asked; whoever changes it calls `changed`.
-// What the node has said is in `answers.js`, and what people have typed in `drafts.js`.
+// The state of the page. Elements are drawn from it, and never read. Code that modifies it calls `changed`. The node's
+// responses are in `answers.js`, and unsaved edits in `drafts.js`.
 
 import { address, placeIn } from "./place.js";
 
@@ -10,7 +10,7 @@ export const model = {
   notice: null, // what has been done last, for some seconds
   isRaw: false, // whether JSON is shown as it is stored
   focus: null, // a selector: what gets the keyboard as soon as it is there
-  pointed: null, // at which moment of the curves somebody looks: {title, at}
+  pointed: null, // the moment that is selected in a chart: {title, at}
 };
 
 const NOTICE_MS = 5000;
@@ -22,7 +22,7 @@ export function drawWith(view) {
   show = view;
 }
 
-// Draw once for all that changes until then.
+// Schedule one redraw for all changes until then.
 export function changed() {
   if (isDue) return;
   isDue = true;
@@ -32,7 +32,7 @@ export function changed() {
   });
 }
 
-// Tell what has been done, or why not.
+// Show the result of an action.
 export function say(notice) {
   model.notice = notice;
   changed();
@@ -43,7 +43,7 @@ export function say(notice) {
   }, NOTICE_MS);
 }
 
-// Show another place instead of the present one; links are for what one may want to come back from.
+// Replace the current place without adding a history entry. Links add one.
 export function go(place) {
   history.replaceState(null, "", address(place));
   model.place = placeIn(location.hash);

@@ -1,9 +1,9 @@
-// Asks the node, and never waits for ever. `page.py` lists what it answers.
+// Sends requests to the node, always with a timeout. `page.py` lists the requests.
 
 const READ_MS = 4000;
 const CHANGE_MS = 10_000;
 
-// Why there is no answer. status: that of HTTP, 0 if nothing came.
+// A failed request. status: the HTTP status, or 0 if there was no response.
 class NoAnswer extends Error {
   constructor(status, message) {
     super(message);
@@ -11,7 +11,7 @@ class NoAnswer extends Error {
   }
 }
 
-// signal: gives up earlier. Both raise NoAnswer.
+// signal: aborts the request early. Both functions throw NoAnswer.
 export function ask(path, signal) {
   return answered(path, {}, READ_MS, signal);
 }

@@ -1,4 +1,4 @@
-// The cluster at a glance: what is wrong, who is there, and how the last minutes were.
+// The overview of the cluster: its problems, its members, and charts of the last minutes.
 
 import { answerTo } from "./answers.js";
 import { chart } from "./chart.js";
@@ -72,7 +72,7 @@ function memberRow(member, found) {
   );
 }
 
-// Clients write to the leader, and mostly read there: only it knows how long that takes.
+// Only the leader knows the latencies, because it gets all writes and most reads.
 function elsewhere({ node, members }) {
   const leader = members.find((member) => member.role === "leader");
   if (!leader || leader.node === node) return null;

@@ -1,4 +1,4 @@
-// The page: what the address says is asked of the node, and drawn from what the model knows.
+// The main module. The URL decides which requests are sent, and the page is drawn from the model.
 
 import { follow } from "./answers.js";
 import { drawDialog } from "./dialog.js";
@@ -49,7 +49,7 @@ function ask() {
   follow(["who", "overview", ...VIEWS[model.place.view].questions(model.place)]);
 }
 
-// What has been asked for gets the keyboard; if what had it is gone, the place where it was does.
+// Move the focus to the requested element, or to the place of a focused element that was removed.
 function moveFocus(had) {
   const wanted = model.focus && document.querySelector(model.focus);
   if (wanted) {
@@ -61,7 +61,7 @@ function moveFocus(had) {
     (part("entry") ?? part("main")).focus({ preventScroll: true });
 }
 
-// Somebody has followed a link or gone back. Most answers come at once: what there was stays until then.
+// The user has followed a link or gone back. The old view stays until the responses arrive, usually at once.
 function arrive() {
   const before = model.place;
   model.place = placeIn(location.hash);
@@ -98,5 +98,5 @@ part("skip").addEventListener("click", (event) => {
   part("main").focus();
 });
 document.addEventListener("keydown", press);
-setInterval(() => !document.hidden && changed(), TICK_MS); // times go on, also while the node is silent
+setInterval(() => !document.hidden && changed(), TICK_MS); // times advance even if the node is silent
 show();

@@ -1,4 +1,4 @@
-// What is shown stands in the address alone: going back goes back, and a link shows others the same.
+// The URL alone decides what is shown, so the back button and shared links work.
 //
 //   view      overview, keys, locks or leases
 //   prefix    how the keys begin, as an id; in the address it is text where it can be

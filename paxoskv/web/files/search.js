@@ -1,4 +1,4 @@
-// A field for what names contain. What is typed goes into the address as soon as somebody pauses.
+// The search field. Its text goes into the URL when the user stops typing.
 
 import { h } from "./draw.js";
 import { changed, go, model } from "./model.js";

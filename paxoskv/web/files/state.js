@@ -1,4 +1,4 @@
-// How the node is, beside whatever is shown: an old answer must not look like a new one.
+// The node's status, which is always visible so that old data does not look current.
 
 import { answerTo } from "./answers.js";
 import { h } from "./draw.js";
@@ -13,7 +13,7 @@ export function leader() {
   return answerTo("overview").data?.members.find(({ role }) => role === "leader")?.node ?? null;
 }
 
-// Which node this is, and in a word how the cluster is.
+// This node's number, and the cluster's health in one word.
 export function showState() {
   const { data } = answerTo("overview");
   if (!data) return null;
