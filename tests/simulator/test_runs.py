@@ -97,12 +97,15 @@ def test_several_processes_find_what_one_finds() -> None:
             },
         ),
         ("late promises", {"stale promise"}),
+        ("wrong state", {"wrong state found out", "wrong state found at a start", "wrong state replaced"}),
     ],
 )
-def test_faults_made_for_elections_bring_what_is_rare(kind: str, marks: set[str]) -> None:
+def test_aimed_faults_reach_their_rare_events(kind: str, marks: set[str]) -> None:
     seen: set[str] = set()
     for seed in range(6, 101):
-        seen.update(+run_seed(seed, kinds=(kind,)).marks)
+        result = run_seed(seed, kinds=(kind,))
+        assert result.passed, result.violation
+        seen.update(+result.marks)
         if marks <= seen:
             return
     raise AssertionError(f"never seen: {marks - seen}")

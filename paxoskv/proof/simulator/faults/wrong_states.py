@@ -1,4 +1,4 @@
-"""Faults of what nodes make of the log: memory that fails, or a bug that not every replica has."""
+"""Faults of the applied state: failing memory, or a bug that only some replicas have."""
 
 from __future__ import annotations
 
@@ -10,26 +10,40 @@ from paxoskv.proof.simulator.scene import Scene
 from paxoskv.storage.checkpoints import WRONG
 
 LOOK_S = 0.1
+KILL_LOOK_S = 0.002
+"""A node often has a correct state again a few milliseconds after it has recorded that its own is wrong."""
 
 
 @fault("wrong state", "S34", "a node's applied state diverges from the others", per_minute=6)
 def wrong_state(scene: Scene, rng: Random) -> None:
-    """Its digest shows it at once, its answers only when the node has noticed: from then on it must not give any.
+    """The digest changes at once. The values change when the node has noticed, because it must not answer after that.
 
-    A minority has a wrong state at a time, or the right one could not be told from it.
+    Only a minority has a wrong state at a time. Otherwise the nodes could not know which state is correct. A node that
+    has recorded its state as wrong counts until it has loaded another one, even if a restart has corrected its own.
     """
     node = scene.victim(rng)
     nodes = list(scene.cluster.nodes.values())
-    wrong = sum(other.disk.has_wrong_state for other in nodes if other is not node) + 1
+    wrong = sum(other.disk.has_wrong_state or WRONG in other.disk.files for other in nodes if other is not node) + 1
     if node.machine is None or node.disk.foreign or wrong > (len(nodes) - 1) // 2:
         return
     node.disk.has_wrong_state = True
     node.machine._history ^= 1 << rng.randrange(64)
     scene.later(LOOK_S, lambda: _spoil_once_noticed(scene, node))
+    if rng.random() < 0.3:
+        _restart_once_noticed(scene, node)
+
+
+def _restart_once_noticed(scene: Scene, node: SimulatedNode) -> None:
+    """Kill the node before it has replaced its state. Its next process must not trust the checkpoints (P49)."""
+    if WRONG in node.disk.files:
+        node.kill()
+        scene.later(LOOK_S, lambda: scene.cluster.start_again(node))
+    elif node.disk.has_wrong_state:
+        scene.later(KILL_LOOK_S, lambda: _restart_once_noticed(scene, node))
 
 
 def _spoil_once_noticed(scene: Scene, node: SimulatedNode) -> None:
-    """Make every value wrong, so that any answer would tell."""
+    """Make every value wrong, so that the judge notices any answer."""
     if not node.disk.has_wrong_state:
         return
     if node.machine is not None and WRONG in node.disk.files:
