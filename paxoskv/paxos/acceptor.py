@@ -1,4 +1,4 @@
-"""The acceptor: keeps promises, votes, and says no at once."""
+"""The acceptor: keeps its promises, votes, and rejects lower ballots at once."""
 
 from __future__ import annotations
 
@@ -24,48 +24,48 @@ from paxoskv.paxos.messages import (
 from paxoskv.paxos.plausibility import Implausible
 
 PART_BYTES_MAX = 1 << 20
-"""Values in one Promise or Learn message: large answers travel in pieces below the frame limit (P32)."""
+"""Bytes of values in one Promise or Learn message. Larger answers are split to stay below the frame limit (P32)."""
 
 PART_VOTES_MAX = 4096
 
 NAMED_BYTES_MIN = 4096
-"""A value of this size or more is named by its ballot where the other side probably has it, not sent (P46)."""
+"""A value of this size or more is named by its ballot instead of sent, if the receiver probably has it (P46)."""
 
 HELD_VOTES_MAX = 4096
-"""So many votes a Prepare names, those of the lowest slots: it stays small."""
+"""A Prepare names at most this many votes, those of the lowest slots, so that it stays small."""
 
 UNREAD_MAX = 16
-"""So many proposals in old slots are compared with the journal at a time; the leader repeats the others."""
+"""At most this many proposals for old slots wait for a comparison with the journal. The leader repeats the rest."""
 
 
 class Acceptor:
     """The memory of one node: the highest ballot it promised, and its votes in `log`.
 
-    promised:  never lowered; set in memory before it is durable, spoken of only afterwards (P1).
-    estranged: the proof that this node and those who elect the leader do not share a log, None while there is none.
+    promised:  never lowered. It is set in memory first, and reported only when it is durable (P1).
+    estranged: the evidence that this node's log conflicts with that of the leader's quorum, or None.
     Source: Paxos Made Simple 2.2 and 2.5.
     """
 
     def __init__(self, node: NodeId, log: Log, promised: Ballot, first_answer: int) -> None:
-        """first_answer: random, so that parts of answers from two lives of this node never mix (P12, P31)."""
+        """first_answer: random, so that parts of answers from before and after a restart never mix (P12, P31)."""
         self._node = node
         self._log = log
         self._answer = first_answer
         self._unread: dict[Slot, tuple[NodeId, Accept | AcceptAgain]] = {}
-        """Proposals in chosen slots whose record has left memory, and who has made them: they wait for the journal."""
+        """Proposals for chosen slots whose records have left memory, with their senders. They wait for the journal."""
         self._read: dict[Slot, Vote] = {}
-        """Such records, read back, until they have been compared."""
+        """The records that were read back for those proposals, until they have been compared."""
         self._opened: tuple[Ballot, Slot] = NO_BALLOT, 0
-        """The latest leadership that has proposed a no-op here, and where it first did."""
+        """The latest ballot that has proposed a no-op here, and the slot of its first one."""
         self.promised = promised
         self.estranged: str | None = None
 
     def on_prepare(self, sender: NodeId, msg: Prepare, out: Effects) -> bool:
-        """Phase 1b: promise `msg.ballot` and report every vote that may matter; return whether it did.
+        """Phase 1b: promise `msg.ballot` and report every vote that may matter; return whether it promised.
 
-        A repeated Prepare of the promised ballot is answered again: the first answer may be lost.
-        What the candidate holds under the same or a higher ballot, P2c never needs from us. Our own candidate is told
-        everything: its report is what makes the others' shorter.
+        A repeated Prepare of the promised ballot is answered again, because the first answer may be lost. A vote is
+        left out if the candidate holds one of the same or a higher ballot, because P2c never needs it. Our own
+        candidate gets all votes: the other reports rely on that.
         """
         if msg.ballot < self.promised:
             out.send_now.append(Envelope(sender, Rejected(msg.ballot, self.promised)))
@@ -88,8 +88,8 @@ class Acceptor:
     def on_accept(self, sender: NodeId, msg: Accept, out: Effects) -> bool:
         """Phase 2b: vote for `msg.value` in `msg.slot` unless a higher ballot was promised (P1a).
 
-        Returns whether the sender's ballot holds here, also where the vote itself was dropped for want of room.
-        Raises: Implausible, if the ballot has had another value in this slot: a ballot issues one.
+        Returns whether the sender's ballot is valid here, even if the vote was dropped for lack of room.
+        Raises: Implausible, if the ballot has already proposed another value in this slot.
         """
         if msg.ballot < self.promised:
             out.send_now.append(Envelope(sender, Rejected(msg.ballot, self.promised)))
@@ -116,10 +116,10 @@ class Acceptor:
         return True
 
     def _has_room(self, sender: NodeId, msg: Accept) -> bool:
-        """Whether a vote finds room.
+        """Whether there is room for a vote.
 
-        On a full disk it does if reads wait for it: a leader begins with what phase 1 has found, and a no-op after that
-        (P23). Whatever it proposes later is new. Our own leader has looked at that.
+        A full disk still takes the votes that reads wait for: the values that phase 1 found, and the no-op after them
+        (P23). Later proposals are new writes. Our own leader has already made this check.
         """
         if msg.value == NOOP and self._opened[0] != msg.ballot:
             self._opened = msg.ballot, msg.slot
@@ -130,17 +130,16 @@ class Acceptor:
         return is_needed and self._log.has_spare(msg.value)
 
     def _on_chosen(self, sender: NodeId, msg: Accept, prior: Vote | None, out: Effects) -> bool:
-        """Answer for a slot that is known to be chosen: a leader that knows less than we do has to get past it.
+        """Answer a proposal for a slot that is known to be chosen, so that a leader that knows less can get past it.
 
-        The record never changes, so it takes no promise. A yes says that the value is the chosen one, and is given to
-        no other. A record that has left our memory is read back first. One that has left the journal as well is in a
-        state that other members have confirmed: then the yes rests on P2b alone, and on all of them having begun with
-        the same state (P50).
+        The record never changes, so no promise is needed. Only the chosen value is accepted. A record that has left
+        memory is read back first. If it has left the journal too, it is part of a state that other members have
+        confirmed. The acceptance then relies only on P2b, and on all members having begun with the same state (P50).
 
-        Another value may come from a deposed leader, or come late: then its ballot is below that of our record. Above
-        it P2b rules that out: a leader proposes what its quorum reports, and one of them would have reported the
-        choice. So the sender and its quorum have another log than we do. Who is right nobody here can tell, and nothing
-        of ours may count among them.
+        Another value may come from a deposed leader, or arrive late. Its ballot is then below that of our record. P2b
+        rules out a higher ballot: a leader proposes what its quorum reports, and one member of the quorum would have
+        reported the choice. So the log of the sender and its quorum conflicts with ours. This node cannot know which
+        log is right, and must not take part in their decisions.
         """
         out.note("Accept of a chosen slot", f"node {sender} proposes slot {msg.slot} under {msg.ballot}")
         if prior is None and self._is_unread(msg.slot):
@@ -163,10 +162,10 @@ class Acceptor:
         return True
 
     def on_accept_again(self, sender: NodeId, msg: AcceptAgain, out: Effects) -> bool:
-        """Phase 2b for a value that is named, not sent; ask for the value if we need it and do not have it.
+        """Phase 2b for a value that is named instead of sent. Ask for the value if we need it and do not have it.
 
-        There is no need for it where there is no room for a vote: it would travel again with every repetition.
-        Returns as `on_accept`.
+        The value is not requested if there is no room for a vote, because it would be sent again with every repetition.
+        Returns the same as `on_accept`.
         """
         vote = self._record(msg.slot)
         if msg.ballot >= self.promised:
@@ -189,9 +188,9 @@ class Acceptor:
         return self.on_accept(sender, Accept(msg.ballot, msg.slot, value, msg.commit_slot), out)
 
     def on_read_back(self, votes: Sequence[tuple[Slot, Vote]], out: Effects) -> None:
-        """Our own journal tells chosen values: take the proposals that have waited for them.
+        """Handle the proposals that have waited for these chosen values from our own journal.
 
-        One that no correct leader makes is dropped here. It comes again, and then its sender's connection ends.
+        An implausible proposal is dropped here. When it is repeated, its sender's connection is closed.
         """
         for slot, vote in votes if self._unread else ():
             if slot in self._unread:
@@ -207,11 +206,11 @@ class Acceptor:
         return self._log.votes.get(slot) or self._read.get(slot)
 
     def _is_unread(self, slot: Slot) -> bool:
-        """Whether `slot`, of which memory has no record, is chosen, and its record in the journal."""
+        """Whether `slot`, which has no record in memory, is chosen and has a record in the journal."""
         return self._log.compacted_slot < slot <= self._log.commit_slot
 
     def _read_back(self, sender: NodeId, msg: Accept | AcceptAgain, out: Effects) -> None:
-        """Ask the journal for our record of the slot, and of those after it, which are mostly proposed as well."""
+        """Ask the journal for the record of this slot and those after it, which are usually proposed too."""
         self._unread[msg.slot] = sender, msg
         for few in self._unread, self._read:
             if len(few) > UNREAD_MAX:
@@ -219,7 +218,7 @@ class Acceptor:
         out.load.append(Load(self._node, msg.slot, self._log.commit_slot))
 
     def on_recall(self, sender: NodeId, msg: Recall, out: Effects) -> None:
-        """Tell our vote in a slot that `sender` knows to be chosen, if we do not know that, and the record is sound."""
+        """Report our vote in a slot that `sender` knows to be chosen and we do not, unless the record is damaged."""
         log = self._log
         if msg.slot > log.known_slot and msg.slot not in log.faulty:
             vote = log.votes.get(msg.slot)
@@ -227,13 +226,13 @@ class Acceptor:
             out.send_synced.append(Envelope(sender, Recalled(msg.slot, votes)))
 
     def held(self) -> tuple[tuple[Slot, Ballot], ...]:
-        """Return the large votes that a Prepare of ours names."""
+        """Return the large votes that our Prepare names."""
         votes = self._log.open_votes(self._log.commit_slot + 1)
         large = ((slot, vote.ballot) for slot, vote in votes if len(vote.value) >= NAMED_BYTES_MIN)
         return tuple(islice(large, HELD_VOTES_MAX))
 
     def keep_promise(self, ballot: Ballot, out: Effects) -> None:
-        """Promise `ballot`, which is above our promise; a record of its own outlives a damaged vote (P5)."""
+        """Promise `ballot`, which is above our promise. A separate record survives damage to a vote (P5)."""
         self.promised = ballot
         out.persist.append(SavePromise(ballot))
 
@@ -257,7 +256,7 @@ class Acceptor:
 
 
 def _split(votes: Sequence[tuple[Slot, Vote]]) -> Iterator[tuple[tuple[Slot, Vote], ...]]:
-    """Cut votes into pieces within the limits of a part (one vote at least); at least one piece, perhaps empty."""
+    """Split votes into parts within the limits, at least one vote each. Without votes, yield one empty part."""
     piece: list[tuple[Slot, Vote]] = []
     size = 0
     for slot, vote in votes:

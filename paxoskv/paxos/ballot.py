@@ -32,7 +32,7 @@ class Ballot(NamedTuple):
 
 
 NO_BALLOT = Ballot(0, 0)
-"""Below every ballot in use: what an acceptor that never promised has promised."""
+"""Lower than every ballot in use. It is the promise of an acceptor that has never promised."""
 
 
 class Vote(NamedTuple):

@@ -12,7 +12,7 @@ from paxoskv.paxos.quorum import Quorums
 
 @dataclass(slots=True)
 class Report:
-    """What one acceptor said in all parts of one answer; nothing before the last part is there (P12)."""
+    """One answer of one acceptor. `votes` stays empty until the last part has arrived (P12)."""
 
     answer: int
     commit_slot: Slot
@@ -23,7 +23,7 @@ class Report:
     votes: dict[Slot, Vote] = field(default_factory=dict)
 
     def add(self, msg: Promise) -> bool:
-        """Take one part; a repeated part changes nothing. Returns whether it is news."""
+        """Add one part; return whether it is new. A repeated part changes nothing."""
         if msg.part in self.pieces:
             return False
         self.pieces[msg.part] = msg.votes
@@ -37,27 +37,27 @@ class Report:
         return len(self.pieces) == self.parts
 
     def speaks_of(self, slot: Slot) -> bool:
-        """Whether no vote reported in `slot` means that there is none (P5)."""
+        """Whether the report is reliable for `slot`: if it has no vote there, the acceptor has none (P5)."""
         return slot > self.known_slot and slot not in self.faulty
 
 
 class Candidate:
     """Collects the promises of one ballot.
 
-    Only messages of exactly `ballot` count, only those of members (P17), and each acceptor once (P11): with the answer
-    that was complete first. Parts of two answers need not fit together, so each answer is collected by itself (P12):
-    of one that was given to an earlier Prepare of this ballot the first parts may have come before we asked again.
+    Only messages of exactly `ballot` count, and only those of members (P17). Each acceptor counts once, with its first
+    complete answer (P11). Parts of two answers need not fit together, so each answer is collected separately (P12). The
+    first parts of the answer to an earlier Prepare of this ballot may have arrived before we asked again.
     """
 
     def __init__(self, ballot: Ballot, quorums: Quorums) -> None:
         self.ballot = ballot
         self._quorums = quorums
         self._reports: dict[NodeId, Report] = {}
-        """Those that are complete."""
+        """The complete reports."""
         self._partial: dict[NodeId, list[Report]] = {}
 
     def on_promise(self, sender: NodeId, msg: Promise) -> bool:
-        """Take a promise, or a part of one; return whether it brings phase 1 forward."""
+        """Add a promise, or a part of one; return whether phase 1 made progress."""
         if msg.ballot != self.ballot or sender not in self._quorums.members or sender in self._reports:
             return False
         answers = self._partial.setdefault(sender, [])
@@ -76,20 +76,20 @@ class Candidate:
         return list(self._reports)
 
     def has_quorum(self) -> bool:
-        """Whether a phase-1 quorum promised, our own acceptor among it: what we voted for is then known too."""
+        """Whether a phase-1 quorum has promised. It must include our own acceptor, so that our votes count too."""
         return self.ballot.node in self._reports and self._quorums.is_phase1(self._reports)
 
     def best_informed(self) -> tuple[Slot, NodeId]:
-        """The highest commit slot reported, and who reported it: up to there we learn, and propose nothing."""
+        """The highest commit slot reported, and its node. Slots up to it are learned, never proposed."""
         return max((report.commit_slot, node) for node, report in self._reports.items())
 
     def recovered(self, commit_slot: Slot) -> list[Vote] | None:
         """Return the vote whose value to propose in each slot from commit_slot + 1 to the highest reported one.
 
-        commit_slot: ours, no lower than any reported. None while so few of the reports can be trusted for some slot
-        that a choice could have escaped them: an acceptor with a damaged record there counts for the ballot, not for
-        the slot (P5, P13). None also if a slot that somebody knows to be chosen seems empty: then more is lost than
-        was reported.
+        commit_slot: ours, no lower than any reported.
+        Returns None while some slot has too few reliable reports to rule out a choice. An acceptor with a damaged
+        record there counts for the ballot, but not for the slot (P5, P13). Also returns None if a slot that some node
+        knows to be chosen seems empty: then more is lost than was reported.
         """
         reports = self._reports
         known_slot = max(report.known_slot for report in reports.values())
@@ -108,7 +108,7 @@ def safe_vote(reports: Collection[dict[Slot, Vote]], slot: Slot) -> Vote:
     """Return the vote that holds the only value a new leader may propose in `slot`.
 
     reports: the votes of acceptors that meet every phase-2 quorum, all for the leader's ballot.
-    Returns the vote of the highest ballot, or one of NOOP under none if there is none (a gap, P13).
+    Returns the vote of the highest ballot, or NOOP under NO_BALLOT if there is no vote (a gap, P13).
     Source: P2c, Paxos Made Simple 2.2; gaps, section 3.
     """
     votes: Sequence[Vote] = [votes[slot] for votes in reports if slot in votes]

@@ -1,9 +1,8 @@
-"""Configurations: who decides which slot, where the members of a cluster change while everything runs.
+"""Configurations: which members decide which slot, in a cluster whose members change while it runs.
 
-The members are a part of the state that the log describes. A change that is chosen in slot s rules the slots from
-s + alpha on, and nobody proposes in a slot more than alpha above those whose commands it has applied. So whoever
-proposes in a slot knows who decides it.
-
+The members are part of the replicated state. A change that is chosen in slot s applies from slot s + alpha on. No node
+proposes in a slot more than alpha above the last one it has applied. A proposer therefore always knows the members of
+its slot.
 Source: Paxos Made Simple, section 3.
 """
 
@@ -17,9 +16,9 @@ from paxoskv.paxos.quorum import Quorums
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """Who decides the slots from `first_slot` on.
+    """The members that decide the slots from `first_slot` on.
 
-    listeners: who hears everything and counts for nothing: learners, and nodes that have just been removed.
+    listeners: nodes that receive all messages but have no vote: learners, and nodes that have just been removed.
     """
 
     first_slot: Slot
@@ -27,23 +26,23 @@ class Configuration:
     listeners: tuple[NodeId, ...] = ()
 
     def peers_of(self, node: NodeId) -> tuple[NodeId, ...]:
-        """Return everybody that `node` speaks to."""
+        """Return all nodes that `node` sends messages to."""
         return tuple(peer for peer in (*self.quorums.members, *self.listeners) if peer != node)
 
 
 @dataclass(frozen=True, slots=True)
 class Configurations:
-    """What is known of them at some slot.
+    """The configurations that are known at some slot.
 
-    known: ascending; the first one rules whatever slots are still open.
-    alpha: the same for the whole life of a cluster, 1 at least.
+    known: ascending. The first one applies to the oldest open slots.
+    alpha: at least 1, and constant for the life of a cluster.
     """
 
     known: tuple[Configuration, ...]
     alpha: int
 
     def ruling(self, slot: Slot) -> Configuration:
-        """Return who decides `slot`, which is not more than `alpha` above what was applied."""
+        """Return the configuration of `slot`, which is at most `alpha` above the last applied slot."""
         return next(one for one in reversed(self.known) if one.first_slot <= slot)
 
     def end(self, slot: Slot) -> Slot | None:
@@ -51,8 +50,8 @@ class Configurations:
         return next((one.first_slot - 1 for one in self.known if one.first_slot > slot), None)
 
     def at(self, applied_slot: Slot) -> tuple[Configuration, Slot]:
-        """Return who decides the slot after `applied_slot`, and the last slot that they surely decide."""
+        """Return the configuration of the slot after `applied_slot`, and the last slot to which it surely applies."""
         newest, known_to = self.known[-1], applied_slot + self.alpha
-        if newest.first_slot <= applied_slot + 1:  # as nearly always: this is asked for every slot
+        if newest.first_slot <= applied_slot + 1:  # the usual case; this runs for every slot
             return newest, known_to
         return self.ruling(applied_slot + 1), min(known_to, self.end(applied_slot + 1) or known_to)

@@ -1,6 +1,6 @@
-"""Who hears whom: heartbeat round trips with every other node.
+"""Tracks which peers are reachable, by heartbeat round trips with every other node.
 
-A round trip, not a message received, proves a link: a node that can send but not hear counts for nothing (P21).
+Only a round trip proves a link. A node that can send but not receive does not count (P21).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class Connectivity:
     """
 
     def __init__(self, peers: Sequence[NodeId], timing: Timing, first_round: int) -> None:
-        """first_round: random, so that an ack meant for an earlier life of this node proves nothing (P31)."""
+        """first_round: random, so that an ack from before a restart of this node is ignored (P31)."""
         self._peers = peers
         self._members: Collection[NodeId] = peers
         self._timing = timing
@@ -31,28 +31,28 @@ class Connectivity:
         self._next_s = 0.0
         self._regular_round = first_round
         self._quickest: list[NodeId] = []
-        """The members that have answered the latest regular round, in this order."""
+        """The members that have answered the latest regular round, in the order of their answers."""
         self._regular_s = float("-inf")
         self._told_slot: Slot = 0
         self._is_steady = False
         """Whether every peer that we hear answered the previous regular round before the latest one began."""
 
     def on_members(self, peers: Sequence[NodeId], members: Collection[NodeId]) -> None:
-        """From now on these are our peers; a quorum consists of `members` alone."""
+        """Switch to new peers. Only `members` count towards a quorum."""
         self._peers, self._members = peers, members
         self._quickest = []
 
     def is_due(self, now: float) -> bool:
-        """Whether the next regular heartbeat has to leave."""
+        """Whether the next regular heartbeat is due."""
         return now >= self._next_s
 
     def hurry(self) -> None:
-        """Let the next heartbeat leave at the next occasion."""
+        """Make the next heartbeat due at once."""
         self._next_s = 0.0
         self._is_steady = False
 
     def idle_until_s(self, commit_slot: Slot, interval_s: float) -> float:
-        """Return when an idle node sends its next heartbeat: after `interval_s`, unless there is news or doubt."""
+        """Return when an idle node's next heartbeat is due. It is earlier after a commit or a missing ack."""
         if self._is_steady and commit_slot == self._told_slot:
             return self._regular_s + interval_s
         return self._next_s
@@ -62,9 +62,9 @@ class Connectivity:
     ) -> int:
         """Send a heartbeat to every peer; return the number of the round.
 
-        for_reads: only to as many as make a quorum with us, those who answer first. There may be thousands such rounds
-        in a second, and what the others are spared is theirs. Who does not answer holds reads up until the next regular
-        round, which asks everybody, and says who answers first from then on.
+        for_reads: send it only to the fastest peers that make a quorum with us. There may be thousands of such rounds
+        in a second, so this saves the others much work. If one of those peers does not answer, reads wait for the next
+        regular round, which goes to all peers and finds the fastest ones again.
         """
         self.round += 1
         self._began_s[self.round] = now
@@ -97,7 +97,7 @@ class Connectivity:
                 self._quickest.append(sender)
 
     def on_down(self, peer: NodeId) -> None:
-        """The peer's process is gone: forget its round trips, and ask the others what it owes us."""
+        """The peer's process is gone. Forget its round trips, and start a new round if reads may wait for it."""
         self._heard_s.pop(peer, None)
         if peer in self._quickest:
             self._quickest.remove(peer)
@@ -112,9 +112,9 @@ class Connectivity:
         return quorum_peers <= 0
 
     def reached_s(self, quorum_peers: int, now: float) -> float | None:
-        """Return when the last round trips with `quorum_peers` others began: at each of them, then or later.
+        """Return the latest time since which a round trip has begun with each of `quorum_peers` other members.
 
-        None if so many were never heard, or are gone since.
+        None if fewer members have answered, not counting those that are gone.
         """
         heard_s = sorted((heard_s for peer, heard_s in self._heard_s.items() if peer in self._members), reverse=True)
         if not quorum_peers:

@@ -1,4 +1,4 @@
-"""Does our own disk still make progress?"""
+"""Detects that this node's disk has stopped making progress."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from paxoskv.paxos.effects import SaveVote, Write
 
 
 class DiskProgress:
-    """Watches the tickets given to the journal: a node whose oldest one does not return cannot lead (P18).
+    """Tracks the tickets given to the journal. A node whose oldest ticket does not return cannot lead (P18).
 
-    is_full: the disk takes promises, but no more votes (P9). turned_s: since when that is so, or is so no more.
+    is_full: the disk takes promises, but no more votes (P9). turned_s: when `is_full` last changed.
     """
 
     def __init__(self, timeout_s: float) -> None:
@@ -29,7 +29,7 @@ class DiskProgress:
         return not self.is_full and not self._pending
 
     def on_full(self, is_full: bool, now: float) -> bool:
-        """The disk is full, or has room again; return whether that is news."""
+        """Record that the disk is full, or has room again; return whether that is a change."""
         if is_full == self.is_full:
             return False
         self.is_full, self.turned_s = is_full, now
@@ -46,7 +46,7 @@ class DiskProgress:
         return self._last
 
     def on_written(self, ticket: int, now: float) -> Slot:
-        """Everything up to `ticket` is durable; return up to where the journal knows by it that slots are chosen."""
+        """All records up to `ticket` are durable. Return the highest commit slot that they record."""
         self._progress_s = now
         told_slot = 0
         while self._pending and self._pending[0][0] <= ticket:

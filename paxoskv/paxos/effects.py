@@ -32,9 +32,9 @@ class SaveVote:
 
 @dataclass(slots=True)
 class SaveCompaction:
-    """Make durable that a whole state has every slot up to `slot`, so that votes there mean nothing any more.
+    """Record durably that a checkpoint covers every slot up to `slot`, so that votes there must be ignored.
 
-    They need not be what was chosen, and the votes that are handed over later say that all up to there is (P14).
+    Those votes may differ from the chosen values, while later records say that all these slots are chosen (P14).
     """
 
     slot: Slot
@@ -53,9 +53,9 @@ class Load:
 
 
 class Note(NamedTuple):
-    """Why the core has refused something, put it off or given it up.
+    """The reason why the core has refused, postponed or abandoned something.
 
-    reason: always the same words for the same decision, so that they can be counted. about: who, which, how many.
+    reason: a fixed text for each decision, so that notes can be counted. about: the nodes, slots or numbers involved.
     """
 
     reason: str
@@ -68,13 +68,13 @@ class Effects:
 
     send_now:     needs nothing of ours on disk (Accept, Heartbeat, Rejected, Learn).
     persist:      one unit for the journal; `ticket` numbers it, and comes back in `Replica.on_written`.
-    send_synced:  speaks of what is in `persist` and before (Prepare, Promise, Accepted); leaves when durable (P1).
-    load:         slots to read from the journal for a laggard.
+    send_synced:  depends on `persist` and earlier records (Prepare, Promise, Accepted); sent when durable (P1).
+    load:         slots to read from the journal for a node that is behind.
     chosen:       (slot, value), contiguous and ascending, for the state machine.
     reads_ready:  read tokens that may be answered from the state as `chosen` has just made it.
-    reads_failed: read tokens that nobody will confirm; the client may try again.
+    reads_failed: read tokens that cannot be confirmed; the client may try again.
     behind:       a peer that has trimmed the slots that come next here: only its whole state helps (P15).
-    role_changed: the role or the known leader is another than before the step.
+    role_changed: the role or the known leader has changed in this step.
     notes:        reasons, for people: nothing depends on them.
     """
 
@@ -91,7 +91,7 @@ class Effects:
     notes: tuple[Note, ...] = field(compare=False)
 
     def __init__(self, **asked: Any) -> None:
-        """Ask for what is named. Every step begins empty: as `dataclass` makes it, that takes three times as long."""
+        """Set the given fields. Every step creates an empty one; the `__init__` of `dataclass` is 3 times as slow."""
         self.send_now = []
         self.persist = []
         self.ticket = 0
@@ -108,5 +108,5 @@ class Effects:
                 setattr(self, name, value)
 
     def note(self, reason: str, about: str = "") -> None:
-        """Say why this step does not do what somebody may expect of it."""
+        """Record why this step does not do what might be expected."""
         self.notes = (*self.notes, Note(reason, about))

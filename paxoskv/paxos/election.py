@@ -1,4 +1,4 @@
-"""Who may try: standing only when connected to a quorum, hearing no leader, and with the consent of a quorum.
+"""Decides when a node may campaign: it must reach a quorum, hear no leader, and have the consent of a quorum.
 
 Source: P19 to P21; Paxos Made Simple 2.4 (one distinguished proposer makes progress).
 """
@@ -16,12 +16,12 @@ _NEVER_S = float("-inf")
 
 
 class Election:
-    """What a node that does not lead knows of leaders, and when it may try to become one.
+    """What a node that does not lead knows about leaders, and when it may try to become one.
 
-    leader:  the quorum-connected leader heard last, None once it has been silent for too long.
-    attempt: number of the current round of asking, 0 if none is under way; random, so that a late grant of
-             another attempt, or of an earlier life of this node, counts for nothing (P31).
-    is_barred: this node must not lead for now, whoever consents; it votes like any other.
+    leader:    the quorum-connected leader heard last, None once it has been silent for too long.
+    attempt:   the number of the current request for consent, 0 if there is none. It is random, so that a late grant for
+               another attempt, or from before a restart, is ignored (P31).
+    is_barred: this node must not lead for now, even with consent. It still votes.
     """
 
     def __init__(self, node: NodeId, quorums: Quorums, timing: Timing, rng: Random, now: float) -> None:
@@ -32,7 +32,7 @@ class Election:
         self.leader: NodeId | None = None
         self.leader_ballot: Ballot = NO_BALLOT
         self._outdated: Ballot = NO_BALLOT
-        """The ballot of the leader that we hear: who leads under a lower one does not know yet that it is replaced."""
+        """The ballot of the leader that we hear. A leader with a lower one has been replaced without knowing it."""
         self.attempt = 0
         self.is_barred = False
         self._grants: set[NodeId] = set()
@@ -45,16 +45,16 @@ class Election:
         self._standing: tuple[NodeId, float] = (node, _NEVER_S)
 
     def on_members(self, quorums: Quorums) -> None:
-        """Others are asked from now on: consent of the former ones, and whom they elected, means nothing."""
+        """Switch to new members. The consent of the former members, and the ballot of their leader, no longer count."""
         self._quorums = quorums
         self.attempt = 0
         self._outdated = NO_BALLOT
 
     def hear_leader(self, leader: NodeId, ballot: Ballot, now: float) -> bool:
-        """A quorum-connected leader spoke; return whether it is news.
+        """Record a message from a quorum-connected leader; return whether the leader or its ballot is new.
 
-        One of a lower ballot than the leader that we hear is outdated. It need not be once that one is silent: former
-        members may have elected it, and the members of today go on under a lower ballot (P17).
+        A leader with a lower ballot than the one that we hear is outdated. That ends when the latter falls silent:
+        former members may have elected it, while the current members continue under a lower ballot (P17).
         """
         if ballot < self._outdated:
             return False
@@ -70,7 +70,7 @@ class Election:
         return news
 
     def hears_leader(self, now: float) -> bool:
-        """Whether a quorum-connected leader spoke within the election timeout: then nobody is granted anything."""
+        """Whether a quorum-connected leader was heard within the election timeout. If so, no consent is granted."""
         return now - self._heard_s <= self._timing.election_timeout_s
 
     @property
@@ -79,14 +79,14 @@ class Election:
         return self._heard_s + self._timing.election_timeout_s
 
     def lost_leader(self, now: float, allowance_s: float = 0.0) -> bool:
-        """Whether the known leader has been silent for longer than our patience and allowance; it is then forgotten."""
+        """Whether the leader has been silent for longer than the timeout and allowance. If so, it is forgotten."""
         if self.leader is None or now - self._heard_s <= self._patience_s + allowance_s:
             return False
         self.leader, self._outdated = None, NO_BALLOT
         return True
 
     def on_gone(self, peer: NodeId, now: float) -> bool:
-        """`peer` died, or says that it leads no more; return whether it led. No need to sit out the silence."""
+        """`peer` has died or stepped down. Return whether it was the leader; if so, its timeout is not awaited."""
         if peer != self.leader:
             return False
         self.leader, self._outdated, self._heard_s = None, NO_BALLOT, _NEVER_S
@@ -100,7 +100,7 @@ class Election:
         return not self.attempt or now - self._asked_s > self._timing.repeat_s
 
     def ask(self, now: float) -> int:
-        """Begin an attempt, our own consent given; return its number."""
+        """Begin an attempt, with our own consent; return its number."""
         if self.attempt:
             self.back_off(now)
         self.attempt = self._rng.getrandbits(62) | 1
@@ -109,7 +109,7 @@ class Election:
         return self.attempt
 
     def on_grant(self, sender: NodeId, attempt: int) -> bool:
-        """Count a grant of the current attempt; return whether it is one."""
+        """Count a grant; return whether it belongs to the current attempt."""
         if attempt != self.attempt:
             return False
         self._grants.add(sender)
@@ -120,7 +120,7 @@ class Election:
         return bool(self.attempt) and not self.is_barred and self._quorums.is_phase1(self._grants)
 
     def defer(self, now: float) -> bool:
-        """Let a better informed peer go first, once: its phase 1 has less to fetch. A courtesy, not a rule (P20b)."""
+        """Let a better informed peer go first, once: its phase 1 has less to fetch. This is optional (P20b)."""
         if self._deferred:
             return False
         self._deferred = True
@@ -128,27 +128,27 @@ class Election:
         return True
 
     def yield_to(self, now: float) -> None:
-        """Another candidate has our promise: leave it the time to win, and do not outbid it (P19)."""
+        """Another candidate has our promise. Give it time to win, and do not outbid it (P19)."""
         self.attempt = 0
         self._not_before_s = max(self._not_before_s, now + self._timing.election_timeout_s)
 
     def wait_for(self, candidate: NodeId, now: float) -> None:
-        """The phase 1 that has our promise makes progress: stand back, and let nobody else in between (P46)."""
+        """The candidate that has our promise makes progress. Keep waiting, and refuse consent to others (P46)."""
         self._standing = candidate, now
         self.yield_to(now)
 
     def awaits_other(self, sender: NodeId, now: float) -> bool:
-        """Whether another node than `sender` was heard to stand within the election timeout."""
+        """Whether a node other than `sender` was heard campaigning within the election timeout."""
         candidate, heard_s = self._standing
         return candidate != sender and now - heard_s <= self._timing.election_timeout_s
 
     def on_down(self, peer: NodeId) -> None:
-        """The process of `peer` is gone, and with it whatever it was standing for."""
+        """The process of `peer` is gone, so its campaign is over."""
         if peer == self._standing[0]:
             self._standing = peer, _NEVER_S
 
     def back_off(self, now: float) -> None:
-        """An attempt or a leadership came to nothing: wait a random time, longer after each loss (P19)."""
+        """An attempt or a leadership has failed. Wait for a random time that grows with each failure (P19)."""
         self.attempt = 0
         scale_s = self._timing.heartbeat_s * (1 << min(self._losses, _BACKOFF_DOUBLINGS_MAX))
         self._losses += 1

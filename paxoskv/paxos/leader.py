@@ -14,14 +14,14 @@ from paxoskv.paxos.messages import Accept, AcceptAgain, Accepted, Envelope, Lack
 from paxoskv.paxos.quorum import Quorums
 
 FILLED_SLOTS = 4
-"""No-ops that a tick adds on the way to the slots of other members: all at once, they would hold up the writes."""
+"""No-ops that one tick adds to reach the first slot of new members. Adding all at once would delay writes."""
 
 
 @dataclass(slots=True)
 class InFlight:
-    """A slot that was proposed and is not handed out as chosen yet. voters: whose vote is durable.
+    """A slot that was proposed and has not been handed out as chosen. voters: the nodes whose vote is durable.
 
-    of: the ballot under which others may have voted for this value before.
+    of: the ballot under which other nodes may have voted for this value before.
     """
 
     value: Value
@@ -36,7 +36,7 @@ class Leader:
     next_slot:    the slot of the next proposal; commit_slot < next_slot always.
     barrier_slot: highest slot that phase 1 recovered, plus the no-op that opens this leadership: no read is
                   answered before it is chosen (P23).
-    starved_by:   the members whose disks are full, where too few others are heard to choose anything (P9). Else empty.
+    starved_by:   the members with full disks, if too few others are reachable to choose a value (P9). Else empty.
     recovered:    votes with the values of the open slots from commit_slot + 1 on, by P2c; afterwards those, and the
                   no-op, that are not proposed yet.
     """
@@ -67,7 +67,7 @@ class Leader:
         )
 
     def has_room(self) -> bool:
-        """Whether a new value may be proposed: everything recovered is out, and disks and the window have room."""
+        """Whether a new value may be proposed: all recovered ones are sent, and disks and the window have room."""
         return not (self.recovered or self.starved_by or self._log.is_full) and self._window_is_open()
 
     def on_full(self, sender: NodeId, now: float) -> None:
@@ -75,14 +75,14 @@ class Leader:
         self._full_s[sender] = now
 
     def look_at_disks(self, heard: Iterable[NodeId], since_s: float) -> None:
-        """See whether a quorum of those who are heard has room for votes. What was said before `since_s` is over."""
+        """Check whether a quorum of the nodes in `heard` has room for votes. Reports before `since_s` expire."""
         if self._full_s:
             self._full_s = {node: said_s for node, said_s in self._full_s.items() if said_s >= since_s}
             able = [node for node in heard if node in self._quorums.members and node not in self._full_s]
             self.starved_by = () if self._quorums.is_phase2(able) else tuple(sorted(self._full_s))
 
     def is_idle(self) -> bool:
-        """Whether all that was found or proposed is chosen."""
+        """Whether all recovered and proposed values are chosen."""
         return not self.recovered and not self._in_flight
 
     def propose(self, value: Value, now: float, out: Effects, of: Ballot = NO_BALLOT) -> Accept:
@@ -100,9 +100,9 @@ class Leader:
         return accept
 
     def fill(self, last_slot: Slot) -> None:
-        """Go some no-ops further on the way to `last_slot`: who decides the slots after it waits for them (P17).
+        """Queue a few no-ops towards `last_slot`. The members of the later slots wait for them (P17).
 
-        Half of the window is left to writes, also where a slot takes long.
+        Half of the window is left to writes, even if slots are slow.
         """
         ahead = len(self.recovered)
         missing = last_slot + 1 - self.next_slot - ahead
@@ -116,9 +116,9 @@ class Leader:
             yield self.propose(vote.value, now, out, of=vote.ballot)
 
     def _window_is_open(self) -> bool:
-        """Few enough slots in flight, the next one's members known, and room in our own acceptor to vote for it.
+        """Whether the window has room, the members of the next slot are known, and our acceptor can vote in it.
 
-        On a full disk there is some for what reads wait for.
+        A full disk still has some room for the slots that reads wait for.
         """
         slot, log = self.next_slot, self._log
         if len(self._in_flight) >= self._window or slot > log.open_to:
@@ -163,7 +163,7 @@ class Leader:
             out.send_now.append(Envelope(sender, Accept(self.ballot, msg.slot, flight.value, self._log.commit_slot)))
 
     def _offer_again(self, slot: Slot, flight: InFlight) -> Accept | AcceptAgain:
-        """Return phase 2a of a value that others may have already: a large one is only named (P46)."""
+        """Return phase 2a for a value that other nodes may already have. A large value is only named (P46)."""
         if len(flight.value) < NAMED_BYTES_MIN:
             return Accept(self.ballot, slot, flight.value, self._log.commit_slot)
         return AcceptAgain(self.ballot, slot, flight.of, self._log.commit_slot)

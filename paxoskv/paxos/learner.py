@@ -11,15 +11,15 @@ from paxoskv.paxos.plausibility import Implausible
 from paxoskv.paxos.timing import Timing
 
 TOLD_MAX = 8
-"""So many ballots whose leaders have told how much is chosen are remembered, the latest ones."""
+"""The commit slots that leaders have announced are kept for this many ballots, the latest ones."""
 
 
 class Learner:
-    """Moves the commit slot of `log` over the slots it can prove to be chosen.
+    """Advances the commit slot of `log` over the slots that it can prove to be chosen.
 
-    Multi-Paxos has no log matching: "chosen up to N" says nothing about a vote of another ballot (P14).
-    After a start with a damaged record of a chosen slot the values of later slots known to be chosen are learned
-    from our own journal, as if it were a peer, and those of damaged ones from whoever can tell (P5).
+    Multi-Paxos has no log matching: "chosen up to N" says nothing about a vote of another ballot (P14). If a node
+    starts with a damaged record of a chosen slot, it learns the later chosen slots from its own journal, as if that
+    were a peer. It learns the damaged slots from any peer that has them (P5).
     """
 
     def __init__(self, node: NodeId, log: Log, timing: Timing) -> None:
@@ -37,8 +37,8 @@ class Learner:
     def on_commit(self, sender: NodeId, ballot: Ballot, commit_slot: Slot, now: float, out: Effects) -> None:
         """The leader of `ballot` knows every slot up to `commit_slot` to be chosen.
 
-        That stays true for ever, whoever leads later. So it is remembered for several ballots, and not for the highest
-        alone: that may be of a leader of former members, while those of today go on under a lower one (P17).
+        That stays true under later leaders. It is kept for several ballots, because the highest one may belong to a
+        leader of former members, while the current members continue under a lower one (P17).
         """
         self.note(sender, commit_slot)
         if commit_slot > self._told.get(ballot, 0):
@@ -53,14 +53,14 @@ class Learner:
             out.note(reason, f"slot {slot} has to be fetched")
 
     def note(self, sender: NodeId, commit_slot: Slot) -> None:
-        """`sender`, whoever leads, can tell us the slots up to `commit_slot`: its last word counts, not its best.
+        """Record that `sender` can supply the slots up to `commit_slot`. Its latest report counts, not its highest.
 
-        After a restart a node may know less than before; asking it in vain would keep us from asking another.
+        A node may know less after a restart. Asking it in vain would keep us from asking another.
         """
         self._known[sender] = commit_slot
 
     def known(self, peer: NodeId) -> Slot | None:
-        """Up to where `peer` has last said to know what was chosen, None if it was never heard."""
+        """The commit slot that `peer` reported last, None if it has never reported one."""
         return self._known.get(peer)
 
     def lag(self) -> int:
@@ -86,12 +86,12 @@ class Learner:
         return sorted(able, key=lambda node: (-self._known[node], node))
 
     def on_lost(self, now: float, out: Effects) -> None:
-        """What our own journal was asked for is damaged: ask somebody else at once."""
+        """A record that we requested from our own journal is damaged. Ask a peer at once."""
         self._asked_s = float("-inf")
         self._ask_anybody(now, out)
 
     def on_catch_up(self, sender: NodeId, msg: CatchUp, out: Effects) -> None:
-        """Answer from memory, or have the journal read; nothing to say about what is not known."""
+        """Answer from memory, or have the journal read. A request for unknown slots gets no answer."""
         log = self._log
         to_slot = min(msg.to_slot, log.commit_slot)
         if to_slot < msg.from_slot:
@@ -105,7 +105,7 @@ class Learner:
             out.send_now.append(Envelope(sender, Learn(log.commit_slot, log.compacted_slot, votes)))
 
     def compare(self, sender: NodeId, msg: Learn) -> None:
-        """Raises: Implausible, if what was chosen, as `sender` says, is not what we know or voted for since (P2b)."""
+        """Raises: Implausible, if a value that `sender` calls chosen conflicts with our log or a later vote (P2b)."""
         for slot, vote in msg.votes:
             ours = self._log.votes.get(slot)
             if ours is None or ours.value == vote.value:
@@ -118,7 +118,7 @@ class Learner:
                 )
 
     def on_learn(self, sender: NodeId, msg: Learn, now: float, out: Effects) -> None:
-        """Take over chosen values that follow ours, then go on asking until level with the sender."""
+        """Adopt the chosen values that follow ours, and ask for more until we have caught up with the sender."""
         log, before = self._log, self._log.commit_slot
         for slot, vote in msg.votes:
             if slot == log.commit_slot + 1 and (not log.is_full or log.is_in_journal(slot)):
@@ -138,7 +138,7 @@ class Learner:
             self.ask(sender, now, out)
 
     def on_state(self, out: Effects) -> None:
-        """The log has jumped: go on with the votes after it, and ask anew."""
+        """The log has jumped to a checkpoint. Continue with the votes after it, and allow a new request."""
         self._asked_s = float("-inf")
         self._follow(out)
 
@@ -167,11 +167,11 @@ class Learner:
             out.note(reason, f"slot {slot}: voted in {prior.ballot}, chosen in {vote.ballot}")
 
     def _follow(self, out: Effects) -> None:
-        """Mark the next slots as chosen, as far as we can tell that our votes there are for the chosen values.
+        """Mark the next slots as chosen, as far as our votes there are provably for the chosen values.
 
-        We can if the leader of the very ballot that we voted in has said that so much is chosen (P14). And we can in a
-        slot that was known to be chosen before a restart, and whose record was damaged: we started with a promise not
-        below the ballot of the choice, so what we have voted for since is the chosen value (P2b).
+        There are two proofs. The leader of exactly the ballot that we voted in has announced the slot as chosen (P14).
+        Or the slot was known to be chosen before a restart, and its record was damaged. We then started with a promise
+        not below the ballot of the choice, so any vote since is for the chosen value (P2b).
         """
         log = self._log
         while log.commit_slot < log.known_slot and log.commit_slot + 1 in log.votes:

@@ -8,20 +8,20 @@ from collections.abc import Collection, Mapping
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, Slot, Value, Vote
 
 TAIL_SLOTS = 1024
-"""Chosen slots kept in memory for laggards; older ones are read back from the journal."""
+"""Chosen slots kept in memory for nodes that are behind. Older ones are read back from the journal."""
 
 TAIL_BYTES_MAX = 8 << 20
 
 OPEN_BYTES_MAX = 64 << 20
-"""Votes above the commit slot that a node keeps in memory; beyond, an Accept counts as lost (P33)."""
+"""Bytes of votes above the commit slot that a node keeps in memory. Further Accepts are treated as lost (P33)."""
 
 SLOT_AHEAD_MAX = 1 << 20
-"""How far above its commit slot a node votes: no forged slot number makes a later leader fill an endless gap (H14)."""
+"""How far above its commit slot a node votes. A forged slot must not make a later leader fill an endless gap (H14)."""
 
 FULL_BYTES_MAX = 1 << 20
-"""What votes may take of a full disk, whose reserve is larger, until it has room again."""
+"""Bytes that votes may use of a full disk's reserve, which is larger, until the disk has room again."""
 _VOTE_BYTES = 8192
-"""What a small vote takes: pages of the write-ahead log."""
+"""The disk space of a small vote: pages of the write-ahead log."""
 
 _EVERYWHERE: Slot = (1 << 63) - 1
 
@@ -33,13 +33,13 @@ class Log:
     commit_slot:    every slot up to it is chosen, and was handed out as chosen in order. Moved by `choose` alone.
     known_slot:     every slot up to it is chosen, but above `commit_slot` not every value can be read. Higher than
                     `commit_slot` only after a start that found the record of a chosen slot damaged (P5).
-    durable_slot:   up to it the journal knows by itself what was chosen, and can tell laggards.
+    durable_slot:   the journal has recorded the slots up to it as chosen, and can supply them to peers.
     compacted_slot: slots up to it are no longer in the journal. Moved by `trim` and `jump`.
     chosen_ballot:  no vote that was handed out as chosen has a higher one.
     faulty:         slots above `commit_slot` whose record is damaged: neither a vote nor "no vote" (P5). Ascending.
-    open_to:        the last slot that is known to have the members of today: nobody here proposes beyond it (P17).
-    is_full:        the disk takes no more votes, but for those that `has_spare` lets through (P9).
-    mended:         how many records were written anew because the old one was damaged.
+    open_to:        the last slot that is known to have the current members. This node proposes no further (P17).
+    is_full:        the disk takes no more votes, except those that `has_spare` allows (P9).
+    mended:         how many records were rewritten because the old one was damaged.
     Invariant: compacted_slot <= commit_slot <= known_slot.
     """
 
@@ -51,7 +51,7 @@ class Log:
         compacted_slot: Slot = 0,
         known_slot: Slot = 0,
     ) -> None:
-        """open_votes: above known_slot; the votes of the chosen slots between stay in the journal until asked for."""
+        """open_votes: those above known_slot. Votes of chosen slots below it stay in the journal until needed."""
         self.votes: dict[Slot, Vote] = dict(open_votes or {})
         self.commit_slot = commit_slot
         self.known_slot = max(commit_slot, known_slot)
@@ -72,18 +72,18 @@ class Log:
 
     @property
     def highest_slot(self) -> Slot:
-        """The highest slot that anything is known of."""
+        """The highest slot that is chosen, has a vote, or has a damaged record."""
         return max(self.known_slot, max(self.votes, default=0), max(self.faulty, default=0))
 
     @property
     def is_repairing(self) -> bool:
-        """Whether slots that are known to be chosen cannot be handed out yet, for damage to the journal."""
+        """Whether damage to the journal keeps slots that are known to be chosen from being handed out."""
         return self.commit_slot < self.known_slot
 
     def has_room(self, slot: Slot) -> bool:
-        """Whether a vote in `slot` may be kept: near enough, and open votes do not fill their memory yet.
+        """Whether a vote in `slot` may be kept: the slot is near enough, and open votes have memory left.
 
-        The slot after the known ones always has room, unless the disk is full: it is what frees the others.
+        The slot after the known ones always has room, unless the disk is full. Choosing it frees the others.
         """
         if self.is_full:
             return False
@@ -97,11 +97,11 @@ class Log:
             self._spare_bytes = FULL_BYTES_MAX
 
     def has_spare(self, value: Value) -> bool:
-        """Whether a vote for `value` may be kept on a full disk, if it has to be."""
+        """Whether a full disk still has room for an essential vote for `value`."""
         return len(value) + _VOTE_BYTES <= self._spare_bytes
 
     def why_no_room(self) -> str:
-        """Return what keeps votes out, in words."""
+        """Return why there is no room for votes."""
         if self.is_full:
             return "the disk is full"
         return f"slot {self.known_slot + 1} has to be chosen first"
@@ -119,7 +119,7 @@ class Log:
             self.mended += 1
 
     def lose(self, slot: Slot) -> None:
-        """The record of a known slot above the commit slot, not in memory, turned out to be damaged (P5)."""
+        """Mark as damaged the record of a known slot that is above the commit slot and not in memory (P5)."""
         if self.is_in_journal(slot):
             insort(self.faulty, slot)
 
@@ -128,12 +128,12 @@ class Log:
         return self.commit_slot < slot <= self.known_slot and slot not in self.votes and slot not in self.faulty
 
     def sound_to(self, slot: Slot) -> Slot:
-        """The last of the known slots from `slot` on that come before a damaged one."""
+        """Return the last known slot from `slot` on that comes before a damaged one."""
         at = bisect_left(self.faulty, slot)
         return min(self.known_slot, self.faulty[at] - 1 if at < len(self.faulty) else self.known_slot)
 
     def lost_to(self, slot: Slot) -> Slot:
-        """The last of the damaged slots that follow on one another from `slot`, which is one, on."""
+        """Return the last slot of the run of damaged slots that begins at `slot`."""
         at = bisect_left(self.faulty, slot) + 1
         while at < len(self.faulty) and self.faulty[at] == slot + 1:
             at, slot = at + 1, slot + 1
@@ -155,13 +155,13 @@ class Log:
         return slot, value
 
     def trim(self, slot: Slot) -> None:
-        """The journal is about to forget the votes up to `slot`: a durable state has what they did (P15)."""
+        """The journal is about to delete the votes up to `slot`, because a checkpoint covers them (P15)."""
         assert slot <= self.commit_slot, f"slot {slot} cannot be trimmed: chosen up to {self.commit_slot}"
         self.compacted_slot = max(self.compacted_slot, slot)
         self.faulty = self.faulty[bisect_right(self.faulty, slot) :]
 
     def jump(self, slot: Slot, ballot: Ballot) -> None:
-        """Everything up to `slot` is in a state that was taken over, and was chosen under `ballot` or a lower one."""
+        """Continue after a copied state that covers all slots up to `slot`, chosen under `ballot` or lower ones."""
         assert slot > self.commit_slot, f"jump to slot {slot}, chosen up to {self.commit_slot}"
         for one in [one for one in self.votes if one <= slot]:
             size = len(self.votes.pop(one).value)
@@ -174,7 +174,7 @@ class Log:
         self.trim(slot)
 
     def settle(self, slot: Slot) -> None:
-        """The journal has been told, durably, that every slot up to `slot` is chosen."""
+        """The journal has recorded durably that every slot up to `slot` is chosen."""
         self.durable_slot = max(self.durable_slot, slot)
 
     def open_votes(self, from_slot: Slot) -> tuple[tuple[Slot, Vote], ...]:
@@ -201,7 +201,7 @@ class Log:
         return tuple(votes)
 
     def _trim_tail(self) -> None:
-        """Forget the oldest chosen slots, but none that the journal could not tell a laggard: nobody else would."""
+        """Drop the oldest chosen slots from memory, but only those that the journal can supply to a peer."""
         while (
             self._tail_from < self.commit_slot
             and self._tail_from <= self.durable_slot

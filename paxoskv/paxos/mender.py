@@ -1,4 +1,4 @@
-"""The mender: writes damaged records anew, from memory or from peers (P5)."""
+"""The mender: rewrites damaged records, from memory or from peers (P5)."""
 
 from __future__ import annotations
 
@@ -15,13 +15,15 @@ from paxoskv.paxos.timing import Timing
 
 
 class Mender:
-    """Takes care of records that turned out to be damaged while the node runs.
+    """Repairs records that are found damaged while the node runs.
 
-    What memory holds is written again. A chosen value that left memory is fetched from a peer that knows it: it was
-    handed out long ago, only the record is missing. A damaged record is never a danger by itself: what this node said
-    of it stands in memory, and after a restart it is reported as faulty.
-    If no peer knows the slot to be chosen, nobody could ever catch up beyond it. Then the value is among their votes.
-    wanted: chosen slots, ascending, whose value some peer has to tell.
+    A record that is still in memory is written again. A chosen value that has left memory is fetched from a peer; it
+    was handed out long ago, and only its record is missing. A damaged record is not a danger in itself: the node keeps
+    in memory what it has reported about it, and reports it as faulty after a restart.
+
+    If no peer knows the slot to be chosen, no node could ever catch up beyond it. The value is then recovered from the
+    votes of the peers.
+    wanted: the chosen slots, ascending, whose values have to come from a peer.
     """
 
     def __init__(self, node: NodeId, log: Log, learner: Learner, timing: Timing, quorums: Quorums) -> None:
@@ -39,7 +41,7 @@ class Mender:
         self.wanted: list[Slot] = []
 
     def on_members(self, first_slot: Slot, quorums: Quorums) -> None:
-        """From `first_slot` on others have voted: what those of today say of earlier slots proves nothing."""
+        """Switch to the members from `first_slot` on. Their votes prove nothing about earlier slots."""
         self._peers = [peer for peer in quorums.members if peer != self._node]
         self._quorums, self._first_slot = quorums, first_slot
         self._recalled_slot, self._recalled = 0, {}
@@ -60,18 +62,18 @@ class Mender:
         self.on_timer(now, out)
 
     def on_trim(self, slot: Slot) -> None:
-        """Nobody needs the records up to `slot` any more."""
+        """The records up to `slot` are no longer needed."""
         self.wanted = [one for one in self.wanted if one > slot]
 
     def on_learn(self, msg: Learn, out: Effects) -> None:
-        """Take the values that are wanted; they are chosen, like everything in a Learn."""
+        """Take the wanted values. Every value in a Learn is chosen."""
         for slot, vote in msg.votes if self.wanted else ():
             self._take(slot, vote, out)
 
     def on_recalled(self, sender: NodeId, msg: Recalled, out: Effects) -> None:
-        """Take the vote of a peer in a slot that is chosen; once enough have told, the highest has the chosen value.
+        """Record a peer's vote in a chosen slot. Once enough peers have answered, the highest vote has the value.
 
-        For somebody who voted for the choice is among them, and no vote above it has another value (P2b).
+        One of those peers voted for the choice, and no higher vote has another value (P2b).
         """
         if msg.slot != self._recalled_slot:
             return
@@ -81,7 +83,7 @@ class Mender:
             self._take(msg.slot, max(votes, key=lambda vote: vote.ballot), out)
 
     def on_timer(self, now: float, out: Effects) -> None:
-        """Ask for the first wanted slots, each time another peer, unless an answer is still due."""
+        """Ask for the first wanted slots, a different peer each time, unless an answer is still due."""
         if not self.wanted or now - self._asked_s < self._timing.repeat_s:
             return
         first = self.wanted[0]

@@ -1,7 +1,7 @@
-"""What the nodes of a cluster say to one another.
+"""The messages between the nodes of a cluster.
 
-One frozen class a message, named after its part in the protocol; the sender travels beside it.
-Fields are append-only: they stand on the wire in this order (`paxoskv.net.codec`).
+Each message is a frozen class, named after its part in the protocol. The sender is passed separately. Fields are
+append-only, because they are encoded in this order (`paxoskv.net.codec`).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 @dataclass_transform(frozen_default=True)
 def message(cls: type[T]) -> type[T]:
-    """Make a dataclass that the type checker takes for frozen: at run time that would triple what a message costs."""
+    """Make a dataclass that is frozen only for the type checker. A real one would triple the cost of a message."""
     return dataclass(slots=True, unsafe_hash=True)(cls)
 
 
@@ -47,14 +47,14 @@ class HeartbeatAck:
 
 @message
 class Ask:
-    """May I stand for leader? Nothing is written for it, and no ballot is used up. `attempt`: random, one a try."""
+    """Asks for consent to campaign. It writes nothing and uses up no ballot. `attempt`: random, new for each try."""
 
     attempt: int
 
 
 @message
 class Grant:
-    """Yes: the sender hears no quorum-connected leader."""
+    """Consent to an Ask: the sender hears no quorum-connected leader."""
 
     attempt: int
 
@@ -64,7 +64,7 @@ class Prepare:
     """Phase 1a for every slot from `from_slot` on.
 
     held: the large votes of the candidate itself, as (slot, ballot). An acceptor leaves its own votes in these slots
-          out of its promise, unless their ballot is higher (P46). Nothing is missed by that, as the candidate's own
+          out of its promise, unless their ballot is higher (P46). No vote is missed, because the candidate's own
           acceptor belongs to every quorum that it counts.
     """
 
@@ -75,19 +75,19 @@ class Prepare:
 
 @message
 class Standing:
-    """Phase 1 under `ballot` takes long and makes progress: whoever has promised it does not stand meanwhile."""
+    """Phase 1 under `ballot` is slow but makes progress. A node that has promised it does not campaign meanwhile."""
 
     ballot: Ballot
 
 
 @message
 class Promise:
-    """Phase 1b, in `parts` messages numbered from 0; a part counts for nothing until all are there (P12).
+    """Phase 1b, in `parts` messages numbered from 0; a part does not count until all have arrived (P12).
 
     commit_slot:    every slot up to it is chosen, and is learned from the sender, not taken for empty (P15).
     compacted_slot: slots up to it are gone from the sender's journal; learn them from a snapshot.
     votes:          of this part: every vote of the sender above its known_slot and from from_slot on, as (slot, vote),
-                    but for those that the Prepare made needless.
+                    except those that `Prepare.held` makes unnecessary.
     faulty:         slots above known_slot whose record is damaged: the sender says nothing about them (P5).
     answer:         the same in all parts of one answer; the answer to a repeated Prepare may be cut elsewhere.
     known_slot:     slots above commit_slot and up to it are chosen as well, but the sender cannot read all their
@@ -117,10 +117,10 @@ class Accept:
 
 @message
 class AcceptAgain:
-    """Phase 2a without the value, for an acceptor that probably has it: a large value does not travel twice (P46).
+    """Phase 2a without the value, for an acceptor that probably has it. A large value is not sent twice (P46).
 
-    Meant is what was proposed in `slot` under the ballot `of`, and now is under `ballot`. An acceptor that has voted
-    there under one of the two has the value, since a ballot issues one value a slot.
+    It proposes under `ballot` the value that was proposed in `slot` under the ballot `of`. An acceptor that has voted
+    there under either ballot has the value, because a ballot issues one value per slot.
     """
 
     ballot: Ballot
@@ -175,7 +175,7 @@ class Learn:
 
 @message
 class Recall:
-    """What did you vote for in `slot`? Asked by one who knows it to be chosen, cannot read it, and has no teacher."""
+    """Asks for the vote in `slot`. The sender knows that it is chosen, but cannot read it or learn it from a peer."""
 
     slot: Slot
 
@@ -190,7 +190,7 @@ class Recalled:
 
 @message
 class ReadAsk:
-    """A follower wants the slot a linearizable read has to wait for. `ask` is the follower's own number."""
+    """A follower asks which slot a linearizable read has to wait for. `ask` is the follower's own number."""
 
     ask: int
 
@@ -210,10 +210,10 @@ class ReadAnswer:
 
 @message
 class TakeOver:
-    """The leader of `ballot` wants `successor` to lead: it is to stand at once, without asking for consent.
+    """The leader of `ballot` tells `successor` to campaign at once, without asking for consent.
 
-    With it the sender gives up its lease: nobody owes it anything for its rounds up to `round` (P24).
-    `commit_slot` as in Heartbeat: a successor that does not know so much does not stand.
+    The sender gives up its lease, which ends all holds for its rounds up to `round` (P24). `commit_slot` as in
+    Heartbeat: a successor that is behind it does not campaign.
     """
 
     ballot: Ballot
@@ -224,9 +224,9 @@ class TakeOver:
 
 @message
 class Full:
-    """The sender's disk takes no votes, so it gives none to `ballot` (P9). Said again with every heartbeat till then.
+    """The sender's disk is full, so it does not vote for `ballot` (P9). Repeated with every heartbeat while that lasts.
 
-    Whoever is silent about its disk has room.
+    A node that does not send it is assumed to have room.
     """
 
     ballot: Ballot
@@ -258,9 +258,9 @@ Message = (
 
 @dataclass(slots=True)
 class Envelope:
-    """A message and where it goes. A node may address itself: its own vote travels like any other.
+    """A message and its destination. A node may address itself: its own vote travels like any other.
 
-    Not frozen, as what is made several times in a step and opened once: that would make it twice as expensive.
+    It is not frozen, because a step creates several and freezing would double their cost.
     """
 
     to: NodeId

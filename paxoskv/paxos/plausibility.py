@@ -1,4 +1,4 @@
-"""What no correct peer says: refused before anything is changed, so that a forged number cannot brick a node (H14)."""
+"""Refuses impossible messages before they change anything, so that a forged number cannot disable a node (H14)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from paxoskv.paxos.log import SLOT_AHEAD_MAX
 from paxoskv.paxos.messages import Promise
 
 ROUND_JUMP_MAX = 1 << 32
-"""A ballot round further above all we have seen is forged or damaged: it must not use up the numbers."""
+"""A round that is further than this above all known ones is forged or damaged. It must not use up the numbers."""
 
 
 class Implausible(ValueError):
@@ -15,7 +15,7 @@ class Implausible(ValueError):
 
 
 class Plausibility:
-    """Checks what peers say. highest_round: of all ballots seen, so that a new ballot of ours is higher (P2)."""
+    """Checks the messages of peers. highest_round: of all ballots seen, so that our next ballot is higher (P2)."""
 
     def __init__(self, highest_round: int) -> None:
         self.highest_round = highest_round

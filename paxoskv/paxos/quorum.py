@@ -49,14 +49,14 @@ class Quorums:
         return cls(ordered, count - phase2 + 1, phase2)
 
     def is_phase1(self, nodes: Collection[NodeId]) -> bool:
-        """Whether these distinct members may elect. The caller keeps strangers and duplicates out (P11)."""
+        """Whether these distinct members may elect. The caller excludes non-members and duplicates (P11)."""
         return len(nodes) >= self.phase1
 
     def meets_phase2(self, nodes: Collection[NodeId]) -> bool:
-        """Whether every phase-2 quorum has one of these distinct members: no choice escaped them all.
+        """Whether every phase-2 quorum contains one of these distinct members, so that they cannot all miss a choice.
 
-        A phase-1 quorum does, but where sizes are even fewer may: two of four, one of two. To elect takes a phase-1
-        quorum of promises all the same; this is about what the promises tell of one slot (P5).
+        A phase-1 quorum always does. In a cluster of even size fewer members may: two of four, or one of two. An
+        election still needs a phase-1 quorum of promises; this test is about what the promises prove for one slot (P5).
         """
         return len(nodes) + self.phase2 > len(self.members)
 

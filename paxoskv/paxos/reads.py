@@ -25,9 +25,9 @@ class Group:
 
 
 class LeaderReads:
-    """Confirms one leadership for groups of reads; dies with it, so no result outlives the ballot.
+    """Confirms one leadership for groups of reads. It ends with that leadership, so no result outlives the ballot.
 
-    read_slot: what the reads of the round under way have to wait for.
+    read_slot: the slot that the reads of the current round have to wait for.
     """
 
     def __init__(self, node: NodeId, ballot: Ballot, quorums: Quorums, barrier_slot: Slot) -> None:
@@ -51,7 +51,7 @@ class LeaderReads:
         self._waiting.asks.append((sender, ask))
 
     def add_all(self, reads: Group) -> None:
-        """These have waited already, for the leader of the former members."""
+        """Add reads that arrived while this node led the former members."""
         self._waiting.tokens += reads.tokens
         self._waiting.asks += reads.asks
 
@@ -77,7 +77,7 @@ class LeaderReads:
             self._acks.add(sender)
 
     def finish_round(self, commit_slot: Slot, out: Effects) -> None:
-        """If a quorum confirmed the round, release its reads; each set of them meets every phase-1 quorum."""
+        """Release the reads of the round if a phase-2 quorum has confirmed it. That meets every phase-1 quorum."""
         if self._confirming is None or not self._quorums.is_phase2(self._acks):
             return
         group, self._confirming = self._confirming, None
@@ -93,7 +93,7 @@ class LeaderReads:
             self._ready = [(slot, token) for slot, token in self._ready if slot > commit_slot]
 
     def take(self) -> Group:
-        """Give up what is not answered: leadership is lost, at least for a moment."""
+        """Remove and return all unanswered reads, because the leadership has ended, at least for a moment."""
         ready = Group([token for _, token in self._ready])
         groups = [self._waiting, self._confirming or Group(), ready]
         self._waiting, self._confirming, self._ready = Group(), None, []
@@ -106,7 +106,7 @@ class FollowerReads:
     """Asks the leader for read slots: one ask at a time, later reads share the next one."""
 
     def __init__(self, first_ask: int) -> None:
-        """first_ask: random, so that an answer meant for an earlier life of this node matches nothing (P31)."""
+        """first_ask: random, so that an answer from before a restart of this node matches nothing (P31)."""
         self._ask = first_ask
         self._asked_s = 0.0
         self._waiting: list[int] = []
@@ -123,7 +123,7 @@ class FollowerReads:
         return not (self._waiting or self._asked or self._ready)
 
     def ask(self, leader: NodeId, now: float, out: Effects) -> None:
-        """Ask the leader on behalf of what waits, unless an ask is under way."""
+        """Ask the leader on behalf of the waiting reads, unless an ask is under way."""
         if self._asked or not self._waiting:
             return
         self._ask += 1
@@ -146,9 +146,9 @@ class FollowerReads:
             self._ready = [ready for ready in self._ready if ready[0] > commit_slot]
 
     def fail_overdue(self, before_s: float, out: Effects) -> None:
-        """Give up what was asked before `before_s`: a message is lost, or this node is too far behind the answer.
+        """Fail the reads that were asked before `before_s`: a message was lost, or this node is too far behind.
 
-        How long it takes to catch up nobody can say; others serve meanwhile (P33).
+        Catching up may take any time, and other nodes can serve the reads meanwhile (P33).
         """
         if self._asked and self._asked_s <= before_s:
             out.reads_failed += self._asked
@@ -158,6 +158,6 @@ class FollowerReads:
             self._ready = [ready for ready in self._ready if ready[2] > before_s]
 
     def fail(self, out: Effects) -> None:
-        """The leader changed or is unknown: give up whatever is not answered yet."""
+        """The leader has changed or is unknown. Fail all unanswered reads."""
         out.reads_failed += self._asked + self._waiting + [token for _, token, _ in self._ready]
         self._asked, self._waiting, self._ready = [], [], []

@@ -1,4 +1,4 @@
-"""One node's part in Multi-Paxos: every step the runtime may ask for, and what follows from a message of a peer."""
+"""One node's part in Multi-Paxos: the steps that the runtime calls, and the handlers for the messages of peers."""
 
 from __future__ import annotations
 
@@ -40,14 +40,14 @@ from paxoskv.paxos.transfer import Transfer
 __all__ = ["Replica", "Role", "Settings"]
 
 _COUNTED = frozenset({Accepted, Full, Grant, Recalled})
-"""What means something only because so many members say it: learners and former members may say it too (P17).
+"""Messages that count towards a quorum. They are ignored if they come from a learner or a former member (P17).
 
-So does a promise, but that may be one of the next members: a `Candidate` knows whom it has asked.
+Promises count too, but may come from the next members. A `Candidate` filters them itself.
 """
 
 
 class Replica(Roles):
-    """The core. Time comes in as `now` (monotonic seconds), chance as `rng`; all that goes out is Effects.
+    """The core. Time comes in as `now` (monotonic seconds), randomness as `rng`; all output is Effects.
 
     log:  as recovered from the journal; promised: the durable promise.
     Every method that returns Effects is one step: the runtime carries them out in the order of their fields
@@ -115,7 +115,7 @@ class Replica(Roles):
         self._stalls.add(stall_s, now)
 
     def on_arriving(self, now: float) -> None:
-        """A part of something large has arrived: who waits for it in phase 1 goes on waiting (P46)."""
+        """A part of a large message has arrived. A candidate keeps waiting for the rest (P46)."""
         self._candidate_s = now
 
     def on_written(self, ticket: int, now: float) -> None:
@@ -123,9 +123,9 @@ class Replica(Roles):
         self.log.settle(self._disk.on_written(ticket, now))
 
     def on_disk_full(self, is_full: bool, now: float) -> Effects:
-        """The disk takes no more votes, or takes them again (P9): promises still find room.
+        """The disk takes no more votes, or takes them again (P9). Promises always have room.
 
-        A candidate gives up. A leader looks whether others have room, so a follower tells it at once that it has none.
+        A candidate gives up. A follower reports a full disk at once, because the leader checks which nodes have room.
         """
         out = Effects()
         self.log.on_disk(is_full)
@@ -136,7 +136,7 @@ class Replica(Roles):
         return self._finish(now, out)
 
     def bar(self, is_barred: bool, now: float) -> Effects:
-        """Keep this node from leading, or let it again: its state is wrong, its promises and votes are not (P49)."""
+        """Forbid this node to lead, or allow it again. Its state is wrong, but its promises and votes are not (P49)."""
         out = Effects()
         self._election.is_barred = is_barred
         if is_barred and self.role is not Role.FOLLOWER:
@@ -144,15 +144,15 @@ class Replica(Roles):
         return self._finish(now, out)
 
     def on_trim(self, slot: Slot) -> None:
-        """The journal is about to forget the votes up to `slot`; a durable state has what they did (P15)."""
+        """The journal is about to delete the votes up to `slot`, because a checkpoint covers them (P15)."""
         self.log.trim(slot)
         self._mender.on_trim(slot)
 
     def on_state(self, slot: Slot, promised: Ballot, now: float) -> Effects:
-        """The whole state at `slot`, beyond our commit slot, was taken over from a peer, and is durable (P15, P16).
+        """The state at `slot`, beyond our commit slot, was copied from a peer and is durable (P15, P16).
 
-        promised: as high as any ballot under which a slot up to there was chosen: from now on we promise it too, or a
-        deposed leader might find a vote there that was never ours to give (P1a).
+        promised: at least as high as any ballot under which a slot up to there was chosen. We promise it too. Otherwise
+        a deposed leader might get a vote in those slots that we must not give (P1a).
         """
         assert self._leader is None, f"leading {self.promised}, and behind at slot {slot}"
         out = Effects()
@@ -169,10 +169,10 @@ class Replica(Roles):
         return self._finish(now, out)
 
     def on_applied(self, slot: Slot, now: float, changed: Configurations | None = None) -> Effects | None:
-        """The state machine has applied everything up to `slot`: we may propose further, perhaps to other members.
+        """The state machine has applied all slots up to `slot`. We may now propose further, perhaps to other members.
 
-        changed: who decides which slot, if that has changed since the last call.
-        Returns None if nothing has to be done, as nearly always.
+        changed: the configurations, if they have changed since the last call.
+        Returns None if there is nothing to do, which is the usual case.
         """
         leader, log = self._leader, self.log
         was_shut = self._candidate is not None or (leader is not None and leader.next_slot > log.open_to)
@@ -192,13 +192,13 @@ class Replica(Roles):
         return self._finish(now, out)
 
     def on_damaged(self, slots: Collection[Slot], now: float) -> Effects:
-        """The journal found the records of `slots` damaged while it read them: have them written anew (P5)."""
+        """The journal has found the records of `slots` damaged. Have them rewritten (P5)."""
         out = Effects()
         self._mender.on_damaged(slots, now, out)
         return self._finish(now, out)
 
     def on_peer_down(self, peer: NodeId, now: float) -> Effects:
-        """The process of `peer` does not exist any more (its port refuses): no need to wait for its silence."""
+        """The process of `peer` is gone (its port refuses connections), so there is no need to wait for a timeout."""
         out = Effects()
         self._connectivity.on_down(peer)
         self._election.on_down(peer)
@@ -234,7 +234,7 @@ class Replica(Roles):
     def read(self, token: int, now: float) -> Effects:
         """Ask for a linearizable read; the token comes back in `reads_ready` or `reads_failed`.
 
-        A node that repairs its journal cannot say when it will have caught up: others serve meanwhile.
+        A node that repairs its journal fails the read: the repair may take any time, and other nodes can serve it.
         """
         out = Effects()
         if self._leader_reads:
@@ -250,9 +250,9 @@ class Replica(Roles):
         return self._finish(now, out)
 
     def hand_over(self, successor: NodeId, now: float) -> Effects:
-        """Let a peer lead instead; only while leading. If it does not come soon, this node goes on (P37).
+        """Transfer leadership to a peer; only while leading. If the peer does not take over soon, we continue (P37).
 
-        Nothing happens if it has no vote, as members may just have changed.
+        Nothing happens if the peer has no vote, because the members may just have changed.
         """
         assert self._leader is not None, "hand over without leading"
         assert successor != self.node, f"node {successor} leads already"
@@ -261,7 +261,7 @@ class Replica(Roles):
         return self._finish(now, Effects())
 
     def step_down(self, now: float) -> Effects:
-        """Give up leading, for instance to shut down; a successor need not wait for our silence."""
+        """Give up leading, for instance to shut down. A successor need not wait for a timeout."""
         out = Effects()
         if self._leader:
             out.note("leader leaves in order")
@@ -271,7 +271,7 @@ class Replica(Roles):
     # Heartbeats and elections
 
     def _on_heartbeat(self, sender: NodeId, msg: Heartbeat, now: float, out: Effects) -> None:
-        """Acknowledge, follow a leader if it is ours, and learn from whoever knows more: that takes no ballot."""
+        """Acknowledge, follow the sender if it is our leader, and learn from any sender that is ahead of us."""
         self._plausibility.check_round(msg.ballot)
         out.send_now.append(Envelope(sender, HeartbeatAck(msg.ballot, msg.round, self.promised)))
         is_leader = msg.ballot.node == sender
@@ -295,7 +295,7 @@ class Replica(Roles):
         if self._lease and is_member:
             self._lease.on_ack(sender, msg, self._connectivity.began_s(msg.round))
         if not is_member:
-            return  # what it promised binds no vote here
+            return  # a non-member has no vote, so its promise does not matter
         if self._leader and msg.promised > self._leader.ballot:
             self._give_way(sender, msg.promised, now, out)
         elif self._leader_reads and not self._leader_reads.is_idle:
@@ -303,9 +303,10 @@ class Replica(Roles):
             self._serve_reads(now, out)
 
     def _on_ask(self, sender: NodeId, msg: Ask, now: float, out: Effects) -> None:
-        """Grant unless we hear a quorum-connected leader, or are one (P20, P21); nor what we could not promise.
+        """Grant consent, unless we hear a quorum-connected leader or are one (P20, P21), or a hold forbids a promise.
 
-        Nor while another one's phase 1 goes on under our promise: who outbids it has to fetch the same again (P46).
+        Also refuse while another candidate that has our promise makes progress. A candidate that outbids it would have
+        to fetch the same votes again (P46).
         """
         if self._leader or self._election.hears_leader(now):
             out.note("consent refused: a leader is heard", f"node {sender} asks, and node {self.leader} leads")
@@ -323,7 +324,7 @@ class Replica(Roles):
             self._become_candidate(now, out)
 
     def _on_take_over(self, sender: NodeId, msg: TakeOver, now: float, out: Effects) -> None:
-        """Owe the leader nothing more, and stand if we are meant; it says so again if we are not able to yet."""
+        """End the leader's hold, and campaign if we are the successor. If we cannot yet, the leader repeats this."""
         self._plausibility.check_owner(sender, msg.ballot)
         if msg.ballot < self.promised or not self._hold.on_given_up(msg.ballot, msg.round):
             return
@@ -348,10 +349,10 @@ class Replica(Roles):
     # Phase 1
 
     def _on_prepare(self, sender: NodeId, msg: Prepare, now: float, out: Effects) -> None:
-        """Promise, unless a leader may count on us for a while yet: then the Prepare counts as lost (P24).
+        """Promise, unless a leader may still rely on our hold. The Prepare is then treated as lost (P24).
 
-        It is lost even if we have promised its very ballot. That promise may have come with a state that we took over,
-        and then the candidate has not heard of it yet.
+        That applies even if we have promised exactly its ballot. Such a promise may have come with a copied state, and
+        then the candidate has not received it yet.
         """
         self._plausibility.check_owner(sender, msg.ballot)
         if msg.ballot >= self.promised and self._hold.is_on(now, sender):
@@ -411,7 +412,7 @@ class Replica(Roles):
             self._on_proposal(sender, msg, now, out)
 
     def _on_proposal(self, sender: NodeId, msg: Accept | AcceptAgain, now: float, out: Effects) -> None:
-        """Our acceptor goes along with who proposes: follow that leader, if it is ours, and learn what it knows."""
+        """Our acceptor recognizes the proposer's ballot. Follow it if it is our leader, and learn its commit slot."""
         if self._leads_us(msg.ballot, msg.commit_slot):
             self._hear_leader(sender, msg.ballot, now, out)
         self._on_commit(sender, msg, now, out)
@@ -438,7 +439,7 @@ class Replica(Roles):
     def _on_commit(
         self, sender: NodeId, msg: Heartbeat | Accept | AcceptAgain | ReadAnswer | TakeOver, now: float, out: Effects
     ) -> None:
-        """A leader tells how much is chosen. If we lead too, we learn nothing: our commit slot is our own count."""
+        """A leader has announced its commit slot. If we lead too, we only note it: a leader counts votes itself."""
         if self._leader:
             self._learner.note(sender, msg.commit_slot)
         else:
@@ -448,9 +449,10 @@ class Replica(Roles):
         self._learner.on_catch_up(sender, msg, out)
 
     def _on_learn(self, sender: NodeId, msg: Learn, now: float, out: Effects) -> None:
-        """Take over chosen values. A leader takes none over: its commit slot is its own count.
+        """Adopt chosen values, unless we lead: a leader advances its commit slot only by counting votes.
 
-        Nor do they count as votes for what it proposes: they may have left before the sender promised a higher ballot.
+        The values do not count as votes either, because they may have been sent before the sender promised a higher
+        ballot.
         """
         self._learner.compare(sender, msg)
         self._mender.on_learn(msg, out)
@@ -493,7 +495,7 @@ class Replica(Roles):
             self._follower_reads.ask(self._election.leader, now, out)
 
     def _serve_reads(self, now: float, out: Effects) -> None:
-        """Finish the round under way if it may be, and begin the next one if reads wait for it."""
+        """Finish the current round if it is confirmed, and begin the next one if reads wait for it."""
         reads = self._leader_reads
         assert reads is not None, "only a leader serves reads"
         self._finish_round(reads, out)

@@ -1,4 +1,4 @@
-"""Follower, candidate or leader: what a node is in Multi-Paxos, when that changes, and what it does by itself."""
+"""The roles of a node (follower, candidate, leader), the transitions between them, and their timer work."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ from paxoskv.paxos.transfer import Transfer
 
 
 class Roles:
-    """The lower half of a `Replica`: all it knows, and the ways from one role to the next.
+    """The lower half of a `Replica`: all its state, and the transitions between roles.
 
-    Nothing in here reads a message of a peer: `Replica` does, and then calls what follows from it.
+    This class reads no messages. `Replica` handles them, and calls the transitions.
     """
 
     def __init__(self, settings: Settings, log: Log, promised: Ballot, rng: Random, now: float) -> None:
@@ -65,16 +65,16 @@ class Roles:
         self._plausibility = Plausibility(promised.round)
         _, log.open_to = self._configurations.at(log.commit_slot)
 
-    # What is known, for the runtime and for status
+    # State, for the runtime and for status
 
     @property
     def members(self) -> tuple[NodeId, ...]:
-        """Who decides now."""
+        """The current voters."""
         return tuple(self._quorums.members)
 
     @property
     def quorums(self) -> Quorums:
-        """How many of them it takes."""
+        """The quorums of the current voters."""
         return self._quorums
 
     @property
@@ -83,7 +83,7 @@ class Roles:
         return self._ruling.first_slot
 
     def behind(self, peer: NodeId) -> int | None:
-        """How many slots a peer lacks that are chosen, as it says; None if it was never heard."""
+        """How many chosen slots a peer lacks, by its last report; None if it has never reported."""
         known = self._learner.known(peer)
         return None if known is None else max(0, self.log.commit_slot - known)
 
@@ -103,7 +103,7 @@ class Roles:
     def is_renewing(self) -> bool:
         """Whether this node has led the former members, and still lacks promises of the new ones (P17).
 
-        That takes a round trip at most, and it leads again: what is asked of it meanwhile may wait.
+        It leads again after at most one round trip, so requests may wait meanwhile.
         """
         return self._candidate is not None and self._candidate.ballot == self._renewed
 
@@ -114,7 +114,7 @@ class Roles:
 
     @property
     def estranged(self) -> str | None:
-        """Why this node takes no part any more: it has another log than those who decide. None if nothing says so."""
+        """Why this node has stopped participating: its log conflicts with that of a quorum. Otherwise None."""
         return self._acceptor.estranged
 
     @property
@@ -125,7 +125,7 @@ class Roles:
 
     @property
     def damaged_slots(self) -> list[Slot]:
-        """The slots whose record is damaged and not written anew yet (P5)."""
+        """The slots whose records are damaged and not rewritten yet (P5)."""
         return [*self._mender.wanted, *self.log.faulty]
 
     @property
@@ -134,7 +134,7 @@ class Roles:
         return self._settings.lease.are_granted
 
     def has_lease(self, now: float) -> bool:
-        """Whether the state, once all that was chosen is applied, is the newest there can be anywhere (P23, P24)."""
+        """Whether no node can have a newer state than ours, once all chosen slots are applied (P23, P24)."""
         return self._lease is not None and self._lease.holds(self.log.commit_slot, now)
 
     def hears(self, peer: NodeId, now: float) -> bool:
@@ -142,7 +142,7 @@ class Roles:
         return self._connectivity.hears(peer, now)
 
     def round_began_s(self, number: int) -> float | None:
-        """Return when a round of heartbeats left, None if that was longer ago than an election timeout."""
+        """Return when a round of heartbeats was sent, None if that was longer ago than an election timeout."""
         return self._connectivity.began_s(number)
 
     def is_in_touch(self, now: float) -> bool:
@@ -150,10 +150,10 @@ class Roles:
         return self._leader is not None and self._connectivity.reaches(self._quorums.phase2 - 1, now)
 
     def reached_s(self, applied_slot: Slot, now: float) -> float | None:
-        """Return when this leader's last round trip with a quorum began: all acknowledged until then is applied here.
+        """Return when this leader's last round trip with a quorum began.
 
-        None if it does not lead, has not applied yet what was chosen before it led, or cannot tell any more, because
-        processes that it heard are gone.
+        All writes that were acknowledged before that time are applied here. Returns None if this node does not lead,
+        has not yet applied what was chosen before it led, or no longer knows the time because peers are gone.
         """
         if self._leader is None or applied_slot < self._leader.barrier_slot:
             return None
@@ -170,7 +170,7 @@ class Roles:
 
     @property
     def successor(self) -> NodeId | None:
-        """To whom this leader is handing over, None once that has failed."""
+        """The node to which this leader is transferring leadership, None once that has failed."""
         return self._transfer.successor if self._transfer else None
 
     def why_not_leading(self, now: float) -> str | None:
@@ -201,7 +201,7 @@ class Roles:
         return now
 
     def _has_nothing_to_lead(self, leader: Leader, now: float) -> bool:
-        """Whether no write, read, transfer or change of members is under way, and a quorum is well."""
+        """Whether no write, read, transfer or change of members is under way, and a quorum is healthy."""
         assert self._leader_reads is not None, "a leader serves reads"
         if self._transfer or leader.starved_by or self._configurations.end(self._ruling.first_slot) is not None:
             return False
@@ -253,7 +253,7 @@ class Roles:
         self._follower_reads.fail(out)
         self._leader = Leader(ballot, self._peers, self._quorums, self._settings.window, self.log, recovered)
         barrier_slot = self._leader.barrier_slot
-        self._disk.turned_s = now  # if it is full, the others have a moment from now on to say that theirs is, too
+        self._disk.turned_s = now  # if it is full, the others get a moment to report that theirs are full too
         self._leader_reads = LeaderReads(self.node, ballot, self._quorums, barrier_slot)
         self._leader_reads.add_all(self._held_reads)
         self._held_reads = Group()
@@ -265,10 +265,10 @@ class Roles:
         self._go_on(self._leader, now, out)
 
     def _become_one_of(self, ruling: Configuration, now: float, out: Effects) -> None:
-        """Others decide from now on: what we were among the former ones is over.
+        """Switch to a new configuration. The role that we had in the former one ends.
 
-        Who has led needs the promises of the new ones before it proposes anything to them (P17). It has asked for them
-        while the former ones still decided, so mostly they are there, and it leads on.
+        A leader needs the promises of the new members before it proposes anything to them (P17). It has asked for them
+        in advance, so they have usually arrived, and it continues to lead.
         """
         has_led, next_term = self.role is Role.LEADER, self._next_term
         reads = self._leader_reads.take() if self._leader_reads else Group()
@@ -291,7 +291,7 @@ class Roles:
     # A leader
 
     def _lead(self, leader: Leader, now: float, out: Effects) -> None:
-        """Step down without a quorum or with a disk that keeps others waiting; repeat what got lost."""
+        """Step down if there is no quorum or our disk holds up the cluster. Repeat proposals that may be lost."""
         reachable = [peer for peer in self._peers if self._connectivity.hears(peer, now)]
         if self._disk.is_full:
             leader.on_full(self.node, now)
@@ -307,8 +307,8 @@ class Roles:
     def _is_held_up(self, leader: Leader, now: float) -> bool:
         """Whether our disk takes no votes while another leader could have values chosen (P9, P18).
 
-        Where too many disks are full nobody could, not even the no-op that reads wait for: so reads go on here. Disks
-        often fill up together, so the others have a moment to say that theirs is full as well.
+        If too many disks are full, no leader could have even the no-op chosen that reads wait for. This node then keeps
+        leading and serves reads. Disks often fill up together, so the others get a moment to report theirs.
         """
         if self._disk.is_full:
             return not leader.starved_by and now - self._disk.turned_s > self._timing.repeat_s
@@ -317,9 +317,9 @@ class Roles:
     def _finish_round(self, reads: LeaderReads, out: Effects) -> None:
         """Release the reads that a quorum has confirmed, if that quorum also decides the slot that they wait for.
 
-        Phase 1 may have recovered a change of members that is not applied yet. Then others may decide that slot. They
-        may have a leader of their own, even of a lower ballot, and have chosen more than we know. So the reads wait
-        until we lead the new members, or fail if we never do (P17).
+        Phase 1 may have recovered a change of members that is not applied yet, so other members may decide that slot.
+        They may have their own leader, even with a lower ballot, and have chosen more than we know. The reads therefore
+        wait until we lead the new members, or fail if we never do (P17).
         """
         if reads.read_slot <= self.log.open_to:
             reads.finish_round(self.log.commit_slot, out)
@@ -330,7 +330,7 @@ class Roles:
         assert held, f"our own ballot {accept.ballot} is below our promise {self.promised}"
 
     def _go_on(self, leader: Leader, now: float, out: Effects) -> None:
-        """Propose what waits, and approach the end of these members' time, if it is known, also where nobody writes."""
+        """Propose what waits. If a change of members is known, fill the slots before it, even without writes."""
         end = self._configurations.end(self._ruling.first_slot)
         if end is not None:
             leader.fill(end)
@@ -338,9 +338,9 @@ class Roles:
         self._pump(leader, now, out)
 
     def _prepare_next_term(self, leader: Leader, first_slot: Slot, out: Effects) -> None:
-        """Have those who decide from `first_slot` on promise our ballot for these slots: phase 1 like any other (P17).
+        """Run an ordinary phase 1 for our ballot with the members of the slots from `first_slot` on (P17).
 
-        Nobody has proposed anything there under it: we do once enough of them have promised, and decide.
+        Nothing has been proposed there under this ballot. We propose once a quorum has promised and their slots begin.
         """
         following = self._configurations.ruling(first_slot)
         if self._next_term is None and self.node in following.quorums.members:
@@ -352,7 +352,7 @@ class Roles:
             self._vote_for_own(accept, now, out)
 
     def _go_on_with(self, transfer: Transfer, leader: Leader, now: float, out: Effects) -> None:
-        """Tell everybody who takes over, once it is time to; lead on if nobody has come (P37)."""
+        """Announce the successor when it is time. Continue to lead if it does not take over (P37)."""
         if transfer.is_overdue(now):
             out.note("transfer came to nothing", f"node {transfer.successor} did not take over in time")
             self._transfer = None
@@ -367,7 +367,7 @@ class Roles:
             word = TakeOver(leader.ballot, number, self.log.commit_slot, transfer.successor)
             out.send_now += [Envelope(peer, word) for peer in self._peers]
 
-    # A follower, and how it comes to lead
+    # A follower, and how it becomes the leader
 
     def _follow(self, now: float, out: Effects) -> None:
         self._follower_reads.fail_overdue(now - self._timing.election_timeout_s, out)
@@ -384,25 +384,25 @@ class Roles:
             return
         if not self._reaches_quorums(now):
             out.note("no attempt to lead: no quorum is in touch")
-        # On a full disk we stand only if nobody has who may have room: then reads go on at least (P9).
+        # With a full disk, let nodes that may have room campaign first. If none does, we at least serve reads (P9).
         elif self._disk.is_stalled(now) and (not self._disk.is_full or self._election.defer(now)):
             out.note("no attempt to lead: the disk takes no votes")
         else:
             self._stand(now, out)
 
     def _leads_us(self, ballot: Ballot, commit_slot: Slot) -> bool:
-        """Whether the leader of `ballot`, which knows so much to be chosen, is the one to follow. (P17)
+        """Whether the leader of `ballot`, which has this commit slot, is the one to follow (P17).
 
-        A higher ballot alone does not make it that: former members may have elected it. Whoever leads the members of
-        today has learned all that the former ones chose.
-        And a promise binds votes: who has none here follows the leader of those who have, whatever it promised before.
+        A higher ballot is not enough, because former members may have elected it. A leader of the current members has
+        learned all that the former ones chose. A promise only restricts votes, so a node without a vote follows the
+        voters' leader, whatever it has promised before.
         """
         if commit_slot < self._ruling.first_slot - 1:
             return False
         return ballot >= self.promised or self.node not in self._quorums.members
 
     def _hear_leader(self, leader: NodeId, ballot: Ballot, now: float, out: Effects) -> None:
-        """Follow the leader of a ballot; whatever we were, we are its follower now."""
+        """Become a follower of the leader of a ballot, from any role."""
         if self._leader:
             out.note("deposed leader hears its successor", f"node {leader} leads under {ballot}")
         if self.role is not Role.FOLLOWER:
@@ -416,7 +416,7 @@ class Roles:
         self._follower_reads.fail(out)
 
     def _stand(self, now: float, out: Effects) -> None:
-        """Ask for consent; with nobody to ask, stand at once."""
+        """Ask for consent. If our own is enough, campaign at once."""
         if self._learner.lag() > self._settings.window and self._election.defer(now):
             return
         attempt = self._election.ask(now)
@@ -425,9 +425,10 @@ class Roles:
             self._become_candidate(now, out)
 
     def _try_to_lead(self, candidate: Candidate, now: float, out: Effects) -> None:
-        """Lead once a quorum promised, everything known to be chosen is learned, and every open slot is judged.
+        """Lead once a quorum has promised, all chosen slots are learned, and every open slot is recovered.
 
-        That is a quorum of the members of the next slot, which what is learned and not applied yet may change (P17).
+        It must be a quorum of the members of the next slot. Slots that are learned but not applied yet may change those
+        members (P17).
         """
         if not candidate.has_quorum() or self.log.commit_slot >= self.log.open_to:
             return
@@ -446,16 +447,16 @@ class Roles:
             out.note("gap filled with no-op", f"in {gaps} of {len(recovered)} open slots")
         self._become_leader(candidate.ballot, recovered, now, out)
 
-    # All of them
+    # All roles
 
     def _stand_apart(self, now: float, out: Effects) -> None:
-        """We have another log than those who decide: from now on we say nothing, and serve nobody."""
+        """Our log conflicts with that of a quorum. From now on, send nothing and serve no client."""
         self._become_follower(now, out)
         self._election.on_gone(self._election.leader or self.node, now)
         self._forget_leader(out)
 
     def _begin_round(self, now: float, out: Effects, *, for_reads: bool = False) -> None:
-        """Ask for a sign of life; but not while a successor is awaited: a lease would begin anew (P24)."""
+        """Send heartbeats, except while a successor is awaited: they would start a new lease (P24)."""
         if self._transfer and self._transfer.is_told:
             return
         ballot = self._leader.ballot if self._leader else NO_BALLOT

@@ -1,4 +1,4 @@
-"""What a replica is told once, and what it may be at a time."""
+"""The settings of a replica, and its roles."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ class Role(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What a replica begins with. window: slots in flight at most.
+    """The fixed settings of a replica. window: the most slots in flight.
 
-    quorums: of slot 1, until `Replica.on_applied` tells otherwise. lease, alpha: the same at every member, for ever.
+    quorums: of slot 1; `Replica.on_applied` reports changes. lease, alpha: the same at every member, for ever.
     """
 
     node: NodeId

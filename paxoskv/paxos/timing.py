@@ -1,4 +1,4 @@
-"""The times that rule elections and repetition, in seconds of a monotonic clock (P30)."""
+"""The timeouts for elections and repetitions, in seconds of a monotonic clock (P30)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ class Timing:
     """heartbeat_s: interval between heartbeats to every peer.
 
     election_timeout_s: silence after which a leader, a peer or a disk counts as gone.
-    election_jitter_s:  random extra patience, so that two nodes seldom stand at once (P19).
+    election_jitter_s:  a random addition to it, so that two nodes seldom campaign at once (P19).
     """
 
     heartbeat_s: float = 0.05
