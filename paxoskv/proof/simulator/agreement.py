@@ -17,7 +17,7 @@ from paxoskv.paxos.quorum import Quorums
 class Agreement:
     """What was proposed, voted for and chosen.
 
-    quorums_of: returns who decides a slot. fail: called with the broken rule and a description.
+    quorums_of: returns the quorums of a slot. fail: called with the broken rule and a description.
     chosen_in: the lowest ballot that chose each slot. promised: the highest promise that each node has made.
     lives: the number of each node's current process.
     """

@@ -1,4 +1,4 @@
-"""The queue before a narrow link: all connections that use the link share what it carries."""
+"""The queue in front of a narrow link. All connections on the link share its bandwidth."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 class Sender(Protocol):
-    """A connection. is_broken: what it still has to send is lost."""
+    """A connection. is_broken: its unsent data is lost."""
 
     is_broken: bool
 
@@ -21,13 +21,13 @@ class Sender(Protocol):
 
 
 SLICE_S = 0.1
-"""How long a frame is sent before it is looked at again: the link may have become wider, or the connection broken."""
+"""A frame is sent in slices of this length, because the bandwidth may change or the connection may break meanwhile."""
 
 
 class Bottleneck:
-    """Passes on one frame after the other, of each connection in its turn, so that none buys itself more by a second.
+    """Sends one frame of each connection in turn, so that every connection gets the same share of turns.
 
-    A connection that has written megabytes delays the others by a frame of its own, not by all that it has.
+    A connection that has written megabytes delays the others by only one frame.
     """
 
     def __init__(self, world: World, link: Link) -> None:
@@ -38,7 +38,7 @@ class Bottleneck:
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing is before what comes now."""
+        """Whether the queue is empty."""
         return not self._waiting
 
     def take(self, sender: Sender, data: bytes | None) -> None:
@@ -49,7 +49,7 @@ class Bottleneck:
             self._begin_next()
 
     def _begin_next(self) -> None:
-        """Begin with the next frame of whoever has waited longest."""
+        """Begin the next frame of the connection that has waited longest."""
         if self._waiting:
             frames = next(iter(self._waiting.values()))
             self._left_bytes = len(frames[0] or b"")

@@ -1,4 +1,4 @@
-"""What a node may hold on to: bounds while it works (I10), and nothing when nobody asks for anything any more."""
+"""Checks what a node holds: bounded amounts while it works (I10), and nothing once all clients are quiet."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from paxoskv.proof.simulator.node import SimulatedNode
 
 
 def excesses(node: SimulatedNode) -> Iterator[str]:
-    """Yield what of a serving node exceeds its bound."""
+    """Yield a description of each bound that a serving node exceeds."""
     server, config = node.server, node.config
     if server is None or node.replica is None:
         return
@@ -27,7 +27,7 @@ def excesses(node: SimulatedNode) -> Iterator[str]:
 
 
 _ANSWERED_LATER = 1
-"""A request too many is counted until it is refused."""
+"""A request beyond the limit is counted until it is refused."""
 
 
 def leftovers(node: SimulatedNode) -> Iterator[str]:

@@ -1,8 +1,8 @@
-"""Lives with large values on links of a bandwidth, and the watch over what has to hold there (P46, S32).
+"""Runs with large values on links of limited bandwidth, and the check that the leader survives them (P46, S32).
 
-Everything is scaled, so that a life costs no more than others: values and links are 16 or 64 times smaller than real
-ones, and so is every constant of production code that counts bytes. What matters is how long a value keeps a link busy:
-1 MiB takes 10 ms at 100 MB/s, and a second at 1 MB/s.
+Everything is scaled down, so that such a run costs no more than others. Values, bandwidths and all byte constants of
+the production code are 16 or 64 times smaller than real ones. What matters is how long a value keeps a link busy: 1 MiB
+takes 10 ms at 100 MB/s, and a second at 1 MB/s.
 """
 
 from __future__ import annotations
@@ -20,18 +20,18 @@ from paxoskv.proof.simulator.plan import FaultEvent, Plan
 from paxoskv.proof.simulator.world import World
 
 BANDWIDTH = "bandwidth"
-"""The fault; it is drawn here, since a life has to be made for it."""
+"""The name of the fault. It is drawn here, because it needs a special plan."""
 
 SHARE = 0.1
-"""Of the lives that may have it."""
+"""The share of the eligible runs that get the fault."""
 SHARE_ALONE = 0.4
-"""Of these, how many have no other fault."""
+"""The share of those runs that have no other fault."""
 
 OPERATIONS_MAX = 400
-"""Of all clients together under load: every value travels in dozens of pieces, to every node."""
+"""For all clients together. Operations are costly: every value travels to every node in dozens of pieces."""
 
 SETTLED_S = 2.0
-"""Before, the first leaders may outbid each other."""
+"""Until this time, the first leaders may outbid each other."""
 
 VALUE_BYTES_MAX = 1 << 20
 _SCALES = (16, 16, 64)
@@ -60,7 +60,7 @@ _SCALED = (
 
 
 def perhaps_with_bulk(plan: Plan, kinds: Sequence[str]) -> Plan:
-    """Return the plan, in a share of the seeds with large values; always, if only that was asked for."""
+    """Return the plan, with large values for a share of the seeds, or for all if no other fault was requested."""
     rng = Random(f"{plan.seed}/bulk")
     is_wanted = tuple(kinds) == (BANDWIDTH,)
     if BANDWIDTH not in kinds or (rng.random() >= SHARE and not is_wanted):
@@ -69,7 +69,7 @@ def perhaps_with_bulk(plan: Plan, kinds: Sequence[str]) -> Plan:
 
 
 def with_bulk(plan: Plan, rng: Random, is_alone: bool) -> Plan:
-    """Return the plan with large values and clients that write many. is_alone: nothing else goes wrong."""
+    """Return the plan with large values and clients that write many. is_alone: there are no other faults."""
     scale = rng.choice(_SCALES)
     limit = VALUE_BYTES_MAX // scale
     scaled = {name: max(1, _real(name) // scale) for name in _SCALED}
@@ -98,7 +98,7 @@ def with_bulk(plan: Plan, rng: Random, is_alone: bool) -> Plan:
 
 
 def _change(plan: Plan, rng: Random) -> FaultEvent:
-    """Return a moment from which links carry more or less than before."""
+    """Return an event that changes the bandwidth of the links."""
     return FaultEvent(round(rng.random() * plan.safety_s, 6), BANDWIDTH, rng.getrandbits(32))
 
 
@@ -109,7 +109,7 @@ def _real(name: str) -> int:
 
 
 class Reign:
-    """Sees that nobody loses the leadership where only links are narrow, and values large."""
+    """Checks that the leader does not change in a run whose only faults are narrow links and large values."""
 
     def __init__(self, world: World, plan: Plan) -> None:
         self._world = world

@@ -1,4 +1,4 @@
-"""Lives in which the members change, again and again (P17)."""
+"""Runs in which the members change repeatedly (P17)."""
 
 from __future__ import annotations
 
@@ -10,40 +10,43 @@ from paxoskv.proof.simulator.plan import FaultEvent, Plan
 from paxoskv.proof.simulator.read_leases import with_leases
 
 MEMBERS = "change of members"
-"""The fault's name."""
+"""The name of the fault that changes the voters."""
 
 RIVALS = "leader of former members"
-"""Another one, for which a life has to be made."""
+"""The name of the fault that produces two leaders."""
 
 RUINOUS = frozenset({"S12", "S13", "S14", "S15", "S27", "S34"})
-"""Faults that take a disk for good, or a part of it, or make a state wrong: how many may, depends on who decides. Where
-any nodes may come to, a minority of today may be all members of tomorrow: such lives have none."""
+"""Faults that destroy all or part of a disk, or make a state wrong.
+
+Only a minority of the members may have them. If any nodes can become the members, the current minority may later be all
+of them, so such runs have none of these faults.
+"""
 
 SHARE = 0.3
-"""Of lives with such changes."""
+"""The share of the runs in which members change."""
 
 PER_S = (0.5, 2.0, 8.0)
 
 REPLACEMENT = "replacement"
-"""A third one. It takes so many nodes out and in that a minority of today stays one, so disks may be lost as well."""
+"""The name of the fault that replaces a node. A minority stays one under it, so such runs may also lose disks."""
 
 MADE = (MEMBERS, RIVALS, REPLACEMENT)
-"""They are drawn here: a life has to be made for them."""
+"""These faults are drawn here, because each needs a special plan."""
 
 RIVAL_NODES = 5
-"""Two of them are no members, and one of these comes to be one."""
+"""Two of these nodes are not members, and one of the two becomes a member."""
 
 REPLACEMENTS_SHARE = 0.4
-"""Of lives with changes, those in which members are replaced, one after the other."""
+"""The share of the runs with changes in which members are replaced one after the other."""
 
 RIVALS_SHARE = 0.5
-"""Of the others, those in which former members elect a leader of their own."""
+"""The share of the remaining runs in which former members elect their own leader."""
 
 
 def perhaps_with_members(plan: Plan, kinds: Sequence[str], ruinous: Sequence[str]) -> Plan:
-    """Return the plan, in a share of the seeds with changes of members; always, if nothing else was asked for.
+    """Return the plan, with changes of members for a share of the seeds, or for all if nothing else was requested.
 
-    ruinous: the faults that such a life cannot have.
+    ruinous: the faults that such a run must not have.
     """
     rng = Random(f"{plan.seed}/members")
     made = [kind for kind in MADE if kind in kinds]
@@ -60,7 +63,7 @@ def perhaps_with_members(plan: Plan, kinds: Sequence[str], ruinous: Sequence[str
 
 
 def _with(plan: Plan, kind: str, per_s: float, alpha: int, rng: Random) -> Plan:
-    """Return the plan with a fault of a kind now and then."""
+    """Return the plan with faults of one kind added at random times."""
     at_s, events = 0.0, []
     while (at_s := at_s + rng.expovariate(per_s)) < plan.safety_s:
         events.append(FaultEvent(round(at_s, 6), kind, rng.getrandbits(32)))
@@ -69,7 +72,7 @@ def _with(plan: Plan, kind: str, per_s: float, alpha: int, rng: Random) -> Plan:
 
 
 def with_rivals(plan: Plan, rng: Random) -> Plan:
-    """Return the plan with leaders of different members, mostly with leases that are short beside the heartbeats."""
+    """Return the plan with leaders of different members, mostly with leases that last only a few heartbeats."""
     plan = replace(plan, nodes=RIVAL_NODES)
     if rng.random() < 0.8:
         timeout_s = plan.settings["election_timeout_s"]

@@ -1,7 +1,7 @@
-"""Writes down a life while it is lived, for those who draw it: who said what to whom, and what became of it.
+"""Records a run for the sequence diagram: the messages between nodes, and their effects.
 
-Messages are seen where cores see them: sent when a step asks for them, arrived when another core is about to handle
-them. A message that was sent and never arrived is one that was lost, or came too late.
+A message counts as sent when a step of a core asks for it, and as arrived when another core is about to handle it. A
+message that never arrived was lost, or came too late.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Cuts = frozenset[tuple[NodeId, NodeId]]
 
 
 class Moment(NamedTuple):
-    """Something happened, as the `number`th of all, at a simulated time."""
+    """The time of an event: its position among all events, and the simulated time."""
 
     number: int
     now: float
@@ -31,7 +31,7 @@ _BEGINNING = Moment(0, 0.0)
 
 @dataclass(slots=True)
 class Passage:
-    """A message on its way. arrived: None if it never did. is_told: whether it belongs into a picture."""
+    """A message between two nodes. arrived: None if it never did. is_told: whether the diagram shows it."""
 
     frm: NodeId
     to: NodeId
@@ -42,7 +42,7 @@ class Passage:
 
 
 class Learned(NamedTuple):
-    """A node knows that a value is chosen. is_first: nobody knew it before."""
+    """A node learns that a value is chosen. is_first: no node knew it before."""
 
     moment: Moment
     node: NodeId
@@ -52,7 +52,7 @@ class Learned(NamedTuple):
 
 
 class Turn(NamedTuple):
-    """A node takes another role, or, if `role` is None, a process of it begins or ends. ballot: that it leads."""
+    """A node changes its role or, if `role` is None, its process starts or ends. ballot: the one that it leads."""
 
     moment: Moment
     node: NodeId
@@ -73,9 +73,9 @@ class Trouble(NamedTuple):
 
 @dataclass(slots=True)
 class Chronicle:
-    """What has happened in one life, until `close`.
+    """The events of one run, until `close`.
 
-    chosen: slot -> value, in the order in which it became known.
+    chosen: slot -> value, in the order in which they became known.
     """
 
     nodes: tuple[NodeId, ...] = ()
@@ -94,11 +94,11 @@ class Chronicle:
     _roles: dict[NodeId, Role] = field(default_factory=dict)
 
     def open(self, nodes: list[NodeId], clock: Callable[[], float], cuts: Callable[[], Cuts]) -> None:
-        """Begin. cuts: tells which directed links carry nothing now."""
+        """Start recording. cuts: returns the directed links that are cut now."""
         self.nodes, self._clock, self._cuts = tuple(nodes), clock, cuts
 
     def close(self) -> None:
-        """Write down nothing more."""
+        """Stop recording."""
         self._closed = True
 
     def on_message(self, replica: Replica, sender: NodeId, message: Message) -> None:
@@ -111,14 +111,14 @@ class Chronicle:
         passage = next((one for one in known if one.arrived is None), None)
         if passage is None:
             if not known:
-                return  # from before somebody listened, or made up by a fault
+                return  # sent before the recording began, or made up by a fault
             passage = Passage(sender, replica.node, message, known[-1].sent, known[-1].is_told)
             self.passages.append(passage)
         passage.arrived = moment
         self._heard[replica.node] = passage
 
     def on_step(self, replica: Replica, out: Effects) -> None:
-        """A step is over, perhaps that which `on_message` has announced."""
+        """A step has ended. It may be the one for the last `on_message`."""
         if self._closed:
             return
         heard = self._heard.pop(replica.node, None)

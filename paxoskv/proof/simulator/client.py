@@ -1,4 +1,4 @@
-"""Simulated programs that use the cluster through the production client, and tell the judge what they were told."""
+"""Simulated programs that use the cluster through the production client, and report every result to the judge."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from paxoskv.proof.simulator.process import Process
 from paxoskv.proof.simulator.world import World
 
 _SHARES_OF_READS = (0.1, 0.4, 0.9, 1.0)
-"""Some programs mostly read, and so notice what is old; some mostly write, and make it old."""
+"""Some programs mostly read, and so detect stale reads. Others mostly write, so that there is something to miss."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,10 +29,10 @@ class Habits:
 
     workers: tasks that share one client. think_s: mean pause between two operations of a worker. keys: how many.
     timeout_s: of every operation. cancel: probability that an operation is cancelled while it runs.
-    operations_max: of all workers together, then the program only waits, until it is to go on.
+    operations_max: of all workers together, after which the program waits for `go_on`.
     lease: share of the linearizable reads that ask for a lease.
     reads: share of the operations that change nothing; 0: by the seed.
-    onlookers, holders: tasks beside the workers that watch keys, and that hold leases.
+    onlookers, holders: additional tasks that watch keys, and that hold leases.
     """
 
     workers: int = 2
@@ -50,9 +50,9 @@ class Habits:
 class Program:
     """One process with one client and several workers.
 
-    completed: operations that ended in success, in all its lives. quiet: no new operations are begun.
-    reads: share of its operations that change nothing. value_bytes: of the largest values that it puts; 0: they are
-    tiny.
+    completed: successful operations, across restarts. quiet: no new operations are started.
+    reads: the share of its operations that change nothing.
+    value_bytes: the size of the largest values that it puts; 0 for tiny ones.
     """
 
     def __init__(
@@ -84,7 +84,7 @@ class Program:
         return bool(self._open)
 
     def start(self) -> None:
-        """Begin a life."""
+        """Start a new process."""
         self._life += 1
         name = f"client {self.host} life {self._life}"
         self.process = process = Process(self._world, self._network, self.host, name)
@@ -92,17 +92,17 @@ class Program:
         process.start(self._main())
 
     def kill(self) -> None:
-        """End the process at once; whatever is open has an unknown outcome."""
+        """End the process at once. Open operations have an unknown outcome."""
         process, self.process = self.process, None
         if process is None:
             return
-        opened = list(self._open)  # whatever dies may forget what it has open
+        opened = list(self._open)  # dying tasks remove their operations from `_open`
         process.die()
         for desk in opened:
             self._lose(desk, "the client was killed")
 
     def start_again(self) -> None:
-        """Begin another life, if the last one is over."""
+        """Start a new process, if the last one has ended."""
         if self.process is None:
             self.start()
 
@@ -120,7 +120,7 @@ class Program:
                 await asyncio.sleep(self._rng.uniform(0.01, 0.3))
 
     async def _work(self, client: Client) -> None:
-        """Run the workers until all of them feel like connecting anew."""
+        """Run the workers. When all of them have finished, the program connects again."""
         async with asyncio.TaskGroup() as group:
             beside = [group.create_task(one.run(client)) for one in self.onlookers]
             beside += [group.create_task(one.run(client, self._is_quiet)) for one in self._holders]
@@ -129,7 +129,7 @@ class Program:
                 task.cancel()
 
     def go_on(self) -> None:
-        """Operate from now on however much was done before: progress is demanded."""
+        """Lift the limit on operations, because the end of the run requires progress."""
         self._operations_max = math.inf
 
     def _is_quiet(self) -> bool:
@@ -144,7 +144,7 @@ class Program:
                 process = await self._operate(client, process)
 
     async def _operate(self, client: Client, process: int) -> int:
-        """Do one operation; return the number under which the worker goes on."""
+        """Do one operation; return the process number that the worker uses next."""
         mark = f"{self.host}.{self._begun}".encode()
         keys, strict = self._habits.keys, self._strict()
         desk = Desk(client, self._judge, process, self._rng, keys, mark, strict, self.value_bytes)
@@ -162,7 +162,7 @@ class Program:
             return self._lose(desk, str(error))
         except (Unavailable, Overloaded) as error:
             self._judge.fail(_opened(desk), str(error))
-        except PermissionDenied as error:  # a node that has not heard of users yet does not say whose a write is
+        except PermissionDenied as error:  # a node that does not know of users yet does not name the user of a write
             if not self._network.users:
                 self._world.fail("bug", f"client {self.host}, {desk.op}: {error!r} where there are no users")
             self._judge.fail(_opened(desk), str(error))
@@ -173,7 +173,7 @@ class Program:
         return process
 
     def _strict(self) -> Consistency:
-        """How the next call reads what must not be old."""
+        """Choose the consistency of the next read that must not be stale."""
         share = self._habits.lease
         return "lease" if share and self._rng.random() < share else "linearizable"
 
@@ -184,7 +184,7 @@ class Program:
         return self._rng.expovariate(1.0) * 0.02
 
     def _lose(self, desk: Desk, error: str) -> int:
-        """The outcome of what a desk has open is unknown; return the number under which its worker goes on."""
+        """Report the open operation of a desk as unknown; return the process number that its worker uses next."""
         self._open.pop(desk, None)
         return self._judge.new_process() if self._judge.lose(_opened(desk), error) else desk.process
 

@@ -21,9 +21,9 @@ PEER_PORT = 7400
 
 
 class Cluster:
-    """nodes: by number, those that there are. gone: those that have vanished. disks: of all that ever were.
+    """nodes: the existing ones, by number. gone: those whose machines are gone. disks: of both.
 
-    on_node: told of every node that comes later, before it starts.
+    on_node: called for every node that is added later, before it starts.
     """
 
     def __init__(
@@ -77,7 +77,7 @@ class Cluster:
     # The operator
 
     def start_again(self, node: SimulatedNode) -> None:
-        """Start a node, unless it runs, or must not be started any more."""
+        """Start a node, unless it is running or retired."""
         if node.disk.rolled_back:
             node.disk.rolled_back = False
             self._weigh(node)
@@ -85,9 +85,9 @@ class Cluster:
             node.start()
 
     def let_in(self, address: str = "") -> SimulatedNode:
-        """Start a node with an empty disk, which waits until somebody tells it who it is.
+        """Start a node with an empty disk, which waits until it is added to the cluster.
 
-        address: where peers reach it, if not at one of its own.
+        address: where peers reach it, if it takes over the address of another node.
         """
         some, number = next(iter(self.nodes.values())), max(self.disks) + 1
         join = ",".join(f"127.0.0.1:{PEER_PORT + node}" for node in self.nodes)
@@ -101,7 +101,7 @@ class Cluster:
         return node
 
     def vanish(self, node: SimulatedNode) -> None:
-        """A machine is gone for good, with all that is on its disk; nobody tells the others."""
+        """Remove a machine and its disk for good, without notice to the other nodes."""
         node.kill(reset=False)
         self.network.off.add(node.node)
         node.retired = node.disk.ruined = "its machine is gone for good"
@@ -119,13 +119,13 @@ class Cluster:
         if node.disk.foreign:
             return
         node.kill()
-        if node.disk.image()[0] != image[0]:  # older checkpoints beside the same journal harm nobody
+        if node.disk.image()[0] != image[0]:  # older checkpoints are harmless if the journal is the same
             node.disk.restore(image)
             node.disk.ruined, node.disk.rolled_back = "an older copy of the directory was put back", True
         self.start_again(node)
 
     def is_known_to_all(self, node: SimulatedNode) -> bool:
-        """Whether every other node has noted this node's present life, and none has lost its notes."""
+        """Whether every other node has recorded this node's incarnation, and has an intact disk."""
         others = [other for other in self.nodes.values() if other is not node]
         return not any(other.disk.ruined for other in others) and all(other.disk.knows(node.node) for other in others)
 
@@ -138,13 +138,13 @@ class Cluster:
         return True
 
     def exchange_back(self, a: SimulatedNode, b: SimulatedNode) -> None:
-        """Notice the mistake."""
+        """Undo an exchange of directories."""
         if (a, b) in self._exchanged:
             self._exchanged.remove((a, b))
             self._exchange(a, b, foreign=False)
 
     def exchange_all_back(self) -> None:
-        """Notice every such mistake."""
+        """Undo every exchange of directories."""
         for a, b in list(self._exchanged):
             self.exchange_back(a, b)
 
@@ -157,10 +157,10 @@ class Cluster:
             self.start_again(node)
 
     def _weigh(self, node: SimulatedNode) -> None:
-        """Retire a node whose disk holds less than it once acknowledged, unless enough others can tell.
+        """Retire a node whose disk holds less than it once acknowledged, unless enough other nodes can detect that.
 
-        Peers keep what a node has announced, though not at once (P4). A quorum of those that have forgotten it would
-        let the node vote again, so an operator must not start it then.
+        Peers record how far a node has come, but with a delay (P4). A quorum of peers without that record would let the
+        node vote again, so an operator must not start it then.
         """
         quorums = node.config.quorums
         smallest = min(quorums.phase1, quorums.phase2)
@@ -188,7 +188,7 @@ class Cluster:
                 self.world.fail("bug", f"node {node.node} ended with code {code}: {node.exit_reason}")
 
     def _on_quarantine(self, node: SimulatedNode) -> None:
-        """A node refuses to serve: it must have a reason."""
+        """A node refuses to serve. Check that it has a reason."""
         if node.disk.foreign:
             self._marks.hit("directory of another node")
             return

@@ -1,9 +1,9 @@
-"""The simulated disk of a node: its journal in a SQLite database in memory, behind a device that takes time and fails.
+"""The simulated disk of a node: its journal in an in-memory SQLite database, behind a device that is slow and fails.
 
-Production code above the connection runs unchanged: statements, checksums, recovery, translation of errors. A
-statement is one transaction; it is executed at the moment at which its sync is done. So a crash keeps every
-transaction that was reported, and of the one under way all or nothing, as SQLite's write-ahead log does; the nastier
-things (lost writes, older images, rot) are done to the database itself.
+The production code above the connection runs unchanged: statements, checksums, recovery, translation of errors. A
+statement is one transaction, and is executed at the moment when its sync completes. A crash therefore keeps every
+reported transaction, and all or nothing of the current one, as SQLite's write-ahead log does. Worse faults (lost
+writes, older images, flipped bits) change the database directly.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ Image = tuple[bytes, dict[str, bytes], bool]
 
 
 class Statement(NamedTuple):
-    """Something that a thread has to do: run SQL, or with `action` something else."""
+    """One job for the disk thread: SQL, or `action` if that is given."""
 
     process: Process
     sql: str
@@ -60,18 +60,19 @@ class Statement(NamedTuple):
 
 
 class Disk:
-    """One node's disk and what is on it.
+    """One node's disk and its contents.
 
-    sync_s, read_s: mean times. hangs: statements begin, and do not end. full: no room for anything new, but for as
-    many writes as `reserve` says.
-    failing: what the next write ends with: "" for success, "EIO" for an error, "false" for an error although the
-    data is there (P6). ruined: what was done to the data, so that the node may have to give up; "" if nothing.
+    sync_s, read_s: mean times. hangs: statements begin, but do not end.
+    full: writes fail, except for the next `reserve` ones. room: the free space that it reports.
+    failing: the result of the next write: "" for success, "EIO" for an error, "false" for an error although the data is
+    stored (P6).
+    ruined: the damage to the data for which the node may have to give up; "" if there is none.
     rolled_back: it holds less than was once acknowledged, and nothing on it shows that.
-    foreign: it is another node's, for the time being.
-    room: what it says is free. rotten: a checkpoint on it was damaged. unreadable: the file that has a bad sector.
-    has_wrong_state: what its node has made of the log is wrong, in memory or in a checkpoint too, until it has the
-    digests of the others again.
-    files: what is durable beside the database. loose: what was written into files and not flushed.
+    foreign: it currently holds the directory of another node.
+    rotten: a checkpoint on it was damaged. unreadable: the file that has a bad sector.
+    has_wrong_state: its node's state is wrong, in memory or also in a checkpoint, until its digest matches the others
+    again.
+    files: the durable files beside the database. loose: file contents that are written but not flushed.
     """
 
     def __init__(self, world: World, identity: Identity, marks: Marks) -> None:
@@ -107,7 +108,7 @@ class Disk:
     # For production code
 
     def connect(self, process: Process) -> DiskConnection:
-        """Return what takes the place of an aiosqlite connection."""
+        """Return the replacement for an aiosqlite connection."""
         return DiskConnection(self, process)
 
     def submit(self, statement: Statement) -> None:
@@ -117,7 +118,7 @@ class Disk:
             self._begin()
 
     def lose_power(self) -> None:
-        """The process ended: what it had under way is durable or not, what waited is not."""
+        """The process has ended. The current statement may or may not be durable, and queued ones are lost."""
         self._cycle += 1
         if self._queue and self._queue[0].writes and not self.full:
             there = self._rng.random() < 0.5
@@ -184,20 +185,20 @@ class Disk:
             return error
 
     def close(self) -> None:
-        """Let go of what is on the disk: nobody will start from it again."""
+        """Free the contents of the disk. No node will start from it again."""
         self.database.close()
 
     # For faults
 
     def resume(self) -> None:
-        """End a hang: what waited is done now."""
+        """End a hang, and execute the statements that have waited."""
         if self.hangs:
             self.hangs = False
             self.marks.hit("hung disk goes on")
             self.hurry()
 
     def hurry(self) -> None:
-        """Begin what is under way anew: it may have drawn a long time when the disk was slow."""
+        """Restart the current statement, which may have drawn a long time while the disk was slow."""
         if self._busy:
             self._begin()
 
@@ -206,7 +207,7 @@ class Disk:
         return self.database.serialize(), dict(self.files), self.has_wrong_state
 
     def restore(self, image: Image) -> None:
-        """Put an image in the place of what is on the disk."""
+        """Replace the contents of the disk with an image."""
         self.database.close()
         self.database = _new_database()
         database, files, has_wrong_state = image
@@ -220,7 +221,7 @@ class Disk:
             self._safe_image, self._writes_kept = self.image(), self.writes
 
     def stop_lying(self) -> None:
-        """Let everything acknowledged reach the platter after all."""
+        """Make all acknowledged writes durable after all."""
         self._safe_image = None
 
     def exchange(self, other: Disk) -> None:
@@ -229,7 +230,7 @@ class Disk:
         self.files, other.files = other.files, self.files
 
     def found_anew(self, identity: Identity) -> None:
-        """Begin a new life of the node on an emptied disk, as a second --bootstrap does."""
+        """Empty the disk and give the node a new incarnation, as a second --bootstrap does."""
         self.database.close()
         self.database = _new_database()
         self.files.clear()
@@ -273,7 +274,7 @@ class Disk:
         return self.database.execute("SELECT 1 FROM peers WHERE node = ?", (peer,)).fetchone() is not None
 
     def seq(self) -> int:
-        """Return the number of the last transaction that anything on the disk tells of."""
+        """Return the number of the last transaction that any record on the disk mentions."""
         row = self.database.execute("SELECT payload, checksum FROM meta WHERE name = 'promise'").fetchone()
         promise = decode_promise(Seal(self.identity.cluster), row) if row else None
         votes = self.database.execute("SELECT max(seq) FROM votes").fetchone()[0]
@@ -301,7 +302,7 @@ class SimulatedBallast(Ballast):
 
 
 class _SimulatedFile(HeldFile):
-    """What was in a file when somebody began to hold it."""
+    """The contents of a file at the time when it was opened."""
 
     def __init__(self, content: bytes) -> None:
         self._content = content

@@ -1,6 +1,6 @@
-"""Who decided each slot, as the log tells it (P17).
+"""The members of each slot, according to the log (P17).
 
-Like the model this shares nothing with the product but the words of the command.
+Like the model, this shares nothing with the product but the format of the command.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from paxoskv.paxos.quorum import Quorums
 
 
 class Term(NamedTuple):
-    """Who decides from `first_slot` on. slot: where that was chosen."""
+    """The members from `first_slot` on. slot: where the change was chosen."""
 
     slot: Slot
     first_slot: Slot
@@ -23,11 +23,11 @@ class Term(NamedTuple):
 
 
 class Electorate:
-    """terms: every change that counted, ascending; none as long as the founding members decide.
+    """terms: every change that took effect, ascending; empty while the founding members decide.
 
-    is_replacing: an operator is about to put a new node in the place of a member.
-    asked: changes that somebody was asked to propose, by the slot of the change that they follow, without an answer.
-    on_over: called once, as soon as anybody has applied the last slot before the newest term.
+    is_replacing: an operator is replacing a member with a new node.
+    asked: requested changes that have no answer yet, counted by the slot of the change that they follow.
+    on_over: called once, as soon as any node has applied the last slot before the newest term.
     """
 
     def __init__(self) -> None:
@@ -40,16 +40,16 @@ class Electorate:
 
     @property
     def may_change(self) -> bool:
-        """Whether a change may come to count that nobody has applied yet: one that follows another one is void."""
+        """Whether a pending change may still take effect. One that follows an outdated change is void."""
         return self.is_replacing or self.asked[self.terms[-1].slot if self.terms else 0] > 0
 
     @property
     def newest_slot(self) -> Slot:
-        """The first slot of those who were last chosen to decide."""
+        """The first slot of the newest term."""
         return self.terms[-1].first_slot if self.terms else 1
 
     def of(self, slot: Slot, founding: Quorums) -> Quorums:
-        """Return who decides a slot."""
+        """Return the quorums of a slot."""
         return next((term.quorums for term in reversed(self.terms) if term.first_slot <= slot), founding)
 
     def on_applied(self, slot: Slot) -> None:

@@ -1,9 +1,8 @@
-"""The end of a run: a quorum is healed, the rest stays broken for good, and progress is demanded (I11).
+"""The end of a run: a quorum is healed, the rest stays broken, and the cluster has to make progress (I11).
 
-Where faults have taken the data of so many disks that no quorum is left, the atlas says so: then nothing may be
-promised any more, and nothing is demanded but that nobody is told anything wrong. Otherwise programs have to get on,
-then nothing may be left hanging once they are quiet, and in the end, with everything healed, all nodes that can be
-trusted have to be level (I5, I9).
+If faults have destroyed so many disks that no quorum is left, only safety is checked: no client may get a wrong answer.
+Otherwise the programs have to complete operations, and nothing may be left waiting once they are quiet. Finally
+everything is healed, and all nodes with intact disks have to catch up (I5, I9).
 """
 
 from __future__ import annotations
@@ -17,19 +16,19 @@ from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
 
 PROGRESS_S = 30.0
-"""Within so long after the healing every program must have completed some operations."""
+"""Every program must complete some operations within this time after the healing."""
 
 QUIET_S = 20.0
-"""Within so long after the last operation of any program nothing of them may be left on a healed node."""
+"""Healed nodes must have no open requests this long after the last operation."""
 
 LEVEL_S = 30.0
-"""Within so long after everything was healed all nodes must have applied the same slots."""
+"""All nodes must have applied the same slots this long after everything was healed."""
 
 TOLD_S = 20.0
-"""Within so long after that every watch must have been told all that there is."""
+"""Every watch must have received all its events within this time after that."""
 
 EXPIRY_S = 20.0
-"""Within so long after that every lease must have ended; none has a longer time than some seconds."""
+"""Every lease must have ended within this time after that. None lives longer than a few seconds."""
 
 LOOK_S = 0.1
 SAFE_HALT_S = 3.0
@@ -61,7 +60,7 @@ class Ending:
         self._demand_expiry()
 
     def _demand_progress(self, core: list[SimulatedNode]) -> None:
-        """Every program gets on with the healed nodes alone (I11)."""
+        """Every program makes progress with only the healed nodes (I11)."""
         goals = {program: program.completed + OPERATIONS_MIN for program in self._scene.programs}
         for program in goals:
             program.go_on()
@@ -70,7 +69,7 @@ class Ending:
             self._world.fail("I11", f"no progress within {PROGRESS_S} s after healing {_roles(core)}: {late}")
 
     def _demand_followers(self, core: list[SimulatedNode]) -> None:
-        """Whoever exchanges heartbeats with the leader follows it, or it could serve nobody (I11)."""
+        """A node that exchanges heartbeats with the leader follows it. Otherwise it could serve no client (I11)."""
         lost: list[int] = []
 
         def are_all_led() -> bool:
@@ -103,7 +102,7 @@ class Ending:
     def _demand_level(self) -> None:
         """With everything healed, every node that may take part catches up with the others.
 
-        Links carry whatever there is: behind a narrow one a node may have fallen back by more than it carries by then.
+        Bandwidth limits are lifted, because a node behind a narrow link may be too far behind to catch up in time.
         """
         scene = self._scene
         for link in scene.network.links(scene.ids):
@@ -114,7 +113,7 @@ class Ending:
         trusted = [node for node in everybody if not node.disk.ruined]
 
         def is_level() -> bool:
-            trusted[:] = [node for node in trusted if not node.retired]  # who was removed has heard of it
+            trusted[:] = [node for node in trusted if not node.retired]  # a node retires when it learns of its removal
             machines = [node.machine for node in trusted]
             slots = {machine.applied_slot for machine in machines if machine is not None}
             is_even = None not in machines and slots == {max(scene.judge.applied_slot, *slots)}
@@ -130,7 +129,7 @@ class Ending:
             self._world.fail("I11", f"{told}, {scene.judge.applied_slot} are chosen; {_roles(trusted)}")
 
     def _demand_told(self) -> None:
-        """Whoever watches has been told everything (P29)."""
+        """Every watch has received all its events (P29)."""
         sights = [one.sight for program in self._scene.programs for one in program.onlookers]
         if not self._wait(TOLD_S, lambda: all(sight.is_complete for sight in sights)):
             late = [f"{sight.wish} is told up to {sight.told}" for sight in sights if not sight.is_complete]
@@ -138,13 +137,13 @@ class Ending:
             self._world.fail("P29", f"{TOLD_S} s after everything was healed, at revision {newest}: {late}")
 
     def _demand_expiry(self) -> None:
-        """Leases that nobody keeps alive end, also while nothing else happens (P26)."""
+        """Leases that are not kept alive end, even in an idle cluster (P26)."""
         leases = self._scene.judge.model.leases
         if not self._wait(EXPIRY_S, lambda: not leases.alive):
             self._world.fail("I8", f"{EXPIRY_S} s after anybody cared for leases there still are {leases.alive}")
 
     def _wait(self, seconds: float, done: Callable[[], bool]) -> bool:
-        """Let time pass until `done` holds; looked at now and then. Raises: Violation."""
+        """Let time pass until `done` holds, checking it at intervals. Raises: Violation."""
         end = self._world.now + seconds
         while not done():
             if self._world.now >= end:
@@ -153,10 +152,10 @@ class Ending:
         return True
 
     def _choose_core(self) -> list[SimulatedNode]:
-        """Choose which nodes will be healed, none if too few have a disk that can be trusted.
+        """Choose the nodes to heal; none if too few have an intact disk.
 
-        Where members change, a quorum of the latest ones is enough once they know what was decided before them; until
-        then it takes everybody.
+        If members change, a quorum of the latest ones is enough once they know all earlier slots. Until then, all nodes
+        are needed.
         """
         nodes, electorate = list(self._scene.cluster.nodes.values()), self._scene.judge.model.electorate
         lost = [node for node in nodes if node.disk.ruined or node.disk.foreign]
@@ -172,7 +171,7 @@ class Ending:
         return self._rng.sample(voters, need)
 
     def _heal(self, core: list[SimulatedNode]) -> None:
-        """Mend everything about the core and the programs, and nothing else."""
+        """Repair the nodes in `core`, the programs and the links between them, and nothing else."""
         scene, network = self._scene, self._scene.network
         hosts = [node.node for node in core] + [program.host for program in scene.programs]
         for link in network.links(hosts):
@@ -205,7 +204,7 @@ class Ending:
             node.process.wake_up()
 
     def _break(self, node: SimulatedNode) -> None:
-        """Leave a node as it is, or make it worse in a way that lasts."""
+        """Leave a node as it is, or give it a permanent fault."""
         network = self._scene.network
         to = [network.link(other, node.node) for other in self._scene.ids if other != node.node]
         frm = [network.link(node.node, other) for other in self._scene.ids if other != node.node]
@@ -223,7 +222,7 @@ class Ending:
 
 
 def _can_tell(nodes: list[SimulatedNode]) -> bool:
-    """Whether the right state is that of a majority: of the members by now, who may be fewer than all nodes (P49)."""
+    """Whether a majority of the current members, who may be fewer than all nodes, has the correct state (P49)."""
     voters = {voter for node in nodes if node.replica is not None for voter in node.replica.members}
     right = [node for node in nodes if node.node in voters and not node.disk.has_wrong_state]
     return len(right) > len(voters) // 2
@@ -246,7 +245,7 @@ def _roles(nodes: list[SimulatedNode]) -> dict[int, str]:
 
 
 def _is_led(node: SimulatedNode, leaders: Collection[int | None]) -> bool:
-    """Whether a node follows somebody, or has round trips with nobody whom others follow."""
+    """Whether a node follows a leader, or cannot reach any leader that other nodes follow."""
     replica, process = node.replica, node.process
     if replica is None or process is None:
         return False

@@ -16,14 +16,14 @@ _LOOK_S = 0.02
 
 
 class Holder:
-    """Is sure of its lease as long as the client says so, and is always right, unless clocks are wrong (P24)."""
+    """Relies on its lease while the client says that it is valid. That must be true unless clocks are wrong (P24)."""
 
     def __init__(self, judge: Judge, rng: Random) -> None:
         self._judge = judge
         self._rng = rng
 
     async def run(self, client: Client, is_quiet: Callable[[], bool]) -> None:
-        """Hold one lease after the other until cancelled; none while everything is to be quiet."""
+        """Hold one lease after the other until cancelled, but none while the program is quiet."""
         while True:
             await asyncio.sleep(self._rng.uniform(0.05, 0.5))
             if is_quiet():

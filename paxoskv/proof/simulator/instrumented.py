@@ -1,4 +1,4 @@
-"""The production core and state machine, with somebody looking over their shoulder."""
+"""The production core and state machine, with hooks for the checks."""
 
 from __future__ import annotations
 

@@ -1,9 +1,8 @@
-"""Judges what clients were told, answer by answer, while it happens (I4, I6, I9).
+"""Checks every answer to a client as it arrives (I4, I6, I9).
 
-Every answer names the slot at which it is true. So the order of all operations is given, and two things are left to
-check: that each answer is what the model says at that slot, and that no operation stands before one that was complete
-before it began. A pass exhibits a linearization. The black-box checker judges the same history at the end, without
-believing the slots.
+Every answer names the slot at which it is true, which gives the order of all operations. Two checks remain: each answer
+must match the model at its slot, and no operation may come before one that was complete when it began. If both pass,
+that order is a linearization. At the end, the black-box checker judges the same history without using the slots.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ _MARKS = {
     "the leader was lost before it answered": "forwarded write loses its leader",
     "cancelled": "operation cancelled",
 }
-"""Part of what a client is told -> mark."""
+"""Part of an error message -> mark."""
 
 _CODES: dict[type[PaxoskvError], tuple[int, ...]] = {
     LeaseNotFound: (replies.LEASE_NOT_FOUND,),
@@ -61,7 +60,7 @@ class Open:
     f: put, get, delete or cas; incr, append or write; range, past or lease.
     process: in the history, -1 if it is not in it. floor: highest slot of an operation that was complete at its
     invocation. value: what it writes, unique; b"" if nothing. strict: whether it must be linearizable.
-    deed: of a write, as the log tells it.
+    deed: the command of a write, as it appears in the log.
     """
 
     process: int
@@ -79,9 +78,10 @@ class Open:
 
 
 class Judge:
-    """Hears of every invocation and every outcome.
+    """Receives every invocation and every outcome.
 
-    done, failed, unknown: how many operations ended in which way. leases: that were granted, and are for everybody.
+    done, failed, unknown: the number of operations with each outcome. leases: the granted ones, for use by all
+    programs.
     """
 
     def __init__(self, world: World, model: Model, marks: Marks) -> None:
@@ -114,7 +114,7 @@ class Judge:
     def invoke(
         self, process: int, f: str, key: bytes, value: bytes = b"", expected: bytes | None = None, strict: bool = True
     ) -> Open:
-        """A put, get, delete, cas or range begins; a range is judged by its slot alone, the others also in the end."""
+        """A put, get, delete, cas or range begins. All but a range are also recorded for the black-box checker."""
         recorded = strict and f != "range"
         if recorded:
             written = (expected, value) if f == "cas" else value or None
@@ -122,11 +122,14 @@ class Judge:
         return self._opened(process if recorded else -1, f, key, value, strict, _deed(f, key, value, expected))
 
     def attempt(self, f: str, key: bytes, value: bytes, deed: Deed) -> Open:
-        """A write begins that the log alone judges. f: incr or append of a key that nothing else changes; or write."""
+        """A write begins that is checked only against the log.
+
+        f: "write", or incr or append of a key reserved for it.
+        """
         return self._opened(-1, f, key, value, True, deed)
 
     def ask(self, f: str, key: bytes = b"", strict: bool = True) -> Open:
-        """A read begins that the log alone judges."""
+        """A read begins that is checked only against the log."""
         return self._opened(-1, f, key, b"", strict, ())
 
     def last_value(self, key: bytes) -> bytes | None:
@@ -137,7 +140,7 @@ class Judge:
     # Without an answer
 
     def fail(self, op: Open, error: str) -> None:
-        """It surely did not happen."""
+        """An operation surely did not happen."""
         self.failed += 1
         self._look_for_marks(error)
         self._tell(op, f"surely did not happen: {error}")
@@ -151,7 +154,7 @@ class Judge:
             self._history.fail(op.process, time_ns=self._time_ns(), error=error)
 
     def lose(self, op: Open, error: str) -> bool:
-        """It may have happened; return whether its process goes on under a new number."""
+        """An operation may have happened. Return whether its process has to continue under a new number."""
         self.unknown += 1
         self._look_for_marks(error)
         self._tell(op, f"may have happened: {error}")
@@ -196,7 +199,7 @@ class Judge:
         return [one for one in self.model.done.get(op.deed, ()) if not one.is_claimed]
 
     def _claim(self, op: Open, fitting: list[Done], told: object) -> None:
-        """An execution answers one client only: two answers for one are a write that was not executed (I6, I9)."""
+        """Match an answer to an execution. Two answers for one execution mean that a write was lost (I6, I9)."""
         if fitting:
             fitting[0].is_claimed = True
             return
@@ -248,7 +251,7 @@ class Judge:
         entries: list[tuple[bytes, Record]],
         more: bool,
     ) -> None:
-        """The first entries of a range were told, all of one revision; more: others follow, or may."""
+        """The first entries of a range were returned, all of one revision. more: others follow, or may follow."""
         if not (self._check_slot(op, slot) and self._check_readable(op, question.revision, slot)):
             return
         if revision != (self.model.revision_at(slot) if question.revision is None else question.revision):
@@ -271,7 +274,7 @@ class Judge:
             self._fail("I4", f"{question} at revision {revision} has {expected} keys, told were {keys}")
 
     def cannot_read(self, op: Open, asked: int | None, oldest: int | None) -> None:
-        """A revision is not to be read: nodes go back to `oldest` only; None: it does not exist yet."""
+        """A revision could not be read. oldest: the oldest readable one; None if the revision does not exist yet."""
         self.done += 1
         if asked is None:
             self._fail("P29", "the present is said not to be readable")
@@ -291,10 +294,10 @@ class Judge:
         self._fail("P29", f"{op.f} was answered at revision {asked}, compacted up to {self.model.compacted_at(slot)}")
         return False
 
-    # Leases: no answer to a look at one names its slot
+    # Leases: these answers name no slot
 
     def renewed(self, op: Open, lease: int, ttl_ms: int) -> None:
-        """A lease was kept alive, with 0: does not exist."""
+        """A lease was kept alive. A `ttl_ms` of 0 says that it does not exist."""
         self.done += 1
         leases = self.model.leases
         if not ttl_ms and op.floor < leases.ended.get(lease, 0):
@@ -320,11 +323,11 @@ class Judge:
     # The end
 
     def complain(self, what: str) -> None:
-        """A program was told what cannot be."""
+        """A program has received an impossible answer."""
         self._fail("I4", what)
 
     def finish(self) -> None:
-        """The run is over: judge the history as a stranger would, and see that no refused write was executed."""
+        """The run is over. Run the black-box checker, and check that no refused write was executed."""
         executed = [value for value in self._refused if value in self.model.written]
         if executed:
             self._fail("I6", f"writes that clients were told had failed were executed later: {executed[:5]}")
@@ -340,7 +343,7 @@ class Judge:
         return op
 
     def _check_slot(self, op: Open, slot: int) -> bool:
-        """Whether the slot of an answer is one that the model knows; and the order of real time (I4)."""
+        """Check that an answer's slot respects real time (I4). Return whether the model knows the slot."""
         self.done += 1
         self._tell(op, f"is done, slot {slot}")
         if slot > self.model.applied_slot:
@@ -373,7 +376,7 @@ class Judge:
 
 
 def _deed(f: str, key: bytes, value: bytes, expected: bytes | None) -> Deed:
-    """Return what the log tells of a put, delete or cas."""
+    """Return the command of a put, delete or cas, as it appears in the log."""
     if f == "put":
         return (commands.PUT, key, value, 0)
     if f == "delete":

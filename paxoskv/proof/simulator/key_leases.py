@@ -1,4 +1,4 @@
-"""Leases as the model keeps them, and how each of them came to its end."""
+"""The leases of the model, and how each of them ended."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from typing import NamedTuple
 
 @dataclass(slots=True)
 class KeyLease:
-    """A lease that exists. expires_ms: log time at which it is still alive. renewed_slot: of its last renewal.
+    """An existing lease.
 
-    led_slot: where the leadership that counts its time has first heard of it, or given it time.
-    due_slot: the slot in which its time was over, 0 if it is not; it exists until there is room for its end.
+    expires_ms: the last log time at which it is alive. renewed_slot: the slot of its last renewal.
+    led_slot: the slot in which the leader that counts its time first saw it, or extended it.
+    due_slot: the slot in which its time ran out, or 0. It exists until a slot has room to end it.
     """
 
     ttl_ms: int
@@ -23,7 +24,7 @@ class KeyLease:
 
 
 class Expiry(NamedTuple):
-    """A lease whose time ran out, and the slots of its last renewal, of the last word on it, and of that."""
+    """A lease whose time ran out, with its slots as in `KeyLease`."""
 
     lease: int
     ttl_ms: int
@@ -33,7 +34,7 @@ class Expiry(NamedTuple):
 
 
 class KeyLeases:
-    """All leases. ended: the slot in which each of those ended that exist no more. expiries: of those that ran out."""
+    """All leases. ended: the slot in which each former lease ended. expiries: those whose time ran out."""
 
     def __init__(self) -> None:
         self.alive: dict[int, KeyLease] = {}
@@ -53,7 +54,7 @@ class KeyLeases:
         return lease
 
     def renew(self, lease: int, now_ms: int, slot: int) -> int:
-        """Begin a lease's time anew; return it, 0 if there is no such lease."""
+        """Restart a lease's time; return its time to live, 0 if there is no such lease."""
         entry = self.alive.get(lease)
         if entry is None:
             return 0
@@ -62,7 +63,7 @@ class KeyLeases:
         return entry.ttl_ms
 
     def keep(self, now_ms: int, slot: int) -> int:
-        """Leave every lease what it has, two seconds or its whole time at least; return how many there are."""
+        """Keep each lease's remaining time, but at least two seconds or its whole time; return the number of leases."""
         for entry in self.alive.values():
             least_ms = now_ms + (2000 if entry.ttl_ms > 2000 else entry.ttl_ms)
             if entry.expires_ms < least_ms:

@@ -1,7 +1,6 @@
-"""Constants of production code that a run makes tiny, so that what is rare at their real size happens often (S31).
+"""Constants of production code that a run makes tiny, so that rare events happen often (S31).
 
-And the few places where production code reaches outside, for chance and for files beside the journal: a run gives them
-something of its own.
+A run also replaces the few places where production code uses randomness, the network, or files beside the journal.
 """
 
 from __future__ import annotations
@@ -71,14 +70,14 @@ TICKS_S = (0.01, 0.02, 0.04)
 """The interval between ticks of a node's core. It is coarser than in production, to keep runs short."""
 
 _DIALLING = ("node.joining", "client.navigator", "client.connection")
-"""Who connects to hosts by their names."""
+"""The modules that connect to hosts by name."""
 
 
 @contextmanager
 def turned(settings: Mapping[str, float], limits: Mapping[str, int], world: World) -> Iterator[None]:
-    """Set constants for the duration of a run, and stand in for what production code reaches outside.
+    """Set constants for the duration of a run, and replace what production code uses of the outside world.
 
-    limits: of the state machine, of every node that is configured meanwhile.
+    limits: of the state machine, for every node that is configured meanwhile.
     """
     clients = world.rng("clients' own")
     values: dict[str, Any] = {
@@ -102,7 +101,7 @@ def turned(settings: Mapping[str, float], limits: Mapping[str, int], world: Worl
 
 
 def _no_file(directory: Path, text: str = "") -> None:
-    """Marks beside the journal are files; how a start reads them is tested with real ones."""
+    """Skip a marker file beside the journal. Tests with real files cover how a start reads them."""
 
 
 def _swap(name: str, value: Any) -> Any:

@@ -1,4 +1,4 @@
-"""Exactly once, summed up: what counters and growing texts hold in the end, and what clients were told (I6, P25)."""
+"""Checks exactly-once execution by totals: final counters and texts must match the answers to clients (I6, P25)."""
 
 from __future__ import annotations
 

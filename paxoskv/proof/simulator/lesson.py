@@ -1,4 +1,4 @@
-"""Messages explained to somebody who learns Multi-Paxos: phase by phase, with the rules of docs/rules.md."""
+"""Explains messages to a reader who is learning Multi-Paxos: phase by phase, with the rules of docs/rules.md."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Lesson(NamedTuple):
 
 
 def short_value(value: Value) -> str:
-    """Return what stands in a slot, without numbers of sessions and retries."""
+    """Describe the value of a slot, without session and sequence numbers."""
     return _SESSION.sub("", value_in_words(value))
 
 
@@ -95,7 +95,7 @@ def explain(message: Message) -> Lesson:
 
 
 def explain_sign(sign: Turn | Trouble) -> Lesson:
-    """Return what it means that a node changes, or that something is done to the cluster."""
+    """Explain a change of a node, or a fault."""
     if isinstance(sign, Trouble):
         return Lesson(sign.text, TROUBLE, f"{sign.text}. {sign.why}", sign.codes)
     who = f"Node {sign.node}"

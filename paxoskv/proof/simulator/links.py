@@ -1,8 +1,8 @@
-"""Directed links between hosts, and how they treat what travels on them.
+"""Directed links between hosts, and how they treat their traffic.
 
-A link delays, is cut, or is narrow: then all its connections share one bandwidth. It may also be meddled with by a
-frame-aware proxy, which loses, repeats, overtakes and damages single frames: worse than TCP, and within what the
-protocol has to bear (P31).
+A link can delay data, be cut, or be narrow, in which case all its connections share one bandwidth. It can also act as a
+proxy that loses, repeats, reorders and damages single frames. That is worse than TCP, but the protocol has to tolerate
+it (P31).
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from paxoskv.proof.simulator.world import World
 
 @dataclass(slots=True)
 class Mood:
-    """How a link treats what travels on it.
+    """How a link treats its traffic.
 
-    delay_s: mean of an exponential distribution, beside `base_s`. bytes_per_s: of all connections together, 0 is
-    without limit.
-    loss, duplicate, reorder, corrupt: probability of a frame. fragment: probability that a chunk arrives in two.
-    held_tags, held_s: frames that begin with one of these tags take so much longer. copied_tags, copied_s, copies: such
-    frames arrive so many times more, about that much later. Tags are those of `net.codec`.
+    delay_s: the mean of an exponential delay, added to `base_s`.
+    bytes_per_s: for all connections together; 0 for no limit.
+    loss, duplicate, reorder, corrupt: probabilities per frame. fragment: the probability that a chunk arrives in two.
+    held_tags, held_s: frames with one of these tags of `net.codec` are delayed by about `held_s`.
+    copied_tags, copied_s, copies: frames with one of these tags arrive `copies` more times, about `copied_s` later.
     """
 
     base_s: float = 0.0001
@@ -48,9 +48,9 @@ class Mood:
 class Link:
     """One direction between two hosts.
 
-    cut: "" while it works; "hold" if bytes wait for it, "drop" if whole frames vanish in silence.
-    mood: as it is now; `calm` puts back how it is without faults.
-    record: what dialled connections send, while somebody wants to have it.
+    cut: "" while it works; "hold" if bytes wait for it, "drop" if whole frames are silently lost.
+    mood: the current behavior. `calm` restores the one without faults.
+    record: collects what dialled connections send, unless it is None.
     """
 
     __slots__ = ("bottleneck", "calm_mood", "cut", "frm", "mood", "record", "to")
@@ -64,17 +64,17 @@ class Link:
         self.bottleneck = Bottleneck(world, self)
 
     def calm(self) -> None:
-        """Be as at the beginning."""
+        """Restore the behavior without faults."""
         self.mood = self.calm_mood
 
     def set_bandwidth(self, bytes_per_s: float) -> None:
-        """Carry so much a second from now on, whatever else happens; 0 is without limit."""
+        """Set the bandwidth, with and without faults; 0 for no limit."""
         self.mood = replace(self.mood, bytes_per_s=bytes_per_s)
         self.calm_mood = replace(self.calm_mood, bytes_per_s=bytes_per_s)
 
 
 def frames_in(data: bytes) -> list[bytes]:
-    """Cut what was written into its frames, headers included; a rest that is none stays one piece."""
+    """Split data into its frames, headers included. An incomplete rest stays one piece."""
     frames, at = [], 0
     while len(data) - at >= HEADER_BYTES:
         end = at + HEADER_BYTES + int.from_bytes(data[at : at + 4], "big")
@@ -88,14 +88,14 @@ def frames_in(data: bytes) -> list[bytes]:
 
 
 def tag_of(frame: bytes) -> int:
-    """Return the tag of a message between nodes, 0 if it begins with anything else: msgpack keeps both in a byte."""
+    """Return the tag of a message between nodes, 0 for other data. Array header and tag are one byte each."""
     if len(frame) < HEADER_BYTES + 2 or frame[HEADER_BYTES] & 0xF0 != 0x90 or frame[HEADER_BYTES + 1] > 0x7F:
         return 0
     return frame[HEADER_BYTES + 1]
 
 
 def flip_bit(data: bytes, bit: int) -> bytes:
-    """Return `data` with one bit the other way round."""
+    """Return `data` with one bit inverted."""
     damaged = bytearray(data)
     damaged[bit // 8] ^= 1 << bit % 8
     return bytes(damaged)

@@ -1,4 +1,4 @@
-"""Listens to what production code logs during a run: for marks, and for the story."""
+"""Captures the log of production code during a run, for marks and for the trace."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class _Logbook(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         if record.exc_info and record.exc_info[1] is not None:
-            raise record.exc_info[1]  # an error that a real process lives through is a bug to find here
+            raise record.exc_info[1]  # an error that a real process would survive is still a bug
         reason = str(getattr(record, "reason", ""))
         for message, part, mark in _MARKS:
             if record.msg == message and part in reason:
@@ -54,7 +54,7 @@ class _Logbook(logging.Handler):
 
 @contextmanager
 def kept(world: World, marks: Marks) -> Iterator[None]:
-    """Take what is logged for the duration of a run; nobody else hears of it."""
+    """Capture the log for the duration of a run. No other handler receives it."""
     logger = logging.getLogger("paxoskv")
     before = (logger.handlers[:], logger.level, logger.propagate)
     logger.handlers[:] = [_Logbook(world, marks)]

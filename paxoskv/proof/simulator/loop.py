@@ -1,7 +1,7 @@
-"""An event loop of one process in simulated time: what asyncio needs of a loop, and nothing that waits.
+"""The event loop of one process in simulated time. It has what asyncio needs of a loop, and never blocks.
 
-Tasks, futures and timeouts of asyncio run on it unchanged, so production code does too. A turn runs everything that is
-ready and what becomes ready thereby; then the process sleeps until the world wakes it.
+Tasks, futures and timeouts of asyncio run on it unchanged, so production code does too. A turn runs callbacks until
+none is ready. The process then sleeps until the world wakes it.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 _Result = TypeVar("_Result")
 
 RESOLUTION_S = 1e-6
-"""A timer runs when it is due within this time: times are rounded."""
+"""A timer runs if it is due within this time, because times are rounded."""
 
 _LAST_AWAITS_MAX = 50
 
 TURN_HANDLES_MAX = 200_000
-"""So many callbacks in one turn mean that they call each other for ever."""
+"""This many callbacks in one turn mean that they call each other for ever."""
 
 
 class Handle:
@@ -39,11 +39,11 @@ class Handle:
         self.is_cancelled = False
 
     def cancel(self) -> None:
-        """Let it not run."""
+        """Cancel the callback."""
         self.is_cancelled = True
 
     def cancelled(self) -> bool:
-        """Whether it will not run."""
+        """Whether it was cancelled."""
         return self.is_cancelled
 
 
@@ -76,11 +76,11 @@ class Loop:
         return bool(self._ready)
 
     def push(self, callback: Callable[..., object], *args: Any) -> None:
-        """Have the kernel report something: the callback runs in the next turn."""
+        """Report an event of the kernel. The callback runs in the next turn."""
         self._ready.append(Handle(callback, args))
 
     def turn(self) -> None:
-        """Run what is due and ready, as the only thing that happens."""
+        """Run the due timers and all ready callbacks. Nothing else happens meanwhile."""
         ready, timers = self._ready, self._timers
         now_s = self._process.clock.read() + RESOLUTION_S
         while timers and timers[0][0] <= now_s and not self._holds_timers:
@@ -101,23 +101,23 @@ class Loop:
             events._set_running_loop(None)
 
     def hold_timers(self, held: bool) -> None:
-        """Let no timer run until it is set free again."""
+        """Stop all timers, or let them run again."""
         self._holds_timers = held
 
     def destroy(self) -> None:
-        """The process is gone: nothing of it runs any more.
+        """The process is gone, so none of its code runs any more.
 
-        Its coroutines are ended here and now, so that it does not happen in the middle of something else; what they
-        do last reaches nobody, since every transport and the disk know that the process is dead.
+        Its coroutines are ended now, so that garbage collection does not end them in the middle of something else.
+        Their cleanup has no effect, because the transports and the disk know that the process is dead.
         """
         self._on_error = _ignore
         running = events._get_running_loop()
         events._set_running_loop(self._asyncio)
         try:
-            while self._tasks:  # one that ends may begin others, to clean up
+            while self._tasks:  # a task may start others while it cleans up
                 task = next(iter(self._tasks))
                 del self._tasks[task]
-                task._log_destroy_pending = False  # type: ignore[attr-defined]  # a killed process says no goodbyes
+                task._log_destroy_pending = False  # type: ignore[attr-defined]  # a killed process logs nothing
                 _end(task.get_coro())
         finally:
             events._set_running_loop(running)
@@ -125,13 +125,13 @@ class Loop:
         self._timers.clear()
 
     def _on_dropped(self, generator: AsyncGenerator[Any, Any]) -> None:
-        """Close an asynchronous generator that nobody refers to any more, as asyncio does."""
+        """Close an unreferenced asynchronous generator, as asyncio does."""
         self._process.report(lambda: self.create_task(_close(generator)))
 
     def _run(self, handle: Handle) -> None:
         try:
             handle.callback(*handle.args)
-        except Exception as error:  # noqa: BLE001 - as every event loop: reported, and the others go on
+        except Exception as error:  # noqa: BLE001 - reported as in every event loop; other callbacks still run
             self.call_exception_handler({"message": "error in a callback", "exception": error})
 
     # asyncio
@@ -175,7 +175,7 @@ class Loop:
         done = self.create_future()
         try:
             done.set_result(work())
-        except Exception as error:  # noqa: BLE001 - handed over to whoever awaits it
+        except Exception as error:  # noqa: BLE001 - passed on through the future
             done.set_exception(error)
         return done
 
@@ -184,15 +184,15 @@ class Loop:
         return False
 
     def is_closed(self) -> bool:
-        """A loop is open until its process is gone, and then nobody asks."""
+        """Always False: after its process is gone, no code runs that could ask."""
         return False
 
     def set_exception_handler(self, handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object]) -> None:
-        """Name who hears of errors in callbacks."""
+        """Set the handler for errors in callbacks."""
         self._on_error = handler
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Report an error that nobody awaits."""
+        """Report an error that no task awaits."""
         if self._on_error is not None:
             self._on_error(self._asyncio, context)
         else:
@@ -201,9 +201,9 @@ class Loop:
     async def create_connection(
         self, factory: Callable[[], Any], host: str, port: int, ssl: None = None, server_hostname: None = None
     ) -> tuple[Any, Any]:
-        """Connect in plain text over the simulated network.
+        """Connect in plain text over the simulated network. It waits for ever if the other host cannot be reached.
 
-        Raises: ConnectionRefusedError; else waits for ever if nobody hears.
+        Raises: ConnectionRefusedError.
         """
         transport = await self._process.network.connect(self._process, factory, port)
         return transport, transport.get_protocol()
@@ -225,11 +225,11 @@ async def _close(generator: AsyncGenerator[Any, Any]) -> None:
 
 
 def _end(coroutine: Any) -> None:
-    """Throw a coroutine out of whatever it awaits; one that awaits more on its way out is thrown out of that, too."""
+    """Throw `_Killed` into a coroutine, repeatedly if it awaits more while it unwinds."""
     for _ in range(_LAST_AWAITS_MAX):
         try:
             coroutine.throw(_Killed())
-        except (_Killed, asyncio.CancelledError, BaseExceptionGroup, Exception):  # noqa: BLE001 - nobody hears of it
+        except (_Killed, asyncio.CancelledError, BaseExceptionGroup, Exception):  # noqa: BLE001 - the process is dead
             return
 
 

@@ -1,6 +1,7 @@
-"""A second, simpler state machine, which says what the production one has to answer.
+"""A second, simpler state machine, which computes what the production one has to answer.
 
-It shares nothing with `paxoskv.kv.machine` but the encoding of commands: a mistake has to be made twice to go unseen.
+It shares nothing with `paxoskv.kv.machine` but the encoding of commands, so a mistake goes unseen only if it is made
+twice.
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ _EXPIRY_BYTES_MAX = 16 << 20
 
 Reply = tuple[Any, ...]
 Deed = tuple[Any, ...]
-"""What a command does: its number and arguments, without the header that says whose it is."""
+"""What a command does: its number and arguments, without the session header."""
 
 
 @dataclass(slots=True)
 class Done:
-    """A command that was executed, and its reply. is_claimed: a client was told of it."""
+    """An executed command and its reply. is_claimed: a client has received the reply."""
 
     deed: Deed
     slot: int
@@ -45,15 +46,17 @@ class _Session:
 
 
 class Model:
-    """All states that the log has led to, slot by slot: see `past`; and all leases: see `leases`.
+    """All states that the log has produced, slot by slot (`past`), and all leases (`leases`).
 
-    done: what was executed, by deed, in its order, copies of earlier writes left out. written: every value that was
-    ever written, or appended, and where: values are unique in a simulation, so a second execution shows (I6).
-    repeats: copies answered from the kept reply, txn_repeats: of transactions among them. expired: sessions that
-    ran out. late: copies of settled writes. refused: transactions refused for a limit. lapsed: keys that expired by
-    themselves. extended: leases that a new leader has extended. resumed: leases that have kept their remainders
-    under one. compactions: (slot, revision) of every one. forgotten: the oldest revisions that any node could read.
-    electorate: who decides. limits: those of the machines.
+    done: the executed commands by deed, in order, without retries.
+    written: every value that was written or appended, and where. Values are unique in a simulation, so a second
+    execution is detected (I6).
+    repeats: retries answered from the kept reply. txn_repeats: the transactions among them.
+    expired: expired sessions. late: copies of settled writes. refused: transactions refused for a limit.
+    lapsed: keys that expired by themselves. extended: leases that a new leader has extended.
+    resumed: leases that have kept their remaining time under a new leader.
+    compactions: (slot, revision) of each. forgotten: the oldest readable revisions that any node has had.
+    electorate: the members of each slot. limits: those of the machines.
     """
 
     def __init__(self, limits: KvLimits) -> None:
@@ -79,7 +82,7 @@ class Model:
 
     @property
     def revision(self) -> int:
-        """The newest one."""
+        """The newest revision."""
         return self.past.revision
 
     @property
@@ -88,7 +91,7 @@ class Model:
         return len(self._keys)
 
     def apply(self, slot: int, value: bytes) -> list[Reply]:
-        """Execute the next slot; return what every command has to be answered."""
+        """Execute the next slot; return the expected reply to each command."""
         assert slot == self.applied_slot + 1, f"slot {slot} after {self.applied_slot}"
         elapsed_ms, batch, _ = commands.decode_batch(value)
         decoded = [decode_command(command) for command in batch]
@@ -116,14 +119,14 @@ class Model:
         return self.past.range_at(slot)
 
     def compacted_at(self, slot: int) -> int:
-        """Return the oldest revision that commands have left to be read after a slot; nodes may have forgotten more."""
+        """Return the oldest revision that compactions have left after a slot. Nodes may have discarded more."""
         return self.compactions[bisect_right(self.compactions, (slot, self.revision)) - 1][1]
 
     def held_at(self, lease: int, slot: int) -> list[bytes]:
         """Return the keys that a lease held after a slot, in their order."""
         return [key for key, record in self.range_at(slot) if record[4] == lease]
 
-    # What time does
+    # Expiry
 
     def _end_sessions(self) -> None:
         idle_ms = self.limits.session_idle_ms
@@ -133,7 +136,7 @@ class Model:
         self.expired += len(gone)
 
     def _end_leases(self, batch: list[schema.Command]) -> None:
-        """A lease whose time is over ends, unless this very batch keeps it alive; so many a slot, then later."""
+        """End overdue leases, unless this batch keeps them alive. Those beyond the limit of a slot end later."""
         for command in batch:
             if command.op == commands.RESUME:
                 self.leases.keep(self.now_ms, self.applied_slot)
@@ -147,7 +150,7 @@ class Model:
             ended += 1 + self._delete_held(lease)
 
     def _end_keys(self) -> None:
-        """Keys whose own time is over go, the earliest first: so many, and so much, a slot."""
+        """Delete expired keys, the earliest first, up to the limits of a slot in keys and bytes."""
         over = sorted((one[4], key) for key, one in self._keys.items() if one[4] in DEADLINES)
         gone: set[bytes] = set()
         size = 0
@@ -208,12 +211,12 @@ class Model:
         return self._reply(replies.APPLIED, tuple([renewed.get(lease, 0) for lease in command.leases]))
 
     def _own(self, command: schema.KeepAlive) -> list[int]:
-        """Return those of the leases to be kept alive that are the user's."""
+        """Return the leases of a keep-alive that its user may renew."""
         user = command.user
         return [lease for lease in command.leases if self.permissions.may_end(user, lease)]
 
     def _resume(self, slot: int, elapsed_ms: int) -> Reply:
-        """A new leader goes on: the time since the last batch passes, if that was in the slot that it knows of."""
+        """A new leader resumes log time. The elapsed time counts only if `slot` is that of the last batch."""
         if slot == self._batch_slot:
             self.now_ms += elapsed_ms
             self._batch_slot = self.applied_slot
@@ -304,7 +307,7 @@ class Model:
         return deleted
 
     def _keep(self, keys: dict[bytes, Record], have_expired: bool = False) -> None:
-        """Make a new state the next revision. have_expired: that is why keys are gone."""
+        """Make a new state the next revision. have_expired: the missing keys have expired."""
         before, self._keys = self._keys, keys
         changed = [key for key in {**before, **keys} if before.get(key) != keys.get(key)]
         if have_expired:

@@ -1,4 +1,4 @@
-"""All states that the log has led to: what every key held after every slot, and what every revision changed."""
+"""All states that the log has produced: what every key held after every slot, and what every revision changed."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ Record = tuple[bytes, int, int, int, int]
 """(value, created, modified, version, lease), as clients see it."""
 
 Event = tuple[bytes, Record | None, Record | None]
-"""(key, record, previous): what a key holds since then, None if it is gone, and what it held before."""
+"""(key, record, previous): the new record of a key, None if it is deleted, and the one before."""
 
 
 class Interval(NamedTuple):
@@ -27,7 +27,7 @@ EVERYTHING = Interval(b"", b"")
 
 
 class _Key:
-    """The versions of one key; slots and revisions say since when each holds."""
+    """The versions of one key, with the slot and the revision at which each begins."""
 
     __slots__ = ("records", "revisions", "slots")
 
@@ -51,11 +51,11 @@ class Past:
 
     @property
     def revision(self) -> int:
-        """The newest one."""
+        """The newest revision."""
         return len(self.changes)
 
     def add(self, slot: int, events: Iterable[Event]) -> None:
-        """The next revision was made, in a slot. events: all of it, one for each key."""
+        """Add the next revision, made in `slot`. events: all of its events, one for each key."""
         ordered = tuple(sorted(events))
         self.changes.append((slot, ordered))
         for key, record, _ in ordered:

@@ -1,4 +1,4 @@
-"""Operations and transactions as the model carries them out: on a copy of all keys, which is kept if all went well."""
+"""The model's operations and transactions. They run on a copy of all keys, which is kept if they succeed."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.proof.simulator.model_history import Interval, Record
 
 EXPIRES_BY_ITSELF = 1 << 62
-"""In the place of a lease, with the log time up to which the key lives."""
+"""Stored in place of a lease, added to the log time up to which the key lives."""
 DEADLINES = range(EXPIRES_BY_ITSELF, EXPIRES_BY_ITSELF + 2**48)
 GONE_BY_ITSELF = 1 << 61
-"""Added to that in the event of its end."""
+"""Added to that number in the event for the key's expiry."""
 
 _COST_OF_A_RECORD = 48
 _NUMBER = re.compile(rb"0|-?[1-9][0-9]*")
@@ -30,11 +30,12 @@ class Refusal(Exception):
 
 
 class Trial:
-    """One command. keys: what there is now, and after `run` what there would be.
+    """One command.
 
-    wrote: whether a key was written or removed, so that there is a revision. values: that were written, in order;
-    an appended text counts as one. index: of the operation under way, counted in the order of execution.
-    leases: how many keys each one may hold.
+    keys: the current keys, and after `run` the resulting ones.
+    wrote: whether a key was written or removed, which makes a revision.
+    values: the written values, in order. An appended text counts as one.
+    index: of the current operation, in the order of execution. leases: how many keys each one may hold.
     """
 
     def __init__(
@@ -212,7 +213,7 @@ class Trial:
         told = [(key, self._tell(key, (b"", *one[1:]) if options & ops.KEYS_ONLY else one)) for key, one in chosen]
         return len(found), int(len(chosen) < len(passed)), tuple(told)
 
-    # Parts of them
+    # Helpers
 
     def _held(self, key: bytes, absent: bytes) -> tuple[bytes, int]:
         """Return value and lease of a key."""
@@ -236,7 +237,7 @@ class Trial:
         return sorted(key for key in self.keys if key in Interval(start, end))
 
     def _look_at(self, found: list[bytes], limit: int) -> list[bytes]:
-        """Return as many keys as were asked for, and may still be looked at."""
+        """Return as many keys as were requested, within the command's remaining budget."""
         chosen = found[: min(limit or len(found), self._keys_left)]
         self._keys_left -= len(chosen)
         return chosen
@@ -264,7 +265,7 @@ _OPERATIONS: dict[int, Callable[..., Any]] = {
 }
 
 SILENT = (ops.PUT, ops.DELETE, ops.APPEND)
-"""Operations whose answer never tells what was there: for `permissions`."""
+"""Operations whose reply never reveals the previous value; for `permissions`."""
 
 
 def _compare(record: Record | None, target: int, relation: int, operand: Any) -> bool:

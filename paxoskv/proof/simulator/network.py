@@ -1,7 +1,7 @@
 """The simulated network: hosts, links between them, listening ports and handshakes.
 
-A connection behaves like TCP: bytes arrive in order or not at all, a dead process resets it, and what meets a cut link
-waits until the sender's patience ends. See `links` for what else may happen on the way, `transport` for its ends.
+A connection behaves like TCP. Bytes arrive in order or not at all, and a dead process resets the connection. Data waits
+at a cut link until the sender times out. See `links` for other faults on the way, and `transport` for the ends.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ class Network:
     """All links and connections.
 
     servers: by port. hosts: port -> host that owns it. off: hosts without power, which do not even refuse.
-    users: host -> who its certificate says it is.
-    kernel_bytes: what a connection takes beyond which a write stays in the transport's own buffer.
+    users: host -> the user name in its certificate.
+    kernel_bytes: what the kernel buffers for a connection. Further data stays in the transport's own buffer.
     """
 
     def __init__(self, world: World, mood: Mood, kernel_bytes: int, marks: Marks) -> None:
@@ -70,11 +70,11 @@ class Network:
         return [self.link(a, b) for a in hosts for b in hosts if a != b]
 
     def between(self, frm: int, to: int) -> list[Transport]:
-        """Return the ends at `frm` of the open connections between two hosts, whoever dialled."""
+        """Return the ends at `frm` of the open connections between two hosts, whichever side dialled."""
         return [t for t in self.transports if t.process.host == frm and t.peer.process.host == to and not t.is_closed]
 
     def restore(self, link: Link) -> None:
-        """Let a cut link work again; what waited for it travels now."""
+        """Let a cut link work again, and deliver the data that has waited for it."""
         if link.cut:
             link.cut = ""
             for transport in [t for t in self.transports if t.link is link]:

@@ -1,4 +1,4 @@
-"""One node of the simulated cluster: the production server on a simulated process and disk, life after life."""
+"""One node of the simulated cluster: the production server on a simulated process and disk, across restarts."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class SimulatedDialler(Dialler):
     """Connects over the simulated network, which has neither names nor TLS."""
 
     async def connect(self, make: Callable[[], asyncio.Protocol], answer_s: float = 0.0) -> None:
-        """Connect, or take too long."""
+        """Connect, or time out."""
         await self.step(
             "it does not answer", asyncio.get_running_loop().create_connection(make, self.host, self.port), answer_s
         )
@@ -50,9 +50,9 @@ class SimulatedNode:
     """A node number, its disk, and the process that runs it now, if one does.
 
     life: how many processes it has had. exit_code: of the last one that ended, KILLED if it did not end by itself.
-    told: what a node that came later was told when it joined.
+    told: the member list that a node received when it joined; None for a founding member.
     retired: why it is never started again, "" if it may be.
-    replica, machine, server: of the present life, None while it starts.
+    replica, machine, server: of the current process, None while it starts.
     """
 
     def __init__(
@@ -87,11 +87,11 @@ class SimulatedNode:
 
     @property
     def serves(self) -> bool:
-        """Whether the node has come so far that it takes messages."""
+        """Whether the node has started and takes messages."""
         return self.process is not None and self.server is not None
 
     def start(self) -> None:
-        """Begin the next life."""
+        """Start a new process."""
         assert self.process is None, f"node {self.node} runs already"
         self.life += 1
         self._network.off.discard(self.node)
@@ -103,7 +103,7 @@ class SimulatedNode:
         process.start(self._main(process))
 
     def kill(self, reset: bool = True) -> None:
-        """End the process at once (SIGKILL); without `reset` the whole machine is off, and no kernel says so."""
+        """End the process at once (SIGKILL). Without `reset` the machine loses power, and sends no resets."""
         process = self.process
         if process is None:
             return
@@ -114,12 +114,12 @@ class SimulatedNode:
         self._forget(process, reset)
 
     def terminate(self) -> None:
-        """Ask the process to end in order (SIGTERM)."""
+        """Ask the process to shut down (SIGTERM)."""
         if self.process is not None and self._stop is not None:
             self.process.report(self._stop.set)
 
     def _tell_life(self, line: str, is_up: bool) -> None:
-        """A life of this node begins or ends."""
+        """Report that a process of this node starts or ends."""
         self._world.tell(line)
         if self.on_life is not None:
             self.on_life(self.node, line, is_up)
@@ -130,7 +130,7 @@ class SimulatedNode:
         self.disk.lose_power()
 
     async def _main(self, process: Process) -> None:
-        """What `paxoskv.node.server.serve` does, on parts of this world. Raises: NodeFailure, StorageError."""
+        """Do what `paxoskv.node.server.serve` does, with simulated parts. Raises: NodeFailure, StorageError."""
         loop = asyncio.get_running_loop()
         supervisor = Supervisor()
         loop.set_exception_handler(supervisor.on_loop_error)
@@ -197,5 +197,5 @@ def describe(error: BaseException | None) -> str:
 
 
 def _socket(address: str) -> socket.socket:
-    """Stand in for a bound socket: the simulated loop wants the port alone."""
+    """Stand in for a bound socket. The simulated loop needs only the port."""
     return cast("socket.socket", int(address.rpartition(":")[2]))

@@ -1,4 +1,4 @@
-"""A task of a simulated program that watches keys, now eagerly, now slowly, and begins anew now and then."""
+"""A task of a simulated program that watches keys. It reads quickly or slowly, and restarts its watch at times."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _PAUSES_S = (0.0, 0.0, 0.0, 0.01, 0.5)
 
 
 class Onlooker:
-    """sight: what it was told so far, in all lives of its program. is_slow: it may take its time."""
+    """sight: the events that it has received, across restarts of its program. is_slow: it may pause between them."""
 
     def __init__(self, world: World, judge: Judge, rng: Random) -> None:
         keys = [*KEYS, *COUNTERS, *TEXTS, *ANY]
@@ -38,7 +38,7 @@ class Onlooker:
                 await asyncio.sleep(self._rng.uniform(0.01, 0.3))
 
     async def _look(self, client: Client) -> None:
-        """Follow one watch for a while; the next one goes on where it ends."""
+        """Follow one watch for a while. The next one continues where it ends."""
         wish, floor = self.sight.wish, self._judge.floor
         from_now = not self._has_begun and self._rng.random() < 0.5
         watch = client.watch(

@@ -24,11 +24,11 @@ from paxoskv.proof.simulator.world import World
 from paxoskv.storage.scan import Recovered
 
 _TICK_S = 0.001
-"""What log time is counted in."""
+"""The resolution of log time."""
 
 
 class _Origin(NamedTuple):
-    """By whom, and when, a value was first proposed in a slot."""
+    """The ballot under which a value was first proposed in a slot, and the time."""
 
     ballot: Ballot
     time: float
@@ -53,12 +53,12 @@ class Oracle(Agreement):
         self._origins: dict[Slot, dict[Value, _Origin]] = defaultdict(dict)
         self._expiries_seen = 0
 
-    # A life begins
+    # A process starts
 
     def on_recovered(self, node: NodeId, life: int, recovered: Recovered) -> None:
-        """A node has read its journal: nothing that it ever said may be missing (I2, P3).
+        """A node has read its journal. No promise or vote that it has sent may be missing (I2, P3).
 
-        Nor may a vote pass there for chosen that was not: whoever lacks the slot would be told of it (I3, P14).
+        No vote may be marked as chosen unless it is, because nodes that lack the slot would learn it (I3, P14).
         """
         self.lives[node] = life
         promised = self.promised[node] = self._promise_heard[node]
@@ -75,7 +75,7 @@ class Oracle(Agreement):
             self.check_chosen(slot, value, f"node {node} restarts, and takes for chosen")
 
     def _counts_for(self, slot: Slot, ballot: Ballot, vote: Vote | None) -> bool:
-        """Whether a vote on a disk is as good as one of `ballot`: not below it, or for what was chosen before."""
+        """Whether a vote on a disk is as good as one of `ballot`: not below it, or for the chosen value."""
         return vote is not None and (vote.ballot >= ballot or vote.value == self.chosen.get(slot))
 
     # Watcher
@@ -130,16 +130,16 @@ class Oracle(Agreement):
         self._compare(node, slot, machine)
 
     def _is_still_wrong(self, node: NodeId, slot: Slot, digest: str) -> bool:
-        """Whether a fault has made the state of a node wrong, and it has not got a right one since.
+        """Whether a fault has made the state of a node wrong, and it has not been corrected since.
 
-        Nobody may be told anything of it once the node can know; that is for who judges the answers.
+        Once the node can know that, it must not answer from this state. The judge checks that.
         """
         disk = self.disks[node]
         disk.has_wrong_state = disk.has_wrong_state and digest != self._replies[slot][1]
         return disk.has_wrong_state
 
     def on_state(self, node: NodeId, machine: Machine) -> None:
-        """A machine begins with a whole state: the one that others had at that slot (P16)."""
+        """A machine has loaded a whole state. It must be the one that other nodes had at that slot (P16)."""
         slot, digest = machine.applied_slot, machine.digest()
         self.applied[node] = slot
         self.model.forgotten.add(machine.compacted_revision)
@@ -149,7 +149,7 @@ class Oracle(Agreement):
             )
 
     def _compare(self, node: NodeId, slot: Slot, machine: Machine) -> None:
-        """A machine holds as much as the model, and tells what the slot has changed (I5, P29)."""
+        """Check that a machine has the model's revision and leases, and reports the slot's events (I5, P29)."""
         past = self.model.past
         first, last = past.revision_at(slot - 1) + 1, past.revision_at(slot)
         if machine.revision != last or machine.compacted_revision < self.model.compacted_at(slot):
@@ -168,7 +168,7 @@ class Oracle(Agreement):
     # Rules
 
     def _check_expiries(self, slot: Slot) -> None:
-        """No lease ends before its time, by log time and by anybody's clock, or without one chance (I8, P18, P26)."""
+        """No lease may end early, by log or real time, or under a leader that never gave it time (I8, P18, P26)."""
         new = self.model.leases.expiries[self._expiries_seen :]
         self._expiries_seen += len(new)
         for lease, ttl_ms, renewed_slot, led_slot, due_slot in new:
@@ -181,7 +181,7 @@ class Oracle(Agreement):
                 self._fail("I8", f"lease {lease} of {ttl_ms} ms ended after {lived_s:.3f} s, in slot {slot}")
 
     def _authors(self, slot: Slot) -> set[Ballot]:
-        """Return the ballots of whoever may have made the value of a slot, not only proposed it again."""
+        """Return the ballots that may have created the value of a slot, rather than proposed it again."""
         value = self.chosen[slot]
         if any(command.session for command in map(decode_command, decode_batch(value).commands)):
             return {self._origins[slot][value].ballot}
@@ -190,7 +190,7 @@ class Oracle(Agreement):
     def _proposers(self, slot: Slot) -> set[Ballot]:
         """Return the ballots under which the value of a slot was proposed.
 
-        Two leaders may have made the same one, where a client repeats its write at the second.
+        Two leaders may have created the same value, if a client repeats its write at the second.
         """
         return {ballot for ballot, proposed in self.proposed[slot].items() if proposed == self.chosen[slot]}
 

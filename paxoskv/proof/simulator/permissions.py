@@ -1,7 +1,7 @@
-"""Users and roles once more, as plainly as possible: the twin of `paxoskv.kv.rights`, for those who check a machine.
+"""A second, simpler implementation of users and roles, to check `paxoskv.kv.rights`.
 
-It shares nothing with it but the numbers that stand for things. An interval is allowed if the first key of each of its
-parts is, where the parts end at whatever bound any role names.
+The two share only their constants. An interval is split at every bound that a role names. It is allowed if the first
+key of each part is allowed.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from paxoskv.proof.simulator.model_operations import SILENT
 
 Deed = tuple[Any, ...]
 Touch = tuple[int, bytes, bytes | None]
-"""READ or WRITE, and what: an interval, or with None a key."""
+"""READ or WRITE, with an interval, or with a key and None."""
 
 _SECRETIVE = ops.PREVIOUS | ops.IF_ABSENT | ops.IF_PRESENT
 _OWN = (commands.CLOSE_SESSION, commands.GRANT, commands.GRANT_WITH, commands.REVOKE)
@@ -38,11 +38,11 @@ class Permissions:
         return user in self.users and rights.ADMIN in self.users[user][1]
 
     def is_known(self, user: str | None) -> bool:
-        """Whether there is such a user, or nobody asks."""
+        """Whether the user exists, or permissions are not enforced."""
         return not self.counts or user in self.users
 
     def has(self, user: str | None, what: str, number: int) -> bool:
-        """Whether a session or a lease belongs to a user, or nobody asks."""
+        """Whether a session or a lease belongs to a user, or permissions are not enforced."""
         return not self.counts or (user is not None and self.owners.get((what, number)) == user)
 
     def may_end(self, user: str | None, lease: int) -> bool:
@@ -123,7 +123,7 @@ class Permissions:
 
 
 def _touched(deed: Deed) -> list[Touch]:
-    """Return what a deed writes, and what its reply could tell."""
+    """Return what a deed writes, and what its reply could reveal."""
     op, *arguments = deed
     if op == ops.TXN:
         compares, then, otherwise = arguments

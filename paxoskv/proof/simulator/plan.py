@@ -1,4 +1,4 @@
-"""Everything that one run is made of, as plain data: drawn from a seed, kept in a file, cut down by the shrinker."""
+"""The description of one run, as plain data. It is drawn from a seed, saved in a file, and reduced by the shrinker."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ FORMAT = 1
 
 
 class FaultEvent(NamedTuple):
-    """A fault of a kind of the catalogue at a time; all it draws comes from its own seed, so others do not move it."""
+    """One fault of the catalogue at a time. It has its own seed, so that other faults do not change what it draws."""
 
     at_s: float
     kind: str
@@ -19,14 +19,14 @@ class FaultEvent(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """seed: of network, disks, clients and whatever else draws.
+    """seed: of network, disks, clients and all other random choices.
 
     settings: of `NodeConfig`, the same for every node; `forced` ones go beyond what it allows, to make bounds tiny.
     limits: of the state machine, those that a configuration does not name.
     knobs: constants of `simulator.knobs`. mood: of every link, fields of `network.Mood`.
     programs: how many client processes. habits: of each, fields of `client.Habits`.
-    users: whether permissions count after a while.
-    safety_s: simulated seconds in which anything goes. ending: seed of what is healed afterwards.
+    users: whether permissions are enforced after a while.
+    safety_s: simulated seconds in which faults are injected. ending: seed of what is healed afterwards.
     """
 
     seed: int

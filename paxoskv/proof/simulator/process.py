@@ -1,4 +1,4 @@
-"""A process: a loop, a clock of its own, and a life that can end at any moment."""
+"""A simulated process: an event loop and its own clock. It can be killed at any moment."""
 
 from __future__ import annotations
 
@@ -44,8 +44,8 @@ class Clock:
 class Process:
     """One process on `host`.
 
-    turn_s: how long a turn of its loop takes: what arrives meanwhile is handled together in the next one.
-    stall_s: how much longer its next turn takes: what that turn writes leaves at the turn's end (S21).
+    turn_s: how long a turn of its loop takes. Events that arrive meanwhile are handled together in the next one.
+    stall_s: how much longer its next turn takes. What that turn writes is sent at its end (S21).
     """
 
     def __init__(self, world: World, network: Network, host: int, name: str, *, turn_s: float = 0.0) -> None:
@@ -72,28 +72,28 @@ class Process:
         self.kick()
 
     def kick(self) -> None:
-        """The kernel has something for the process: let it run as soon as it can."""
+        """The kernel has an event for the process. Let it run as soon as it can."""
         self._wake(max(self.world.now, self._free_at))
 
     def report(self, callback: Callable[..., object], *args: Any) -> None:
-        """Have something handled in the next turn."""
+        """Run a callback in the next turn."""
         if self.alive:
             self.loop.push(callback, *args)
             self._wake(max(self.world.now, self._free_at))
 
     def pause(self, seconds: float) -> None:
-        """Stand still (SIGSTOP): the kernel goes on receiving for it, timers run out unseen (S19)."""
+        """Pause the process (SIGSTOP). The kernel keeps receiving for it, and its timers become overdue (S19)."""
         self._free_at = max(self._free_at, self.world.now + seconds)
 
     def wake_up(self) -> None:
-        """Go on after a pause (SIGCONT)."""
+        """Continue after a pause (SIGCONT)."""
         self._free_at = min(self._free_at, self.world.now)
         self.stall_s = 0.0
         self.kick()
 
     @property
     def is_paused(self) -> bool:
-        """Whether it stands still, or is busy with a turn."""
+        """Whether it is paused, or busy with a turn."""
         return self._free_at > self.world.now
 
     def set_clock(self, *, rate: float | None = None, ahead_s: float = 0.0) -> None:
@@ -108,7 +108,7 @@ class Process:
             self._wake_for_timer()
 
     def die(self, reset: bool = True) -> None:
-        """End at once: nothing more is said or done. Without `reset` no kernel tells the other sides."""
+        """End the process at once. Without `reset`, the other ends of its connections are not notified."""
         self.alive = False
         for transport in list(self.transports):
             transport.die(reset)
@@ -118,7 +118,7 @@ class Process:
             self._unbegun.close()
 
     def on_unhandled(self, context: dict[str, Any]) -> None:
-        """Nobody in the process wants to know of an error: a bug."""
+        """An error has no handler in the process, which is a bug."""
         error = context.get("exception")
         self.world.fail("bug", f"{self.name}: {context.get('message')}: {error!r}")
 

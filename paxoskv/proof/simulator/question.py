@@ -21,11 +21,11 @@ class Question(NamedTuple):
 
     @property
     def is_plain(self) -> bool:
-        """Whether every key that is looked at is told, so that a page that is not the last one leaves a key out."""
+        """Whether every scanned key is returned, so that more keys must follow a page that is not the last one."""
         return self.revision is None and self.created == self.modified == (0, 0)
 
     def answer(self, past: Past, revision: int) -> list[tuple[bytes, Record]]:
-        """Return everything that a revision has to tell."""
+        """Return all matching entries at a revision, in order."""
         found = past.range_in(revision, self.interval)
         matching = [(key, record) for key, record in found if self._matches(record)]
         place = ("key", "value", "created", "modified", "version").index(self.by)

@@ -1,4 +1,4 @@
-"""Lives with leases for reads: clocks that drift as far as agreed, and the watch over what leases promise (P24)."""
+"""Runs with leader leases: clocks drift up to the configured bound, and a check verifies the leases (P24)."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from paxoskv.proof.simulator.plan import Plan
 from paxoskv.proof.simulator.world import World
 
 BEYOND_BOUNDS = ("clock rate", "clock stops", "clock jumps", "zombie clock", "duel")
-"""Faults of clocks that no bound on their rates covers: a life with leases has none of them."""
+"""Clock faults that exceed any bound on drift. A run with leases has none of them."""
 
 SHARE = 0.25
-"""Of lives with leases among those that may have them."""
+"""The share of the eligible runs that have leases."""
 
 
 def perhaps_with_leases(plan: Plan, wanted: Sequence[str]) -> Plan:
-    """Return the plan, in a share of the seeds with leases; but not without a fault that was asked for in `wanted`."""
+    """Return the plan, with leases for a share of the seeds, unless that would exclude a fault in `wanted`."""
     rng = Random(f"{plan.seed}/leases")
     if rng.random() >= SHARE or any(kind in BEYOND_BOUNDS for kind in wanted):
         return plan
@@ -43,11 +43,10 @@ def with_leases(plan: Plan, rng: Random) -> Plan:
 
 
 class LeaseWatch:
-    """Sees that whoever has a lease knows all that is chosen, and that nobody leads beside it under a higher ballot.
+    """Checks that a leader with a lease knows all chosen slots, and that no other node leads under a higher ballot.
 
-    That is sharper than any read which it would spoil. Who leads former members, without knowing that others have come,
-    does no harm: it chooses nothing new (P17).
-
+    This detects more than a check of reads would. A node that still leads former members is harmless, because it
+    chooses nothing new (P17).
     cluster: set before the first step.
     """
 
@@ -59,7 +58,7 @@ class LeaseWatch:
         self._known_slot = 0
 
     def let_drift(self, rng: Random) -> None:
-        """Let every clock run as wrong as may be, or right."""
+        """Make every clock exact, or as fast or slow as the bound allows."""
         for node in self.cluster.nodes.values():
             drift_max = node.config.lease.drift_max
             node.clock_rate = 1 + rng.choice((-drift_max, 0.0, drift_max))

@@ -1,8 +1,8 @@
-"""A member makes place for a new node, and its machine is gone for good: done as an operator does it (P17).
+"""Replaces a member with a new node and removes its machine, as an operator would (P17).
 
-The operator uses the production client, and switches a machine off as soon as the cluster says that nobody needs it any
-more. The new node asks the others who it is, as any that joins. Some come to the address of a member that has lost its
-disk: then the leader finishes what the operator has begun, or both do.
+The operator uses the production client, and switches a machine off as soon as the cluster reports that it is no longer
+needed. The new node joins in the usual way. Some new nodes use the address of a member that has lost its disk. The
+leader then finishes the replacement, perhaps together with the operator.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ TIMEOUT_S = 1.0
 
 
 class Replacement:
-    """Puts a new node in the place of `old`, which may be down, or have lost what was on its disk."""
+    """Replaces `old` with a new node. `old` may be down, or may have lost its disk."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class Replacement:
         return not self._process.alive
 
     def end(self) -> None:
-        """The operator does nothing more; a node that has not been let in never will be."""
+        """Stop the operator. A new node that has not joined yet is removed."""
         self._process.die()
         if self._new.node in self._cluster.nodes and self._new.told is None:
             self._cluster.vanish(self._new)
@@ -81,7 +81,7 @@ class Replacement:
                 self._let_go(leaving)
 
     async def _see_who_is_left(self, kv: Client) -> None:
-        """Wait until the cluster needs nobody else. The leader may have replaced a node that died soon after."""
+        """Wait until the members have settled. The leader may have replaced a node that died soon after."""
         self._left = {member.node for member in (await members.settled(kv)).members if member.part != "removed"}
 
     def _let_go(self, leaving: SimulatedNode) -> None:
@@ -92,7 +92,7 @@ class Replacement:
         self._cluster.vanish(leaving)
 
     async def _promote(self, old: int, new: int) -> bool:
-        """Let the new node decide as soon as it can; return False if its own disk is lost before."""
+        """Make the new node a voter as soon as possible; return False if it loses its disk first."""
         while not self._new.disk.ruined:
             if await self._try(lambda kv: members.change(kv, PROMOTE, new, other=old)):
                 return True
@@ -103,7 +103,7 @@ class Replacement:
             pass
 
     async def _try(self, step: Callable[[Client], Awaitable[object]]) -> bool:
-        """Ask for something; every step may be asked for again."""
+        """Try one step; return whether it succeeded. Every step may be repeated."""
         endpoints = [f"127.0.0.1:{CLIENT_PORT + node}" for node in self._cluster.ids]
         self._rng.shuffle(endpoints)
         try:

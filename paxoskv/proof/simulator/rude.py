@@ -1,6 +1,6 @@
 """A client that sends every write to several nodes, repeats it without need, and sends copies long after the answer.
 
-All of that happens to a polite client too, when connections break and messages are late; here it happens at once.
+An ordinary client does the same when connections break and messages are late, but much less often.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class RudeClient:
         await asyncio.sleep(self._rng.choice((0.0, 0.5, 2.0)))
 
     async def _connect(self) -> None:
-        """Connect to as many nodes as will have us."""
+        """Connect to all nodes that accept a connection."""
         loop = asyncio.get_running_loop()
         for node in self._nodes:
             try:

@@ -1,4 +1,4 @@
-"""One run: build what a plan describes, let anything go for a while, heal a quorum, and demand progress."""
+"""One run: build what a plan describes, inject faults for a while, heal a quorum, and require progress."""
 
 from __future__ import annotations
 
@@ -46,14 +46,14 @@ from paxoskv.storage.journal import Journal
 PROGRAM_HOST = 100
 BOUNDS_S = 0.1
 LEASE_TTL_S_MIN = 0.05
-"""Lives are short, and leases have to end in them."""
+"""Runs are short, and leases have to expire within them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What became of one run.
+    """The result of one run.
 
-    violation: what went wrong, "" if nothing; rule: the broken rule. messages: heard by cores, and by clients.
+    violation: what went wrong, "" if nothing; rule: the broken rule. messages: received by cores and by clients.
     operations: of clients that ended in success. faults: how often each kind was injected.
     """
 
@@ -88,9 +88,9 @@ def run_seed(
 def run_plan(
     plan: Plan, story: Callable[[float, str], None] | None = None, chronicle: Chronicle | None = None
 ) -> Result:
-    """Run a plan; `story` is told what happens, line by line, with the simulated time.
+    """Run a plan. `story` receives the trace line by line, with the simulated time.
 
-    chronicle: gets all that happens until a quorum is healed.
+    chronicle: records all events until a quorum is healed.
     """
     began_s = time.perf_counter()
     world = World(plan.seed)
@@ -106,7 +106,7 @@ def run_plan(
 
 
 def _is_news(replica: Replica, message: Message) -> bool:
-    """Whether a message belongs into a story: most heartbeats say what everybody knows."""
+    """Whether a message belongs in the trace. Most heartbeats carry nothing new."""
     if isinstance(message, Heartbeat):
         return message.commit_slot > replica.log.commit_slot or not message.connected
     return not isinstance(message, HeartbeatAck) or message.promised > message.ballot > NO_BALLOT
@@ -150,7 +150,7 @@ class Run(Watcher):
             node.on_life = self._chronicle.on_life
 
     def live(self) -> Violation | None:
-        """Live through the plan; return what went wrong, if anything did."""
+        """Run the plan; return the violation, if there is one."""
         world = self._world
         if self._chronicle is not None:
             self._chronicle.open(self._cluster.ids, lambda: world.now, self._cuts)
@@ -180,7 +180,7 @@ class Run(Watcher):
         return frozenset((link.frm, link.to) for link in links if link.cut)
 
     def _check_bounds(self) -> None:
-        """Look at the bounds of every node, now and then (I10)."""
+        """Check the bounds of every node at intervals (I10)."""
         for node in self._cluster.nodes.values():
             for excess in excesses(node):
                 self._world.fail("I10", f"node {node.node}: {excess}")
@@ -292,5 +292,5 @@ def node_config(plan: Plan, node: int) -> NodeConfig:
     settings = {"lease_ttl_s_min": LEASE_TTL_S_MIN, **plan.settings}
     config = NodeConfig(node=node, directory=Path("/simulated"), cluster=members, **settings)
     for name, value in plan.forced.items():
-        object.__setattr__(config, name, value)  # beyond what a configuration may say: bounds must hold at any size
+        object.__setattr__(config, name, value)  # bypasses validation: bounds must hold at any size
     return config

@@ -61,7 +61,7 @@ def run_seeds(
     jobs: int,
     on_result: Callable[[Result], None] = lambda result: None,
 ) -> Totals:
-    """Run every seed and return the sum; `on_result` hears of each as it ends, in any order. Raises: WorkerDied."""
+    """Run every seed and return the sum. `on_result` gets each result, in any order. Raises: WorkerDied."""
     totals = Totals()
     tasks = (Task(seed, nodes, kinds) for seed in seeds)
     running = (task.run() for task in tasks) if jobs == 1 else in_workers(_WORKER, tasks, Result, jobs)

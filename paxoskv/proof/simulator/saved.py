@@ -1,4 +1,4 @@
-"""Plans from a file: people cut them down and change them by hand, so each field is looked at before a run begins."""
+"""Reads plans from files. People edit them by hand, so every field is checked before a run begins."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _MOST: dict[str, float] = {
     "mood.copies": 100,
     "the seed of an event": _SEED_MAX,
 }
-"""What a machine can bear, or a run can end with."""
+"""Upper bounds, so that a run fits into memory and ends."""
 _MOST_OTHERWISE = 2.0**40
 
 
@@ -48,7 +48,7 @@ _POSITIVE = ("nodes", "programs", "forced.", "limits.", "knobs.", "habits.keys",
 
 
 def read_plan(text: str) -> Plan:
-    """Return the plan in a document. Raises: ValueError, which names the field that no run can be made of."""
+    """Return the plan in a document. Raises: ValueError, which names the invalid field."""
     plan = Plan.from_json(text)
     for name in (field.name for field in fields(Plan)):
         value = getattr(plan, name)
@@ -87,7 +87,7 @@ def _check_table(table: str, given: Any) -> None:
 
 
 def _check(name: str, value: Any, example: Any) -> None:
-    """Refuse a value that is not of the kind of `example`, or beyond what a run can bear. Raises: ValueError."""
+    """Refuse a value that has another type than `example`, or is out of range. Raises: ValueError."""
     if isinstance(example, Setting):
         example.from_toml(value)
     elif isinstance(example, tuple):

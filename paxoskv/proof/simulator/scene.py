@@ -1,4 +1,4 @@
-"""Where faults are injected: the parts of one run, and a phase after which no fault may undo or do anything more."""
+"""The parts of a run that faults can act on. After the fault phase, no fault begins or ends any more."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from paxoskv.proof.simulator.world import Act, World
 class Scene:
     """What a fault can reach.
 
-    sync_s: how long a sync takes on a disk in order.
-    anything_goes: during the safety phase; afterwards, faults that would still begin or end are forgotten.
+    sync_s: how long a sync takes on a healthy disk.
+    anything_goes: true during the fault phase. Afterwards, the scheduled steps of faults are dropped.
     """
 
     def __init__(
@@ -45,7 +45,7 @@ class Scene:
         return self.cluster.ids
 
     def later(self, delay_s: float, act: Act) -> None:
-        """Do something after a while, if it is still the time of faults."""
+        """Do something after a delay, unless the fault phase has ended by then."""
         self.world.after(delay_s, lambda: act() if self.anything_goes else None)
 
     def leader(self) -> SimulatedNode | None:
@@ -54,7 +54,7 @@ class Scene:
         return next(leading, None)
 
     def victim(self, rng: Random) -> SimulatedNode:
-        """Choose a node: the leader rather more often than others, since it is where things happen."""
+        """Choose a node. The leader is chosen more often, because most of the work happens there."""
         leader = self.leader()
         if leader is not None and rng.random() < 0.4:
             return leader
@@ -69,7 +69,7 @@ class Scene:
         return self.victim(rng).disk
 
     def some_links(self, rng: Random, peers: bool = False) -> list[Link]:
-        """Choose links: one, all of one node, all among nodes, or those of a client unless it is to be `peers`."""
+        """Choose links: one, all of one node, all among nodes, or, unless `peers` is set, those of a client."""
         ids = self.ids
         match rng.randrange(5):
             case 2 if peers:
@@ -87,9 +87,9 @@ class Scene:
                 return self.network.links(ids)
 
     def cut(self, links: list[Link], how: str) -> None:
-        """Cut links: as `Link.cut` says, or by a reset that also breaks the connections.
+        """Cut links: as `Link.cut` describes, or by a reset that also breaks the connections.
 
-        Frames vanish among nodes only: TCP loses nothing of a connection that stands, and clients count on it.
+        Frames are dropped only between nodes. TCP loses nothing on an open connection, and clients rely on that.
         """
         for link in links:
             among_nodes = link.frm in self.ids and link.to in self.ids
@@ -115,7 +115,7 @@ class Scene:
         self.later(seconds, calm)
 
     def may_ruin(self, node: SimulatedNode, rng: Random) -> bool:
-        """Whether one more disk may lose what was entrusted to it: seldom so many that no quorum is left (atlas)."""
+        """Whether one more disk may lose data. It rarely allows so many losses that no quorum is left."""
         if node.disk.foreign:
             return False
         quorums = node.config.quorums
@@ -124,23 +124,23 @@ class Scene:
         return lost < spare or rng.random() < 0.05
 
     def rude(self, rng: Random) -> None:
-        """Let a rude client come by."""
+        """Start a rude client."""
         self._rude += 1
         RudeClient(self.world, self.network, self._rude, self.ids, self.judge, Random(rng.getrandbits(32)))
 
     def replace(self, old: SimulatedNode, rng: Random) -> None:
-        """Have a new node take the place of a member, unless another one is about to be replaced."""
+        """Replace a member with a new node, unless another replacement is under way."""
         if self._replacement is None or self._replacement.is_over:
             electorate = self.judge.model.electorate
             self._replacement = Replacement(self.world, self.network, self.cluster, electorate, old, rng)
 
     def end_faults(self) -> None:
-        """From now on nothing goes wrong any more but what has."""
+        """End the fault phase. Existing faults remain."""
         self.anything_goes = False
         if self._replacement is not None:
             self._replacement.end()
 
     def durable_commit(self, node: SimulatedNode) -> int:
-        """Return the highest commit slot that any record on a disk tells."""
+        """Return the highest commit slot in any record on a node's disk."""
         row = node.disk.database.execute("SELECT max(commit_slot) FROM votes").fetchone()
         return row[0] or 0

@@ -1,7 +1,7 @@
 """Makes a failing plan smaller: fewer kinds of faults, fewer faults, fewer programs and operations, fewer odd settings.
 
-A smaller plan is kept if it fails with the same broken rule. Everything that follows a change draws differently, so
-the failure need not be the same story; it is the same kind of mistake, told in fewer words.
+A smaller plan is kept if it breaks the same rule. A change alters all later random choices, so the smaller plan may
+fail through other events.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ class Shrinker:
         return self.plan
 
     def _try(self, plan: Plan) -> bool:
-        """Take over a plan if it fails in the same way."""
+        """Keep a plan if it breaks the same rule."""
         if not self._left or plan == self.plan:
             return False
         self._left -= 1
         try:
             result = run_plan(plan)
-        except ConfigError:  # two settings that go together only, one of them left out
+        except ConfigError:  # a setting was dropped that another one needs
             return False
         if result.rule != self.result.rule:
             return False
@@ -80,7 +80,7 @@ class Shrinker:
         return simplified
 
     def _simpler(self) -> Iterator[Plan]:
-        """Yield plans with one thing less; made anew for each, since the one before may have been taken over."""
+        """Yield plans with one thing less. Each starts from the current plan, which the last one may have replaced."""
         for name in sorted(self.plan.knobs):
             yield replace(self.plan, knobs=_without(self.plan.knobs, name))
         for name in sorted(self.plan.settings):

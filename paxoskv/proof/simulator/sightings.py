@@ -31,7 +31,7 @@ from paxoskv.proof.simulator.marks import Marks
 
 
 class Overtaking:
-    """Sees heartbeats that arrive before a value that left earlier on the same way."""
+    """Detects heartbeats that arrive before a value that was sent earlier on the same link."""
 
     def __init__(self, hit: Callable[[str], None]) -> None:
         self._hit = hit
@@ -40,7 +40,7 @@ class Overtaking:
         self._heard: dict[tuple[NodeId, NodeId], int] = {}
 
     def on_step(self, node: NodeId, out: Effects) -> None:
-        """Messages leave; of the latest ones the order is kept."""
+        """Record the order in which the latest messages were sent."""
         for envelope in out.send_now:
             message = envelope.message
             if isinstance(message, Accept | Heartbeat):
@@ -65,7 +65,7 @@ _LATEST = 100
 
 
 def _name(message: Accept | Heartbeat) -> tuple[Ballot, int]:
-    """Return what tells a message from others; slots are positive, and so are rounds."""
+    """Return the identity of a message. Slots and rounds are both positive, so rounds are negated."""
     return message.ballot, message.slot if isinstance(message, Accept) else -message.round
 
 

@@ -1,4 +1,4 @@
-"""Messages in words, for the story of a run: short enough that a page of them can be read."""
+"""One-line descriptions of messages, for the trace of a run."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def in_words(message: Message) -> str:
 
 
 def value_in_words(value: Value) -> str:
-    """Return what stands in a slot."""
+    """Describe the value of a slot."""
     if not value:
         return "no-op"
     try:

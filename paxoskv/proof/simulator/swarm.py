@@ -20,17 +20,17 @@ from paxoskv.proof.simulator.read_leases import perhaps_with_leases
 ALL = tuple(CATALOGUE)
 
 _KINDS_WANTED = 4
-"""Who names a few kinds wants to see them: of fewer than this, every seed gets all."""
+"""If at most this many kinds are requested, every seed gets all of them."""
 
 _RUINOUS = tuple(name for name, one in CATALOGUE.items() if RUINOUS & {*one.ids.split()})
 
 _EASILY_SEEN = ("kill", "power loss", "isolate", "one way", "duel")
-"""What a picture of a small life can show."""
+"""The faults that the diagram of a small run can show."""
 
 _INTRICATE = ("late promises", "rotten votes")
 
 SAFETY_S = (4.0, 8.0, 12.0)
-"""So long there are faults, by the seed."""
+"""The possible lengths of the fault phase."""
 
 
 def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Plan:
@@ -62,7 +62,7 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         sync_s=rng.choice((0.0001, 0.0005, 0.005)),
         kernel_bytes=rng.choice((200, 4_000) if forced else (200, 4_000, 1 << 16, 1 << 16)),
         ending=rng.getrandbits(32),
-        users=bool(kinds) and users.are_wanted(seed),  # to begin with them ends sessions, and a calm run loses none
+        users=bool(kinds) and users.are_wanted(seed),  # enabling them ends sessions; a calm run must lose none
         events=_events(rng, safety_s, _theme(rng, kinds)),
     )
     plan = perhaps_with_bulk(perhaps_with_leases(plan, () if tuple(kinds) == ALL else kinds), kinds)
@@ -107,7 +107,7 @@ def _limits(rng: Random) -> dict[str, int]:
 
 
 def _small_parts() -> dict[str, float]:
-    """What goes with such a queue: pieces of promises and lessons that fit in it, as any configuration ensures."""
+    """Return sizes for the parts of Promise and Learn that fit into such a queue, as a real configuration ensures."""
     return {name: min(values) for name, values in KNOBS.items() if name.endswith(".PART_BYTES_MAX")}
 
 
@@ -117,7 +117,7 @@ def _knobs(rng: Random) -> dict[str, float]:
 
 
 def _life(seed: int) -> dict[str, float]:
-    """Let most lives write a checkpoint every few slots, as others do in years."""
+    """Make most runs write a checkpoint every few slots."""
     rng = Random(f"{seed}/life")
     growth = "paxoskv.node.checkpointer.GROWTH_BYTES_MIN"
     return {growth: rng.choice(KNOBS[growth])} if rng.random() < 0.7 else {}
@@ -137,7 +137,7 @@ def _habits(rng: Random, seconds: float) -> dict[str, Any]:
 
 
 def _theme(rng: Random, kinds: Sequence[str]) -> Sequence[str]:
-    """Return the kinds of a life: all of them, or one that takes several steps, with nothing to get in its way."""
+    """Return the kinds for a run: all of them, or only one that takes several steps and needs to be undisturbed."""
     intricate = [kind for kind in _INTRICATE if kind in kinds]
     return (rng.choice(intricate),) if intricate and rng.random() < 0.2 else kinds
 
@@ -158,7 +158,7 @@ def _events(rng: Random, safety_s: float, kinds: Sequence[str]) -> tuple[FaultEv
 
 
 def draw_small(seed: int, nodes: int | None, kinds: Sequence[str], operations: int) -> Plan:
-    """Return the plan of a life that is short enough to be drawn: one program, `operations` mostly writes, few faults.
+    """Return the plan of a run that is short enough to be drawn: one program, `operations` mostly writes, few faults.
 
     nodes: 3 if None. kinds: the faults to choose from; of all of them, those that are easily seen.
     """

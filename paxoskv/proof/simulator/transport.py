@@ -1,4 +1,4 @@
-"""One end of a simulated connection, with the face that asyncio's protocols know."""
+"""One end of a simulated connection, with the interface of an asyncio transport."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ if TYPE_CHECKING:
     from paxoskv.proof.simulator.process import Process
 
 USER_TIMEOUT_S = 5.0
-"""Bytes that meet a cut link wait so long for it; then the sender's kernel gives the connection up (R22)."""
+"""Bytes wait this long at a cut link. The sender's kernel then gives up the connection (R22)."""
 
 _LATE_S_MAX = 2.0
-"""A repeated or overtaken frame arrives within this time, perhaps over a later connection's head."""
+"""A repeated or reordered frame arrives within this time, perhaps after a later connection has begun."""
 
 
 class Transport:
-    """One end of a connection; the face that asyncio's protocols know.
+    """One end of a connection, with the interface of an asyncio transport.
 
-    link: on which what is written here travels. is_closed: nothing is written or received here any more.
-    is_broken: what is still under way will not arrive. is_dialled: this is the end that asked for the connection.
+    link: carries what is written here. is_closed: nothing is written or received here any more.
+    is_broken: data in transit will not arrive. is_dialled: this end opened the connection.
     """
 
     __slots__ = (
@@ -81,7 +81,7 @@ class Transport:
         self._read()
 
     def welcome(self, factory: Callable[[], Any], future: asyncio.Future[Transport]) -> None:
-        """In a turn of the dialler: the connection is there, if anybody still wants it."""
+        """In a turn of the dialler: the connection is established. It is reset if the dialler has given up."""
         if future.done():
             self.is_closed = True
             self._vanish(reset=True)
@@ -130,11 +130,11 @@ class Transport:
         return self.is_closed
 
     def get_protocol(self) -> Any:
-        """Return whom the bytes go to."""
+        """Return the protocol that receives the bytes."""
         return self._protocol
 
     def get_write_buffer_size(self) -> int:
-        """Return how much of what was written not even the kernel has taken."""
+        """Return how many written bytes the kernel has not taken yet."""
         return max(0, self.outstanding - self._network.kernel_bytes)
 
     def set_write_buffer_limits(self, high: int, low: int | None = None) -> None:
@@ -151,15 +151,15 @@ class Transport:
         self.process.loop.call_soon(self._read)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Tell the other side's address, and its certificate if it has one; there is no socket."""
+        """Return the other side's address, or its certificate if it has one. There is no socket."""
         if name == "peercert" and (user := self._network.users.get(self.link.to)) is not None:
             return {"subject": ((("commonName", user),),)}
         return (f"host{self.link.to}", 0) if name == "peername" else default
 
-    # What happens to it
+    # Faults
 
     def die(self, reset: bool) -> None:
-        """Its process is gone. reset: the kernel says so to the other side; without power nobody does."""
+        """Its process is gone. reset: the kernel notifies the other side, which it cannot do without power."""
         if not self.is_closed:
             self.is_closed = True
             if reset and self._network.rng.random() < 0.5:
@@ -176,13 +176,13 @@ class Transport:
             self._network.world.after(delay_s, partial(end.process.report, end._lose, _reset()))
 
     def release(self) -> None:
-        """The link works again: as much as has waited arrives now, in the order in which everything was sent."""
+        """The link works again. The data that has waited arrives now, in the order in which it was sent."""
         held, self._held = self._held, 0
         for _ in range(held):
             self._let_arrive(self._network.world.now)
 
     def inject(self, data: bytes, delay_s: float) -> None:
-        """Let bytes appear on the way that were not written now: a copy, or a straggler."""
+        """Deliver extra bytes after a delay, out of order: a copy, or a delayed frame."""
         self.outstanding += len(data)
         self._network.world.after(delay_s, partial(self._arrive_anyhow, data))
 
@@ -197,7 +197,7 @@ class Transport:
             self._send(piece)
 
     def _send(self, data: bytes | None) -> None:
-        """Let bytes leave when the turn of the process is over and the link has carried what was there before."""
+        """Send bytes when the turn of the process is over and the link has carried the earlier ones."""
         world, link = self._network.world, self.link
         departs = max(self.process.writes_leave, world.now)
         if link.mood.bytes_per_s or self._leaving or not link.bottleneck.is_idle:
@@ -218,7 +218,7 @@ class Transport:
         self._let_arrive(self._network.world.now)
 
     def next_arrival(self, departs: float) -> float:
-        """Draw when what departs then arrives: after everything that departed before."""
+        """Draw the arrival time of data that departs at `departs`. It is never before that of earlier data."""
         arrives = departs + self._network.delay(self.link)
         if arrives < self._last_arrival:
             arrives = self._last_arrival
@@ -226,11 +226,11 @@ class Transport:
         return arrives
 
     def _let_arrive(self, departs: float) -> None:
-        """Let the next of what is under way arrive: whichever is the oldest then, since TCP keeps the order."""
+        """Schedule one arrival. It delivers the oldest data in transit at that time, because TCP keeps the order."""
         self._network.world.at(self.next_arrival(departs), self._arrive_in_order)
 
     def _write_meddled(self, data: bytes, mood: Mood) -> None:
-        """Treat every frame as the mood has it; those that pass unharmed stay in order."""
+        """Apply the faults of the mood to every frame. Unaffected frames stay in order."""
         rng = self._network.rng
         for frame in frames_in(data):
             if mood.corrupt and rng.random() < mood.corrupt:
@@ -261,7 +261,7 @@ class Transport:
             self._reach(self._line.popleft())
 
     def _arrive_anyhow(self, data: bytes) -> None:
-        """Bytes that keep no order reach the other host; behind a link that is cut they get in line."""
+        """Out-of-order bytes reach the other host. At a cut link they wait behind the others."""
         if self.is_broken:
             return
         if self.link.cut == "drop":
@@ -308,7 +308,7 @@ class Transport:
             self.process.report(self._lose, TimeoutError("the other side has not answered for too long"))
 
     def _answer_with_reset(self, data: bytes) -> None:
-        """Nobody owns the other end any more: its kernel says so, if that can be heard."""
+        """The other end is closed. Its kernel answers with a reset, if the link back works."""
         back = self.peer.link
         if back.cut:
             self._line.appendleft(data)
@@ -322,7 +322,7 @@ class Transport:
         self._send(None)
 
     def _vanish(self, reset: bool) -> None:
-        """Lose what is under way; with `reset`, the other side is told."""
+        """Lose the data in transit. With `reset`, the other side is notified."""
         self.is_broken = True
         if reset and not self.link.cut:
             delay_s = self._network.delay(self.link)
@@ -335,7 +335,7 @@ class Transport:
         self._read()
 
     def _read(self) -> None:
-        """Hand over what has arrived, as long as somebody reads; before anybody has the connection, it waits."""
+        """Pass received data to the protocol. It waits while reading is paused, or there is no protocol yet."""
         while self._protocol is not None and self._reads and self._unread:
             self._hand_over(self._unread.pop(0))
 
@@ -353,7 +353,7 @@ class Transport:
             self._protocol.resume_writing()
 
     def _lose(self, error: Exception | None) -> None:
-        """Tell the protocol, once."""
+        """Notify the protocol of the loss, once."""
         if self in self._network.transports:
             del self._network.transports[self]
             self.process.transports.pop(self, None)

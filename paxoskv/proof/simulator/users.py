@@ -1,7 +1,7 @@
-"""Lives with users: an administrator lets permissions count, and a guest tries what no role allows.
+"""Runs with users: an administrator enforces permissions, and a guest tries what no role allows.
 
-Who a program is stands in its certificate. Ordinary programs may do everything; what the machine makes of rights is
-judged by the model, as all it does. That a node tells or does something for somebody who may not is seen here.
+A program's certificate names its user. Ordinary programs may do everything. The model checks how the state machine
+applies permissions. This module checks that no node answers or executes a forbidden request.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from paxoskv.proof.simulator.process import Process
 from paxoskv.proof.simulator.world import World
 
 SHARE = 0.15
-"""Of lives with users."""
+"""The share of the runs that have users."""
 
 ROOT, GUEST, OPERATOR = 90, 91, 92
-"""Hosts of the administrator, of the guest, and of who replaces members."""
+"""The hosts of the administrator, the guest, and the operator who replaces members."""
 
 PROGRAM: Final = "program"
 OWN_KEY = b"guest"
@@ -56,12 +56,12 @@ _FORBIDDEN: tuple[Callable[[Client, bytes], Awaitable[Any]], ...] = (
 
 
 def are_wanted(seed: int) -> bool:
-    """Whether the life of a seed has users."""
+    """Whether the run of a seed has users."""
     return Random(f"{seed}/users").random() < SHARE
 
 
 class Users:
-    """Those two, and who the programs on `hosts` are."""
+    """The administrator and the guest. It also assigns a user to the programs on `hosts`."""
 
     def __init__(
         self, world: World, network: Network, nodes: Iterable[int], hosts: Iterable[int], marks: Marks
@@ -79,13 +79,13 @@ class Users:
         }
 
     def start(self) -> None:
-        """Let both begin."""
+        """Start both processes."""
         for process, main in self._processes.items():
             process.on_exit = self._on_exit
             process.start(main())
 
     def end(self) -> None:
-        """Both are gone."""
+        """Kill both processes."""
         while self._processes:
             self._processes.popitem()[0].die()
 
@@ -97,7 +97,7 @@ class Users:
         return Client([f"127.0.0.1:{CLIENT_PORT + node}" for node in self._nodes], TIMEOUT_S, max_in_flight=8)
 
     async def _govern(self) -> None:
-        """Make users until all of it is done: to do it twice is harmless."""
+        """Create the users, and retry until that succeeds. Repeating it is harmless."""
         while not self._count:
             try:
                 async with self._client() as client:
@@ -107,7 +107,7 @@ class Users:
                 await asyncio.sleep(self._rng.uniform(0.01, 0.2))
 
     async def _visit(self) -> None:
-        """Try this and that, once permissions count."""
+        """Try forbidden requests, once permissions are enforced."""
         while True:
             await asyncio.sleep(self._rng.uniform(0.01, 0.2))
             if not self._count:

@@ -1,4 +1,4 @@
-"""What one program has been told of an interval by its watches, one after the other, and whether that is all (P29)."""
+"""Checks that the successive watches of one program receive exactly the events of their interval (P29)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from paxoskv.proof.simulator.world import World
 
 
 class Wish(NamedTuple):
-    """What a watch is asked to tell."""
+    """The arguments of a watch."""
 
     interval: Interval
     puts: bool = True
@@ -24,10 +24,10 @@ class Wish(NamedTuple):
 
 
 class WatchCheck:
-    """Everything up to the revision `told` was told; node: by whom last, 0 for nobody yet.
+    """All events up to the revision `told` were received. node: the one that sent the last ones, 0 at first.
 
-    Each event of the interval has to come once, in the order of revisions, all of a revision together, or the watch
-    has to end with Compacted, and only if the history does not reach back to what comes next.
+    Each event of the interval has to arrive once, in the order of revisions, with all events of a revision together. A
+    watch may instead end with Compacted, but only if its next revision has left the history.
     """
 
     def __init__(self, world: World, model: Model, marks: Marks, wish: Wish, told: int) -> None:
@@ -40,7 +40,7 @@ class WatchCheck:
 
     @classmethod
     def of_chance(cls, world: World, model: Model, marks: Marks, rng: Random, keys: Sequence[bytes]) -> WatchCheck:
-        """Return one that begins somewhere in the known past."""
+        """Return a check for a random watch that begins at a past revision."""
         key = rng.choice(keys)
         prefix = key[:1]
         interval = rng.choice(
@@ -57,17 +57,17 @@ class WatchCheck:
 
     @property
     def is_complete(self) -> bool:
-        """Whether there is nothing left to be told."""
+        """Whether all events have been received."""
         return not any(self._events(revision) for revision in range(self.told + 1, self._model.revision + 1))
 
     def begin(self, told: int, floor: int) -> None:
-        """A watch without a revision begins: no earlier than what was complete before it. floor: slot of that."""
+        """A watch without a revision begins. It must not begin before `floor`, the slot of the last completed call."""
         if not self._model.revision_at(floor) <= told <= self._model.revision:
             self._fail(f"begins after revision {told}, complete was {self._model.revision_at(floor)}")
         self.told = told
 
     def take(self, revision: int, events: Sequence[tuple[bytes, Entry | None, Entry | None]], node: int) -> None:
-        """A watch tells all of a revision; without events: nothing happened up to it."""
+        """A watch has received all events of a revision. Without events, nothing has happened up to that revision."""
         if revision > self._model.revision:
             self._fail(f"is told revision {revision}, which nobody has applied")
             return
@@ -84,7 +84,7 @@ class WatchCheck:
         self.told, self.node = revision, node
 
     def compacted(self, revision: int) -> None:
-        """A watch has ended, since the history goes back to this revision only; another one begins there."""
+        """A watch has ended because the history begins at this revision. The next watch begins there."""
         self._marks.hit("watcher told Compacted")
         if revision not in self._model.forgotten:
             self._fail(f"is told that revision {revision} is the oldest one, it is so nowhere")
@@ -105,7 +105,7 @@ class WatchCheck:
 
 
 def _why_gone(previous: Record | None) -> Record | None:
-    """Return what is left of a key that has expired by itself: that is always told, without the value."""
+    """Return the previous record of an expired key. It is always sent, without the value."""
     return (b"", *previous[1:]) if previous is not None and previous[4] - GONE_BY_ITSELF in DEADLINES else None
 
 

@@ -1,4 +1,4 @@
-"""The one clock and the one list of what happens next; everything else in the simulator is built on it."""
+"""The simulated clock and the queue of events. Everything else in the simulator is built on them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Violation(Exception):
 
 
 class EventsExhausted(Violation):
-    """A run that does not come to its end in any sensible number of events: a loop that feeds itself."""
+    """A run has not ended within any sensible number of events, so it is in an endless loop."""
 
     def __init__(self, events: int, now: float) -> None:
         super().__init__("endless", f"{events} events were not enough, simulated time is {now:.3f} s")
@@ -31,9 +31,10 @@ class EventsExhausted(Violation):
 class World:
     """Simulated time, in seconds, and the events in it, ordered by (time, order of scheduling).
 
-    Events run one after the other; two runs of one seed run the same events. `note` collects what distinguishes runs
-    in a hash. `tell` is for the story of a run; `telling` says whether anybody listens, so that nobody else pays, and
-    `speaker` which process is running. clocks_differ: some process has ever had a clock that was wrong.
+    Events run one after the other, and two runs of one seed run the same events. `note` adds what distinguishes runs to
+    a hash. `tell` adds a line to the trace.
+    telling: whether a trace is wanted, so that other runs do not pay for it. speaker: the running process.
+    clocks_differ: the clock of some process has been wrong at some time.
     """
 
     def __init__(self, seed: int, events_max: int = 5_000_000) -> None:
@@ -51,7 +52,7 @@ class World:
         self._hash = blake2b(digest_size=8)
 
     def rng(self, name: str) -> Random:
-        """Return the generator of one subsystem: what another one draws does not move it."""
+        """Return the random generator of one subsystem, which is independent of all others."""
         return Random(f"{self.seed}/{name}")
 
     def at(self, time: float, act: Act) -> None:
@@ -64,7 +65,7 @@ class World:
         self.at(self.now + delay_s, act)
 
     def run_until(self, end: float, done: Callable[[], bool] | None = None) -> bool:
-        """Live until `end`, or until `done` holds; return whether it does. Raises: Violation, the first one."""
+        """Run until `end`, or until `done` holds; return whether it does. Raises: Violation, the first one."""
         heap, pop = self._heap, heapq.heappop
         while heap and heap[0][0] <= end:
             self.now, _, act = pop(heap)
@@ -84,7 +85,7 @@ class World:
         if self.violation is None:
             self.violation = Violation(rule, message)
 
-    # Telling runs apart, and telling them
+    # The hash and the trace of a run
 
     def note(self, data: bytes) -> None:
         """Let the trace hash depend on `data`."""
@@ -95,11 +96,11 @@ class World:
         return self._hash.hexdigest()
 
     def listen(self, story: Callable[[float, str], None]) -> None:
-        """Have the story told to `story`, line by line, with its time."""
+        """Send the trace to `story`, line by line, with its time."""
         self._story = story
         self.telling = True
 
     def tell(self, line: str) -> None:
-        """Add a line to the story; callers look at `telling` first where making the line costs something."""
+        """Add a line to the trace. Callers check `telling` first if the line is costly to build."""
         if self._story is not None:
             self._story(self.now, line)

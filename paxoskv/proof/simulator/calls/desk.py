@@ -1,4 +1,4 @@
-"""Where one call is made: what it needs, and the operation that it has open."""
+"""The context of one call: what it needs, and its open operation."""
 
 from __future__ import annotations
 
@@ -54,12 +54,12 @@ class Desk:
         return self.rng.choice(self._keys)
 
     def value(self) -> bytes:
-        """Return another value that nobody else writes."""
+        """Return a new value that no other call writes."""
         self._values += 1
         return b"%s/%d" % (self.mark, self._values)
 
     def large_value(self) -> bytes:
-        """Return the mark, often followed by so much that it is as large as may be, or by a part of that."""
+        """Return the mark, often padded to the largest size or to a random one."""
         if not self._value_bytes:
             return self.mark
         return self.mark.ljust(self.rng.choice((0, self.rng.randrange(self._value_bytes), self._value_bytes)), b".")
@@ -70,7 +70,7 @@ class Desk:
         return op
 
     async def settle(self, op: Open, write: Awaitable[T]) -> T | None:
-        """Return the result of a write, None if the store has refused it, which is judged then."""
+        """Return the result of a write. If the store has refused it, report that to the judge and return None."""
         try:
             return await write
         except PermissionDenied:
@@ -81,4 +81,4 @@ class Desk:
 
 
 Call = Callable[[Desk], Awaitable[None]]
-"""A kind of call: makes one, with whatever arguments, and has the judge hear of it."""
+"""A kind of call. It makes one with random arguments, and reports it to the judge."""

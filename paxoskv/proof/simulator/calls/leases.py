@@ -1,4 +1,4 @@
-"""Leases that nobody keeps alive for certain, shared by all programs, and keys under them."""
+"""Calls on leases that all programs share and that may expire at any time, and on their keys."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ async def attach(desk: Desk) -> None:
 
 
 async def keep_alive(desk: Desk) -> None:
-    """Begin a lease's time anew."""
+    """Renew a lease."""
     lease = _some_lease(desk)
     op = desk.open(desk.judge.ask("lease"))
     try:
@@ -56,7 +56,7 @@ async def revoke(desk: Desk) -> None:
 
 
 async def look_up(desk: Desk) -> None:
-    """Ask what there is to know of a lease."""
+    """Look up a lease and its keys."""
     lease = _some_lease(desk)
     op = desk.open(desk.judge.ask("lease"))
     try:
@@ -68,7 +68,7 @@ async def look_up(desk: Desk) -> None:
 
 
 def _some_lease(desk: Desk) -> int:
-    """Return one of the last leases, which may have ended, or one that never was."""
+    """Return one of the latest leases, which may have ended, or one that never existed."""
     return desk.rng.choice(desk.judge.leases[-4:] or [_NEVER_GRANTED])
 
 

@@ -23,7 +23,7 @@ async def delete(desk: Desk) -> None:
 
 
 async def cas(desk: Desk) -> None:
-    """Replace what a key perhaps holds."""
+    """Compare and set a key, with a guess at its value."""
     key = desk.key()
     expected = desk.rng.choice([None, b"1.1", desk.judge.last_value(key)])
     op = desk.open(desk.judge.invoke(desk.process, "cas", key, desk.mark, expected))
@@ -42,7 +42,7 @@ async def get(desk: Desk) -> None:
 
 
 async def stale(desk: Desk) -> None:
-    """Read what the node at hand has of a key."""
+    """Read a key from the local state of the connected node."""
     op = desk.open(desk.judge.invoke(desk.process, "get", desk.key(), strict=False))
     result = await desk.client.get(op.key, consistency="stale")
     desk.judge.read(op, result.revision, result.slot, record_of(result.entry))

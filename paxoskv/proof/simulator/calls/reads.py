@@ -1,4 +1,4 @@
-"""Reads of the past, of ranges in every way, and of what is recent enough."""
+"""Reads of the past, of ranges with all options, and with a minimum revision."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ async def many(desk: Desk) -> None:
 
 
 async def recent(desk: Desk) -> None:
-    """Read from any node what is no older than all that was complete."""
+    """Read from any node, at a revision that includes all completed operations."""
     judge = desk.judge
     least = judge.model.revision_at(judge.floor)
     op = desk.open(judge.ask("get", desk.rng.choice(_ALL), strict=False))
@@ -99,7 +99,7 @@ async def recent(desk: Desk) -> None:
 
 
 async def _page(desk: Desk, op: Open, question: Question, continuation: Continuation | None) -> RangeResult | None:
-    """Read a page, or have it judged that it cannot be read."""
+    """Read a page. If its revision cannot be read, report that to the judge and return None."""
     start, end = question.interval
     try:
         return await desk.client.range(
@@ -145,7 +145,7 @@ def _any_bounds(desk: Desk) -> tuple[int, int]:
 
 
 def _some_revision(desk: Desk) -> int:
-    """Return a revision, rather a recent one, perhaps of the future."""
+    """Return a revision, usually a recent one, sometimes a future one."""
     newest = desk.judge.model.revision
     return max(1, newest - desk.rng.choice((-3, 0, 0, 1, 3, 10, 30, newest)))
 

@@ -1,4 +1,4 @@
-"""Between operations as the log tells them and as the client's users see them."""
+"""Converts between the operations of the log and those of the client's API."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ _FIELDS = (raw.CREATED, raw.MODIFIED, raw.VERSION, raw.LEASE)
 
 
 async def incr(desk: Desk) -> None:
-    """Count."""
+    """Add to a counter."""
     key, delta = desk.rng.choice(COUNTERS), desk.rng.choice((1, 1, 5, -2, _HUGE))
     op = desk.open(desk.judge.attempt("incr", key, b"", raw.incr(key, delta)))
     result = await desk.settle(op, desk.client.incr(key, delta))
@@ -24,7 +24,7 @@ async def incr(desk: Desk) -> None:
 
 
 async def append(desk: Desk) -> None:
-    """Let a text grow."""
+    """Append to a text."""
     key, text = desk.rng.choice(TEXTS), b"<%s>" % desk.mark
     op = desk.open(desk.judge.attempt("append", key, text, raw.append(key, text)))
     result = await desk.settle(op, desk.client.append(key, text))
@@ -46,7 +46,7 @@ async def transfer(desk: Desk) -> None:
 
 
 async def txn(desk: Desk) -> None:
-    """Any transaction."""
+    """Run a random transaction."""
     await _transact(desk, _any_txn(desk))
 
 
@@ -59,7 +59,7 @@ async def single(desk: Desk) -> None:
 
 
 async def compact(desk: Desk) -> None:
-    """Forget the past, seldom all of it, sometimes what is not past yet."""
+    """Compact the history: rarely all of it, and sometimes at a future revision."""
     revision = max(0, desk.judge.model.revision - desk.rng.choice((-50, 0, 5, 20, 50)))
     op = desk.open(desk.judge.attempt("write", b"", b"", (commands.COMPACT, revision)))
     result = await desk.settle(op, desk.client.compact(revision))
@@ -98,7 +98,7 @@ async def _delete_range(desk: Desk) -> None:
         desk.judge.wrote(op, (replies.APPLIED, result.revision, result.slot, *told))
 
 
-# Transactions of chance
+# Random transactions
 
 
 def _any_txn(desk: Desk, depth: int = 1) -> raw.Operation:
@@ -156,7 +156,7 @@ def _options(rng: Random) -> int:
 
 
 def _time(text: bytes, options: int) -> tuple[int, int]:
-    """Return a time to live, for some texts, and the options that go with it. Not drawn: seeds keep their lives."""
+    """Return a time to live for some texts, with its options. It draws nothing, so that seeds keep their runs."""
     is_short = not options & raw.KEEP_LEASE and not sum(text) % 3
     return (50 + 7 * text[-1], options | raw.EXPIRES) if is_short else (0, options)
 

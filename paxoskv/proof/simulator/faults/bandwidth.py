@@ -1,4 +1,4 @@
-"""Links that carry so much a second, and values that need a part of it (P46). See `simulator.bulk` for the lives."""
+"""Links of limited bandwidth, and values that use much of it (P46). See `simulator.bulk` for the plans."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.scene import Scene
 
 _VALUE_TAKES_S = (0.01, 0.08, 0.3, 1.0)
-"""The largest value keeps a link busy for so long: as 1 MiB does at 100, 12.5, 3 and 1 MB/s."""
+"""How long the largest value keeps a link busy: as long as 1 MiB does at 100, 12.5, 3 and 1 MB/s."""
 
 
 @fault(BANDWIDTH, "S32 P46", "links between nodes have limited, unequal bandwidth, and values are large")
 def bandwidth(scene: Scene, rng: Random) -> None:
-    """From now on, also when everything is healed: a link of 1 MB/s is in order."""
+    """The limit remains after healing, because a link of 1 MB/s counts as healthy."""
     value_bytes = scene.cluster.nodes[scene.ids[0]].config.value_bytes_max
     takes_s, slow = rng.choice(_VALUE_TAKES_S), rng.choice(scene.ids)
     slow_takes_s = min(max(_VALUE_TAKES_S), takes_s * rng.choice((1, 3, 10)))

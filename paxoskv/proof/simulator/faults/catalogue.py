@@ -16,7 +16,7 @@ class Fault:
     """A kind of fault.
 
     ids: in docs/rules.md. per_minute: how often it happens, on average, in a run that has it at its usual rate.
-    inject: does it once, drawing whatever is open from a generator of its own; it ends by itself or with the phase.
+    inject: injects it once, with its own random generator. The fault ends by itself or with the fault phase.
     """
 
     name: str

@@ -15,7 +15,7 @@ from paxoskv.storage.identity import Identity
 
 @fault("slow disk", "S18", "syncs take 10 to 1000 times as long")
 def slow_disk(scene: Scene, rng: Random) -> None:
-    """The leader must move away from it if it is stuck for an election timeout."""
+    """The node must give up leading if its disk is stuck for an election timeout."""
     disk, usual_s = scene.disk(rng), scene.sync_s
     disk.sync_s = usual_s * rng.choice((10, 100, 1000))
     scene.later(rng.choice((0.5, 2.0, 5.0)), lambda: setattr(disk, "sync_s", usual_s))
@@ -31,7 +31,7 @@ def hung_sync(scene: Scene, rng: Random) -> None:
 
 @fault("disk full", "S17", "no room for writes, freed later")
 def disk_full(scene: Scene, rng: Random) -> None:
-    """Nothing is lost; the node goes on when there is room (P9)."""
+    """Nothing is lost, and the node continues when there is room (P9)."""
     disk = scene.disk(rng)
     disk.full = True
     scene.later(rng.choice((0.2, 1.0, 4.0)), lambda: setattr(disk, "full", False))
@@ -39,7 +39,7 @@ def disk_full(scene: Scene, rng: Random) -> None:
 
 @fault("little room", "S17", "a disk takes writes, and is nearly full; freed later")
 def little_room(scene: Scene, rng: Random) -> None:
-    """Votes stop before nothing is left for a checkpoint, and with them whoever would lead there (P9)."""
+    """The node stops voting, and so leading, while there is still room for a checkpoint (P9)."""
     disk = scene.disk(rng)
     disk.room = 0
     scene.later(rng.choice((0.2, 1.0, 4.0)), lambda: setattr(disk, "room", ROOM_BYTES))
@@ -47,13 +47,13 @@ def little_room(scene: Scene, rng: Random) -> None:
 
 @fault("write error", "S16", "a write fails with EIO, but may have stored the data")
 def write_error(scene: Scene, rng: Random) -> None:
-    """The process ends without a word; the next start looks at what is there (P6)."""
+    """The process ends without answering. The next start finds out what was stored (P6)."""
     scene.disk(rng).failing = rng.choice(("EIO", "false"))
 
 
 @fault("rot", "S12", "a bit flips in a stored record", per_minute=12)
 def rot(scene: Scene, rng: Random) -> None:
-    """Of a vote, open or chosen, of the promise or of something else. It is damage, never absence (P5)."""
+    """The record is an open or chosen vote, the promise, or another. It must count as damaged, never as absent (P5)."""
     node = scene.victim(rng)
     if not scene.may_ruin(node, rng):
         return
@@ -85,7 +85,7 @@ def _damage(node: SimulatedNode, rng: Random, table: str, column: str, key: str)
 
 
 def flipped(content: int | bytes, rng: Random) -> int | bytes:
-    """Return `content` with one bit the other way round."""
+    """Return `content` with one bit inverted."""
     if isinstance(content, int):
         return content ^ 1 << rng.randrange(40)
     if not content:
@@ -97,7 +97,7 @@ def flipped(content: int | bytes, rng: Random) -> int | bytes:
 
 @fault("rotten checkpoint", "S12", "a bit flips in the newest checkpoint", per_minute=12)
 def rotten_checkpoint(scene: Scene, rng: Random) -> None:
-    """The one before it, and the journal after that, are as good; if that is gone too, the node must not guess."""
+    """The older checkpoint and the journal after it are as good. If that is lost too, the node must not guess."""
     disk = _disk_with_a_state_to_lose(scene, rng)
     if disk is not None:
         disk.files[NEWEST] = bytes(flipped(disk.files[NEWEST], rng))
@@ -105,7 +105,7 @@ def rotten_checkpoint(scene: Scene, rng: Random) -> None:
 
 @fault("bad sector", "S12", "part of a checkpoint cannot be read", per_minute=12)
 def bad_sector(scene: Scene, rng: Random) -> None:
-    """The same, but for what the disk says; the older state is needed by nobody as long as the newest one is sound."""
+    """Like a flipped bit, but the disk reports an error. The older checkpoint is unused while the newest is intact."""
     disk = _disk_with_a_state_to_lose(scene, rng)
     if disk is not None:
         disk.unreadable = rng.choice((NEWEST, OLDER))
@@ -140,7 +140,7 @@ def lost_record(scene: Scene, rng: Random) -> None:
 
 @fault("lying disk", "S13", "writes are acknowledged and not kept; the next crash shows it", per_minute=6)
 def lying_disk(scene: Scene, rng: Random) -> None:
-    """If power is lost in time: then the node comes back with an older journal (P4)."""
+    """If power is lost while the disk lies, the node comes back with an older journal (P4)."""
     node = scene.victim(rng)
     if not scene.may_ruin(node, rng):
         return

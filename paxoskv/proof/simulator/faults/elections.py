@@ -1,4 +1,4 @@
-"""Faults made for elections: candidates who hear what was said long ago, and quorums that cannot be trusted."""
+"""Faults aimed at elections: candidates that receive old messages, and quorums with damaged records."""
 
 from __future__ import annotations
 
@@ -31,13 +31,14 @@ _LEARN = codec.TAGS[Learn]
     per_minute=30,
 )
 def late_promises(scene: Scene, rng: Random) -> None:
-    """What a promise says may have been overtaken when the rival stands again under another ballot (P11, P31).
+    """A promise may be outdated when the rival campaigns again under another ballot (P11, P31).
 
-    Each pause lets the rival stand, each return lets the leader choose something of which the rival knows nothing.
+    Each pause of the leader lets the rival campaign. Each return lets the leader choose values that the rival does not
+    know.
     """
     leader = scene.leader()
     if leader is None or any(link.cut for link in scene.network.links(scene.ids)):
-        return  # there is trouble enough for both: nobody would come to lead in between
+        return  # links are cut already, so no node would become leader in between
     rival = rng.choice([node for node in scene.ids if node != leader.node])
     timeout_s = leader.config.election_timeout_s
     period_s = timeout_s * rng.uniform(2.5, 4.0)
@@ -53,16 +54,16 @@ def late_promises(scene: Scene, rng: Random) -> None:
 
 
 def _hold_news(link: Link, held_s: float) -> None:
-    """Promises arrive late, again and again.
+    """Promises arrive late, several times.
 
-    Lessons are late as well, or the rival would know everything; and so is what others ask, or one of them would lead.
+    Learn is late too, or the rival would know everything. So is Ask, or another node would become leader.
     """
     late = replace(link.mood, held_tags=(_ASK, _PROMISE, _LEARN), held_s=held_s)
     link.mood = replace(late, copied_tags=(_PROMISE,), copied_s=held_s, copies=4)
 
 
 def _trade_places(leader: SimulatedNode, rival: SimulatedNode, timeout_s: float) -> None:
-    """The leader falls silent, and the rival is the first to lose patience."""
+    """The leader pauses, and the rival is the first to time out."""
     if leader.process is not None:
         leader.process.pause(timeout_s * 1.5)
     if rival.process is not None:
@@ -71,7 +72,7 @@ def _trade_places(leader: SimulatedNode, rival: SimulatedNode, timeout_s: float)
 
 @fault("hasty restart", "P24", "nodes that acknowledged a leader crash and forget that they did", per_minute=15)
 def hasty_restart(scene: Scene, rng: Random) -> None:
-    """The others do not hear the leader, and wait for consent; they have it as soon as somebody is back."""
+    """The other nodes do not hear the leader, and ask for consent. A restarted node might grant it at once."""
     leader = scene.leader()
     if leader is None:
         return
@@ -92,9 +93,9 @@ def hasty_restart(scene: Scene, rng: Random) -> None:
 
 @fault("transfers", "P37", "several leadership transfers are requested in a row", per_minute=30)
 def transfers(scene: Scene, rng: Random) -> None:
-    """Whatever comes of it, writes go on, and no read is older than it may be (P24).
+    """Whatever the outcome, writes continue and no read is stale (P24).
 
-    Sometimes the leader hears late of votes: then it gives way while slots are open.
+    Sometimes votes reach the leader late, so that it transfers leadership while slots are open.
     """
     leader = scene.leader()
     if leader is not None and rng.random() < 0.4:
@@ -117,7 +118,7 @@ def _want(at: SimulatedNode, successor: int) -> None:
 
 
 class _Careless:
-    """A client that does not want to know what became of its request."""
+    """A client that ignores the answer to its request."""
 
     is_writable = True
 
@@ -125,7 +126,7 @@ class _Careless:
         """Nothing that it asks for is large."""
 
     def answer(self, number: int, *fields: Any) -> None:
-        """It is gone."""
+        """The answer is dropped."""
 
     def flush(self) -> None:
         """Nothing waits."""
@@ -133,9 +134,9 @@ class _Careless:
 
 @fault("rotten votes", "S12", "all nodes die, votes in open slots rot, and a sound node comes back late", per_minute=8)
 def rotten_votes(scene: Scene, rng: Random) -> None:
-    """A quorum is back, and can be trusted for every slot but one, until the late node is there (P5, P13).
+    """A quorum restarts. It is reliable for every slot but one, until the late node is back (P5, P13).
 
-    The candidate waits for it, and hears everything of its phase 1 twice meanwhile (P12).
+    The candidate waits for that node, and meanwhile receives all messages of phase 1 twice (P12).
     """
     nodes = list(scene.cluster.nodes.values())
     rng.shuffle(nodes)

@@ -13,13 +13,13 @@ from paxoskv.proof.simulator.links import Link
 from paxoskv.proof.simulator.scene import Scene
 
 _TAGS = range(1, 14)
-"""Of the messages between cores, in `paxoskv.net.codec`."""
+"""The tags of the messages between cores, in `paxoskv.net.codec`."""
 
 
 def _for_a_while(scene: Scene, rng: Random, peers: bool = False, **mood: Any) -> None:
     """Change the mood of some links for a while.
 
-    peers: of links among nodes alone; clients count on TCP, which neither loses, repeats nor reorders.
+    peers: only links among nodes. Clients rely on TCP, which neither loses, repeats nor reorders.
     """
 
     def change(link: Link) -> None:
@@ -60,7 +60,7 @@ def hold_back(scene: Scene, rng: Random) -> None:
 
 @fault("copy late", "S2", "all messages of one kind between nodes arrive once more, up to seconds later", per_minute=30)
 def copy_late(scene: Scene, rng: Random) -> None:
-    """Copies find another world than the originals did (P31)."""
+    """The copies arrive when the state has changed (P31)."""
     _for_a_while(scene, rng, peers=True, copied_tags=(rng.choice(_TAGS),), copied_s=rng.choice((0.05, 0.5, 2.0)))
 
 

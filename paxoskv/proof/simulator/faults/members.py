@@ -1,4 +1,4 @@
-"""Members that change while everything else goes on: see `simulator.changing_members` for the lives."""
+"""Faults that change the members while the cluster works. See `simulator.changing_members` for the plans."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from paxoskv.proof.simulator.scene import Scene
 
 
 class _Outcome:
-    """Notes that it is known what has become of a change."""
+    """Records that the outcome of a change is known."""
 
     is_writable = True
 
@@ -34,7 +34,7 @@ class _Outcome:
         """Nothing is read."""
 
     def answer(self, number: int, *fields: Any) -> None:
-        """It was carried out, or never will be, unless nobody can say."""
+        """The change was applied or never will be, unless its outcome is unknown."""
         self._asked[self._follows] -= fields[0] != protocol.OUTCOME_UNKNOWN
 
     def flush(self) -> None:
@@ -43,7 +43,7 @@ class _Outcome:
 
 @fault(MEMBERS, "S33 P17", "the voters change, possibly with a different quorum size")
 def members(scene: Scene, rng: Random) -> None:
-    """Whoever leads proposes it; what comes of that the log tells. Who decides no more stays: it may once again."""
+    """The leader proposes the change, and the log shows its outcome. Former voters stay, and may vote again later."""
     leader = scene.leader()
     if leader is not None:
         voters = rng.sample(scene.ids, rng.randint(1, len(scene.ids)))
@@ -52,7 +52,7 @@ def members(scene: Scene, rng: Random) -> None:
 
 @fault(REPLACEMENT, "S36 P17", "a new node replaces a permanently lost member")
 def replacement(scene: Scene, rng: Random) -> None:
-    """Mostly of one that is broken, if there is any; of the others one may break down before."""
+    """A broken node is replaced if there is one. Otherwise a healthy one is, which may break down first."""
     nodes = list(scene.cluster.nodes.values())
     broken = [node for node in nodes if node.retired]
     old = rng.choice(broken or nodes)
@@ -63,7 +63,7 @@ def replacement(scene: Scene, rng: Random) -> None:
 
 
 def propose(scene: Scene, leader: SimulatedNode, voters: Collection[NodeId], phase2: int) -> bool:
-    """Have a leader propose who decides; return whether it was asked. Everybody else goes on as a learner."""
+    """Have a leader propose new voters; return whether it was asked. All other nodes become learners."""
     server = leader.server
     if server is None or leader.process is None:
         return False
@@ -74,7 +74,7 @@ def propose(scene: Scene, leader: SimulatedNode, voters: Collection[NodeId], pha
 
 
 def _submit(scene: Scene, server: Node, phase2: int, named: list[Member]) -> None:
-    """Propose it, unless the process has stood still and finds another world."""
+    """Propose the change, unless the situation has changed while the process was paused."""
     engine, asked = server.service.proposals._engine, scene.judge.model.electorate.asked
     if engine.leads and scene.anything_goes and {member.node for member in named} <= {*scene.ids}:
         follows = engine.machine.members[-1].slot if engine.machine.members else 0

@@ -1,4 +1,4 @@
-"""Partitions: who cannot hear whom, for a while."""
+"""Partitions: some nodes cannot reach others for a while."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def _around(ids: list[int], hub: int) -> list[tuple[int, int]]:
 
 @fault("isolate", "S5", "one node is cut off from all others")
 def isolate(scene: Scene, rng: Random) -> None:
-    """Its clients may still reach it: it must not serve them anything old."""
+    """Its clients may still reach it, and it must not serve them stale data."""
     node = scene.victim(rng).node
     links = [link for link in scene.network.links(scene.ids) if node in (link.frm, link.to)]
     _cut_for_a_while(scene, rng, links)
@@ -39,7 +39,7 @@ def isolate(scene: Scene, rng: Random) -> None:
 
 @fault("split", "S5", "the nodes fall into two groups")
 def split(scene: Scene, rng: Random) -> None:
-    """Clients go with either."""
+    """Clients can reach both groups."""
     ids = list(scene.ids)
     rng.shuffle(ids)
     left = ids[: rng.randrange(1, len(ids))]
@@ -48,7 +48,7 @@ def split(scene: Scene, rng: Random) -> None:
 
 @fault("one way", "S6", "one node can send but not receive, or the reverse")
 def one_way(scene: Scene, rng: Random) -> None:
-    """It must neither lead nor depose for ever (P21)."""
+    """The node must not lead, or keep deposing leaders (P21)."""
     node, deaf = scene.victim(rng).node, rng.random() < 0.5
     links = [link for link in scene.network.links(scene.ids) if node == (link.to if deaf else link.frm)]
     _cut_for_a_while(scene, rng, links)
@@ -56,7 +56,7 @@ def one_way(scene: Scene, rng: Random) -> None:
 
 @fault("random links", "S6", "every directed link is cut with some probability")
 def random_links(scene: Scene, rng: Random) -> None:
-    """No shape at all."""
+    """The cuts have no pattern."""
     share = rng.choice((0.2, 0.5, 0.8))
     _cut_for_a_while(scene, rng, [link for link in scene.network.links(scene.ids) if rng.random() < share])
 
@@ -81,7 +81,7 @@ def constrained_election(scene: Scene, rng: Random) -> None:
 
 @fault("chained", "S7", "a chain: neighbours hear each other, the ends do not (P20c)")
 def chained(scene: Scene, rng: Random) -> None:
-    """Gossip about ballots along the chain must not go round for ever."""
+    """Ballots must not circulate along the chain for ever."""
     ids = list(scene.ids)
     rng.shuffle(ids)
     _keep(scene, rng, _both(list(pairwise(ids))))
@@ -101,7 +101,7 @@ def bridge(scene: Scene, rng: Random) -> None:
 
 @fault("ring", "S7", "each node reaches only its two neighbours")
 def ring(scene: Scene, rng: Random) -> None:
-    """With three nodes nothing is cut, so one direction of the ring is."""
+    """A ring of three nodes has all links, so one direction is cut instead."""
     ids = list(scene.ids)
     rng.shuffle(ids)
     around = list(zip(ids, ids[1:] + ids[:1], strict=True))

@@ -26,7 +26,7 @@ def kill(scene: Scene, rng: Random) -> None:
 
 @fault("power loss", "S8", "a machine loses power, so connections are neither closed nor refused")
 def power_loss(scene: Scene, rng: Random) -> None:
-    """Peers find out by silence alone (R22)."""
+    """Peers notice it only by the silence (R22)."""
     _kill_and_restart(scene, rng, scene.victim(rng), reset=False)
 
 
@@ -42,7 +42,7 @@ def kill_loop(scene: Scene, rng: Random) -> None:
 
 @fault("kill all", "S9", "all nodes are killed at once", per_minute=6)
 def kill_all(scene: Scene, rng: Random) -> None:
-    """What was acknowledged is on disks."""
+    """All acknowledged writes must be on the disks."""
     reset = rng.random() < 0.5
     for node in scene.cluster.nodes.values():
         _kill_and_restart(scene, rng, node, reset)
@@ -50,7 +50,7 @@ def kill_all(scene: Scene, rng: Random) -> None:
 
 @fault("kill in a write", "S10", "a node is killed in the middle of its next transaction", per_minute=40)
 def kill_in_a_write(scene: Scene, rng: Random) -> None:
-    """It is durable or not; in neither case anybody was told."""
+    """The transaction may or may not be durable. It was not acknowledged in either case."""
     node = scene.victim(rng)
     countdown = rng.randrange(1, 4)
 
@@ -72,7 +72,7 @@ def terminate(scene: Scene, rng: Random) -> None:
 
 @fault("pause", "S19", "SIGSTOP for 1 ms to 60 s", per_minute=30)
 def pause(scene: Scene, rng: Random) -> None:
-    """The node wakes up in a later world, and believes it is still earlier."""
+    """The node wakes up with an outdated view of the cluster."""
     process = scene.process(rng)
     if process is not None:
         process.pause(rng.choice((0.001, 0.05, 0.3, 1.0, 4.0, 60.0)))
@@ -80,7 +80,7 @@ def pause(scene: Scene, rng: Random) -> None:
 
 @fault("stall", "S21", "one turn of the event loop takes up to 2 s", per_minute=30)
 def stall(scene: Scene, rng: Random) -> None:
-    """What the turn decided leaves at its end, based on what was true at its beginning."""
+    """The turn's messages leave at its end, but are based on the state at its beginning."""
     process = scene.process(rng)
     if process is not None:
         process.stall_s = rng.choice((0.02, 0.3, 0.9, 2.0))
@@ -97,13 +97,13 @@ def late_timers(scene: Scene, rng: Random) -> None:
 
 @fault("zombie leader", "S19", "a leader is cut off from its peers, and does not notice that time passes")
 def zombie_leader(scene: Scene, rng: Random) -> None:
-    """A client that mostly reads still reaches it: only a round of its own tells it that its state is old (P23)."""
+    """A client that mostly reads still reaches it. Only a heartbeat round can show that its state is stale (P23)."""
     _make_zombie(scene, rng, scene.leader() or scene.victim(rng))
 
 
 @fault("zombie clock", "S20", "a leader is cut off from its peers, and its clock stands still", per_minute=10)
 def zombie_clock(scene: Scene, rng: Random) -> None:
-    """As a machine whose host stops the clocks of its guests: to this leader, no time passes at all."""
+    """No time passes for this leader, as in a virtual machine whose host stops its clock."""
     node = scene.leader() or scene.victim(rng)
     _set_rate(node, 0.0)
     _make_zombie(scene, rng, node)
@@ -139,7 +139,7 @@ def pause_client(scene: Scene, rng: Random) -> None:
 
 @fault("clock rate", "S20", "a monotonic clock runs fast or slow", per_minute=10)
 def clock_rate(scene: Scene, rng: Random) -> None:
-    """From half to twice the speed, until it is set right."""
+    """From half to twice the speed, until it is corrected."""
     node = scene.victim(rng)
     _set_rate(node, rng.choice((0.5, 0.9, 1.1, 1.5, 2.0)))
     scene.later(rng.choice((1.0, 5.0)), lambda: _set_rate(node, 1.0))
@@ -147,7 +147,7 @@ def clock_rate(scene: Scene, rng: Random) -> None:
 
 @fault("clock drift", "P24", "a monotonic clock runs fast or slow, within the bound that leases trust", per_minute=20)
 def clock_drift(scene: Scene, rng: Random) -> None:
-    """As wrong as may be, until it drifts the other way."""
+    """The clock drifts as far as the bound allows, until the next such fault."""
     node = scene.victim(rng)
     drift_max = node.config.clock_drift_max
     _set_rate(node, 1 + rng.choice((-drift_max, 0.0, drift_max)))

@@ -1,4 +1,4 @@
-"""Two leaders at a time, of the members of today and of former ones: see `simulator.changing_members` for the lives."""
+"""Two leaders at a time, of the current members and of former ones. See `simulator.changing_members` for the plans."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ _PREPARE = codec.TAGS[Prepare]
 
 @fault(RIVALS, "S37 P17 P24", "after a membership change, former members that missed it elect a second leader")
 def rivals(scene: Scene, rng: Random) -> None:
-    """Two nodes lead different members, and both are heard by some who decide from now on.
+    """Two nodes lead different members, and some of the new members hear both.
 
-    Three members make place for one of them, their leader and a third node. The news that the last slot of the former
-    ones is chosen does not reach the two others, who therefore may elect one of them.
+    Three members change to a new three: their leader, one of the other two, and a third node. The two former followers
+    do not learn that the last slot of the former members is chosen, so they may elect one of themselves.
     """
     leader, is_whole = scene.leader(), not any(link.cut for link in scene.network.links(scene.ids))
     if leader is None or leader.replica is None or not is_whole or len(scene.ids) < RIVAL_NODES:
@@ -42,9 +42,9 @@ def rivals(scene: Scene, rng: Random) -> None:
 
 
 class _Parting:
-    """From the last slot of the former members on, those who are not the leader hear each other alone.
+    """From the last slot of the former members on, the two former followers hear only each other.
 
-    leader: of the members of today, to whom `rival` and `third` belong as well. former: `rival`, and one more.
+    leader: of the current members, which also include `rival` and `third`. former: `rival` and one more node.
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class _Parting:
         self._look()
 
     def _hold_up(self, link: Link) -> None:
-        """Proposals arrive late, and what asks for promises again and again, or it is as late."""
+        """Delay proposals. Prepare is either delayed too, or repeated many times."""
         late = replace(link.mood, held_tags=(_ACCEPT,), held_s=2 * self._timeout_s)
         if self._vanish:
             link.mood = replace(late, held_tags=(_ACCEPT, _PREPARE))
@@ -82,7 +82,7 @@ class _Parting:
     def _look(self) -> None:
         rival = self._scene.cluster.nodes.get(self._rival)
         if rival is None or not self._scene.network.link(self._leader.node, self._rival).cut:
-            return  # it is over
+            return  # the fault has ended
         if rival.replica is not None and (rival.replica._leader or rival.replica.is_renewing):
             go_on = self._let_vanish if self._vanish else self._trade_places
             self._scene.later(self._rng.uniform(0.1, 0.6) * self._timeout_s, go_on)
@@ -90,7 +90,7 @@ class _Parting:
             self._scene.later(_LOOK_S, self._look)
 
     def _trade_places(self) -> None:
-        """The third node hears the rival from now on, and its leader no more."""
+        """From now on the third node hears the rival instead of its leader."""
         network = self._scene.network
         parted = [network.link(self._leader.node, self._third), network.link(self._third, self._leader.node)]
         self._scene.cut(parted, "drop")
@@ -98,7 +98,7 @@ class _Parting:
         self._scene.later(self._rng.choice((0.5, 1.0, 4.0)) * self._timeout_s, lambda: self._scene.restore(parted))
 
     def _let_vanish(self) -> None:
-        """The machines of the former members are gone for good, if the others know all that was decided before."""
+        """Remove the machines of the former followers for good, if the other members know all earlier slots."""
         nodes, electorate = self._scene.cluster.nodes, self._scene.judge.model.electorate
         left = [nodes[node] for node in (self._leader.node, self._third) if node in nodes]
         known = [node for node in left if self._scene.durable_commit(node) >= electorate.newest_slot - 1]

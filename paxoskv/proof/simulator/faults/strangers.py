@@ -1,4 +1,4 @@
-"""Those who do not belong to the cluster, or not in this version, and knock all the same."""
+"""Connections from outside the cluster, or with another protocol version."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _STRANGERS_HOST = 200
 
 
 class _Stranger(asyncio.Protocol):
-    """Says one thing, and counts what is said in return."""
+    """Sends one message, and ignores the answer."""
 
     def __init__(self, speech: bytes) -> None:
         self._speech = speech
@@ -30,7 +30,7 @@ class _Stranger(asyncio.Protocol):
 
 
 def _knock(scene: Scene, rng: Random, port_base: int, speech: bytes) -> None:
-    """Connect to a node and speak; the process ends a little later."""
+    """Connect to a node and send a message. The process ends a little later."""
     port = port_base + rng.choice(scene.ids)
     process = Process(scene.world, scene.network, _STRANGERS_HOST, "stranger")
 
@@ -63,13 +63,13 @@ def _card(scene: Scene, rng: Random, **changed: Any) -> bytes:
 
 @fault("wrong cluster", "S27", "a node of another cluster connects", per_minute=10)
 def wrong_cluster(scene: Scene, rng: Random) -> None:
-    """It is told so, and nothing else happens."""
+    """It is refused with a reason, and nothing else happens."""
     _knock(scene, rng, PEER_PORT, _card(scene, rng, cluster="another cluster"))
 
 
 @fault("second self", "S27", "a connection claims a member's number, or addresses the wrong node")
 def second_self(scene: Scene, rng: Random) -> None:
-    """A number belongs to one incarnation; a node that every peer has met cannot be played."""
+    """A number belongs to one incarnation, so a node that every peer has met cannot be impersonated."""
     if all(scene.cluster.is_known_to_all(node) for node in scene.cluster.nodes.values()):
         changed = rng.choice(({}, {"node": 77}, {"to_node": 77}))
         _knock(scene, rng, PEER_PORT, _card(scene, rng, **changed))
@@ -77,7 +77,7 @@ def second_self(scene: Scene, rng: Random) -> None:
 
 @fault("wrong founding", "S35", "a founding member with a different initial state connects", per_minute=10)
 def wrong_founding(scene: Scene, rng: Random) -> None:
-    """It has met other lives of all members, and knows other members. Whoever believed it would end, or be alone."""
+    """It claims other incarnations and other members. A node that believed it would exit, or be isolated."""
     known = {node: Life("one of its cluster", 1 << 40) for node in scene.ids}
     roll = Roll(1 << 40, 99, ((99, VOTER, "127.0.0.1:1", ""),))
     founding = Began(rng.choice((0, 1, 1 << 40)), "another state", is_first=True)
