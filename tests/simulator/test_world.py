@@ -50,15 +50,6 @@ def test_a_loop_that_feeds_itself_is_found() -> None:
         world.run_until(1.0)
 
 
-def test_waiting_ends_when_what_is_waited_for_holds() -> None:
-    world, seen = World(seed=1), []
-    for at in (1.0, 2.0, 3.0):
-        world.at(at, lambda: seen.append(world.now))
-    assert world.run_until(9.0, lambda: len(seen) == 2)
-    assert world.now == 2.0
-    assert not world.run_until(9.0, lambda: len(seen) == 9)
-
-
 def test_generators_of_subsystems_do_not_move_each_other() -> None:
     one, other = World(seed=5), World(seed=5)
     one.rng("network").random()

@@ -70,11 +70,6 @@ class Loop:
             heapq.heappop(timers)
         return timers[0][0] if timers and not self._holds_timers else float("inf")
 
-    @property
-    def is_ready(self) -> bool:
-        """Whether anything waits to run."""
-        return bool(self._ready)
-
     def push(self, callback: Callable[..., object], *args: Any) -> None:
         """Report an event of the kernel. The callback runs in the next turn."""
         self._ready.append(Handle(callback, args))

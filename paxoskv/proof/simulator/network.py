@@ -53,7 +53,6 @@ class Network:
         self.off: set[int] = set()
         self.users: dict[int, str] = {}
         self.transports: dict[Transport, None] = {}
-        self.bytes = 0
         self._marks = marks
         self._mood = mood
         self._links: dict[tuple[int, int], Link] = {}

@@ -85,11 +85,6 @@ class SimulatedNode:
         """Whether a process runs, serving or still starting."""
         return self.process is not None
 
-    @property
-    def serves(self) -> bool:
-        """Whether the node has started and takes messages."""
-        return self.process is not None and self.server is not None
-
     def start(self) -> None:
         """Start a new process."""
         assert self.process is None, f"node {self.node} runs already"

@@ -79,7 +79,7 @@ class Process:
         """Run a callback in the next turn."""
         if self.alive:
             self.loop.push(callback, *args)
-            self._wake(max(self.world.now, self._free_at))
+            self.kick()
 
     def pause(self, seconds: float) -> None:
         """Pause the process (SIGSTOP). The kernel keeps receiving for it, and its timers become overdue (S19)."""
@@ -90,11 +90,6 @@ class Process:
         self._free_at = min(self._free_at, self.world.now)
         self.stall_s = 0.0
         self.kick()
-
-    @property
-    def is_paused(self) -> bool:
-        """Whether it is paused, or busy with a turn."""
-        return self._free_at > self.world.now
 
     def set_clock(self, *, rate: float | None = None, ahead_s: float = 0.0) -> None:
         """Change the clock; timers follow it."""

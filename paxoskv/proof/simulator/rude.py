@@ -11,7 +11,7 @@ from typing import Any
 
 from paxoskv.kv import commands, replies
 from paxoskv.net import protocol
-from paxoskv.net.frames import FrameReader, frame
+from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, FrameReader, frame
 from paxoskv.proof.simulator.calls.desk import KEYS
 from paxoskv.proof.simulator.cluster import CLIENT_PORT
 from paxoskv.proof.simulator.judge import Judge, Open
@@ -28,7 +28,7 @@ class _Wire(asyncio.Protocol):
 
     def __init__(self, client: RudeClient) -> None:
         self._client = client
-        self._reader = FrameReader(protocol_bytes_max())
+        self._reader = FrameReader(ANSWER_FRAME_BYTES_MAX)
         self.transport: Any = None
 
     def connection_made(self, transport: Any) -> None:
@@ -44,11 +44,6 @@ class _Wire(asyncio.Protocol):
     def send(self, *fields: Any) -> None:
         """Send one frame."""
         self.transport.write(frame(protocol.encode(*fields)))
-
-
-def protocol_bytes_max() -> int:
-    """Return the largest frame that a node sends to a client."""
-    return 4 << 20
 
 
 class RudeClient:

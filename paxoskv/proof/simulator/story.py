@@ -5,7 +5,7 @@ from __future__ import annotations
 from paxoskv.kv import commands
 from paxoskv.kv.gate import as_tuple, decode_command
 from paxoskv.kv.schema import KINDS
-from paxoskv.paxos.ballot import NO_BALLOT, Ballot, Slot, Value, Vote
+from paxoskv.paxos.ballot import NO_BALLOT, Slot, Value, Vote
 from paxoskv.paxos.messages import (
     Accept,
     AcceptAgain,
@@ -105,10 +105,6 @@ def _command(command: bytes) -> str:
 
 
 def _votes(votes: tuple[tuple[Slot, Vote], ...]) -> str:
-    told = [f"{slot}:{_vote(vote.ballot, vote.value)}" for slot, vote in votes[:_VOTES_SHOWN]]
+    told = [f"{slot}:{vote.ballot} {value_in_words(vote.value)}" for slot, vote in votes[:_VOTES_SHOWN]]
     more = len(votes) - len(told)
     return "{" + ", ".join(told) + (f", {more} more" if more else "") + "}"
-
-
-def _vote(ballot: Ballot, value: Value) -> str:
-    return f"{ballot} {value_in_words(value)}"

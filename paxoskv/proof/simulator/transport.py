@@ -114,7 +114,7 @@ class Transport:
         """Close when everything written has arrived."""
         if not self.is_closed:
             self.is_closed = True
-            self._send_end()
+            self._send(None)
             self.process.loop.call_soon(self._lose, None)
 
     def abort(self) -> None:
@@ -163,7 +163,7 @@ class Transport:
         if not self.is_closed:
             self.is_closed = True
             if reset and self._network.rng.random() < 0.5:
-                self._send_end()
+                self._send(None)
             else:
                 self._vanish(reset)
         self._network.transports.pop(self, None)
@@ -197,7 +197,7 @@ class Transport:
             self._send(piece)
 
     def _send(self, data: bytes | None) -> None:
-        """Send bytes when the turn of the process is over and the link has carried the earlier ones."""
+        """Send bytes when the turn of the process is over and the link has carried earlier ones. None is the end."""
         world, link = self._network.world, self.link
         departs = max(self.process.writes_leave, world.now)
         if link.mood.bytes_per_s or self._leaving or not link.bottleneck.is_idle:
@@ -287,7 +287,6 @@ class Transport:
         if data is None:
             process.report(peer._lose, None)
             return
-        network.bytes += len(data)
         network.world.note(data)
         process.report(peer._receive, data)
 
@@ -317,9 +316,6 @@ class Transport:
         self.is_broken = True
         delay_s = self._network.delay(back)
         self._network.world.after(delay_s, partial(self.process.report, self._lose, _reset()))
-
-    def _send_end(self) -> None:
-        self._send(None)
 
     def _vanish(self, reset: bool) -> None:
         """Lose the data in transit. With `reset`, the other side is notified."""

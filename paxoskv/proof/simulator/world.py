@@ -64,8 +64,8 @@ class World:
         """Let `act` happen after a delay."""
         self.at(self.now + delay_s, act)
 
-    def run_until(self, end: float, done: Callable[[], bool] | None = None) -> bool:
-        """Run until `end`, or until `done` holds; return whether it does. Raises: Violation, the first one."""
+    def run_until(self, end: float) -> None:
+        """Run all events up to the time `end`. Raises: Violation, the first one."""
         heap, pop = self._heap, heapq.heappop
         while heap and heap[0][0] <= end:
             self.now, _, act = pop(heap)
@@ -73,12 +73,9 @@ class World:
             self.events += 1
             if self.violation is not None:
                 raise self.violation
-            if done is not None and done():
-                return True
             if self.events > self._events_max:
                 raise EventsExhausted(self.events, self.now)
         self.now = max(self.now, end)
-        return False
 
     def fail(self, rule: str, message: str) -> None:
         """Note a violation; the run ends after this event. Only the first one counts: later ones follow from it."""
