@@ -1,14 +1,14 @@
-"""Whole states on the disk, so that the journal need not keep every slot for ever (P15, P16).
+"""Checkpoints: copies of the whole state on disk, which allow the journal to be trimmed (P15, P16).
 
     directory/checkpoint        the newest one
-    directory/checkpoint.old    the one before: used where the newest one is damaged
-    directory/checkpoint.new    one under way: worth nothing
-    directory/checkpoint.fetched     that of a peer, on its way: the same
-    directory/checkpoint.copy        one for somebody else, under way: the same
-    directory/checkpoint.wrong       says why the state in the others is not that of the cluster
+    directory/checkpoint.old    the previous one, used if the newest is damaged
+    directory/checkpoint.new    being written; removed at startup
+    directory/checkpoint.fetched     being received from a peer; removed at startup
+    directory/checkpoint.copy        being written for export; removed at startup
+    directory/checkpoint.wrong       says why the state in the other files differs from the cluster's
 
-A file is a row of pieces, see `paxoskv.storage.pieces`. What is in them is no business of this module. Nothing in the
-file speaks of the node: it means the same at all members, and nothing at those of another cluster.
+A file is a stream of pieces (see `paxoskv.storage.pieces`), whose contents this module does not interpret. A file does
+not depend on the node: it is valid on every member of its cluster, and on no member of another.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ WRONG, DRAFT_WRONG = "checkpoint.wrong", "checkpoint.wrong.new"
 READ_BYTES = 1 << 20
 
 Check = Callable[[AsyncIterator[bytes]], Awaitable[None]]
-"""Reads all pieces of a state, and raises if they are none."""
+"""Reads all pieces of a state, and raises if they are not a valid state."""
 
 log = logging.getLogger(__name__)
 
 
 class CheckpointDamaged(Exception):
-    """A file is not what was written, cannot be read, or could not be. The message says where."""
+    """A checkpoint is damaged or unreadable, or would be unreadable if written. The message says where."""
 
 
 async def _read_through(pieces: AsyncIterator[bytes]) -> None:
@@ -45,9 +45,9 @@ async def _read_through(pieces: AsyncIterator[bytes]) -> None:
 class Checkpoints:
     """The checkpoints of one node.
 
-    heads: of the files that count, the newest first: their first bytes are sound, and nobody has found damage in them.
-    folder: where they are. saving: held by whoever writes or replaces them.
-    wrong: why nobody may rely on the state in them, "" if all is well; durable, since it is wrong after a restart too.
+    heads: those of the usable files, newest first. A file is usable if its head is valid and no damage was found in it.
+    folder: contains the files. saving: held while a checkpoint is written or replaced.
+    wrong: why the state in the files cannot be trusted, or "". It is stored on disk, so it survives a restart.
     """
 
     def __init__(self, folder: Folder) -> None:
@@ -58,7 +58,7 @@ class Checkpoints:
         self._renaming = asyncio.Lock()
 
     async def look(self) -> None:
-        """Find out what there is, at the start; what was under way is removed. Raises: StorageError."""
+        """Find the checkpoints at startup, and remove unfinished files. Raises: StorageError."""
         for name in (DRAFT, FETCHED, COPY):
             await self.folder.remove(name)
         self.heads = []
@@ -75,20 +75,20 @@ class Checkpoints:
 
     @property
     def slot(self) -> Slot:
-        """The slot of the newest one, 0 without any."""
+        """The slot of the newest checkpoint, or 0 if there is none."""
         return self.heads[0][1].slot if self.heads else 0
 
     @property
     def safe_slot(self) -> Slot:
-        """Up to here the journal may forget its votes: two files have the state (P15)."""
+        """The slot up to which the journal may be trimmed, because two files contain that state (P15)."""
         return self.heads[1][1].slot if len(self.heads) == 2 else 0
 
     async def save(self, head: Head, pieces: AsyncIterable[bytes], check: Check = _read_through) -> int:
-        """Write a state; return the size of the file. Durable, and the newest one, when this returns.
+        """Write a state durably as the newest checkpoint, and return the size of the file.
 
-        It counts only once it was read from the disk again, and `check` has found nothing wrong with it: the journal
-        will forget what is in it.
-        Raises: CheckpointDamaged, DiskFull, whatever `check` raises, and nothing is left of it; any other StorageError.
+        The file is used only after it has been read back from disk and has passed `check`, because the journal will
+        drop the votes that it covers.
+        Raises: CheckpointDamaged, DiskFull or whatever `check` raises (the file is removed); any other StorageError.
         """
         try:
             size = await self._write(DRAFT, head, pieces)
@@ -100,9 +100,9 @@ class Checkpoints:
         return size
 
     async def copy(self, head: Head, pieces: AsyncIterable[bytes]) -> HeldFile:
-        """Write a state for somebody else: into a file that has no name any more when this returns.
+        """Write a state for export, into a file that is already unlinked when this returns.
 
-        It does not count here, so it neither is flushed nor has anything trimmed. One at a time.
+        The copy is not a checkpoint of this node: it is not flushed and allows no trimming. Make one copy at a time.
         Raises: CheckpointDamaged, StorageError.
         """
         try:
@@ -112,8 +112,10 @@ class Checkpoints:
             await self.folder.remove(COPY)
 
     async def rotate(self, name: str) -> None:
-        """Make a whole file the newest one, and the newest one the older one; a file that counts is never lost for one
-        that does not. Nothing happens if there is a newer one: that of a peer may have come while ours was written.
+        """Make a complete file the newest checkpoint, and the previous newest the older one.
+
+        A damaged file never replaces a usable one. Nothing happens if a newer checkpoint exists: one may have arrived
+        from a peer while this one was written.
 
         Raises: CheckpointDamaged, if the file has no head; StorageError.
         """
@@ -130,16 +132,16 @@ class Checkpoints:
             self.heads = [(one, counting[one]) for one in (NEWEST, OLDER) if one in counting]
 
     async def condemn(self, reason: str) -> None:
-        """The state in all of them is wrong, though the files are sound. Raises: StorageError."""
+        """Record that the files are intact but the state in all of them is wrong. Raises: StorageError."""
         await self.folder.remove(DRAFT_WRONG)
         await self.folder.append(DRAFT_WRONG, reason.encode())
         await self.folder.publish(DRAFT_WRONG, WRONG)
         self.wrong = reason
 
     async def replace(self, name: str) -> None:
-        """Make a whole file the only one, in the place of those whose state was wrong; `saving` is held.
+        """Replace the checkpoints whose state is wrong by one complete file. The caller holds `saving`.
 
-        Their mark goes last: after a crash in between the same is done again. Raises: StorageError.
+        The WRONG marker is removed last, so that a crash causes the replacement to be repeated. Raises: StorageError.
         """
         async with self._renaming:
             head = await self.head(name)
@@ -150,7 +152,7 @@ class Checkpoints:
             self.wrong = ""
 
     def distrust(self, name: str) -> None:
-        """A file turned out to be damaged: it does not count any more, and the next state takes its place."""
+        """Stop using a damaged file. The next checkpoint replaces it."""
         self.heads = [(one, head) for one, head in self.heads if one != name]
 
     async def read(self, name: str) -> AsyncIterator[bytes]:
@@ -173,9 +175,9 @@ class Checkpoints:
                 yield piece
 
     async def part(self, slot: Slot, offset: int, size: int) -> tuple[Slot, int, int, bytes]:
-        """Return a part of the file of `slot`, or the first one of the newest if that is gone.
+        """Return a part of the checkpoint of `slot`, or the first part of the newest one if that is gone.
 
-        That is slot, offset, size of the file, bytes; all 0 and empty if there is no checkpoint.
+        The result is (slot, offset, file size, data), or zeros and no data if there is no checkpoint.
         Raises: CheckpointDamaged, StorageError.
         """
         async with self._renaming:
@@ -193,14 +195,14 @@ class Checkpoints:
         return head
 
     async def _read(self, name: str, offset: int, size: int) -> bytes:
-        """Do as `Folder.read`; what the disk cannot read is damaged like what it reads wrong (P5)."""
+        """Like `Folder.read`, but treat unreadable data as damaged data (P5)."""
         try:
             return await self.folder.read(name, offset, size)
         except Unreadable as error:
             raise CheckpointDamaged(str(error)) from error
 
     async def _check_large(self, name: str, piece: LargePiece) -> None:
-        """Let through a large piece that is as it was written. Its length alone may be what is damaged."""
+        """Verify a large piece without holding it in memory: it may look large only because its length is damaged."""
         at, end = piece.offset, piece.offset + piece.length
         while at < end and (data := await self._read(name, at, min(READ_BYTES, end - at))):
             piece.hasher.update(data)
@@ -223,9 +225,9 @@ class Checkpoints:
             raise CheckpointDamaged(f"{name} of slot {head.slot} {error}") from error
 
     async def _append(self, name: str, begun: bytes, framer: Framer, pieces: list[bytes]) -> int:
-        """Write the next pieces after what has begun; return how many bytes that is.
+        """Append the prefix `begun` and the next pieces, and return the number of bytes written.
 
-        Checksums are no work for the event loop, here and in `read`: those of a megabyte take milliseconds (P42).
+        Checksums are computed off the event loop, here and in `read`, because a megabyte takes milliseconds (P42).
         """
         data = await asyncio.to_thread(_framed, begun, framer, pieces)
         await self.folder.append(name, data)

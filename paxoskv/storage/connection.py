@@ -1,7 +1,7 @@
-"""The one connection to the journal (P7): its settings, its one hop per statement, and its errors.
+"""The only connection to the journal (P7): its settings and its errors. A statement costs one thread switch.
 
-SQLite goes on happily after an I/O error, and a commit that was reported as failed may be there later (P6). So the
-first such error is the last: every later statement is refused with it.
+SQLite keeps working after an I/O error, and a commit that it reported as failed may appear later (P6). So after the
+first such error, every statement is refused with that error.
 """
 
 from __future__ import annotations
@@ -45,17 +45,20 @@ SETTINGS: tuple[tuple[str, str, Any], ...] = (
     ("mmap_size", "0", 0),
     ("wal_autocheckpoint", "0", 0),
 )
-"""PRAGMA, value to set, value it must read back. The lock comes first: then SQLite shares no memory with others.
-The two fullfsync settings mean something on macOS alone. Where deleting is secure, as Debian compiles it, every page
-that a trim frees would be written again, and the write-ahead log grow by all that is forgotten."""
+"""(PRAGMA, value to set, value it must read back).
+
+The exclusive lock is set first, so that SQLite uses no shared memory. The two fullfsync settings matter only on macOS.
+With secure delete, Debian's default, every page that a trim frees would be rewritten, and the write-ahead log would
+grow by all that is trimmed.
+"""
 
 
 class Connection:
-    """Runs statements on the connection's own thread, one hop each.
+    """Runs statements on the connection's own thread, with one thread switch each.
 
-    is_open: until `close` or `abandon`.
-    on_failed: awaited when the disk has failed, before anybody hears of it.
-    A caller that is cancelled undoes nothing: a statement handed over runs to its end (P40).
+    is_open: true until `close` or `abandon`.
+    on_failed: awaited when the disk has failed, before the error is raised.
+    Cancelling a caller undoes nothing: a statement that was submitted runs to its end (P40).
     """
 
     def __init__(self, path: Path, connection: aiosqlite.Connection) -> None:
@@ -67,7 +70,7 @@ class Connection:
 
     @classmethod
     async def open(cls, path: Path) -> Connection:
-        """Open the file at `path`, which must exist, and make the settings. Raises: StorageError."""
+        """Open the existing file at `path` and apply the settings. Raises: StorageError."""
         with translated(path):
             connection = await aiosqlite.connect(
                 existing_uri(path),
@@ -87,13 +90,13 @@ class Connection:
 
     @property
     def has_failed(self) -> bool:
-        """Whether the disk has failed under it (P6)."""
+        """Whether the disk has failed (P6)."""
         return isinstance(self._failure, JournalFailed)
 
     async def query(self, sql: str, parameters: Iterable[Any] = ()) -> Sequence[Row]:
         """Run one statement, in a transaction of its own, and return its rows; durable when this returns.
 
-        Raises: DiskFull, and nothing was changed; any other StorageError, and the connection is of no more use.
+        Raises: DiskFull (nothing was changed); any other StorageError (the connection is unusable from then on).
         """
         if self._failure is not None:
             raise self._failure
@@ -105,7 +108,7 @@ class Connection:
         return rows
 
     async def pragma(self, name: str) -> Any:
-        """Return what a PRAGMA reads, None if this SQLite does not know it."""
+        """Return the value of a PRAGMA, or None if this SQLite does not know it."""
         rows = await self.query(f"PRAGMA {name}")
         return rows[0][0] if rows else None
 
@@ -128,18 +131,18 @@ class Connection:
             await self._connection.close()
 
     def abandon(self) -> None:
-        """Have the connection closed and its thread ended whenever its last statement returns; waits for nothing."""
+        """Close the connection and end its thread once its last statement returns. Does not wait for that."""
         if self.is_open:
             self.is_open = False
             self._connection.stop()
 
     async def _judge(self, error: sqlite3.Error | UnicodeDecodeError) -> StorageError:
-        """Return what an error of SQLite means. Whatever it is, a full disk aside, is the last one (P6).
+        """Translate an SQLite error. Any error except a full disk makes the connection unusable (P6).
 
-        After a failure of the disk SQLite must not move its log when it closes: what it would copy may not be what was
-        written. A connection that was interrupted, and asked for nothing since, does not.
-        SQLite calls a sector that cannot be read damage. In a journal in use that is a failure of the disk: only the
-        next start can tell what is lost.
+        After a disk failure, SQLite must not checkpoint its log when it closes, because it might copy other data than
+        was written. A connection skips that checkpoint if it was interrupted and has run no statement since.
+        SQLite reports an unreadable sector as corruption. In a journal in use this counts as a disk failure: only the
+        next start can determine what is lost.
         """
         meaning = _translate(self._path, error)
         if isinstance(meaning, DirectoryUnusable) and self.on_failed is not None and _opens_nothing(error):
@@ -168,19 +171,19 @@ class Connection:
 
 
 def variables_max() -> int:
-    """Return how many values one statement may take: 999 before SQLite 3.32, unless a distribution chose otherwise."""
+    """Return the maximum number of parameters in a statement. Before SQLite 3.32 the default is 999."""
     with closing(sqlite3.connect(":memory:")) as connection:
         return connection.getlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER)
 
 
 def existing_uri(path: Path) -> str:
-    """Name an existing file to SQLite: it must never make an empty one in its place."""
+    """Return a URI that opens an existing file, so that SQLite never creates an empty one in its place."""
     return f"{path.absolute().as_uri()}?mode=rw"
 
 
 @contextmanager
 def translated(path: Path) -> Iterator[None]:
-    """Translate the errors of SQLite in a block into ours."""
+    """Translate the SQLite errors of a block into StorageErrors."""
     try:
         yield
     except (sqlite3.Error, UnicodeDecodeError) as error:
@@ -189,7 +192,7 @@ def translated(path: Path) -> Iterator[None]:
 
 @contextmanager
 def translated_os(path: Path) -> Iterator[None]:
-    """Translate the errors of the file system, under a journal in use, into ours."""
+    """Translate the OSErrors of a block that works on a journal in use into StorageErrors."""
     try:
         yield
     except OSError as error:
@@ -206,11 +209,11 @@ _CHECK_THE_DISK = "Check the disk and the system's log; the node examines its jo
 
 
 def _translate(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> StorageError:
-    """Tell apart by SQLite's primary result code, the low byte of the extended one.
+    """Classify an error by SQLite's primary result code, which is the low byte of the extended one.
 
-    SQLite knows a full disk, but calls a full quota an I/O error: it has undone the write alike, and may go on alike.
+    SQLite reports an exhausted quota as an I/O error. As on a full disk, it has undone the write and can continue.
     """
-    if isinstance(error, UnicodeDecodeError):  # the message quotes a damaged schema, and is no text any more
+    if isinstance(error, UnicodeDecodeError):  # the message quotes a damaged schema and is not valid UTF-8
         return corrupt(path, f"SQLite says {error.object!r:.200}")
     code = getattr(error, "sqlite_errorcode", None)
     match None if code is None else code & 0xFF:
@@ -233,8 +236,10 @@ def _translate(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> Storage
 
 
 def _opens_nothing(error: sqlite3.Error | UnicodeDecodeError) -> bool:
-    """Whether SQLite could not open another file. Under a journal in use that is a matter of the process: its file, and
-    the directory, were good when it was opened."""
+    """Whether SQLite failed to open another file.
+
+    For a journal in use the cause is a limit of the process, since the file and its directory were usable at startup.
+    """
     return (getattr(error, "sqlite_errorcode", None) or 0) & 0xFF == sqlite3.SQLITE_CANTOPEN
 
 
@@ -243,5 +248,5 @@ def _full(path: Path) -> DiskFull:
 
 
 def corrupt(path: Path, what: str) -> JournalCorrupt:
-    """Return the error that says `what` about the file at `path`."""
+    """Return the error for a damaged journal. `what` describes the damage."""
     return JournalCorrupt(f"{path} is damaged: {what}. This node must not vote: replace it by a new one")

@@ -1,4 +1,4 @@
-"""Makes journals: the first of a node, whole or not at all (P7), and a new one after a failure of the disk (P6)."""
+"""Creates journals: a node's first one, atomically (P7), and a copy after a disk failure (P6)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 from paxoskv.paxos.ballot import NO_BALLOT
 from paxoskv.storage.connection import corrupt, existing_uri, translated, translated_os
-from paxoskv.storage.directory import FILE_MODE, sync, usable
+from paxoskv.storage.directory import FILE_MODE, create_marker, sync, usable
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.identity import FORMAT_TRIMMED, Identity, decode_identity, encode_identity
 from paxoskv.storage.pieces import Head
@@ -41,14 +41,14 @@ HOLLOW_BYTES_MIN = 256 << 20
 
 
 NOTHING = Head(0, NO_BALLOT)
-"""What a journal continues that begins with the first slot."""
+"""The head for a journal that continues no checkpoint and begins with the first slot."""
 
 
 def create_journal(directory: Path, identity: Identity, continues: Head = NOTHING) -> None:
-    """Make the journal of `identity` in `directory`. It appears under its name only when it is durable.
+    """Create the journal of `identity` in `directory`. It gets its final name only when it is durable.
 
-    continues: the state without which the node is not to start.
-    What an earlier try left behind is removed: it never had the name, so nobody ever spoke from it.
+    continues: the head of the checkpoint that the node needs in order to start.
+    Leftovers of an earlier attempt are removed. They never had the final name, so no node has used them.
     Raises: DirectoryUnusable, DiskFull, JournalFailed.
     """
     unborn = directory / UNBORN_NAME
@@ -64,7 +64,7 @@ def create_journal(directory: Path, identity: Identity, continues: Head = NOTHIN
 
 
 def create_tables(connection: sqlite3.Connection, identity: Identity, continues: Head = NOTHING) -> None:
-    """Make the tables of a journal and its first rows, in one transaction. Raises: sqlite3.Error."""
+    """Create the tables of a journal and its first rows, in one transaction. Raises: sqlite3.Error."""
     seal = Seal(identity.cluster)
     if continues.slot:
         identity = replace(identity, format=FORMAT_TRIMMED)
@@ -92,30 +92,30 @@ def _fill(path: Path, identity: Identity, continues: Head) -> None:
         create_tables(connection, identity, continues)
 
 
-# A new file in the place of one whose disk has failed under it (P6), or that is mostly empty.
+# Rebuilding a journal whose disk has failed (P6), or whose file is mostly empty.
 #
-# After a failed write or flush the system may show what never reached the disk, and SQLite what it reported as failed.
-# So the process ends, and leaves a mark; the next start copies everything that can be read into a new file, on blocks
-# that have just taken it and its flush, or refuses to start.
+# After a failed write or flush, the page cache may hold data that never reached the disk, and SQLite may show a commit
+# that it reported as failed. So the process leaves a marker and exits. The next start copies everything readable into a
+# new file, whose blocks have just accepted the data and a flush, or it refuses to start.
 #
 #     directory/journal.failed     the last process ended because the disk failed
-#     directory/journal.rebuild    a copy under way: worth nothing
-#     directory/journal.rebuilt    a whole, flushed copy: from now on this is the journal, whatever stands beside it
+#     directory/journal.rebuild    an unfinished copy, never used
+#     directory/journal.rebuilt    a complete, flushed copy, which takes precedence over the other files
 
 
 def mark_failed(directory: Path) -> None:
-    """Note that the disk failed, as well as that can be noted on it. Raises: OSError."""
-    os.close(os.open(directory / FAILED_NAME, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, FILE_MODE))
-    sync(directory)
+    """Leave a marker that the disk has failed, if the disk still accepts one. Raises: OSError."""
+    create_marker(directory / FAILED_NAME)
 
 
 def rebuild_if_needed(journal: Path, is_readable: bool = True) -> bool:
-    """Copy the journal at `journal` into a new file if the last process left it after a failure; return whether it did.
+    """Copy the journal into a new file if its disk has failed. Return whether that was the case.
 
-    So too if the disk cannot read all of it: votes that may be lost with that are damaged in the copy (P5).
-    And, without a word, if most of the file has been trimmed: SQLite uses that space again, and never gives it back.
-    A copying that was interrupted is finished, or begun anew.
-    Raises: JournalCorrupt, if it cannot be read whole; DiskFull; JournalFailed, if the disk fails again.
+    The disk has failed if the last process left a marker, or if part of the file is unreadable. Votes that may be lost
+    in an unreadable part are marked as damaged in the copy (P5).
+    A journal that is mostly free space is also copied, silently: SQLite reuses that space but never releases it.
+    An interrupted copy is finished or restarted.
+    Raises: JournalCorrupt, if essential data is unreadable; DiskFull; JournalFailed, if the disk fails again.
     """
     directory = journal.parent
     with translated_os(journal):
@@ -126,9 +126,9 @@ def rebuild_if_needed(journal: Path, is_readable: bool = True) -> bool:
             try:
                 _copy(journal, directory / DRAFT_NAME, is_readable)
             except BaseException as error:
-                _remove_draft(directory)  # or a full disk stays full
+                _remove_draft(directory)  # otherwise a full disk stays full
                 if isinstance(error, DiskFull) and not has_failed:
-                    return False  # what there is serves as well
+                    return False  # the existing file is good enough
                 raise
             (directory / DRAFT_NAME).rename(directory / REBUILT_NAME)
             sync(directory)
@@ -169,9 +169,9 @@ def _copy(journal: Path, draft: Path, is_readable: bool) -> None:
 
 
 def _copy_rows(journal: Path, old: sqlite3.Connection, draft: Path) -> None:
-    """Copy all rows that the disk can read, and a damaged one for each vote that may be lost (P5).
+    """Copy all readable rows, and write a damaged row for each vote that may be lost (P5).
 
-    All but the votes has to be there: nobody else knows it. Raises: JournalCorrupt; sqlite3.Error.
+    Everything except votes must be readable, since no peer can restore it. Raises: JournalCorrupt; sqlite3.Error.
     """
     old.text_factory = bytes
     try:
@@ -202,7 +202,7 @@ def _copy_rows(journal: Path, old: sqlite3.Connection, draft: Path) -> None:
 
 
 def _put_in_place(rebuilt: Path, journal: Path) -> None:
-    """The log of the old file must be gone before the new one has its name: its pages are those of the old one."""
+    """Replace the journal. The old write-ahead log is removed first, because its pages belong to the old file."""
     for companion in ("-wal", "-shm"):
         journal.with_name(journal.name + companion).unlink(missing_ok=True)
     sync(journal.parent)

@@ -1,4 +1,4 @@
-"""The data directory: made private, durable (P7) and whole (P55), asked for room (P9), put in quarantine (P3, P4)."""
+"""The data directory: private and durable creation (P7), completeness (P55), free space (P9), quarantine (P3, P4)."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ FILE_MODE = 0o600
 
 _PROBE_NAME = "room.probe"
 _PROBE_BYTES = 64 << 10
-"""More than what may be left where a page did not fit."""
+"""More than the space that can remain after a page did not fit."""
 
 UNFINISHED_NAME = "unfinished"
-"""Stands in a directory while several steps fill it; whoever makes it removes it last."""
+"""A marker that exists while a command fills the directory in several steps. The command removes it last."""
 
 QUARANTINE_NAME = "quarantine"
 _REASON_BYTES_MAX = 4096
@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 
 
 def make_directory(directory: Path) -> None:
-    """Make `directory` and its missing parents, for the owner alone, and make their names durable.
+    """Create `directory` and its missing parents durably, with access for the owner only.
 
     Raises: DirectoryUnusable.
     """
@@ -42,7 +42,7 @@ def make_directory(directory: Path) -> None:
 
 
 def mark_unfinished(directory: Path, command: str) -> None:
-    """Note durably that `command` is about to fill a directory: nobody starts from it before `mark_finished` (P55).
+    """Record durably that `command` is about to fill a directory. No node starts in it until `mark_finished` (P55).
 
     Raises: DirectoryUnusable, DiskFull.
     """
@@ -51,7 +51,7 @@ def mark_unfinished(directory: Path, command: str) -> None:
 
 
 def mark_finished(directory: Path) -> None:
-    """All that belongs into a directory is there, and durable. Raises: DirectoryUnusable, DiskFull."""
+    """Record that the contents of a directory are complete and durable. Raises: DirectoryUnusable, DiskFull."""
     with usable(directory):
         (directory / UNFINISHED_NAME).unlink()
         sync(directory)
@@ -79,17 +79,29 @@ def sync(path: Path) -> None:
         os.close(fd)
 
 
+def create_marker(path: Path) -> None:
+    """Create an empty file durably, unless it exists. Raises: OSError."""
+    os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, FILE_MODE))
+    sync(path.parent)
+
+
+def drop_cache(fd: int) -> None:
+    """Ask the kernel to drop a file's clean pages, so that the next read comes from the disk. Raises: OSError."""
+    if hasattr(os, "posix_fadvise"):  # absent on macOS
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def is_full(error: OSError) -> bool:
-    """Whether there is no room on the disk, or none left for this user."""
+    """Whether the error means a full disk or an exhausted quota."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
 def has_room(directory: Path) -> bool:
-    """Whether a file in `directory` can grow now; also if that cannot be found out. Leaves nothing behind."""
+    """Whether a file in `directory` can grow now. True if that cannot be determined. Leaves no file behind."""
     probe = directory / _PROBE_NAME
     try:
         with probe.open("wb", buffering=0) as file:
-            return file.write(os.urandom(_PROBE_BYTES)) == _PROBE_BYTES  # what can be compressed needs no room
+            return file.write(os.urandom(_PROBE_BYTES)) == _PROBE_BYTES  # compressible data may need no space
     except OSError as error:
         return not is_full(error)
     finally:
@@ -109,13 +121,13 @@ def usable(directory: Path) -> Iterator[None]:
         raise DirectoryUnusable(f"{problem}. Check its owner, its permissions and its file system") from error
 
 
-# A directory that must not be used again, marked so that the next start knows without asking anybody (P3, P4)
+# Quarantine marks a directory that must not be used again, so that the next start refuses it without peers (P3, P4).
 
 
 def quarantine(directory: Path, reason: str) -> None:
-    """Note durably why the node of `directory` must not take part again.
+    """Record durably why the node of `directory` must not take part again.
 
-    A disk that does not take the note is logged: then the node's peers have to recognise it once more.
+    If the disk refuses the write, the error is logged, and the peers have to detect the problem again.
     """
     try:
         _write_note(directory / QUARANTINE_NAME, reason)

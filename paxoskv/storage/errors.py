@@ -1,8 +1,11 @@
-"""What can go wrong with a data directory, typed by what the operator must do about it.
+"""The errors of a data directory, classified by what the operator must do.
 
-Starting is refused by NotBootstrapped, WrongIdentity, UnknownFormat, JournalCorrupt (the node must not vote),
-DirectoryUnusable and SQLiteTooOld (nothing is lost: correct the circumstances), DirectoryInUse (the same, and it may
-pass by itself). JournalFailed ends a running node; DiskFull is waited out, and VoteDamaged repaired from the peers.
+- NotBootstrapped, WrongIdentity, UnknownFormat, JournalCorrupt: the node does not start, and must not vote.
+- DirectoryUnusable, SQLiteTooOld: the node does not start, but nothing is lost. Correct the environment.
+- DirectoryInUse: the same, but it may resolve itself.
+- JournalFailed: a running node exits.
+- DiskFull: the node waits for space.
+- VoteDamaged: the node repairs the vote from its peers.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ class NotBootstrapped(StorageError):
 
 
 class DirectoryUnfinished(StorageError):
-    """Whoever was to fill the directory was interrupted, or is still at it (P55)."""
+    """The command that fills the directory was interrupted or is still running (P55)."""
 
 
 class WrongIdentity(StorageError):
@@ -29,13 +32,13 @@ class UnknownFormat(StorageError):
 
 
 class JournalCorrupt(StorageError):
-    """The journal lost or changed something this node has said; it must not vote again (P3, P5)."""
+    """The journal has lost or changed a promise or a vote. The node must not vote again (P3, P5)."""
 
 
 class VoteDamaged(StorageError):
-    """The row of a chosen slot, sound at the start, cannot be read: it is to be written anew (P5).
+    """The row of a chosen slot was intact at startup but is now unreadable. It must be rewritten (P5).
 
-    slot: the one whose row is damaged or missing.
+    slot: the slot whose row is damaged or missing.
     """
 
     def __init__(self, message: str, slot: int) -> None:
@@ -44,7 +47,7 @@ class VoteDamaged(StorageError):
 
 
 class JournalFailed(StorageError):
-    """The disk failed under the journal: the fate of the last write is unknown, the process must end (P6)."""
+    """The disk has failed. The outcome of the last write is unknown, so the process must exit (P6)."""
 
 
 class DiskFull(StorageError):
@@ -52,13 +55,13 @@ class DiskFull(StorageError):
 
 
 class Shortage(DiskFull):
-    """The system has no file descriptor or no memory to spare just now; like a full disk it is waited out (R24)."""
+    """The system is out of file descriptors or memory. The node waits, as it does on a full disk (R24)."""
 
 
 class DirectoryInUse(StorageError):
     """Another process holds the directory.
 
-    pid: the holder, or None if it does not say.
+    pid: of the holder, or None if unknown.
     """
 
     def __init__(self, message: str, pid: int | None) -> None:
@@ -67,7 +70,7 @@ class DirectoryInUse(StorageError):
 
 
 class DirectoryUnusable(StorageError):
-    """The directory cannot be made, read or written: permissions, or a file system that refuses."""
+    """The directory cannot be created, read or written, because of its permissions or its file system."""
 
 
 class SQLiteTooOld(StorageError):

@@ -1,4 +1,4 @@
-"""What a running node does with its files beside SQLite: keeps space free, sees that they stay, rereads the disk."""
+"""File handling of a running node outside SQLite: reserved space, detection of removed files, the page cache."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 
 from paxoskv.storage.connection import translated_os
-from paxoskv.storage.directory import FILE_MODE, sync
+from paxoskv.storage.directory import FILE_MODE, drop_cache, sync
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.precheck import JOURNAL_NAME, WAL_NAME
 
@@ -27,9 +27,9 @@ _Place = tuple[int, int]
 
 
 class Ballast:
-    """A file of `size_bytes` that holds nothing; 0: none is wanted.
+    """A file that reserves `size_bytes` of disk space. A size of 0 disables it.
 
-    is_held: the space is ours. If not, the disk is full, or was when it was last looked at.
+    is_held: the space is reserved. If it is not, the disk was full at the last attempt.
     """
 
     def __init__(self, directory: Path, size_bytes: int) -> None:
@@ -39,17 +39,17 @@ class Ballast:
 
     @property
     def is_missing(self) -> bool:
-        """Whether it is wanted and not held."""
+        """Whether the reserve is enabled but not held."""
         return self._size_bytes > 0 and not self.is_held
 
     async def acquire(self) -> None:
-        """Take the space, unless it is held. Raises: DiskFull; JournalFailed."""
+        """Reserve the space, unless it is held. Raises: DiskFull; JournalFailed."""
         if self.is_missing:
             await asyncio.to_thread(self._allocate)
             self.is_held = True
 
     async def release(self) -> bool:
-        """Give the space to those who need it now; return whether there was any. Raises: JournalFailed."""
+        """Free the reserved space, and return whether there was any. Raises: JournalFailed."""
         if not self.is_held:
             return False
         self.is_held = False
@@ -58,7 +58,7 @@ class Ballast:
         return True
 
     def _allocate(self) -> None:
-        """The file appears under its name only when all of it is there."""
+        """Create the file. It gets its final name only when it has its full size."""
         with translated_os(self._path):
             if self._path.exists() and _allocated_bytes(self._path) >= self._size_bytes:
                 return
@@ -81,7 +81,7 @@ def _allocated_bytes(path: Path) -> int:
 
 
 def _fill(path: Path, size_bytes: int) -> None:
-    """Take the space at once where the file system lets us, else by writing what cannot be compressed: ZFS, macOS."""
+    """Allocate the space with fallocate, or where that does not work (ZFS, macOS) by writing incompressible data."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, FILE_MODE)
     with open(fd, "wb", buffering=0) as file:
         if hasattr(os, "posix_fallocate"):
@@ -97,16 +97,16 @@ def _fill(path: Path, size_bytes: int) -> None:
         os.fsync(fd)
 
 
-# Whether the files that a node writes are still those in its directory.
+# Checking that the files that a node writes are still the ones in its directory.
 #
-# A file that was removed can be written for as long as it is open: every vote would seem durable and be gone with the
-# process. A node that notices must stop, as if its disk had failed (P3).
+# A removed file can be written as long as it is open. Votes would seem durable, but vanish with the process. A node
+# that detects this must stop, as if its disk had failed (P3).
 
 
 async def guard(directory: Path) -> None:
-    """Look at the files of an open journal from time to time, until cancelled.
+    """Check the files of an open journal periodically, until cancelled.
 
-    Raises: JournalCorrupt, if one is not there any more; JournalFailed, if the disk does not say.
+    Raises: JournalCorrupt, if one was removed or replaced; JournalFailed, if the disk fails.
     """
     paths = (directory / JOURNAL_NAME, directory / WAL_NAME)
     seen = await asyncio.to_thread(_places, paths)
@@ -134,11 +134,11 @@ def _place(path: Path) -> _Place | None:
     return found.st_dev, found.st_ino
 
 
-# Forgetting what the kernel remembers of a file
+# Dropping a file from the page cache
 
 
 class PageCache:
-    """Lets the kernel forget its copy of the file at `path`, which SQLite opens after this object and closes before it.
+    """Drops the file at `path` from the page cache. Create it before SQLite opens the file, and close it after SQLite.
 
     The descriptor is kept as long as SQLite has the file open: closing any descriptor of a file drops all the POSIX
     locks that the process holds on it, SQLite's included.
@@ -149,9 +149,8 @@ class PageCache:
         self._is_open = True
 
     def drop(self) -> None:
-        """Forget what is clean; the next read comes from the disk. A hint only. Raises: OSError."""
-        if hasattr(os, "posix_fadvise"):  # absent on macOS
-            os.posix_fadvise(self._fd, 0, 0, os.POSIX_FADV_DONTNEED)
+        """Drop the clean pages, so that the next read comes from the disk. This is only a hint. Raises: OSError."""
+        drop_cache(self._fd)
 
     def close(self) -> None:
         """Close the descriptor, after SQLite has closed the file; a second call does nothing."""

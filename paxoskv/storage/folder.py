@@ -1,28 +1,26 @@
-"""Plain files beside the journal: appended to, flushed, renamed; off the event loop."""
+"""Plain files next to the journal. They are appended to, flushed and renamed off the event loop."""
 
 from __future__ import annotations
 
 import asyncio
-import errno
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from paxoskv.storage.connection import translated_os
-from paxoskv.storage.directory import FILE_MODE, sync
+from paxoskv.storage.directory import FILE_MODE, drop_cache, sync
 from paxoskv.storage.errors import StorageError
+from paxoskv.storage.sectors import UNREADABLE
 
 FLUSH_BYTES = 8 << 20
-"""So much of a file is flushed at a time. All of it at once, at the end, would have the journal wait for seconds: a
-leader that cannot write steps down."""
-
-_DAMAGE = {errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO)}
-"""What a read ends with where a sector, or a file system's own checksum, is bad."""
+"""A growing file is flushed after this many bytes. A single flush at the end would block the journal for seconds,
+and a leader that cannot write steps down.
+"""
 
 
 class Unreadable(StorageError):
-    """The disk cannot read a part of a file. As for damaged bytes, there may be another copy; nothing else is wrong."""
+    """Part of a file is unreadable. As with damaged data, another copy may exist, and the node can continue."""
 
 
 @contextmanager
@@ -32,7 +30,7 @@ def _reading(path: Path) -> Iterator[None]:
         try:
             yield
         except OSError as error:
-            if error.errno in _DAMAGE:
+            if error.errno in UNREADABLE:
                 raise Unreadable(
                     f"{path} cannot be read: {error.strerror}. Check the disk and the system's log"
                 ) from error
@@ -40,9 +38,9 @@ def _reading(path: Path) -> Iterator[None]:
 
 
 class HeldFile:
-    """A file that is read to its end whatever becomes of its name; its room is free once it is closed, too.
+    """An open file that stays readable after it is renamed or removed. Closing a removed file frees its space.
 
-    size: of it. Raises: Unreadable, DiskFull, JournalFailed, as `Folder`.
+    size: in bytes. Raises: Unreadable, DiskFull, JournalFailed, like `Folder`.
     """
 
     def __init__(self, path: Path) -> None:
@@ -55,7 +53,7 @@ class HeldFile:
         return await asyncio.to_thread(self._read, offset, size)
 
     def close(self) -> None:
-        """Let it go; nothing is read any more."""
+        """Close the file."""
         os.close(self._fd)
 
     def _read(self, offset: int, size: int) -> bytes:
@@ -66,7 +64,7 @@ class HeldFile:
 class Folder:
     """The files of one directory, by name.
 
-    Nothing that was appended is durable before `flush` or `publish` returns; then all of it is.
+    Appended data is durable only after `flush` or `publish` returns.
     `read` raises: Unreadable. Every method raises: DiskFull; JournalFailed, for any other fault of the disk.
     """
 
@@ -74,11 +72,11 @@ class Folder:
         self.directory = directory
 
     async def space(self) -> tuple[int, int]:
-        """Return how many bytes are free on its disk, and how many that has."""
+        """Return the free and the total bytes of the disk."""
         return await asyncio.to_thread(self._space)
 
     async def size(self, name: str) -> int | None:
-        """Return how many bytes a file has, None if there is none."""
+        """Return the size of a file in bytes, or None if it does not exist."""
         return await asyncio.to_thread(self._size, name)
 
     async def read(self, name: str, offset: int, size: int) -> bytes:
@@ -90,15 +88,15 @@ class Folder:
         return await asyncio.to_thread(self._hold, name)
 
     async def append(self, name: str, data: bytes) -> None:
-        """Write at the end of a file, which is made if there is none."""
+        """Append to a file, creating it if necessary."""
         await asyncio.to_thread(self._append, name, data)
 
     async def flush(self, name: str) -> None:
-        """Make what was appended durable, and have the system forget its copy: what is read then is on the disk."""
+        """Make the appended data durable and drop it from the page cache, so that later reads come from the disk."""
         await asyncio.to_thread(self._flush, name)
 
     async def publish(self, name: str, new_name: str) -> None:
-        """Flush a file, and give it another name, also in the place of another file; durable when this returns."""
+        """Flush a file and rename it durably, replacing any file of that name."""
         await asyncio.to_thread(self._publish, name, new_name)
 
     async def remove(self, name: str) -> None:
@@ -147,15 +145,14 @@ class Folder:
             fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
             try:
                 os.fsync(fd)
-                if hasattr(os, "posix_fadvise"):  # absent on macOS
-                    os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+                drop_cache(fd)
             finally:
                 os.close(fd)
 
     def _publish(self, name: str, new_name: str) -> None:
         path = self.directory / name
         with translated_os(path):
-            names = os.open(self.directory, os.O_RDONLY | os.O_CLOEXEC)  # first: later there may be no descriptor left
+            names = os.open(self.directory, os.O_RDONLY | os.O_CLOEXEC)  # opened first: descriptors may run out
             try:
                 sync(path)
                 path.rename(self.directory / new_name)

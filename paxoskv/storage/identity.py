@@ -1,4 +1,4 @@
-"""Who a data directory is: the cluster and node it was made for, and which of that node's lives (P3)."""
+"""The identity of a data directory: its cluster, its node and that node's incarnation (P3)."""
 
 from __future__ import annotations
 
@@ -13,20 +13,21 @@ from paxoskv.version import __version__
 FORMAT_WHOLE = 1
 """The journal has every slot from the first one on."""
 FORMAT_TRIMMED = 2
-"""It continues a checkpoint. An older version must not take the slots before for lost."""
+"""The journal continues a checkpoint. An older version must not mistake the trimmed slots for lost ones."""
 
 FORMATS = (FORMAT_WHOLE, FORMAT_TRIMMED)
 """Versions of everything in the journal but the identity row itself, which every version must be able to read."""
 
 IDENTITY_SEAL = Seal("")
-"""The identity tells the cluster, so its checksum cannot be keyed by it."""
+"""The identity row names the cluster, so its checksum cannot use the cluster as its key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """cluster: id made from the founding members. node: its number. incarnation: made with the directory, unique.
+    """Identifies a data directory.
 
-    format: of the journal.
+    cluster: an id derived from the founding members. node: the node's number.
+    incarnation: a unique id, created with the directory. format: the journal's format.
     """
 
     cluster: str
@@ -36,7 +37,7 @@ class Identity:
 
     @staticmethod
     def new(cluster: str, node: int) -> Identity:
-        """Begin a new life of `node`."""
+        """Return the identity of a new incarnation of `node`."""
         return Identity(cluster, node, uuid.uuid4().hex)
 
 
@@ -73,7 +74,7 @@ def decode_identity(row: Row, where: str) -> Identity:
 
 
 def check_identity(found: Identity, cluster: str, node: int, where: str) -> None:
-    """Refuse the journal of somebody else. Raises: WrongIdentity, naming both."""
+    """Refuse the journal of another node or cluster. Raises: WrongIdentity, naming both."""
     if (found.cluster, found.node) != (cluster, node):
         raise WrongIdentity(
             f"{where} belongs to node {found.node} of cluster {found.cluster}, not to node {node} of cluster"
@@ -83,5 +84,5 @@ def check_identity(found: Identity, cluster: str, node: int, where: str) -> None
 
 
 def software() -> str:
-    """Return what names this version in a file."""
+    """Return the name and version of this program, as recorded in files."""
     return f"paxoskv {__version__}"

@@ -1,4 +1,4 @@
-"""Scrubbing: a second look at a journal in use, a little at a time, for what was damaged since it was written (P5)."""
+"""Scrubbing: rereads a journal in use, in small steps, to find damage that occurred after writing (P5)."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from paxoskv.storage.recovery import SLOT_MAX, Reader
 
 ROWS_MAX = 32
 BYTES_MAX = 256 << 10
-"""Of one look: it takes the connection's thread for less than a commit does."""
+"""The limits of one step, which keep the connection's thread busy for less time than a commit does."""
 
 LOST_MAX = 1024
-"""Vanished rows reported by one look; the others wait for the next pass."""
+"""The most missing rows that one step reports. The others are found in the next pass."""
 
 _META = "SELECT name, payload, checksum FROM meta"
 _MEND_META = "UPDATE meta SET payload = ?, checksum = ? WHERE name = ? AND payload IS ? AND checksum IS ?"
@@ -26,7 +26,7 @@ _ADD_META = "INSERT OR IGNORE INTO meta(name, payload, checksum) VALUES (?, ?, ?
 
 @dataclass(frozen=True, slots=True)
 class Inspection:
-    """One look. rows: how many were read. damaged: slots whose row is damaged or gone. next_slot: None at the end."""
+    """One step's result. rows: number read. damaged: slots with a bad or missing row. next_slot: None at the end."""
 
     rows: int
     damaged: tuple[Slot, ...]
@@ -42,17 +42,17 @@ class Inspector:
         self._reader = reader
 
     async def votes(self, from_slot: Slot, commit_slot: Slot) -> Inspection:
-        """Look at the next rows from `from_slot` on; up to `commit_slot` every slot has one. Raises: StorageError."""
+        """Verify the next rows from `from_slot` on. Slots up to `commit_slot` must have one. Raises: StorageError."""
         rows = await self._reader.rows(from_slot, SLOT_MAX, BYTES_MAX, ROWS_MAX)
         damaged = [row[0] for row in rows if decode_vote(self._seal, row) is None]
         lost = islice(_lost(from_slot, commit_slot, rows), LOST_MAX)
         return Inspection(len(rows), tuple(sorted([*damaged, *lost])), rows[-1][0] + 1 if rows else None)
 
     async def mend_meta(self, good: Callable[[], Mapping[str, Row]]) -> int:
-        """Write the damaged rows of `meta` anew; return how many.
+        """Rewrite the damaged rows of `meta`, and return their number.
 
-        good: makes the rows as they ought to be now. A row is replaced only if it is still the damaged one: the writer
-        may have written a newer one meanwhile, and a promise is never lowered (P1a). Raises: StorageError.
+        good: returns the current correct rows. A row is replaced only if it is still the damaged one: the writer may
+        have written a newer one meanwhile, and a promise is never lowered (P1a). Raises: StorageError.
         """
         found = {row[0].decode(errors="replace"): row[1:] for row in await self._connection.query(_META)}
         damaged = [name for name in good() if not self._is_sound(name, found.get(name))]
@@ -65,7 +65,7 @@ class Inspector:
         return len(damaged)
 
     async def damaged_peers(self) -> list[tuple[int, object]]:
-        """Return (node, checksum) of the damaged rows of `peers`, as they stand there. Raises: StorageError."""
+        """Return the stored (node, checksum) of each damaged row of `peers`. Raises: StorageError."""
         rows = await self._connection.query(f"SELECT {PEER_COLUMNS} FROM peers")
         return [(row[0], row[-1]) for row in rows if decode_peer(self._seal, row) is None]
 
@@ -75,7 +75,7 @@ class Inspector:
 
 
 def _lost(from_slot: Slot, commit_slot: Slot, rows: Sequence[Row]) -> Iterator[Slot]:
-    """Yield the chosen slots that have no row, before and between `rows`; after them too, if there is none at all."""
+    """Yield the chosen slots that lack a row before or between `rows`, or all remaining ones if `rows` is empty."""
     expected = from_slot
     for row in rows:
         yield from range(expected, min(row[0], commit_slot + 1))

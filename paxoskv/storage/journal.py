@@ -1,4 +1,4 @@
-"""The journal: one node's promise, votes and identity, as the node sees them."""
+"""The journal: a node's interface to its durable promise, votes and identity."""
 
 from __future__ import annotations
 
@@ -52,17 +52,17 @@ from paxoskv.storage.recovery import CHUNK_BYTES_MAX, SLOT_MIN, Reader
 from paxoskv.storage.scan import Recovered
 
 STATEMENT_ROWS_MAX = 1024
-"""Votes of one transaction; fewer where SQLite does not take so many values in a statement."""
+"""The most votes in one transaction. It is lower if SQLite allows fewer parameters in a statement."""
 STATEMENT_BYTES_MAX = 2 << 20
 
 TRIM_ROWS_MAX = 256
 TRIM_BYTES_MAX = 1 << 20
-"""Of the votes that one statement removes."""
+"""Limits on the votes that one statement removes."""
 
 MARK_TIMEOUT_S = 1.0
 
 _TRIM = "DELETE FROM votes WHERE slot BETWEEN ? AND ? AND seq <= ?"
-"""A row with a later number than that of the compaction may be the only one that tells it (P4)."""
+"""Keeps rows with a higher sequence number than the compaction's: one may be the only record of that number (P4)."""
 
 _FRAMES_PER_STATEMENT = 3
 _FRAME_BYTES = PAGE_BYTES + 24
@@ -71,16 +71,16 @@ log = logging.getLogger(__name__)
 
 
 class Journal:
-    """What one node must never forget. Made by `create` or `open`, ended by `close`.
+    """The durable state of one node. Obtain it with `create` or `open`, and end it with `close`.
 
-    identity:          whose journal it is.
+    identity:          its cluster, node and incarnation.
     recovered:         what it held when it was opened.
     seq:               the durable sequence number, +1 per transaction of promises or votes (P4).
-    commit_slot:       the durable one: up to it every vote in the journal is the chosen one. After a start that found
-                       a chosen vote damaged it begins below that one, at `recovered.commit_slot`.
-    compacted_slot:    slots up to it were trimmed: a checkpoint has what they did (P15).
-    value_bytes:       how much was written in values, counted from the newest checkpoint at the start.
-    ballast:           the reserve for a full disk (P9); whoever writes gives it up and takes it back.
+    commit_slot:       the durable commit slot: every vote up to it is the chosen one. If a chosen vote was damaged at
+                       startup, it begins below that vote, at `recovered.commit_slot`.
+    compacted_slot:    slots up to it were trimmed, because a checkpoint covers them (P15).
+    value_bytes:       the bytes of values written since the checkpoint that was newest at startup.
+    ballast:           the reserve for a full disk (P9), which the writer releases and reacquires.
     unsettled_bytes:   about how much of the write-ahead log is not in the database yet; `checkpoint` moves it.
     """
 
@@ -116,11 +116,11 @@ class Journal:
         self._cache: PageCache | None = None
         self._has_begun = True
 
-    # Beginning and end
+    # Opening and closing
 
     @classmethod
     async def create(cls, directory: Path, cluster: str, node: int, ballast_bytes: int = 0) -> Journal:
-        """Make the journal of a node that never ran, then open it; one that is there already is only opened.
+        """Create and open the journal of a new node. If the journal exists, only open it.
 
         Raises: StorageError, as `open`, but not NotBootstrapped; DiskFull, if there is no room for it.
         """
@@ -132,16 +132,16 @@ class Journal:
 
     @classmethod
     async def found(cls, directory: Path, cluster: str, node: int) -> None:
-        """Make the journal of a node that never ran, for a later start; as `create`, with the lock of the directory."""
+        """Lock the directory and create the journal of a new node, for a later start."""
         with DirectoryLock(directory):
             journal = await cls.create(directory, cluster, node)
             await journal.close()
 
     @classmethod
     async def open(cls, directory: Path, cluster: str, node: int, ballast_bytes: int = 0) -> Journal:
-        """Open and verify the journal in `directory`; whoever calls holds its DirectoryLock.
+        """Open and verify the journal in `directory`. The caller holds its DirectoryLock.
 
-        ballast_bytes: kept in reserve for a full disk; what there is not room for now may be acquired later.
+        ballast_bytes: the space to reserve for a full disk. If there is no room now, it may be reserved later.
 
         Raises: NotBootstrapped, WrongIdentity, UnknownFormat, JournalCorrupt, JournalFailed, DirectoryInUse,
         DirectoryUnusable; each with its remedy in the message.
@@ -171,9 +171,9 @@ class Journal:
 
     @classmethod
     async def attach(cls, directory: Path, connection: Connection, cluster: str, node: int) -> Journal:
-        """Verify every row behind `connection`, and return the journal; it writes nothing yet.
+        """Verify every row behind `connection`, and return the journal. Nothing is written yet.
 
-        What `open` does once the files themselves have passed. `directory` is for messages. Raises: as `open`.
+        `open` calls this after it has checked the files. `directory` is for messages. Raises: as `open`.
         """
         path = directory / JOURNAL_NAME
         reader = Reader(connection, Seal(cluster), path)
@@ -182,7 +182,7 @@ class Journal:
         return cls(directory, identity, connection, await reader.recover(), await reader.peers())
 
     async def close(self) -> None:
-        """Close the file. Whatever was not written by then never will be; a second call does nothing."""
+        """Close the file. Unwritten data is dropped. A second call does nothing."""
         try:
             await self.unmark()
         finally:
@@ -191,13 +191,13 @@ class Journal:
                 self._cache.close()
 
     async def unmark(self) -> None:
-        """Announce the end: from now on SQLite may remove the write-ahead log."""
+        """Record a clean shutdown, after which SQLite may remove the write-ahead log."""
         if self._connection.is_open:
             with translated_os(self._path):
                 await asyncio.to_thread(unmark_open, self._directory)
 
     def abandon(self) -> None:
-        """Give the file up without waiting for a disk that may hang; the thread ends when the disk lets it."""
+        """Close the file without waiting for a disk that may hang. The thread ends when the disk responds."""
         self._connection.abandon()
 
     # Writing
@@ -205,10 +205,10 @@ class Journal:
     async def write(self, writes: Sequence[Write]) -> None:
         """Make `writes` durable in their order; a vote replaces an older one of its slot.
 
-        The promise goes first, and covers the ballots of the votes: a vote that is damaged later then takes no
-        promise with it. Then comes up to where votes mean nothing any more: those in `writes` may say that all of these
-        slots are chosen. Votes follow in one transaction, or in several, in order, if they are too many for one.
-        Raises: DiskFull, and the same `writes` may be tried again; any other StorageError, and nothing more may be.
+        The promise is written first and covers the ballots of the votes, so that later damage to a vote cannot lose a
+        promise. The compaction is second, because the votes in `writes` may declare all compacted slots chosen. The
+        votes follow in one transaction, or in several in order if they do not fit into one.
+        Raises: DiskFull (the same `writes` may be retried); any other StorageError (nothing more may be written).
         """
         votes: list[SaveVote] = []
         highest, compacted_slot = self._promised, self.compacted_slot
@@ -230,17 +230,17 @@ class Journal:
             await self._save_votes(chunk)
 
     async def prove(self) -> None:
-        """Write something that changes nothing: does the disk take it? Raises: StorageError, as `write`.
+        """Test whether the disk accepts writes, with a write that changes nothing. Raises: StorageError, as `write`.
 
-        The sequence number stays: were it to grow with every start, enough starts would hide a rollback (P4).
+        The sequence number does not change. If it grew with every start, enough starts would hide a rollback (P4).
         """
         await self._save_promise(self._promised, self.seq)
         await self.checkpoint()
 
     async def begin(self) -> None:
-        """Prove that the disk takes writes, then mark the journal as in use; once. Raises: StorageError, as `write`.
+        """Test the disk with a write, then mark the journal as in use. Does so once. Raises: StorageError, as `write`.
 
-        In this order: from the mark on, the write-ahead log is missed if it is not there.
+        The write comes first because, once the marker exists, a missing write-ahead log counts as a loss.
         """
         if not self._has_begun:
             await self.prove()
@@ -249,7 +249,7 @@ class Journal:
             self._has_begun = True
 
     async def save_peers(self, peers: Mapping[int, PeerRecord]) -> None:
-        """Remember what is known of some peers; durable when this returns. Raises: StorageError, as `write`."""
+        """Store the records of some peers durably. Raises: StorageError, as `write`."""
         for node, peer in peers.items():
             known = self._peers.get(node, peer)
             assert known.incarnation == peer.incarnation, f"node {node} is known as {known.incarnation}, not {peer}"
@@ -259,9 +259,9 @@ class Journal:
             self._peers.update(peers)
 
     async def checkpoint(self) -> None:
-        """Move the write-ahead log into the database, so that it is used from its beginning again (P8).
+        """Move the write-ahead log into the database, so that the log is reused from its beginning (P8).
 
-        The file keeps its size: writing over it costs half of what growing it does. Raises: StorageError, as `write`.
+        The file keeps its size: overwriting it costs half as much as growing it. Raises: StorageError, as `write`.
         """
         busy, frames, moved = (await self._connection.query("PRAGMA wal_checkpoint(PASSIVE)"))[0]
         if busy or frames != moved:
@@ -269,19 +269,20 @@ class Journal:
         self.unsettled_bytes = 0
 
     async def spare_bytes(self) -> int:
-        """Return how much fits into the file before it grows: trimmed votes have left free pages there."""
+        """Return the bytes in free pages, which trimmed votes have left. They are used before the file grows."""
         return int(await self._connection.pragma("freelist_count")) * PAGE_BYTES
 
     # Trimming
 
     async def continue_from(self, slot: Slot, promised: Ballot) -> None:
-        """A state that has every slot up to `slot` is there: at the start, before anything else is read or written.
+        """Continue from a checkpoint at `slot`. Called at startup, before any other read or write.
 
-        promised: of its head. Where the state reaches further than the votes that are known to be chosen, it was taken
-        over from a peer, or was written faster than they were: what stands there need not be what was chosen, and goes.
-        So too where slots are missing or damaged that the state has: an earlier version that was killed while it took
-        over a state could leave such votes, and call them chosen.
-        The promise becomes durable in the journal, since the next start may begin with another state (P1).
+        If the checkpoint is ahead of the votes known to be chosen, it came from a peer or was written sooner than they
+        were. The votes that it covers may then differ from the chosen ones, so they are trimmed. They are also trimmed
+        if a covered slot is missing or damaged: an earlier version that was killed while installing a checkpoint could
+        leave such votes and mark them as chosen.
+        promised: from the checkpoint's head. It is stored in the journal, since the next start may use another
+        checkpoint (P1).
         Raises: StorageError.
         """
         if promised > self._promised:
@@ -292,10 +293,10 @@ class Journal:
         self.commit_slot = self.recovered.commit_slot
 
     async def trim(self, slot: Slot) -> None:
-        """Forget the votes up to `slot`: they are chosen, and checkpoints that are durable have what they did (P15).
+        """Remove the votes up to `slot`, which are chosen and covered by durable checkpoints (P15).
 
-        That they are gone on purpose is durable before the first of them goes; those that a crash leaves behind mean
-        nothing, and go with the next ones. Each statement is short, so that no commit waits for long.
+        The compaction is recorded durably before the first vote is removed. Votes that a crash leaves behind are
+        ignored, and the next trim removes them. Each statement is short, so that no commit waits for long.
         Raises: StorageError, as `write`.
         """
         await self._save_compaction(slot)
@@ -315,14 +316,14 @@ class Journal:
 
     @property
     def peers(self) -> dict[int, PeerRecord]:
-        """What is durably known of every peer met so far (P3, P4); a copy."""
+        """A copy of the durable records of all peers met so far (P3, P4)."""
         return dict(self._peers)
 
     async def replay(self, from_slot: Slot, to_slot: Slot) -> AsyncIterator[list[tuple[Slot, Vote]]]:
         """Yield the chosen votes of from..to in order, verified, in pieces of about 1 MiB.
 
-        Raises: JournalCorrupt if a slot was compacted, so that nothing is skipped in silence; JournalFailed, if a row
-        cannot be read that could be a moment ago.
+        Raises: JournalCorrupt, if a slot was compacted, so that none is skipped silently; JournalFailed, if a row has
+        become unreadable since the journal was opened.
         """
         compacted = self.compacted_slot
         if from_slot <= compacted:
@@ -344,10 +345,10 @@ class Journal:
     async def load(self, from_slot: Slot, to_slot: Slot, bytes_max: int) -> list[tuple[Slot, Vote]]:
         """Return chosen votes from `from_slot` on, contiguous and verified: what fits in `bytes_max`, one at least.
 
-        Empty if the slots are above the durable commit slot, or the first one was trimmed, also while it was read:
-        there the journal may still hold a vote that was not chosen. One load at a time, so that the writer never waits
-        for more than one.
-        Raises: VoteDamaged, if its row is; StorageError.
+        The result is empty if the slots are above the durable commit slot. It is also empty if the first slot was
+        trimmed before or during the read, because a trimmed slot may still hold a vote that was not chosen. Loads run
+        one at a time, so that the writer never waits for more than one.
+        Raises: VoteDamaged, if the first row is damaged; StorageError.
         """
         to_slot = min(to_slot, max(self.commit_slot, self.recovered.known_slot))
         if from_slot > to_slot:
@@ -361,25 +362,25 @@ class Journal:
                 return []
         return votes if from_slot > self.compacted_slot else []
 
-    # Looking again
+    # Scrubbing
 
     async def forget_cached(self) -> None:
-        """Have SQLite and the kernel forget their copies: an inspection is to read the disk. Raises: StorageError."""
+        """Drop the caches of SQLite and the kernel, so that an inspection reads the disk. Raises: StorageError."""
         await self._connection.query("PRAGMA shrink_memory")
         if self._cache is not None:
             with translated_os(self._path):
                 await asyncio.to_thread(self._cache.drop)
 
     async def inspect(self, from_slot: Slot) -> Inspection:
-        """Verify a few more votes from `from_slot` on; begin with 1. Raises: StorageError."""
+        """Verify a few votes from `from_slot` on. A pass begins at slot 1. Raises: StorageError."""
         look = await self._inspector.votes(max(from_slot, self.compacted_slot + 1), self.commit_slot)
         damaged = [slot for slot in look.damaged if slot > self.compacted_slot]  # it may have been trimmed meanwhile
         return replace(look, damaged=tuple(damaged))
 
     async def mend_facts(self) -> int:
-        """Verify identity, promise, compaction and peers; write what is damaged anew from memory, and count it.
+        """Verify the identity, promise, compaction and peer rows. Rewrite damaged ones from memory and count them.
 
-        Memory was verified at the start, and is what this node has said since. Raises: StorageError.
+        The copy in memory was verified at startup and includes every change since. Raises: StorageError.
         """
         mended = await self._inspector.mend_meta(self._facts)
         async with self._peering:
@@ -395,10 +396,10 @@ class Journal:
         """Return the size of the database, without the write-ahead log. Raises: OSError."""
         return self._path.stat().st_size
 
-    # Inside
+    # Internals
 
     async def _begin(self) -> None:
-        """Begin to write. A full disk may wait: see the writer."""
+        """Reserve space and begin writing. If the disk is full, the writer retries later."""
         self._has_begun = False
         try:
             await self.ballast.acquire()
@@ -413,7 +414,7 @@ class Journal:
                     await self.begin()
 
     async def _note_failure(self) -> None:
-        """Leave a mark for the next start, if the disk still takes one."""
+        """Leave a failure marker for the next start, if the disk still accepts one."""
         try:
             async with asyncio.timeout(MARK_TIMEOUT_S):
                 await asyncio.to_thread(mark_failed, self._directory)
@@ -421,7 +422,7 @@ class Journal:
             log.error("could not record the disk failure", extra={"reason": str(error)})
 
     def _facts(self) -> dict[str, Row]:
-        """The rows of `meta` as they ought to be."""
+        """Return the correct rows of `meta`."""
         return {
             "identity": encode_identity(self.identity),
             "promise": encode_promise(self._seal, PromiseRecord(self._promised, self.seq)),
@@ -445,7 +446,7 @@ class Journal:
         self._settle_later(seq, 0)
 
     async def _save_compaction(self, slot: Slot) -> None:
-        """A whole state that is durable has the slots up to `slot`. Who writes and who trims may come at once."""
+        """Record that a durable checkpoint covers the slots up to `slot`. `write` and `trim` may call concurrently."""
         async with self._compacting:
             if slot <= self.compacted_slot:
                 return
@@ -459,7 +460,7 @@ class Journal:
             self.commit_slot = max(self.commit_slot, slot)
 
     async def _save_votes(self, votes: Sequence[SaveVote]) -> None:
-        """One statement, one transaction, one hop; the last vote of a slot wins."""
+        """Write votes in one statement, which is one transaction and one thread switch. A slot's last vote wins."""
         seq = self.seq + 1
         latest = {save.slot: save for save in votes}
         columns: list[Any] = []
@@ -479,9 +480,9 @@ class Journal:
 
 
 def _chunks(votes: Sequence[SaveVote], rows_max: int) -> Iterator[Sequence[SaveVote]]:
-    """Cut votes, in their order, into what one transaction may hold.
+    """Split votes, in order, into chunks that fit into one transaction.
 
-    Cut first, and drop replaced votes only within a piece: a vote's commit_slot speaks of the votes before it.
+    Replaced votes are dropped only within a chunk, because a vote's commit_slot refers to the votes before it.
     """
     begin, size = 0, 0
     for end, save in enumerate(votes):

@@ -14,15 +14,15 @@ from paxoskv.storage.errors import DirectoryInUse
 LOCK_NAME = "lock"
 
 _PATIENCE_S = 0.3
-"""`holder` takes the lock for a moment to see whether it is free; a starting node outwaits that."""
+"""How long a starting node retries. `holder` takes the lock briefly to test whether it is free."""
 _RETRY_S = 0.01
 _PID_BYTES_MAX = 20
 
 
 class DirectoryLock:
-    """Holds a directory from entry to exit of a `with` block, or until the process dies, however it dies.
+    """Locks a directory for the duration of a `with` block, or until the process dies for any reason.
 
-    The directory is made if it is missing: the lock comes before everything else in it.
+    A missing directory is created, because the lock must precede every other file in it.
     Raises: DirectoryInUse, naming the holder; DirectoryUnusable.
     """
 
@@ -47,9 +47,9 @@ class DirectoryLock:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Let go. The file stays: removing it would let two processes lock two files of one name.
+        """Release the lock. The file stays: removing it would let two processes lock two files of one name.
 
-        So does what is in it: on a disk that is full meanwhile, the next holder writes over that.
+        Its contents stay too, so that the next holder can overwrite them even if the disk is full by then.
         """
         assert self._fd is not None, f"{self._directory} is not locked by this object"
         fd, self._fd = self._fd, None
@@ -69,7 +69,7 @@ class DirectoryLock:
 
 
 def holder(directory: Path) -> int | None:
-    """Return the pid of the process that holds `directory` now, None if nobody does.
+    """Return the pid of the process that holds `directory` now, or None if there is none.
 
     A pid left behind by a dead process is never returned: the kernel dropped its lock with it.
     Raises: DirectoryUnusable.
@@ -94,7 +94,7 @@ def _try_lock(fd: int, kind: int) -> bool:
 
 
 def _write_pid(fd: int) -> None:
-    """Name this process, at a fixed length. On a full disk a new file stays empty: the lock holds all the same."""
+    """Write this process's pid, at a fixed length. On a full disk a new file stays empty, but the lock works."""
     try:
         os.pwrite(fd, f"{os.getpid()}\n".ljust(_PID_BYTES_MAX).encode(), 0)
     except OSError as error:

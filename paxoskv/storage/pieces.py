@@ -1,7 +1,7 @@
-"""Chunks with checksums: the form in which a whole state lies on a disk, and travels (P5, P15).
+"""Checksummed pieces: the format in which a whole state is stored and transferred (P5, P15).
 
-A magic line, then each piece with its length and a checksum that covers the one before it too: none can be damaged,
-lost, exchanged or cut off unseen. The first piece is the head, the last one is empty.
+A stream is a magic line followed by pieces. Each piece has a length and a checksum that also covers the previous
+checksum, so damaged, lost, reordered and truncated pieces are detected. The first piece is the head. The last is empty.
 """
 
 from __future__ import annotations
@@ -15,24 +15,24 @@ from paxoskv.paxos.ballot import Ballot, Slot
 from paxoskv.storage.hashing import Hasher, hasher
 
 PIECE_BYTES_MAX = 64 << 20
-"""Of what is written, and of what is read from somebody else: whoever reads a piece has all of it in memory."""
+"""The limit for pieces that are written or received, because a reader holds a whole piece in memory."""
 
 _MAGIC = b"paxoskv-state-1\n"
 _PIECE = struct.Struct(">IQ")
 _HEAD = struct.Struct(">3Q")
 HEAD_BYTES = len(_MAGIC) + _PIECE.size + _HEAD.size
-"""So much of a row `head_of` wants to see."""
+"""The number of leading bytes that `head_of` needs."""
 
 
 class PiecesDamaged(Exception):
-    """This is not what was written, or must not be. The message says what is wrong, and where."""
+    """A stream is damaged or exceeds a limit. The message says what is wrong, and where."""
 
 
 class Head(NamedTuple):
-    """slot: the last one whose commands are in the state.
+    """The first piece of a stream. slot: the last slot whose commands are in the state.
 
-    promised: no lower than any ballot under which a slot up to there was chosen. Who takes over the state promises it,
-    as if it had taken part: a deposed leader must find nobody who still votes for it there (P1a).
+    promised: at least as high as every ballot under which a slot up to `slot` was chosen. A node that installs the
+    state promises this ballot, as if it had voted, so that a deposed leader gets no more votes in these slots (P1a).
     """
 
     slot: Slot
@@ -58,19 +58,19 @@ class _Chain:
 
 
 class Framer:
-    """Makes the bytes of a row."""
+    """Encodes a stream."""
 
     def __init__(self) -> None:
         self._chain = _Chain()
 
     def begin(self, head: Head) -> bytes:
-        """Return what a row begins with."""
+        """Return the magic line and the head."""
         return _MAGIC + b"".join(self.add(_HEAD.pack(head.slot, *head.promised)))
 
     def add(self, payload: bytes) -> tuple[bytes, bytes]:
-        """Return the next piece, in two parts, since it may be large; the last one is empty.
+        """Return the header and the payload of the next piece, separately because the payload may be large.
 
-        Raises: PiecesDamaged, if nobody could read it.
+        An empty payload ends the stream. Raises: PiecesDamaged, if the piece is too large for a reader.
         """
         if len(payload) > PIECE_BYTES_MAX:
             raise PiecesDamaged(f"would have a piece of {len(payload)} bytes, over the limit of {PIECE_BYTES_MAX}")
@@ -80,7 +80,7 @@ class Framer:
 class LargePiece(NamedTuple):
     """A piece of more than PIECE_BYTES_MAX, as older versions wrote them.
 
-    offset: of its bytes in the row. checksum: what `hasher` makes of them all.
+    offset: of its payload in the stream. checksum: the digest that `hasher` must give for the whole payload.
     """
 
     offset: int
@@ -90,11 +90,11 @@ class LargePiece(NamedTuple):
 
 
 class Unframer:
-    """Takes the bytes of a row as they come, and gives the pieces after the head.
+    """Decodes a stream incrementally, and returns the pieces after the head.
 
-    takes_large: a piece of more than PIECE_BYTES_MAX is no damage, but `large` when it begins. Whoever has the whole
-    row looks whether it is sound, before memory is spent on it, and calls `accept`.
-    head: None before it was there. at: how many bytes there were so far. is_whole: whether the last piece was there.
+    takes_large: a piece above PIECE_BYTES_MAX is not treated as damage. Decoding pauses at its start and sets `large`.
+    The caller, which has the whole stream, verifies the piece before memory is spent on it, and then calls `accept`.
+    head: None until it is decoded. at: the bytes fed so far. is_whole: whether the last piece has arrived.
     """
 
     def __init__(self, takes_large: bool = False) -> None:
@@ -106,11 +106,11 @@ class Unframer:
         self._chain = _Chain()
         self._checksum = 0
         self._parts: list[memoryview] = []
-        """Of what comes next, which is the magic line, then in turn length and checksum of a piece, and the piece."""
+        """The received parts of the next item: the magic line, a piece's length and checksum, or its payload."""
         self._missing = len(_MAGIC)
         self._next: Callable[[Unframer, bytes, int, list[bytes]], None] = Unframer._take_magic
         self._left = memoryview(b"")
-        """Came with the beginning of a large piece, and waits for `accept`."""
+        """Data that arrived with the start of a large piece and waits for `accept`."""
 
     def feed(self, data: bytes) -> list[bytes]:
         """Return the pieces that are complete now, each verified. What follows the last one is ignored.
@@ -135,11 +135,11 @@ class Unframer:
         return pieces
 
     def accept(self) -> None:
-        """The large piece is sound: let it come."""
+        """Resume decoding after the large piece has been verified."""
         self.large = None
 
     def _check_magic(self) -> None:
-        """Say at once that it is something else, however little of it there is."""
+        """Reject data in another format at once, even if it is shorter than the magic line."""
         if self._next is Unframer._take_magic and not _MAGIC.startswith(b"".join(self._parts)):
             raise PiecesDamaged("does not begin like a checkpoint")
 
@@ -172,7 +172,7 @@ class Unframer:
 
 
 def head_of(data: bytes) -> Head | None:
-    """Return the head in the first HEAD_BYTES of a row, None if they are not sound."""
+    """Return the head in the first HEAD_BYTES of a stream, or None if they are damaged."""
     first = Unframer()
     with suppress(PiecesDamaged):
         first.feed(data)

@@ -1,4 +1,4 @@
-"""What is looked at before SQLite may touch the files: opening a damaged journal can destroy the evidence."""
+"""Checks that run before SQLite opens the files, because opening a damaged journal can destroy the evidence."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from paxoskv.storage.directory import FILE_MODE, check_finished, check_quarantine, sync, usable
+from paxoskv.storage.directory import check_finished, check_quarantine, create_marker, drop_cache, sync, usable
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed, NotBootstrapped, SQLiteTooOld
 from paxoskv.storage.sectors import can_read, is_readable, read_or_zeros, replace_unreadable
 
@@ -31,7 +31,7 @@ PAGE_BYTES = 4096
 """Measured best for rows of 300 bytes to 8 KiB: a commit writes whole pages."""
 
 SQLITE_VERSION_MIN = (3, 31, 0)
-"""The first that can be told not to trust what a damaged schema says (P7)."""
+"""The first version that can be set to distrust a damaged schema (P7)."""
 
 _MAGIC = b"SQLite format 3\0"
 _WAL_VERSIONS = b"\2\2"
@@ -49,9 +49,9 @@ def check_sqlite() -> None:
 
 
 def is_born(directory: Path) -> bool:
-    """Whether there is a journal; a directory that had one may not get another (P3).
+    """Whether the directory has a journal. A directory that has lost its journal must not get another (P3).
 
-    Raises: JournalCorrupt, if only its companions are left; DirectoryUnfinished; DirectoryUnusable.
+    Raises: JournalCorrupt, if only the log or the marker is left; DirectoryUnfinished; DirectoryUnusable.
     """
     check_finished(directory)
     with usable(directory):
@@ -67,13 +67,14 @@ def is_born(directory: Path) -> bool:
 
 
 def check_files(directory: Path) -> bool:
-    """Refuse a directory whose files are missing or plainly damaged; flush the others and forget cached copies.
+    """Refuse a directory whose files are missing or visibly damaged. Flush the files and drop their cached pages.
 
-    Returns whether the disk can read all of the journal. What it cannot read of the write-ahead log is damaged (P5).
+    Returns whether the whole journal is readable. Unreadable parts of the write-ahead log count as damaged (P5).
 
-    What a process killed in mid-write left in the page cache is not durable until it is flushed (P1), and after a
-    failed flush the cache may show what the disk never got (P6). The mark comes down only after a check passed:
-    a refusal lasts, and an opening that fails later may let SQLite move and remove the log.
+    Data that a killed process left in the page cache is not durable until it is flushed (P1). After a failed flush, the
+    cache may hold data that never reached the disk (P6). The `journal.open` marker is removed only if the checks pass,
+    so that a refusal is permanent. It has to be removed then, because SQLite may checkpoint and remove the log even if
+    opening fails later.
     Raises: NotBootstrapped, JournalCorrupt, JournalFailed, DirectoryUnfinished, DirectoryUnusable.
     """
     journal, wal = directory / JOURNAL_NAME, directory / WAL_NAME
@@ -88,7 +89,7 @@ def check_files(directory: Path) -> bool:
         check_quarantine(directory)
         is_whole = _flush_and_reread(journal)
         if wal.exists() and not _flush_and_reread(wal):
-            # Wherever in the file that is, SQLite would end with an error.
+            # SQLite would fail on an unreadable sector anywhere in the file.
             replace_unreadable(wal, partial(_check_end, wal))
         _check_header(journal)
         if (directory / MARK_NAME).exists() and (not wal.exists() or wal.stat().st_size < _WAL_BYTES_MIN):
@@ -102,13 +103,12 @@ def check_files(directory: Path) -> bool:
 
 
 def mark_open(directory: Path) -> None:
-    """Note durably that from now on the write-ahead log must exist. Raises: OSError."""
-    os.close(os.open(directory / MARK_NAME, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, FILE_MODE))
-    sync(directory)
+    """Record durably that the write-ahead log must exist from now on. Raises: OSError."""
+    create_marker(directory / MARK_NAME)
 
 
 def unmark_open(directory: Path) -> None:
-    """Note durably that the log may be removed: SQLite does so in an orderly end. Raises: OSError."""
+    """Record durably that the log may be removed, as SQLite does in a clean shutdown. Raises: OSError."""
     mark = directory / MARK_NAME
     if mark.exists():
         mark.unlink()
@@ -116,15 +116,14 @@ def unmark_open(directory: Path) -> None:
 
 
 def _flush_and_reread(path: Path) -> bool:
-    """Read the file once from end to end: in order, that is ten times faster than SQLite's reads in the cold.
+    """Flush a file and read it sequentially, which is ten times faster than SQLite's reads on a cold cache.
 
     Returns whether the disk can read all of it. Raises: JournalFailed, if it cannot be flushed (P6).
     """
     fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:
         os.fsync(fd)
-        if hasattr(os, "posix_fadvise"):  # absent on macOS
-            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+        drop_cache(fd)
         return is_readable(fd)
     except OSError as error:
         raise JournalFailed(f"{path} cannot be flushed and read: {error}. Check the disk") from error
@@ -133,7 +132,7 @@ def _flush_and_reread(path: Path) -> bool:
 
 
 def _check_header(journal: Path) -> None:
-    """The first bytes never change after birth; with wrong ones SQLite might ignore or remove the log."""
+    """Check the first bytes, which never change. If they are wrong, SQLite might ignore or remove the log."""
     fd = os.open(journal, os.O_RDONLY | os.O_CLOEXEC)
     try:
         header = read_or_zeros(fd, PAGE_BYTES, 0)
@@ -147,19 +146,19 @@ def _check_header(journal: Path) -> None:
         )
 
 
-# Finds commits that SQLite would drop without a word.
+# Finding commits that SQLite would drop silently.
 #
-# SQLite ends its write-ahead log at the first frame that fails its checksum. That is right for what a crash left half
-# written, and a silent loss of every later commit where a bit has flipped in the middle (P5). The two differ: with
-# synchronous=FULL the next transaction is written only after the last one is on the disk. So a frame that follows, by
-# its checksum, on the end of a transaction proves that this transaction was durable.
+# SQLite ends its write-ahead log at the first frame that fails its checksum. That is correct for a write torn by a
+# crash, but after a flipped bit in the middle it silently loses every later commit (P5). The two cases can be
+# distinguished: with synchronous=FULL, a transaction is written only after the previous one is on disk. So a frame
+# whose checksum continues the end of a transaction proves that this transaction was durable.
 #
-# The format is SQLite's own (https://www.sqlite.org/fileformat2.html, section 4). Damage to the last transaction of
-# all cannot be told from a half-written one here; peers tell it by the sequence number (P4).
+# The format is SQLite's own (https://www.sqlite.org/fileformat2.html, section 4). Damage to the very last transaction
+# looks like a torn write here. Peers detect it by the sequence number (P4).
 
 
 class _Frame(NamedTuple):
-    """ends_transaction: the last frame of one. salts: those of the log's cycle it was written in."""
+    """ends_transaction: it is a transaction's last frame. salts: identify the log cycle that wrote it."""
 
     ends_transaction: bool
     salts: bytes
@@ -168,9 +167,9 @@ class _Frame(NamedTuple):
 
 
 def _check_end(wal: Path, copy: Path) -> None:
-    """Refuse a log that may end early because the disk cannot read what comes next: no later commit would betray that.
+    """Refuse a log whose valid frames end at an unreadable sector: no later commit would reveal the loss.
 
-    copy: of it, with zeros there. Raises: JournalCorrupt; OSError.
+    copy: a copy of the log with zeros for unreadable sectors. Raises: JournalCorrupt; OSError.
     """
     try:
         end = check_wal(copy, PAGE_BYTES)
@@ -181,9 +180,9 @@ def _check_end(wal: Path, copy: Path) -> None:
 
 
 def check_wal(path: Path, page_bytes: int) -> int:
-    """Refuse a log in which a durable transaction is damaged. Reads only; a log that is not there is fine.
+    """Refuse a log in which a durable transaction is damaged. Changes nothing, and accepts a missing log.
 
-    Returns where the frames end that SQLite will take. Raises: JournalCorrupt; OSError.
+    Returns the offset at which the frames that SQLite accepts end. Raises: JournalCorrupt; OSError.
     """
     if not path.exists():
         return 0
@@ -205,9 +204,9 @@ def _check_wal_header(header: bytes, path: Path) -> tuple[str, Sums]:
 
 
 def _check_frames(file: BinaryIO, path: Path, page_bytes: int, salts: bytes, order: str, sums: Sums) -> int:
-    """Walk all frames; those of earlier cycles of the log carry other salts and count for nothing.
+    """Check all frames. Frames from earlier cycles of the log have other salts and are ignored.
 
-    Returns where the first one begins that does not follow on the one before.
+    Returns the offset of the first frame that does not continue the previous one.
     """
     broken, after_end, number, end = False, False, 0, HEADER_BYTES
     while frame := _read_frame(file, page_bytes):

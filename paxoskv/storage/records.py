@@ -1,7 +1,7 @@
 """Rows and tables of the journal, and the checksums of rows. Pure.
 
-Every row carries a 64-bit keyed hash of all that is in it; the key is the cluster's id, so that a row of another
-cluster is as wrong as a damaged one. SQLite itself does not notice a flipped bit in a table page (P5).
+Every row carries a 64-bit keyed hash of its contents. The key is the cluster's id, so a row of another cluster counts
+as damaged. SQLite itself does not notice a flipped bit in a table page (P5).
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ _COMPACTION = struct.Struct(">2q")
 _PEER = struct.Struct(">2q")
 
 Row = tuple[Any, ...]
-"""Columns as they come from SQLite: nothing about them is known before they are checked."""
+"""Columns as SQLite returns them, not yet validated."""
 
 META = "CREATE TABLE meta(name TEXT PRIMARY KEY, payload BLOB, checksum INTEGER) WITHOUT ROWID"
-"""Rows `identity`, `promise` and `compaction`, all there from birth."""
+"""Holds the rows `identity`, `promise` and `compaction`, which are created with the journal."""
 
 PEERS = "CREATE TABLE peers(node INTEGER PRIMARY KEY, incarnation BLOB, seq INTEGER, checksum INTEGER)"
 """`seq`: the highest sequence number of that incarnation that was seen; written at a low rate (P4)."""
@@ -32,7 +32,7 @@ VOTES = (
     "CREATE TABLE votes(slot INTEGER PRIMARY KEY, slot_copy INTEGER, round INTEGER, node INTEGER, "
     "commit_slot INTEGER, seq INTEGER, checksum INTEGER, value BLOB)"
 )
-"""`commit_slot` and `seq` ride in every row, so that one statement is one transaction and one hop to the thread."""
+"""Every row includes `commit_slot` and `seq`, so that a transaction needs one statement and one thread switch."""
 
 TABLES = (META, PEERS, VOTES)
 
@@ -43,9 +43,9 @@ SAVE_META = "INSERT OR REPLACE INTO meta(name, payload, checksum) VALUES (?, ?, 
 
 
 class Seal:
-    """Makes and compares the checksums of one cluster's rows.
+    """Computes the checksums of one cluster's rows.
 
-    kind: separates the sorts of rows, so that none passes as another.
+    kind: names the type of row, so that a row of one type is never accepted as another.
     """
 
     def __init__(self, cluster: str) -> None:
@@ -60,7 +60,7 @@ class Seal:
 
 
 class VoteRecord(NamedTuple):
-    """A vote with what rides in its row.
+    """A vote and the other columns of its row.
 
     commit_slot: every slot up to it held its chosen value when this row was durable.
     seq: the journal's sequence number of the transaction (P4).
@@ -87,7 +87,7 @@ class CompactionRecord(NamedTuple):
 
 
 class PeerRecord(NamedTuple):
-    """What is known of a peer: its incarnation, and the highest sequence number that one was seen to announce (P4)."""
+    """A peer's incarnation, and the highest sequence number that this incarnation has announced (P4)."""
 
     incarnation: str
     seq: int
@@ -117,7 +117,8 @@ def decode_vote(seal: Seal, row: Row) -> VoteRecord | None:
 def damaged_slot(row: Row) -> Slot | None:
     """Return the slot a damaged row belongs to, None if that is unknown.
 
-    The key of a row can be what is damaged; its copy tells. Unknown, the row could hide a vote of any slot.
+    The row's key may itself be damaged, so it is compared with its copy. If they differ, the row could hide a vote of
+    any slot.
     """
     slot, slot_copy = row[:2]
     return slot if type(slot) is int and slot > 0 and slot == slot_copy else None
@@ -165,7 +166,7 @@ def encode_peer(seal: Seal, node: int, peer: PeerRecord) -> Row:
 
 
 def decode_peer(seal: Seal, row: Row) -> tuple[int, PeerRecord] | None:
-    """Return the node and what is known of it, None if the row is damaged."""
+    """Return the node and its record, or None if the row is damaged."""
     node, text, seq, checksum = row
     if type(node) is not int or type(text) is not bytes or type(seq) is not int:
         return None
@@ -175,7 +176,7 @@ def decode_peer(seal: Seal, row: Row) -> tuple[int, PeerRecord] | None:
 
 
 def checked_payload(seal: Seal, kind: bytes, row: Row) -> bytes | None:
-    """Return the payload of (payload, checksum) if it is whole, else None."""
+    """Return the payload of (payload, checksum), or None if it is damaged."""
     payload, checksum = row
     if type(payload) is not bytes or checksum != seal.checksum(kind, payload):
         return None
@@ -184,6 +185,6 @@ def checked_payload(seal: Seal, kind: bytes, row: Row) -> bytes | None:
 
 @lru_cache(maxsize=64)
 def insert_rows(table: str, columns: str, rows: int) -> str:
-    """Return the statement that writes a number of rows; the same string again finds SQLite's prepared one."""
+    """Return the statement that writes `rows` rows. Reusing the string lets SQLite reuse the prepared statement."""
     placeholders = f"({', '.join('?' for _ in columns.split(','))})"
     return f"INSERT OR REPLACE INTO {table}({columns}) VALUES {', '.join([placeholders] * rows)}"

@@ -1,4 +1,4 @@
-"""Reading the journal back: at start all of it, later in pieces; every row is verified, none is taken on trust (P5)."""
+"""Reads the journal: all of it at startup, and parts of it later. Every row is verified (P5)."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from paxoskv.paxos.ballot import Slot, Vote
-from paxoskv.storage.connection import Connection
-from paxoskv.storage.errors import JournalCorrupt, VoteDamaged
+from paxoskv.storage.connection import Connection, corrupt
+from paxoskv.storage.errors import VoteDamaged
 from paxoskv.storage.records import (
     PEER_COLUMNS,
     VOTE_COLUMNS,
@@ -32,16 +32,14 @@ log = logging.getLogger(__name__)
 _SIZES = "SELECT slot, length(value) FROM votes WHERE slot BETWEEN ? AND ? ORDER BY slot LIMIT ?"
 _ROWS = f"SELECT {VOTE_COLUMNS} FROM votes WHERE slot BETWEEN ? AND ? ORDER BY slot"
 
-_REPLACE = "This node must not vote: replace it by a new one"
-
 
 LOADING = "loading the journal"
-"""What a node says again and again while it is not ready: others may wait for it as long as it does."""
+"""The message that a node logs repeatedly until it is ready. Other processes may keep waiting while it appears."""
 LOADING_S = 2.0
 
 
 class Progress:
-    """Says in the log from time to time how far a long reading has come. what: `verified` or `replayed`."""
+    """Logs the progress of a long read periodically. what: `verified` or `replayed`."""
 
     def __init__(self, what: str, last_slot: Slot) -> None:
         self._what = what
@@ -68,16 +66,16 @@ class Reader:
         """Return (payload, checksum) of a row of `meta`. Raises: JournalCorrupt, if it is not there."""
         rows = await self._connection.query("SELECT payload, checksum FROM meta WHERE name = ?", (name,))
         if len(rows) != 1:
-            raise self.corrupt(f"the {name} row is missing")
+            raise corrupt(self._path, f"the {name} row is missing")
         return rows[0]
 
     async def peers(self) -> dict[int, PeerRecord]:
-        """Return what is known of the peers met so far. Raises: JournalCorrupt."""
+        """Return the records of the peers met so far. Raises: JournalCorrupt."""
         peers = {}
         for row in await self._connection.query(f"SELECT {PEER_COLUMNS} FROM peers"):
             known = decode_peer(self._seal, row)
             if known is None:
-                raise self.corrupt(f"the row of peer {row[0]} fails its checksum")
+                raise corrupt(self._path, f"the row of peer {row[0]} fails its checksum")
             node, peer = known
             peers[node] = peer
         return peers
@@ -87,7 +85,7 @@ class Reader:
         promise = decode_promise(self._seal, await self.meta("promise"))
         compaction = decode_compaction(self._seal, await self.meta("compaction"))
         if promise is None or compaction is None:
-            raise self.corrupt(f"the {'compaction' if promise else 'promise'} row fails its checksum")
+            raise corrupt(self._path, f"the {'compaction' if promise else 'promise'} row fails its checksum")
         scan = Scan(promise, compaction)
         progress = Progress("verified", (await self._connection.query("SELECT max(slot) FROM votes"))[0][0] or 0)
         at = SLOT_MIN
@@ -97,7 +95,7 @@ class Reader:
                     scan.take(row, decode_vote(self._seal, row))
                 except SlotUnknown:
                     what = f"a vote near slot {row[0]} fails its checksum, and its slot is unknown"
-                    raise self.corrupt(what) from None
+                    raise corrupt(self._path, what) from None
             at = rows[-1][0] + 1
             progress.reached(rows[-1][0])
         return scan.result()
@@ -105,7 +103,7 @@ class Reader:
     async def chosen(self, from_slot: Slot, to_slot: Slot, bytes_max: int) -> list[tuple[Slot, Vote]]:
         """Return the votes from `from_slot` on that fit in `bytes_max`, one at least; all up to to_slot are chosen.
 
-        What comes before a damaged row is returned. Raises: VoteDamaged, if the first row is missing or damaged.
+        Reading stops before a damaged row. Raises: VoteDamaged, if the first row is missing or damaged.
         """
         votes: list[tuple[Slot, Vote]] = []
         slot, flaw = from_slot, "is missing"
@@ -124,14 +122,10 @@ class Reader:
         """Return (slot, bytes of the value) of the first rows of a range."""
         return await self._connection.query(_SIZES, (from_slot, to_slot, rows_max))
 
-    def corrupt(self, what: str) -> JournalCorrupt:
-        """Return the error that says `what` about this journal."""
-        return JournalCorrupt(f"{self._path} is damaged: {what}. {_REPLACE}")
-
     async def rows(self, from_slot: Slot, to_slot: Slot, bytes_max: int, rows_max: int = ROWS_MAX) -> Sequence[Row]:
         """Return the first rows of a range whose values fit in `bytes_max`, one at least, if there is any.
 
-        The sizes are asked for first: they cost no reading of the values.
+        The sizes are queried first, which does not read the values.
         """
         last, size = None, 0
         for slot, value_bytes in await self.sizes(from_slot, to_slot, rows_max):

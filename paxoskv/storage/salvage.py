@@ -1,7 +1,7 @@
-"""What can still be read of a journal in which nobody will vote any more, row by row.
+"""Reads what remains of a journal that will not be used for voting again, row by row.
 
-For `recover`, after a quorum was lost for good. A row counts by its own checksum, whatever has become of the others.
-Everything here reads and changes a copy of the files.
+`recover` uses this after a quorum is permanently lost. A row is accepted if its own checksum is valid, regardless of
+the other rows. This module reads and changes only a copy of the files.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from paxoskv.storage.precheck import (
 from paxoskv.storage.records import VOTE_COLUMNS, Row, Seal, VoteRecord, decode_compaction, decode_promise, decode_vote
 
 BLANK_MAX = 4096
-"""After so many slots in a row that cannot be read there is nothing more: SQLite cannot tell which slot is the last."""
+"""Reading stops after this many consecutive unreadable slots, because SQLite cannot determine the last slot."""
 
 _Record = TypeVar("_Record")
 
@@ -38,13 +38,13 @@ _NEXT = f"SELECT {VOTE_COLUMNS} FROM votes WHERE slot > ? ORDER BY slot LIMIT 1"
 
 
 class NoEnd(Exception):
-    """Nothing tells which slot has the last vote."""
+    """The slot of the last vote cannot be determined."""
 
 
 def rows_after(connection: sqlite3.Connection, after: Slot) -> Iterator[tuple[Slot, Row | None]]:
-    """Yield the slots after one that have a row, in order, with VOTE_COLUMNS; None if SQLite cannot read that.
+    """Yield (slot, VOTE_COLUMNS) for the rows above `after`, in order. The row is None if SQLite cannot read it.
 
-    It calls a bad sector damage, too. Raises: NoEnd.
+    SQLite reports a bad sector as corruption too. Raises: NoEnd.
     """
     blank = 0
     while True:
@@ -63,12 +63,12 @@ def rows_after(connection: sqlite3.Connection, after: Slot) -> Iterator[tuple[Sl
 
 
 class Remains:
-    """The rows of the journal in `directory`, a copy, that are sound. Ended by `close`.
+    """The intact rows of a copied journal in `directory`. Use it as a context manager.
 
-    cluster: whose it is. flaws: rows of their own kind that cannot be read. lacks_latest: why the latest votes may be
-    gone without a trace, "" if they are not.
-    promised: the highest ballot promised, as far as is known; votes may have higher ones.
-    compacted_slot: votes up to there mean nothing; None if that cannot be read.
+    cluster: the journal's cluster. flaws: a message for each unreadable row of `meta`.
+    lacks_latest: why the latest votes may have been lost without a trace, or "".
+    promised: the highest known promise. Votes may have higher ballots.
+    compacted_slot: votes up to it are obsolete. None if it cannot be read.
     """
 
     def __init__(self, directory: Path, cluster: str) -> None:
@@ -97,7 +97,7 @@ class Remains:
         self._connection.close()
 
     def votes(self, after: Slot) -> Iterator[tuple[Slot, VoteRecord | None]]:
-        """Yield the slots after one that have a row, in order, with the vote; None if it cannot be read."""
+        """Yield (slot, vote) for the rows above `after`, in order. The vote is None if it cannot be read."""
         with suppress(NoEnd):
             for slot, row in rows_after(self._connection, after):
                 yield slot, decode_vote(self._seal, row) if row else None
@@ -114,15 +114,15 @@ class Remains:
 
 
 def _fold(wal: Path, journal: Path) -> None:
-    """Move the committed pages of a damaged write-ahead log into the database, as SQLite would if it was sound.
+    """Move the committed pages of a damaged write-ahead log into the database, as SQLite does with an intact one.
 
-    SQLite would drop everything after the first damaged frame. Here a damaged page costs the rows on it.
+    SQLite would drop everything after the first damaged frame. Here only the rows on a damaged page are lost.
     The format: https://www.sqlite.org/fileformat2.html, section 4.
     """
     size = FRAME_HEADER_BYTES + PAGE_BYTES
     with wal.open("rb") as log, journal.open("r+b") as database:
         start = log.read(HEADER_BYTES + size + FRAME_HEADER_BYTES)
-        places = (16, HEADER_BYTES + 8, HEADER_BYTES + size + 8)  # one of them may be what is damaged
+        places = (16, HEADER_BYTES + 8, HEADER_BYTES + size + 8)  # any one of them may be damaged
         [(salts, _)] = Counter(start[at : at + 8] for at in places).most_common(1)
         log.seek(HEADER_BYTES)
         waiting: dict[int, int] = {}

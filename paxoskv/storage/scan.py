@@ -1,4 +1,4 @@
-"""The verdict over all rows of votes: what is chosen, what is open, what is damaged or lost (P5). Pure."""
+"""Classifies all vote rows as chosen, open, damaged or lost (P5). Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from paxoskv.paxos.ballot import Ballot, Slot, Vote
 from paxoskv.storage.records import CompactionRecord, PromiseRecord, Row, VoteRecord, claimed_seq, damaged_slot
 
 SEQ_AHEAD_MAX = 1 << 20
-"""A damaged row may hold the latest sequence number; one further above the sound rows is taken for the damage."""
+"""A damaged row may hold the latest sequence number. A number further ahead of the intact rows counts as damaged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,9 +37,9 @@ class Recovered:
     faulty: tuple[Slot, ...]
 
     def continuing(self, slot: Slot, promised: Ballot) -> Recovered:
-        """Return what there is besides a state that has every slot up to `slot`: nobody needs their votes any more.
+        """Return what remains relevant after a checkpoint at `slot`, which makes the votes up to it unnecessary.
 
-        promised: of the node that the state comes from, perhaps another one (see `checkpoints.Head`).
+        promised: from the checkpoint, which may come from another node (see `pieces.Head`).
         """
         known_slot = max(self.known_slot, slot)
         faulty = tuple(one for one in self.faulty if one > slot)
@@ -59,7 +59,7 @@ class SlotUnknown(Exception):
 
 
 class Scan:
-    """Takes every row of votes in the order of slots, and knows at the end what the journal holds.
+    """Takes every vote row in slot order, and then reports what the journal holds.
 
     Memory holds the votes above the commit slot known so far, and the damaged slots.
     """
@@ -74,7 +74,7 @@ class Scan:
         self._gaps: list[tuple[Slot, Slot]] = []
 
     def take(self, row: Row, record: VoteRecord | None) -> None:
-        """Take one row; `record` is None if it is damaged. Raises: SlotUnknown, if its slot cannot be told."""
+        """Take one row. `record` is None if it is damaged. Raises: SlotUnknown, if its slot cannot be determined."""
         slot = record.slot if record else damaged_slot(row)
         if slot is None or slot <= 0:
             raise SlotUnknown
@@ -83,7 +83,7 @@ class Scan:
         else:
             self._promised = max(self._promised, record.vote.ballot)
             self._seq = max(self._seq, record.seq)
-        if slot <= self._compacted:  # left behind by a trim, or written while it went on
+        if slot <= self._compacted:  # left behind by a trim, or written during one
             return
         if slot > self._highest + 1:
             self._gaps.append((self._highest + 1, slot - 1))
@@ -113,19 +113,19 @@ class Scan:
     def _lost(self) -> Iterator[Slot]:
         """Yield the slots of rows that vanished.
 
-        A row is certain to have been there up to the commit slot only. But what took one row took its neighbours as
-        well: no slot of the same gap passes for one without a vote.
+        Only rows up to the commit slot are certain to have existed. But the damage that removed one row may have
+        removed its neighbours, so every slot in the same gap counts as lost.
         """
         for first, last in (*self._gaps, (self._highest + 1, self._commit)):
             if first <= self._commit:
                 yield from range(first, last + 1)
 
     def _latest_seq(self) -> int:
-        """What a damaged row claims counts: without its number this node might look as if it was rolled back (P4)."""
+        """Return the latest sequence number. Damaged rows count, or this node might look rolled back (P4)."""
         return max([self._seq, *(claim for claim in self._claims if claim - self._seq <= SEQ_AHEAD_MAX)])
 
     def _advance(self, commit_slot: Slot) -> None:
-        """Rows came in order, so the votes that are now chosen stand first."""
+        """Advance the commit slot. Rows arrive in order, so the newly chosen votes are the first open ones."""
         self._commit = commit_slot
         while self._open and (first := next(iter(self._open))) <= commit_slot:
             del self._open[first]

@@ -1,6 +1,6 @@
-"""What a disk cannot read any more counts as damaged, like what it reads wrong: others may have the same (P5).
+"""Unreadable sectors. They count as damaged data, which peers may be able to restore (P5).
 
-A failed write or flush is another matter: nobody knows what became of it, and the process ends (P6).
+A failed write or flush is different: its outcome is unknown, so the process exits (P6).
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from pathlib import Path
 from paxoskv.storage.directory import FILE_MODE, sync
 
 UNREADABLE = frozenset({errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO)})
-"""What a read ends with where a sector is bad, or where a file system's own checksum says so."""
+"""The errors of a read that hits a bad sector or fails the file system's own checksum."""
 
 READ_BYTES = 1 << 20
 SECTOR_BYTES = 4096
 
 
 def read_or_zeros(fd: int, size: int, at: int) -> bytes:
-    """Return what stands in a file, or zeros if the disk cannot read it. Raises: OSError, any other."""
+    """Read part of a file, or return zeros if it is unreadable. Raises: any other OSError."""
     try:
         return os.pread(fd, size, at)
     except OSError as error:
@@ -30,7 +30,7 @@ def read_or_zeros(fd: int, size: int, at: int) -> bytes:
 
 
 def is_readable(fd: int) -> bool:
-    """Read a file to its end; return whether the disk can. Raises: OSError, any other."""
+    """Read a file to its end, and return whether all of it is readable. Raises: any other OSError."""
     at = 0
     try:
         while data := os.pread(fd, READ_BYTES, at):
@@ -43,7 +43,7 @@ def is_readable(fd: int) -> bool:
 
 
 def can_read(path: Path, size: int, at: int) -> bool:
-    """Whether the disk can read all sectors on which that part of a file lies. Raises: OSError, any other."""
+    """Whether all sectors that hold this part of a file are readable. Raises: any other OSError."""
     begin, end = at - at % SECTOR_BYTES, at + size + -(at + size) % SECTOR_BYTES
     with path.open("rb") as file:
         try:
@@ -56,7 +56,7 @@ def can_read(path: Path, size: int, at: int) -> bool:
 
 
 def copy_readable(source: Path, target: Path) -> int:
-    """Copy a file; return how many bytes the disk cannot read: there the copy has zeros. Raises: OSError, any other."""
+    """Copy a file with zeros for its unreadable bytes, and return their number. Raises: any other OSError."""
     lost = at = 0
     step = READ_BYTES
     with source.open("rb") as old, target.open("wb") as new:
@@ -82,9 +82,9 @@ def copy_readable(source: Path, target: Path) -> int:
 
 
 def replace_unreadable(path: Path, check: Callable[[Path], None]) -> None:
-    """Put a copy in the place of a file, with zeros for what the disk cannot read; durable.
+    """Durably replace a file by a copy that has zeros for its unreadable bytes.
 
-    check: looks at the copy before, and raises if the file had better stay. Raises: OSError; whatever `check` does.
+    check: examines the copy first, and raises to keep the original. Raises: OSError; whatever `check` raises.
     """
     draft = path.with_name(f"{path.name}.new")
     copy_readable(path, draft)

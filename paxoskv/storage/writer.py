@@ -15,17 +15,17 @@ from paxoskv.storage.errors import DiskFull, JournalFailed, Shortage, StorageErr
 from paxoskv.storage.journal import STATEMENT_BYTES_MAX, STATEMENT_ROWS_MAX, Journal
 
 RETRY_S = 0.2
-"""Between two tries on a full disk."""
+"""The pause between two attempts to write to a full disk."""
 
 REFILL_S = 1.0
-"""Between two looks whether a full disk has space again."""
+"""The pause between two checks whether a full disk has space again."""
 
 IDLE_S = 0.05
 IDLE_CHECKPOINT_BYTES = 256 << 10
 """A log larger than this is moved into the database when nothing was submitted for IDLE_S."""
 
 WAL_BYTES_MAX = 4 << 20
-"""A log larger than this is moved between two transactions, even if the next one waits: it takes milliseconds."""
+"""A log larger than this is moved between two transactions, even if the next one waits. That takes milliseconds."""
 
 CLOSE_TIMEOUT_S = 5.0
 
@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 
 
 class _Unit(NamedTuple):
-    """What one step of the core wants to be durable together."""
+    """The writes of one step of the core, which become durable together."""
 
     ticket: int
     writes: list[Write]
@@ -45,14 +45,14 @@ class _Unit(NamedTuple):
 class JournalWriter:
     """Owns writing to `journal`; the event loop hands over records and never waits for the disk.
 
-    on_written: called on the loop with the highest ticket that is durable, with all before it (P1).
+    on_written: called on the loop with the highest ticket up to which everything is durable (P1).
     on_failed:  called once, when the disk has failed; nothing is written or reported after it (P6).
     on_full:    called with the reason when the disk is full: the reserve is given up for what is queued and for
                 promises, and no more votes may be submitted. Called with None when there is space again (P9).
-    backlog_bytes, backlog_records: what was submitted and is not durable yet; bounded by whoever submits (P33).
-    stalled:    why the disk takes nothing more, None if all is well.
-    times:      of the transactions, each with its sync.
-    held_back:  why it takes no more votes although it could, None if it does: a checkpoint needs what is left.
+    backlog_bytes, backlog_records: what was submitted and is not durable yet. The caller bounds them (P33).
+    stalled:    why the disk refuses writes, or None.
+    times:      the durations of the transactions, including their syncs.
+    held_back:  why votes are refused although there is space (a checkpoint needs the rest), or None.
     """
 
     def __init__(
@@ -85,13 +85,13 @@ class JournalWriter:
         self._has_grown = asyncio.Event()
 
     async def grown(self, size_bytes: int) -> None:
-        """Wait until so much more was written in values. For one who waits at a time."""
+        """Wait until `size_bytes` more of values have been written. Supports one waiter at a time."""
         self._awaited_bytes = self._journal.value_bytes + size_bytes
         self._has_grown.clear()
         await self._has_grown.wait()
 
     def hold_back(self, reason: str | None) -> None:
-        """No more votes are to be submitted, or with None again; what was submitted is written."""
+        """Ask for no more votes to be submitted, or with None allow them again. Queued votes are still written."""
         self.held_back = reason
         if self.stalled is None:
             self._on_full(reason)
@@ -118,23 +118,23 @@ class JournalWriter:
     async def run(self) -> None:
         """Write until `close`, or until the disk fails and `on_failed` has been called.
 
-        Cancelling this only stops waiting: a transaction under way, and what is queued, is the business of `close`
-        (P39). An error of `on_written` comes out here.
+        Cancelling this only stops the wait: `close` finishes the current transaction and the queue (P39). An error of
+        `on_written` is raised here.
         """
         await asyncio.shield(self._start())
 
     async def close(self, timeout_s: float = CLOSE_TIMEOUT_S) -> None:
         """Write what was submitted, then close the journal.
 
-        A full disk is not waited for: what it did not take was never reported as written.
-        Raises: JournalFailed, if the disk hangs for `timeout_s`: the thread that waits for it keeps the interpreter
-        from ending, so the process has to end itself (os._exit). An error of `on_written` comes out here too.
+        This does not wait for a full disk. The records that it refused were never reported as written.
+        Raises: JournalFailed, if the disk hangs for `timeout_s`. The blocked thread then keeps the interpreter from
+        exiting, so the process has to call os._exit. An error of `on_written` is raised here too.
         """
         if self._closing is None:
             self._closing = asyncio.create_task(self._close(timeout_s), name="journal close")
         await asyncio.shield(self._closing)
 
-    # The work
+    # The writing task
 
     def _start(self) -> asyncio.Task[None]:
         if self._work is None:
@@ -154,13 +154,13 @@ class JournalWriter:
             self._fail(error)
 
     async def _write(self, unit: _Unit) -> bool:
-        """Make a unit durable and report it; return False if a full disk did not take it before the end."""
+        """Make a unit durable and report it. Return False if the writer closes while the disk is still full."""
         ticket, writes, size_bytes = unit
         began_s = self._clock()
         while not await self._try(self._journal.write(writes)):
             if self._closing:
                 log.warning("closing with unwritten records, because the disk is full", extra={"records": len(writes)})
-                self._queue.clear()  # what follows would report these as written, too
+                self._queue.clear()  # a later ticket would report these records as written too
                 return False
             await asyncio.sleep(RETRY_S)
             began_s = self._clock()
@@ -193,7 +193,7 @@ class JournalWriter:
         self._on_full(self.stalled)
 
     async def _refill(self) -> None:
-        """See whether there is space again, from time to time: for the log in the database, and for the reserve."""
+        """Check, at most every REFILL_S, whether there is space again to checkpoint the log and hold the reserve."""
         now = asyncio.get_running_loop().time()
         if now < self._refill_s:
             return
@@ -211,7 +211,7 @@ class JournalWriter:
             self._on_full(self.held_back)
 
     def _take(self) -> _Unit:
-        """Take from the queue what fits in one transaction, one unit at least, and make it one."""
+        """Merge the queued units that fit into one transaction, at least one, into a single unit."""
         ticket, first, size_bytes = self._queue.popleft()
         writes = list(first)
         while self._queue:
@@ -227,7 +227,7 @@ class JournalWriter:
         return _Unit(ticket, writes, size_bytes)
 
     async def _idle(self) -> None:
-        """Wait for work; a long log is moved as soon as nobody has anything to write (P8)."""
+        """Wait for work. A long log is checkpointed as soon as there is nothing to write (P8)."""
         if self.stalled is not None:
             await self._wait_for_space()
             return
@@ -240,7 +240,7 @@ class JournalWriter:
         self._is_quiet = False
 
     async def _wait_for_space(self) -> None:
-        """Look at a full disk from time to time, unless there is work, which looks for itself."""
+        """Wait for work, or check the full disk after RETRY_S. A write does that check itself."""
         try:
             async with asyncio.timeout(RETRY_S):
                 self._sleep = self._loop.create_future()
@@ -249,7 +249,7 @@ class JournalWriter:
             await self._refill()
 
     def _wake(self) -> None:
-        """Let the work go on, if it sleeps: a future costs half of what an Event does, and each write needs one."""
+        """Wake the writing task if it sleeps. Each write needs this, and a future costs half as much as an Event."""
         sleep, self._sleep = self._sleep, None
         if sleep is not None and not sleep.done():
             sleep.set_result(None)
@@ -259,12 +259,12 @@ class JournalWriter:
         self._wake()
 
     async def _checkpoint(self) -> None:
-        """A full disk leaves the log as it is; it is tried again at the next occasion, RETRY_S from now at least."""
+        """Checkpoint the log. On a full disk it stays as it is, and the next attempt is at least RETRY_S later."""
         if not await self._try(self._journal.checkpoint()):
             await asyncio.sleep(RETRY_S)
 
     def _fail(self, error: StorageError) -> None:
-        """Stop for good (P6). Whatever it was called at the border: under a running node the journal has failed."""
+        """Stop permanently (P6). In a running node, every storage error is reported as JournalFailed."""
         self._has_failed = True
         self._idle_timer.cancel()
         self._queue.clear()
@@ -294,9 +294,9 @@ class JournalWriter:
 
 
 class IdleTimer:
-    """Calls `on_idle` once nothing was noted for `seconds`, or up to twice as long, after `expect`.
+    """After `expect`, calls `on_idle` once there has been no `note` for `seconds`, or up to twice as long.
 
-    One timer serves however many notes: making and cancelling one for each would cost more than all else about them.
+    One timer serves any number of notes. Creating and cancelling a timer for each would dominate their cost.
     """
 
     def __init__(self, seconds: float, on_idle: Callable[[], None]) -> None:
@@ -306,16 +306,16 @@ class IdleTimer:
         self._timer: asyncio.TimerHandle | None = None
 
     def expect(self) -> None:
-        """Call back as soon as nothing happens."""
+        """Request a call at the next idle period."""
         if self._timer is None:
             self._wait()
 
     def note(self) -> None:
-        """Something happens."""
+        """Record activity."""
         self._is_quiet = False
 
     def cancel(self) -> None:
-        """Expect nothing any more."""
+        """Cancel the requested call."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
