@@ -1,6 +1,6 @@
-"""One connection to one node: hello and welcome, then answers and news in, requests out.
+"""One connection to one node: the handshake, then outgoing requests and incoming answers and notifications.
 
-It remembers nothing about requests and decides nothing about nodes; its listener does.
+It does not track requests or choose nodes. Its listener does both.
 """
 
 from __future__ import annotations
@@ -25,18 +25,18 @@ from paxoskv.net.stream import FLUSH_BYTES, FrameStream
 from paxoskv.untrusted import shown
 
 WRITE_BYTES_MAX = 1 << 20
-"""Requests that may wait in the transport; beyond, the connection asks for a pause (P41), and so is never cut off."""
+"""Above this many buffered bytes the connection asks for a pause (P41), so it never reaches its hard limit."""
 
 
 NOTHING_LISTENS = "connection refused, nothing listens there"
 
 LOGIN_NUMBER = NUMBER_MAX
-"""Of the request to log in; the others are counted from 1."""
+"""The number of the login request. Other requests are numbered from 1."""
 LOGIN_TIMEOUT_S = 10.0
 
 
 class Listener(Protocol):
-    """Who hears what a welcomed connection has to say."""
+    """Receives the events of a connection after its welcome."""
 
     def on_answer(self, connection: Connection, request: int, status: int, answer: tuple[Any, ...]) -> None:
         """An answer arrived. Raises: ProtocolError, which closes the connection."""
@@ -45,29 +45,31 @@ class Listener(Protocol):
         """OK answers arrived, of which `parse` would return the fields after the status. Raises: ProtocolError."""
 
     def on_news(self, connection: Connection) -> None:
-        """`leader` and `leader_endpoint` were told anew."""
+        """`leader` and `leader_endpoint` were updated."""
 
     def on_events(self, connection: Connection, answer: tuple[Any, ...]) -> None:
-        """Watches were told changes. Raises: ProtocolError, which closes the connection."""
+        """Events for watches arrived. Raises: ProtocolError, which closes the connection."""
 
     def on_progress(self, connection: Connection, revision: int, age_s: float | None) -> None:
-        """Every watch of the connection was told all up to `revision`. age_s: since the node last was in touch."""
+        """Every watch of the connection has all events up to `revision`. age_s: since the node was last up to date."""
 
     def on_writable(self, connection: Connection) -> None:
         """The transport takes requests again."""
 
     def on_lost(self, connection: Connection, reason: str) -> None:
-        """The connection is of no more use. Answers to what was sent will not come."""
+        """The connection has closed. Open requests will not be answered."""
 
 
 class Connection(FrameStream):
     """A connection from its first byte to its end, made by `dial`.
 
-    cluster, node: as the welcome named them. leader: the node that leads as far as this one knows, 0 if none;
-    leader_endpoint: where it serves clients. members: where all nodes do, as far as this one knows. heard_s: loop time
-    of the last byte received, kept by `data_received`; the owner moves it on when it begins to wait. proven: whether it
-    has done any work yet, kept by the owner. owing_s: when the owner last gave up waiting for an answer: until the node
-    says anything after that, its silence goes on. greeting_s: how long it took to connect and to be welcomed.
+    cluster, node: from the welcome.
+    leader: the leader known to this node, or 0. leader_endpoint: its client address.
+    members: the client addresses of all members known to this node.
+    heard_s: the loop time of the last byte received. The owner also advances it when it begins to wait.
+    proven: whether the connection has done any work yet. The owner sets it.
+    owing_s: when the owner last gave up waiting for an answer. The node counts as silent until it sends more.
+    greeting_s: how long connecting and the handshake took.
     is_writable: whether the transport has room for more requests.
     """
 
@@ -95,7 +97,7 @@ class Connection(FrameStream):
         self._said: asyncio.Future[tuple[Any, ...] | None] | None = None
 
     async def welcome(self) -> None:
-        """Wait until the node took us. Raises: Unavailable if it refused or closed, ProtocolMismatch."""
+        """Wait for the node's welcome. Raises: Unavailable if it refused or closed, ProtocolMismatch."""
         await self._decided
         if self._mismatch is not None:
             raise self._mismatch
@@ -103,7 +105,7 @@ class Connection(FrameStream):
             raise Unavailable(f"{self.endpoint}: {self.closed_because}")
 
     async def log_in(self, login: Login) -> None:
-        """Let the node know who we are. Raises: LoginFailed; LoginDoubted; Unavailable."""
+        """Log in, trying each secret in turn. Raises: LoginFailed; LoginDoubted; Unavailable."""
         refusal: tuple[Any, ...] = ()
         for secret in login.secrets():
             self._said = self._loop.create_future()
@@ -133,7 +135,7 @@ class Connection(FrameStream):
     async def wait_gone(self) -> None:
         """Wait for `is_gone`, after `abort`."""
         if self._transport is not None:
-            await asyncio.shield(self._gone)  # who waits may give up; the end of the connection comes nevertheless
+            await asyncio.shield(self._gone)  # a cancelled waiter must not cancel the future
 
     # FrameStream
 
@@ -168,9 +170,9 @@ class Connection(FrameStream):
                 self._on_news(message)
 
     def look_whether_it_takes(self) -> None:
-        """Count it as a sign of life that the node has taken a part of what is on its way since the last look.
+        """Count it as a sign of life if the node has accepted more of the pending data since the last call.
 
-        A large value takes its time on a slow link, and there is nothing to hear meanwhile.
+        A large value takes a long time on a slow link, and the node sends nothing meanwhile.
         """
         untaken_bytes = self.untaken_bytes
         taken_bytes = self.traffic.sent_bytes - untaken_bytes
@@ -186,7 +188,7 @@ class Connection(FrameStream):
         self._listener.on_lost(self, reason)
 
     def refuse(self, reason: str) -> None:
-        """The node is at fault. It cannot act on our reason, so nothing is said and nothing waited for."""
+        """Close because of the node's fault. It could not act on the reason, so nothing is sent or waited for."""
         if not self._welcomed:
             self._mismatch = ProtocolMismatch(
                 f"{self.endpoint} does not answer as a paxoskv node does on its client port ({reason}): check the port"
@@ -202,7 +204,7 @@ class Connection(FrameStream):
         self.send(protocol.encode(protocol.MAGIC, protocol.PROTOCOL, protocol.CLIENT_FEATURES))
 
     def connection_lost(self, error: Exception | None) -> None:
-        """Under TLS 1.3 a node that refuses our certificate says so when we believe to be connected."""
+        """Report a rejected certificate. Under TLS 1.3 the rejection arrives after the handshake seems complete."""
         if isinstance(error, ssl.SSLError) and not self._welcomed:
             self._mismatch = to_tls_error(self.endpoint, error)
         super().connection_lost(error)
@@ -239,7 +241,7 @@ class Connection(FrameStream):
         self._decide()
 
     def _on_news(self, fields: tuple[Any, ...]) -> None:
-        """Take news; kinds that a newer node may send mean nothing to us."""
+        """Handle a notification. Unknown kinds, from a newer node, are ignored."""
         if fields[1] == protocol.EVENTS:
             self._listener.on_events(self, fields)
         elif fields[1] == protocol.GOODBYE:
@@ -269,15 +271,15 @@ class Connection(FrameStream):
 
 
 class AnotherCluster(ProtocolMismatch):
-    """A node of ours runs there, and belongs to another cluster, whose sessions and revisions mean nothing here."""
+    """The node belongs to another cluster, in which this client's sessions and revisions are meaningless."""
 
 
 class LoginDoubted(LoginFailed):
-    """A node before 0.2.0 refuses a login, which may not have heard yet that this is the password."""
+    """A node older than 0.2.0 has refused a login. It may not have applied the new password yet."""
 
 
 class Silence(Unavailable):
-    """No welcome came in time. It may take longer than that: because of the network, or because we are busy."""
+    """No welcome arrived in time. The node may be fine, if the network is slow or this process is busy."""
 
 
 async def dial(
@@ -290,10 +292,12 @@ async def dial(
 ) -> Connection:
     """Connect to `endpoint` and exchange greetings, within `timeout_s` for both.
 
-    entrance: how to get in. To log in may take longer than `timeout_s`, since nodes check passwords slowly. dialler: of
-    this endpoint, which has learnt from earlier attempts. cluster: to which the node has to belong; None for any.
-    The listener may be told of a loss at once, before it has the connection in hand.
-    Raises: Unavailable if nobody listens or the node refuses, Silence, one of them; ProtocolMismatch; LoginFailed.
+    entrance: the TLS context and the login. The login may take longer than `timeout_s`, since checking a password is
+    slow.
+    dialler: this endpoint's dialler, which has adapted to earlier attempts.
+    cluster: the cluster that the node must belong to, or None for any.
+    The listener's `on_lost` may be called before this function has returned the connection.
+    Raises: Unavailable, if the connection or the hello is refused; its subclass Silence; ProtocolMismatch; LoginFailed.
     """
     connection, loop = Connection(endpoint, listener), asyncio.get_running_loop()
     dialler = dialler or Dialler(endpoint.host, endpoint.port, entrance.context)
@@ -324,7 +328,7 @@ async def dial(
 
 
 def check_cluster(connection: Connection, cluster: str) -> None:
-    """Leave a node of another cluster. Raises: AnotherCluster."""
+    """Close the connection if the node belongs to another cluster. Raises: AnotherCluster."""
     if connection.cluster != cluster:
         connection.abort("another cluster")
         raise AnotherCluster(

@@ -1,4 +1,4 @@
-"""Exactly once: every write carries the number of its session and its own, the same ones on every retry (P25)."""
+"""Exactly once: every write carries a session id and a sequence number, which stay the same on every retry (P25)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from paxoskv.kv import commands, replies
 from paxoskv.net import protocol
 
 UNFINISHED_MAX = 1_000
-"""Writes that go on at a time; a session keeps a few more replies than that. The others wait for their turn."""
+"""The most concurrent writes. A session can keep a few more replies than that. Further writes wait."""
 
 SILENT_S_MAX = 1.0
 """The shortest time after which a cluster may forget an idle session: see `Writer.write`."""
@@ -45,11 +45,11 @@ class Session:
         return self._begun
 
     def command(self, seq: int, encode: Callable[..., bytes], args: tuple[object, ...]) -> bytes:
-        """Return the write `seq`, encoded with what is acknowledged by now."""
+        """Return the write `seq`, encoded with the current `acked`."""
         return encode(*(self.id, seq, self.acked) + args)  # noqa: RUF005 - unpacking builds a list first
 
     def finish(self, seq: int) -> None:
-        """The write `seq`, begun here, will never be sent again. Once for each."""
+        """Record that the write `seq` will never be sent again. Call this once for each write."""
         assert self.acked < seq <= self._begun, f"finished {seq}, outside {self.acked + 1}..{self._begun}"
         if seq != self.acked + 1:
             self._finished.add(seq)
@@ -63,8 +63,8 @@ class Session:
 class Writer:
     """Sends the writes of a client, under a session that it opens before the first one.
 
-    Opening may be repeated freely: a session that nobody uses expires by itself.
-    clock: monotonic seconds, of suspended time too.
+    Opening a session is safe to retry, because an unused session expires.
+    clock: monotonic seconds, including suspended time.
     """
 
     def __init__(self, channel: Channel, random: Random, clock: Callable[[], float]) -> None:
@@ -79,7 +79,7 @@ class Writer:
 
     @property
     def is_closed(self) -> bool:
-        """Whether nothing can be written any more."""
+        """Whether the client is closed."""
         return bool(self._channel.closed_because)
 
     async def write(
@@ -87,9 +87,9 @@ class Writer:
     ) -> WriteAnswer:
         """Send the command `encode(session, seq, acked, *args)`; return its answer, applied or compare failed.
 
-        After a long silence, as of a machine that was suspended, the connection may be dead and the session forgotten.
-        A write that was lost with the one, and then finds the other expired, has an unknown outcome; so the connection
-        has to prove itself before (P25).
+        After a long silence, for example on a suspended machine, the connection may be dead and the session expired. A
+        write that is lost on the dead connection and then finds the session expired has an unknown outcome. So the
+        connection is tested first (P25).
         deadline_s: loop time. Raises: PaxoskvError.
         """
         if not self._places.try_take():
@@ -117,9 +117,9 @@ class Writer:
             self._places.leave()
 
     async def write_freely(self, deadline_s: float, parse: Parse, command: bytes) -> WriteAnswer:
-        """Send a command that has no session, since carrying it out twice is harmless; return its answer, applied.
+        """Send a command without a session, which is harmless to execute twice. Return its answer, applied.
 
-        It is urgent: a lease would end behind thousands of reads, and all writes wait for the opening of a session.
+        It is urgent: a lease would expire behind thousands of reads, and all writes wait for a session to open.
         deadline_s: loop time. Raises: PaxoskvError.
         """
         request = self._channel.request(parse, deadline_s, False, protocol.WRITE, command)
@@ -144,7 +144,7 @@ class Writer:
             await self._channel.perform(request)
 
     async def _wait_for_turn(self, deadline_s: float) -> None:
-        """Wait until fewer writes go on. Raises: Unavailable if that is not so in time."""
+        """Wait until fewer than UNFINISHED_MAX writes are open. Raises: Unavailable, at the deadline."""
         try:
             await self._places.take(deadline_s)
         except TimeoutError:
@@ -152,14 +152,14 @@ class Writer:
             raise Unavailable(why) from None
 
     async def _prove_connection(self, deadline_s: float) -> None:
-        """Read nothing, which may be repeated freely: whatever connection answers is alive. Raises: PaxoskvError."""
+        """Test the connection with an empty read, which is safe to retry. Raises: PaxoskvError."""
         request = self._channel.request(answers.sync_answer, deadline_s, False, protocol.SYNC, protocol.STALE)
         await self._channel.perform(request)
 
     async def _opened(self, deadline_s: float) -> Session:
-        """Return the session, opened by whoever comes first; if that one fails or goes away, by the next.
+        """Return the session. The first caller opens it. If that one fails or is cancelled, the next one does.
 
-        Raises: Unavailable, if others are at it until the deadline; PaxoskvError.
+        Raises: Unavailable, if other callers are still opening it at the deadline; PaxoskvError.
         """
         try:
             async with asyncio.timeout_at(deadline_s):
@@ -177,10 +177,10 @@ class Writer:
             self._opening.release()
 
     async def _wait_for_room(self, request: Request, reply: replies.Reply, encode: Callable[[], bytes]) -> WriteAnswer:
-        """Try again until the deadline, after a reply that the state machine has no room for the request.
+        """Retry until the deadline, after a reply that the state machine has no room for the request.
 
-        encode: makes the command anew. It has to say what is acknowledged by now: many writes that were begun at once
-        know of no reply but their own, and would wait for one another's room for ever.
+        encode: encodes the command again, with the current `acked`. Many writes that were started together acknowledge
+        none of each other's replies, and would otherwise wait for room forever.
         """
         while True:
             request.turn_down(Refusal(protocol.OVERLOADED, CROWDED[reply[0]], 0.0))
@@ -192,7 +192,7 @@ class Writer:
                 return ballot, reply
 
     def _on_rejected(self, reply: replies.Reply, session: Session, request: Request) -> None:
-        """Forget an expired session. Returns if the write surely was not executed and may be issued anew (P25).
+        """Forget an expired session. Returns if the write was certainly not executed and may be sent anew (P25).
 
         Raises: Refused, TooLarge if the store does not allow the write; SessionExpired if an earlier copy may have
         run before the session expired; InternalError.

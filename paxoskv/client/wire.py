@@ -1,4 +1,4 @@
-"""What a client and all its views send through, and the keepalive by which no watch waits on a dead node (P20, P29)."""
+"""The parts that a client and its views share, and the keepalive that moves watches off a dead node (P20, P29)."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from paxoskv.errors import PaxoskvError, WrongLoop
 from paxoskv.net import protocol
 
 QUIET_S = 1.0
-"""For so long watches may be told nothing before their node has to prove itself."""
+"""After watches have received nothing for this long, their node is probed."""
 
 _PROOF_TIMEOUT_S = 3.0
 
 
 class WatchKeepalive:
-    """Asks, while watches are open and nothing is heard, for a read of nothing that needs a quorum.
+    """Sends an empty linearizable read while watches are open and receive nothing.
 
-    A node that is cut off refuses it, one that stands still is silent: the channel leaves both of them, and the
-    watches go on elsewhere. The answer of a good one says how far the watches have been told everything.
+    A node that is cut off refuses the read, and a stalled one does not answer. The channel leaves either, and the
+    watches resume on another node. A healthy node's answer gives the revision up to which the watches have all events.
     """
 
     def __init__(self, channel: Channel, background: BackgroundTasks) -> None:
@@ -40,7 +40,7 @@ class WatchKeepalive:
         self._keeping: asyncio.Task[None] | None = None
 
     async def sync(self, deadline_s: float) -> SyncAnswer:
-        """Return where the store stands now, and note that the watches have been told all up to there.
+        """Return the store's current revision, and record that the watches have all events up to it.
 
         deadline_s: loop time. Raises: PaxoskvError.
         """
@@ -50,7 +50,7 @@ class WatchKeepalive:
         return answer
 
     def open(self, stream: WatchStream) -> None:
-        """Begin a watch, and ask for signs of life while there is any. Raises: RuntimeError if the client is closed."""
+        """Start a watch, and the keepalive if it is the first. Raises: RuntimeError if the client is closed."""
         if self._channel.closed_because:
             raise RuntimeError(self._channel.closed_because)
         streams = self._channel.streams
@@ -69,11 +69,11 @@ class WatchKeepalive:
             self._keeping = None
 
     def refill(self, stream: WatchStream) -> None:
-        """Something of a watch was read."""
+        """The application has consumed some events of a watch."""
         self._channel.streams.refill(stream)
 
     def tell_progress(self, stream: WatchStream) -> None:
-        """Set `news` of a watch, once, as soon as it has been told everything up to a later revision."""
+        """Set a watch's `news` once, as soon as it has all events up to a later revision."""
         self._channel.streams.tell_progress(stream)
 
     async def _keep(self) -> None:
@@ -83,7 +83,7 @@ class WatchKeepalive:
             if quiet_s < QUIET_S:
                 await asyncio.sleep(QUIET_S - quiet_s)
                 continue
-            with suppress(PaxoskvError):  # what fails has made the channel look elsewhere; the next try may not
+            with suppress(PaxoskvError):  # after a failure the channel tries another node
                 await self.sync(self._loop.time() + _PROOF_TIMEOUT_S)
             streams.confirmed_s = self._loop.time()
 
@@ -98,8 +98,8 @@ class Wire:
 
     channel: sends and retries. writer: exactly once. keepalive: opens and closes watches. keeper: keeps leases alive.
     debts: gives back what was taken.
-    entrance: how to get in.
-    life: closes all of them when it is closed itself, as happens when nobody refers to this any more.
+    entrance: the TLS context and the login.
+    life: a generator that closes all of them when it is closed, which also happens when it is garbage collected.
     """
 
     __slots__ = ("__weakref__", "_pid", "channel", "debts", "entrance", "keepalive", "keeper", "life", "loop", "writer")
@@ -117,7 +117,7 @@ class Wire:
         self._pid = 0
 
     def __reduce_ex__(self, protocol: Any) -> str | tuple[Any, ...]:
-        """Let a client that was not entered yet travel to another process. Raises: TypeError for any other."""
+        """Allow pickling a client that was not entered yet. Raises: TypeError for any other."""
         if self.loop is not None:
             raise TypeError(
                 "a connected client and its objects cannot be pickled: pass the endpoints and plain values, and"
@@ -126,19 +126,19 @@ class Wire:
         return super().__reduce_ex__(protocol)
 
     def enter(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Work in this event loop, and in this process, from now on."""
+        """Bind the client to this event loop and this process."""
         self.loop, self._pid = loop, os.getpid()
 
     def refuse_fork(self) -> None:
-        """What is known about leases, and what a cache shows, stands still in a forked child.
+        """Refuse use in a forked child, where leases and caches are no longer updated.
 
-        Raises: RuntimeError there.
+        Raises: RuntimeError, in such a child.
         """
         if self._pid and os.getpid() != self._pid:
             raise RuntimeError("the client belongs to the process that forked this one: create a new one here")
 
     def now_s(self) -> float:
-        """Return the loop's time: every call asks for it before it does anything else.
+        """Return the loop's time. Every call of the client starts with this, so it also detects misuse.
 
         Raises: WrongLoop in any other event loop, RuntimeError if the client is not entered.
         """

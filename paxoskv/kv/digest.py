@@ -1,4 +1,4 @@
-"""Digests of 64 bits by which replicas notice that they differ; no protection against forgery.
+"""64-bit digests with which replicas detect that they differ. They do not protect against forgery.
 
 A digest of the contents is the sum of the digests of their records modulo 2**64: it does not depend on the order in
 which they were written, and one write changes one summand. A digest of a history is a chain of `mix` steps.
@@ -12,7 +12,7 @@ from struct import Struct
 from zlib_ng.zlib_ng import crc32
 
 MASK = (1 << 64) - 1
-"""Reduces modulo 2**64; a mask of the sum of a few digests is enough, they need none of their own."""
+"""Reduces modulo 2**64. It is enough to mask the sum of several digests, and not each one."""
 
 _ODD = 0x9E3779B97F4A7C15
 
@@ -20,15 +20,15 @@ _NUMBERS = Struct("<4Q").pack
 
 
 def mix(digest: int, number: int) -> int:
-    """Return the digest after one more step. For a given digest, two numbers below 2**64 never give the same."""
+    """Return the digest after one more step. For a given digest, different numbers below 2**64 never collide."""
     spread = (digest + number) * _ODD & MASK
     return spread ^ spread >> 29
 
 
 def of_record(key: bytes, value: bytes, created: int, modified: int, version: int, lease: int) -> int:
-    """Return the digest of one record; one that differs in a byte, or in one bit of a number, has another one.
+    """Return the digest of one record. Changing one byte, or one bit of a number, changes it.
 
-    It is a square: sums of bare checksums may be equal where two keys have exchanged parts of their values.
+    The checksum is squared, because plain checksums may have the same sum if two keys swap parts of their values.
     """
     checksum = crc32(value, crc32(key + _NUMBERS(created, modified, version, lease)))
     return checksum * checksum
@@ -40,7 +40,7 @@ def of_lease(lease: int, ttl_ms: int, expires_ms: int, is_shared: int = 0) -> in
 
 
 def of_state(history: int, *numbers: int) -> str:
-    """Return 16 hex digits for a digest of the log, and what has become of it: see `Machine.digest`."""
+    """Return 16 hex digits that combine a digest of the log with numbers of the state. See `Machine.digest`."""
     for number in numbers:
         history = mix(history, number)
     return f"{history:016x}"

@@ -1,11 +1,11 @@
-"""The gate of the log: what has passed it can be applied by every member, and nothing else is ever proposed (P35).
+"""The gate of the log: only commands that every member can apply are proposed (P35).
 
-A member ends where it cannot apply what was chosen, and ends again at each start; so one command that nobody can read
-would end the whole cluster for good. `Proposals` therefore takes entries, and only the functions here make them:
-`admit` for what clients send, whoever has passed it on, and `admit_own` for what a node proposes by itself. All read a
-command with the decoder of those who will apply it, `read`.
+A member that cannot apply a chosen command exits, and exits again at each start. One unreadable command would therefore
+stop the whole cluster permanently. So `Proposals` takes only entries, and only the functions here create them: `admit`
+for commands from clients, also if a node has forwarded them, and `admit_own` for a node's own commands. They all use
+the same decoder as `read`, which decodes commands for applying.
 
-Members may be of different versions. What not all of them know waits on the leader until they do (`features_needed`).
+Members may run different versions. A command waits on the leader until all of them support it (`features_needed`).
 """
 
 from __future__ import annotations
@@ -46,10 +46,10 @@ FEATURES: Final = frozenset(
         *rights.NEWER_ACTIONS.values(),
     }
 )
-"""What this version understands and an older one may not, by name; nodes announce it to one another."""
+"""The names of what this version supports and an older one may not. Nodes announce them to each other."""
 
 ATTRIBUTION_BYTES_MAX = 4 * rights.NAME_CHARS_MAX + 32
-"""What it takes at most to say whose a command is."""
+"""The most bytes that naming a command's user adds to it."""
 
 Entry = NewType("Entry", tuple[bytes, Command])
 """A command that may enter the log: encoded, and as every member will decode it."""
@@ -83,11 +83,11 @@ _decode_put = Decoder(COMMANDS[PUT] | COMMANDS[PUT_WITH]).decode
 def admit(
     encoded: bytes, limits: KvLimits, user: str | None = None, is_forwarded: bool = False, has_users: bool = True
 ) -> Entry:
-    """Let a command of a client through.
+    """Validate a client's command.
 
-    user: in whose name it is to stand in the log, None for nobody's. is_forwarded: a node has passed it on, which may
-    have said so already. has_users: whether anybody has ever made a user. Before that, only what begins a session or a
-    lease has a name, so that its owner still has it when permissions count.
+    user: the user to record in the log, or None. is_forwarded: a node has forwarded it, and may have recorded the user
+    already. has_users: whether a user was ever created. Until then, only commands that create a session or a lease
+    record a user, so that the owner keeps access once permissions are enforced.
     Raises: BadCommand, or CommandTooLarge for a key or a value beyond `limits` (H1, H3).
     """
     command = decode_command(encoded)
@@ -106,13 +106,13 @@ def admit(
 
 
 def admit_puts(encoded: Sequence[bytes], limits: KvLimits) -> list[Command] | None:
-    """Let short puts of no user through, all at once. Return None if any command needs `admit`."""
+    """Validate short puts without a user, all at once. Return None if any command needs `admit`."""
     is_short = max(map(len, encoded)) <= min(limits.key_bytes_max, limits.value_bytes_max, limits.command_bytes_max)
     return _decode_puts(encoded) if is_short else None
 
 
 def admit_own(encoded: bytes) -> Entry:
-    """Let through what a node has made itself. Raises: BadCommand."""
+    """Validate a command that a node has made itself. Raises: BadCommand."""
     return Entry((encoded, decode_command(encoded)))
 
 
@@ -127,7 +127,7 @@ def _check_user(user: str) -> None:
 
 
 def _check_limits(command: Command, size_bytes: int, limits: KvLimits) -> None:
-    """Check everything but a put, a delete and a cas, which only their key and values limit."""
+    """Check the limits of a command other than put, delete and cas, which have only key and value limits."""
     if size_bytes > limits.command_bytes_max + (0 if command.user is None else ATTRIBUTION_BYTES_MAX):
         raise CommandTooLarge(f"the command has {size_bytes} bytes: at most {limits.command_bytes_max} are allowed")
     if command.is_for_leaders:
@@ -189,9 +189,9 @@ def _check_length(name: str, field: object, limits: KvLimits) -> None:
 
 
 def read(slot: int, value: bytes) -> Decoded:
-    """Decode what was chosen in a slot. Its commands have passed the gate: one that fails is of a newer version.
+    """Decode the value chosen in a slot. Its commands have passed the gate, so an invalid one is from a newer version.
 
-    Raises: BadBatch or UnknownCommand, which end the node: to skip a command would make it another replica.
+    Raises: BadBatch or UnknownCommand. Both stop the node, because skipping a command would make it diverge.
     """
     elapsed_ms, commands, features = decode_batch(value)
     if unknown := [shown(feature) for feature in features if feature not in FEATURES]:

@@ -1,7 +1,7 @@
-"""The last changes of all keys: they feed watches, and reads of a past revision.
+"""The recent changes of all keys, which serve watches and reads at a past revision.
 
-What is kept is bounded: whole revisions are dropped, the oldest first, but never those of the last slot, of which
-nobody could be told yet. No command's outcome depends on what is left, so replicas may keep windows of different sizes.
+The history is bounded. Whole revisions are dropped, oldest first, but never those of the last slot, which no watcher
+has received yet. No command's outcome depends on what is kept, so replicas may keep windows of different sizes.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import Record, as_it_was, header, unpack
 
 Event = tuple[bytes, Record | None, Record | None]
-"""`(key, record, previous)`: the record after the change, None if the key was deleted; then the one before, or None."""
+"""`(key, record, previous)`: the record after the change (None if deleted), and the one before (None if absent)."""
 
 KeptEvent = tuple[bytes, bytes | None, bytes | None]
-"""`(key, packed, before)`: the record as the store keeps it, and the store's own, and the one before; or None."""
+"""`(key, packed, before)`: an Event with packed records, which are the store's own objects and not copies."""
 
 Change = tuple[int, tuple[Event, ...]]
-"""`(revision, events)`: all that happened at a revision, by key, at most one event for a key."""
+"""`(revision, events)`: the events of a revision, sorted by key, with at most one for each key."""
 
 _SEGMENTS = 16
 
 
 class Compacted(ValueError):
-    """The history does not reach back so far.
+    """The history does not reach back to the requested revision.
 
-    asked: the revision it was. compacted_revision: the oldest one that can be read; watches begin after it.
+    asked: that revision. compacted_revision: the oldest one that can be read. Watches begin after it.
     """
 
     def __init__(self, asked: int, compacted_revision: int) -> None:
@@ -56,12 +56,13 @@ class FutureRevision(ValueError):
 class Segment:
     """Consecutive revisions, dropped together.
 
-    entries: three items per revision, in one flat list, since most of what it costs to keep an event is memory
-    touched. Those of the event if the revision has one, else a tuple of events, ordered by key, and twice None.
-    events: beyond one per revision. bytes: of the keys, each as its command brought it, and of the previous records.
-    deleted: the deletions among the events, by key and revision.
+    entries: three items per revision in one flat list, because the main cost of an event is the memory it touches. They
+    are the fields of the event if there is exactly one, and otherwise (events sorted by key, None, None).
+    events: the number of events beyond one per revision, or of all events once the segment is closed.
+    bytes: the size of the keys, counted once per event, and of the previous records.
+    deleted: the key and revision of each deletion.
 
-    Where a key was changed is indexed when somebody reads the past, and not before: writes pay nothing for it.
+    The index by key is built by the first read of the past, so that writes pay nothing for it.
     """
 
     __slots__ = ("_indexed", "_revisions", "bytes", "deleted", "entries", "events", "first")
@@ -82,7 +83,7 @@ class Segment:
 
     @property
     def is_indexed(self) -> bool:
-        """Whether changes of a key are found without looking at all others."""
+        """Whether the index by key is complete."""
         return self._indexed == len(self.entries)
 
     def kept(self, revision: int) -> tuple[KeptEvent, ...]:
@@ -102,7 +103,7 @@ class Segment:
         return events[bisect_left(events, key, key=_key)]
 
     def changes_before(self, key: bytes, revision: int) -> Iterator[tuple[int, KeptEvent]]:
-        """Yield the events that `key` has below a revision, each with its own, the latest first."""
+        """Yield the events of `key` below a revision, each with its revision, the latest first."""
         if not self.is_indexed:
             self.index()
         revisions = self._revisions.get(key, [])
@@ -129,12 +130,13 @@ def _key(event: KeptEvent) -> bytes:
 class History:
     """The changes of the revisions after `compacted_revision`, up to the present one.
 
-    compacted_revision: the oldest revision whose state can still be read; only grows. events, bytes: how many the
-    closed segments hold, and of keys and superseded records; the records that keys hold now are the store's.
-    dropped_bytes: how many it has forgotten.
+    compacted_revision: the oldest revision whose state can still be read. It only grows.
+    events, bytes: the events in the closed segments, and the size of their keys and superseded records. Current records
+    count for the store.
+    dropped_bytes: the total size of the segments dropped so far.
 
-    Every event refers to its key's record before, which the store had anyway: nothing is copied. So a key was, at a
-    past revision, what its next change has replaced. `_graves`: absent keys, and when they were deleted.
+    Every event refers to its key's previous record, which the store already had, so nothing is copied. A key's record
+    at a past revision is the one that its next change replaced. `_graves`: absent keys, and when they were deleted.
     """
 
     __slots__ = (
@@ -162,7 +164,7 @@ class History:
         self._tail = Segment(1, self._fresh)
         self._graves: SortedDict = SortedDict()
 
-    # What the store tells
+    # Recording changes
 
     def add(self, key: bytes, packed: bytes, before: bytes | None) -> None:
         """Remember that the next revision wrote one key."""
@@ -176,7 +178,7 @@ class History:
                 self._graves.pop(key, None)
 
     def add_each(self, events: list[Any]) -> None:
-        """Remember the same of many revisions. events: the three arguments of `add` for each, in one flat list."""
+        """Like `add`, for many revisions. events: the three arguments of `add` for each, in one flat list."""
         keys = events[::3]
         self._fresh += events
         self._tail.bytes += sum(map(len, keys)) + sum(map(len, filter(None, events[2::3])))
@@ -202,9 +204,9 @@ class History:
     def add_all(
         self, revision: int, priors: Sequence[tuple[bytes, bytes | None]], present: Callable[[bytes], bytes | None]
     ) -> None:
-        """Remember all that the next revision changed; a key that neither was nor is there has no event.
+        """Record all changes of the next revision. A key that is absent both before and after has no event.
 
-        priors: the keys in order, each with its record before. present: returns the record of a key now.
+        priors: the sorted keys, each with its previous record. present: returns the current record of a key.
         """
         kept: list[KeptEvent] = []
         deleted: list[tuple[bytes, int]] = []
@@ -242,8 +244,8 @@ class History:
     def _begin_segment(self) -> None:
         """Close the newest segment, and make room for another one within the bounds.
 
-        It stays until the next one is closed, even if it exceeds them alone: one command may delete more than they
-        allow, and who watches promptly must not miss it, or anything beside it (P29).
+        The closed segment stays until the next one is closed, even if it alone exceeds the bounds. One command may
+        delete more than they allow, and a prompt watcher must not miss that or the events around it (P29).
         """
         full = self._tail
         full.events += len(full.entries) // 3
@@ -267,17 +269,17 @@ class History:
             if self._graves.get(key) == revision:
                 del self._graves[key]
 
-    # The newest part of it
+    # The newest part, for snapshots
 
     @property
     def size_bytes(self) -> int:
-        """How many bytes it has, but for the records that are still there."""
+        """The size of the history, not counting records that are still current."""
         return self.bytes + self._tail.bytes
 
     def newest(self, events_max: int, bytes_max: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
-        """Yield the last revisions with their events as they are now, whatever is written meanwhile; as many as fit.
+        """Yield as many of the last revisions as fit, with their events. Later writes do not affect the result.
 
-        Only where they begin is looked for at once (P42).
+        Only the first revision is determined at once. The events are produced lazily (P42).
         """
         segments = (*self._older, self._tail)
         first = self._tail.last + 1
@@ -295,7 +297,7 @@ class History:
         return _between(segments, first, self._tail.last)
 
     def take(self, changes: Sequence[tuple[int, Sequence[KeptEvent]]], revision: int) -> None:
-        """Begin with these changes, the newest up to `revision`, which is the present one."""
+        """Load these changes, which are the newest ones up to the current revision, `revision`."""
         first = changes[0][0] if changes else revision + 1
         self.compacted_revision = first - 1
         self._tail = Segment(first, self._fresh)
@@ -304,17 +306,17 @@ class History:
             present = {key: packed for key, packed, _ in known.get(one, ())}
             self.add_all(one, [(key, before) for key, _, before in known.get(one, ())], present.get)
 
-    # What is read
+    # Reading
 
     def check(self, revision: int, current: int) -> None:
-        """Let a read at a past revision through. Raises: Compacted, FutureRevision."""
+        """Check that a revision can be read. Raises: Compacted, FutureRevision."""
         if revision > current:
             raise FutureRevision(revision, current)
         if revision < self.compacted_revision:
             raise Compacted(revision, self.compacted_revision)
 
     def packed_at(self, key: bytes, present: bytes | None, revision: int) -> bytes | None:
-        """Return the record of `key` at a revision that `check` let through; `present`: its record now."""
+        """Return the record of `key` at a revision that passed `check`. present: its current record."""
         changed = header(present)[2] if present is not None else self._graves.get(key, 0)
         if changed <= revision:
             return present
@@ -327,7 +329,7 @@ class History:
     def prepare(self, revision: int) -> bool:
         """Index one more segment for reads at a past revision; return whether there was one left.
 
-        They would do it themselves, all at once: for a large history that takes too long for one turn (P42).
+        A read would index all segments itself, which for a large history takes too long for one turn (P42).
         """
         if revision < self.compacted_revision:
             return False
@@ -340,7 +342,7 @@ class History:
     def changes_of(self, key: bytes, before: int) -> Iterator[tuple[int, KeptEvent]]:
         """Yield the changes of a key below a revision, the latest first, as far back as the history goes.
 
-        `prepare` makes it quick. To be used up before the next command is applied.
+        Call `prepare` first to make it fast. Consume the iterator before the next command is applied.
         """
         for segment in (self._tail, *reversed(self._older)):
             for revision, event in segment.changes_before(key, before):
@@ -351,7 +353,7 @@ class History:
     def changes_below(self, prefix: bytes, first: int, before: int) -> Iterator[tuple[int, KeptEvent]]:
         """Yield the changes of keys with a prefix from one revision up to another, the latest first.
 
-        To be used up before the next command is applied.
+        Consume the iterator before the next command is applied.
         """
         first = max(first, self.compacted_revision + 1)
         for segment in (self._tail, *reversed(self._older)):
@@ -371,16 +373,16 @@ class History:
     def walk(self, first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
         """Yield the revisions from `first` to `last`, as far as they exist, each with all its events (P28, P29).
 
-        They come as they are kept, so that who wants a few events of a large revision pays for those alone (P42).
-        To be used up before the next command is applied. Raises: Compacted, at the first step, if `first` is not in
-        the window any more.
+        The events stay packed, so that a caller that needs a few events of a large revision pays only for those (P42).
+        Consume the iterator before the next command is applied.
+        Raises: Compacted, at the first step, if `first` is no longer in the window.
         """
         if first <= self.compacted_revision:
             raise Compacted(first, self.compacted_revision)
         yield from filter(itemgetter(1), _between(self._segments_after(first - 1), first, last))
 
     def _segments_after(self, revision: int) -> Iterator[Segment]:
-        """Yield those that have a later revision than this."""
+        """Yield the segments that contain a revision later than this one."""
         return (segment for segment in (*self._older, self._tail) if segment.last > revision)
 
 
@@ -392,7 +394,7 @@ def _between(segments: Iterable[Segment], first: int, last: int) -> Iterator[tup
 
 
 def told(kept: KeptEvent) -> Event:
-    """Return an event as it is told: unpacked."""
+    """Return an event with its records unpacked."""
     key, packed, before = kept
     record = unpack(packed) if packed is not None else None
     return key, record, unpack(before) if before is not None else None

@@ -61,26 +61,26 @@ from paxoskv.kv.weights import weight_ms
 from paxoskv.untrusted import shown
 
 MARK_SLOTS = 256
-"""The digest of every so many-th slot is kept for a while, to be compared with those of others (P49)."""
+"""The digest of every slot that is a multiple of this is kept for a while, for comparison with other replicas (P49)."""
 MARKS_MAX = 64
 BULK_MIN = 3
-"""Fewer puts are executed sooner one by one."""
+"""Fewer puts than this are faster one by one."""
 
 SESSION, LEASE = Rights.SESSION, Rights.LEASE
 _COUNTED = ("applied_slot", "batch_slot", "has_resumed", "now_ms")
 
 
 class Machine:
-    """Keys, sessions and log time, moved by `apply` alone.
+    """Keys, sessions and log time. Only `apply` changes them.
 
-    applied_slot: the last slot applied. now_ms: log time, the sum of what the batches so far carried.
-    batch_slot: the last slot applied that held a batch, and not a no-op. has_resumed: whether a leader went on where
-    another one had ended, and so every member understands that command. Both are a part of the state like the others.
-    marks: the digests of some of the last slots, which are none: a machine that is loaded begins without.
-    cluster: whose state it is, "" if nobody has said. Limits and digests alone do not tell two clusters apart.
-    milestones: digests of slots far back, see `paxoskv.kv.milestones`; they come with the state.
-    founding: the state that the log continues. features: those that commands in it have taken: all members have them.
-    rights: who may do what; every command is held against them when its turn comes.
+    applied_slot: the last slot applied. now_ms: log time, the sum of the elapsed times in all batches so far.
+    batch_slot: the last applied slot that held a batch rather than a no-op. has_resumed: whether a leader has applied
+    RESUME, which shows that every member understands that command. Both are part of the replicated state.
+    marks: the digests of some recent slots. They are not part of the state: a loaded machine starts without them.
+    cluster: the cluster's id, or "" if it was not set. Limits and digests alone do not distinguish two clusters.
+    milestones: the digests of much older slots (see `paxoskv.kv.milestones`). They are saved with the state.
+    founding: the state that the log continues. features: those that the log has used, which all members support.
+    rights: users and permissions. Every command is checked against them when it is applied.
     """
 
     __slots__ = (
@@ -122,17 +122,17 @@ class Machine:
 
     @property
     def revision(self) -> int:
-        """The store's revision: of its last change."""
+        """The revision of the store's last change."""
         return self._store.revision
 
     @property
     def store(self) -> Store:
-        """Keys and their history, for those who read them in pieces of their own."""
+        """The keys and their history, for callers that read them incrementally."""
         return self._store
 
     @property
     def next_expiry_ms(self) -> int | None:
-        """Log time from which on a session, a lease or a key is expired, None without any: a reason to advance it."""
+        """The log time at which the next session, lease or key expires, or None. Log time must advance to it."""
         deadline_ms = self._store.next_deadline_ms
         key_ms = None if deadline_ms is None else deadline_ms + 1
         ends = (self._sessions.next_expiry_ms, self._leases.next_expiry_ms, key_ms)
@@ -145,13 +145,13 @@ class Machine:
 
     @property
     def snapshot_bytes(self) -> int:
-        """About how large a snapshot is at most; replies of sessions, leases and users aside."""
+        """An approximate upper bound on a snapshot's size, not counting session replies, leases and users."""
         records = self._store.size_bytes
         return records + min(EVENT_BYTES_MAX, records + self._store.history.size_bytes)
 
     @property
     def told_bytes(self) -> int:
-        """Grows with each change by what a snapshot needs to tell it, or more: key, record, and the record before."""
+        """A counter that each change raises by at least its size in a snapshot: key, record and previous record."""
         history = self._store.history
         return self._store.size_bytes + 2 * (history.dropped_bytes + history.size_bytes)
 
@@ -162,7 +162,7 @@ class Machine:
 
     @property
     def reply_bytes(self) -> int:
-        """How large the keys and values are that sessions keep in replies, each counted as often as it is told."""
+        """The size of the keys and values in the replies that sessions keep. Shared ones count once per use."""
         return self._sessions.reply_bytes
 
     @property
@@ -172,7 +172,7 @@ class Machine:
 
     @property
     def has_time_limits(self) -> bool:
-        """Whether leases or keys end at a time of the log, which every leader therefore has to know (P26)."""
+        """Whether any lease or key expires. If so, every leader has to know the log time (P26)."""
         return bool(self._leases) or self._store.next_deadline_ms is not None
 
     @property
@@ -182,13 +182,13 @@ class Machine:
 
     @property
     def members(self) -> tuple[MembersChange, ...]:
-        """The changes of members that matter: see `Members`. The same object until the next one."""
+        """The membership changes that still matter (see `Members`). The object is the same until the next change."""
         return self._members.changes
 
     # The whole state
 
     def snapshot(self, form: Form = Form.WHOLE) -> Snapshot:
-        """Return the state as it is now, to be read in pieces while the machine goes on."""
+        """Return the current state, which can be read in pieces while the machine keeps applying."""
         head: dict[str, Any] = {name: getattr(self, name) for name in _COUNTED}
         store = self._store
         head |= {"history": self._history, "digest": self.digest(), "rules": digest_of_rules(self._limits)}
@@ -198,12 +198,12 @@ class Machine:
         return Snapshot(head, store, self._leases, self._sessions, self._members, self.rights, form)
 
     def loading(self) -> Loading:
-        """Return what fills a new machine with the pieces of a snapshot; `loaded` follows."""
+        """Return a loader that fills this new machine from the pieces of a snapshot. Call `loaded` afterwards."""
         assert not self.applied_slot, f"a machine at slot {self.applied_slot} has a state already"
         return Loading(self._store, self._leases, self._sessions, self._members, self.rights)
 
     def loaded(self, loading: Loading) -> None:
-        """Go on from the state that was loaded. Raises: BadSnapshot; the machine is of no use then."""
+        """Finish loading and verify the state. Raises: BadSnapshot, after which the machine is unusable."""
         with translated():
             head = loading.end()
             for name in _COUNTED:
@@ -221,7 +221,7 @@ class Machine:
             self.milestones = milestones.of(head)
 
     def adopt(self, other: Machine) -> None:
-        """Go on from the state of another machine, which is of no use any more."""
+        """Take over the state of another machine, which must not be used afterwards."""
         for name in Machine.__slots__:
             setattr(self, name, getattr(other, name))
 
@@ -238,7 +238,7 @@ class Machine:
         return unpack(packed) if packed is not None else None
 
     def prepare_past(self, revision: int) -> bool:
-        """Index a piece of the history for reads at a revision; return whether one was left, see `History.prepare`."""
+        """Index one part of the history for reads at a revision, and return whether any was left to index."""
         return self._store.history.prepare(revision)
 
     def query(self, query: queries.Query) -> queries.Page:
@@ -251,11 +251,11 @@ class Machine:
             yield revision, tuple([told(event) for event in events])
 
     def kept_events(self, first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
-        """Yield the same as it is kept, for those who do not want all of it. Raises: Compacted."""
+        """Like `events`, but packed, for callers that need only some of the events. Raises: Compacted."""
         return self._store.history.walk(first, last)
 
     def lease(self, lease: int) -> LeaseView | None:
-        """Return what there is to know of a lease, None if there is no such lease."""
+        """Return a view of a lease, or None if it does not exist."""
         return self._leases.view(lease, self.now_ms)
 
     def leased(self, lease: int) -> Collection[bytes]:
@@ -282,7 +282,7 @@ class Machine:
     def digest(self) -> str:
         """Return 16 hex digits, equal on every replica that applied the same log under the same rules.
 
-        They cover keys and leases, the revision, log time, and all that was applied and answered so far.
+        They cover keys and leases, the revision, log time, and all commands and replies so far.
         """
         store, leases = self._store, self._leases
         contents = (store.contents, store.revision, leases.contents, leases.granted, self._sessions.opened)
@@ -294,7 +294,7 @@ class Machine:
         return self.rights.mixed_into(self._history)
 
     def mark(self) -> None:
-        """Keep the digest of the present slot; of too many, the oldest one goes."""
+        """Keep the digest of the current slot, and drop the oldest one beyond MARKS_MAX."""
         self.marks[self.applied_slot] = self.digest()
         if len(self.marks) > MARKS_MAX:
             del self.marks[next(iter(self.marks))]
@@ -302,8 +302,8 @@ class Machine:
     def apply(self, slot: int, value: bytes, decoded: Decoded | None = None) -> list[Reply]:
         """Apply the value chosen in `slot`, the one after `applied_slot`; return a reply for each of its commands.
 
-        decoded: what is in `value`, from whoever has decoded it already.
-        Raises: BadBatch or UnknownCommand, the machine unchanged, if this version cannot read the value (P35).
+        decoded: the contents of `value`, if the caller has decoded it already.
+        Raises: BadBatch or UnknownCommand, if this version cannot read the value. The machine is then unchanged (P35).
         """
         assert slot == self.applied_slot + 1, f"slot {slot} after {self.applied_slot}: slots are applied in order"
         elapsed_ms, commands, features = decoded or read(slot, value)
@@ -328,11 +328,11 @@ class Machine:
         return replies
 
     def _end_leases(self, commands: list[Command]) -> None:
-        """Expire leases, except those that the batch keeps alive: it asked before anybody saw them end (P26)."""
+        """Expire leases, except those that this batch renews: no client has seen them expire yet (P26)."""
         for command in commands:
             if command.op in (KEEP_ALIVE, EXTEND):
                 self._execute(command)
-            elif command.op == RESUME:  # its time passes when its turn comes
+            elif command.op == RESUME:  # its elapsed time is added when it is executed
                 self._leases.keep_remainders(self.now_ms)
         self._leases.expire(self.now_ms)
 
@@ -345,7 +345,7 @@ class Machine:
         return replies
 
     def _execute(self, command: Command) -> Reply:
-        """Execute a command, unless it is a copy: a write with a known number gets its first reply again (P25)."""
+        """Execute a command. A duplicate write, known by its sequence number, only gets its first reply (P25)."""
         op, session_id, seq, acked = command.op, command.session, command.seq, command.acked
         if not session_id:
             return _WITHOUT_SESSION[op](self, command)
@@ -368,7 +368,7 @@ class Machine:
         session.keep(seq, reply)
         return reply
 
-    # Who may
+    # Permissions
 
     def _govern(self, command: schema.Govern) -> Reply:
         return self._reply(self.rights.change(command.user, command.action))
@@ -493,5 +493,5 @@ def _holds(condition: int, operand: Any, packed: bytes | None) -> bool:
 
 
 def _checksum(value: bytes, replies: list[Reply]) -> int:
-    """Return a checksum of a batch and of what became of its commands: the rest follows from the contents."""
+    """Return a checksum of a batch and its reply codes. The digest of the contents covers the rest."""
     return crc32(bytes([reply[0] for reply in replies]), crc32(value))

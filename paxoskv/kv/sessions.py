@@ -1,4 +1,4 @@
-"""Sessions: what the state remembers of its clients, so that a write happens once (P25)."""
+"""Sessions: the replies that the state keeps for its clients, so that a retried write runs only once (P25)."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from paxoskv.kv.operations import EXPIRES, PUT, PUT_WITH
 from paxoskv.kv.replies import APPLIED, BARE_ITEMS, Reply
 
 SESSION_BYTES_MAX = 60 << 20
-"""Of replies that stand in their session in a snapshot; a version that knows no other place for them reads 64 MiB."""
+"""The limit on the replies inside one session of a snapshot. Versions that expect them there read at most 64 MiB."""
 
 
 class Session:
-    """What one client has asked for and not confirmed yet.
+    """The replies that one client has not acknowledged yet.
 
-    acked: every number up to it is settled: its reply has arrived, or will not be asked for. Only grows.
-    active_ms: log time of the last command. replies: by the number of the write, all above `acked`; see `reply`.
-    reply_bytes: of the keys and values in `replies`: of failed compares, and of what was asked for with a write.
+    acked: the client has received, or will not ask for, every reply up to this sequence number. It only grows.
+    active_ms: the log time of the last command. replies: by sequence number, all above `acked`; see `reply`.
+    reply_bytes: the size of the keys and values in `replies`, from failed compares and from writes that return data.
     """
 
     __slots__ = ("acked", "active_ms", "replies", "reply_bytes")
@@ -32,7 +32,7 @@ class Session:
         self.reply_bytes = 0
 
     def acknowledge(self, acked: int) -> None:
-        """Forget the replies up to the number `acked`, which is mostly the next one."""
+        """Forget the replies up to the sequence number `acked`, which is usually the next one."""
         if acked <= self.acked:
             return
         if acked == self.acked + 1 and not self.reply_bytes:
@@ -40,7 +40,7 @@ class Session:
         elif acked - self.acked <= len(self.replies):
             for seq in range(self.acked + 1, acked + 1):
                 self._forget(seq)
-        else:  # a client may jump by 2**62: never count further than what is there
+        else:  # a client may jump by 2**62, so iterate over the replies and not over the numbers
             for seq in [seq for seq in self.replies if seq <= acked]:
                 self._forget(seq)
         self.acked = acked
@@ -67,9 +67,9 @@ class Session:
 class Sessions:
     """The open sessions, ordered by their last activity in log time.
 
-    opened: how many were opened so far, which is the id of the newest. Ids are never reused, so a late copy of an
-    `open_session` makes a session that nobody uses, and cannot revive one that has expired.
-    on_end: hears of every session that ends.
+    opened: the number opened so far, which is the id of the newest. Ids are never reused, so a late copy of an
+    `open_session` creates an unused session and cannot revive an expired one.
+    on_end: called for every session that ends.
     """
 
     __slots__ = ("_by_activity", "_known", "_limits", "_on_end", "_values", "opened")
@@ -81,7 +81,7 @@ class Sessions:
         self._by_activity: OrderedDict[int, Session] = OrderedDict()
         self._values: list[bytes] = []
         self._known: dict[bytes, bytes] = {}
-        """While a snapshot is loaded: its values of replies, by number, and every long part of a reply so far."""
+        """Used while a snapshot is loaded: its shared reply values by number, and every long part seen so far."""
 
     def __len__(self) -> int:
         return len(self._by_activity)
@@ -99,7 +99,7 @@ class Sessions:
 
     @property
     def reply_bytes(self) -> int:
-        """Of the keys and values in all replies."""
+        """The size of the keys and values in all replies."""
         return sum([session.reply_bytes for session in self._by_activity.values()])
 
     def open(self, now_ms: int) -> int | None:
@@ -111,7 +111,7 @@ class Sessions:
         return self.opened
 
     def touch(self, session_id: int, now_ms: int) -> Session | None:
-        """Return a session, alive for another idle time from `now_ms` on; None if it does not exist (any more)."""
+        """Return a session and restart its idle time at `now_ms`, or return None if it does not exist."""
         session = self._by_activity.get(session_id)
         if session is not None and session.active_ms != now_ms:
             session.active_ms = now_ms
@@ -121,8 +121,8 @@ class Sessions:
     def has_room(self, session: Session) -> bool:
         """Whether the session may keep another reply.
 
-        There always is room for that of the write after those that are acknowledged: the acknowledgement of all others
-        that are kept waits for it, so that without it a full session would stay full for ever.
+        The caller always admits the write with the number `acked + 1`. The other replies cannot be acknowledged before
+        its reply, so a full session would otherwise stay full forever.
         """
         limits = self._limits
         return (
@@ -165,7 +165,7 @@ class Sessions:
         return HeldSessions(self._by_activity, is_old)
 
     def take(self, held: Iterable[tuple[Any, ...]]) -> None:
-        """Begin with these sessions, after those that are there. `taken` follows."""
+        """Load these sessions after the existing ones. Call `taken` at the end."""
         for session_id, acked, active_ms, *replies in held:
             self._by_activity[session_id] = session = Session(active_ms)
             session.acked = acked
@@ -173,7 +173,7 @@ class Sessions:
                 self._take_reply(session, seq, reply)
 
     def take_replies(self, held: Iterable[Any]) -> None:
-        """Take over replies that do not stand in their sessions."""
+        """Load the replies that a snapshot stores outside their sessions."""
         for one in held:
             if type(one) is bytes:
                 self._values.append(self._known.setdefault(one, one))
@@ -183,14 +183,14 @@ class Sessions:
                 self._take_reply(self._by_activity[session_id], seq, opened(packed, shared))
 
     def _take_reply(self, session: Session, seq: int, reply: Reply) -> None:
-        """Keep a reply, but no second copy of what another one tells."""
+        """Keep a reply, and share the parts that it has in common with earlier ones."""
         session.keep(seq, reply)
         kept = session.replies[seq]
         if isinstance(kept, KeptReply):
             kept.shared = tuple([self._known.setdefault(part, part) for part in kept.shared])
 
     def taken(self) -> None:
-        """All sessions and replies are there."""
+        """Finish loading."""
         self._values, self._known = [], {}
 
     def close(self, session_id: int) -> None:
@@ -209,11 +209,11 @@ class Sessions:
 
 
 class HeldSessions:
-    """All sessions as they were at one moment, whatever happens to them meanwhile; each iterator is used once.
+    """A copy of all sessions at one moment, unaffected by later changes. Each iterator may be used once.
 
-    Replies that tell keys or records do not stand in their sessions: they may be a hundred times larger than all else
-    in there, and each would bring its own copy of a value that a thousand others tell too.
-    is_old: they do, for versions that know nothing else, as far as such a version can read a session of that size.
+    Replies that contain keys or records are stored outside their sessions. They may be a hundred times larger than the
+    rest, and each would otherwise hold its own copy of a value that a thousand others contain too.
+    is_old: store them inside, for versions that know no other form, unless the session is too large for those to read.
     """
 
     def __init__(self, by_activity: dict[int, Session], is_old: bool) -> None:
@@ -224,7 +224,7 @@ class HeldSessions:
         ]
 
     def sessions(self) -> Iterator[tuple[Any, ...]]:
-        """Yield id, acked, active_ms, then (seq, reply) of each reply that stands there."""
+        """Yield id, acked, active_ms, and then (seq, reply) for each reply stored inside the session."""
         for session_id, acked, active_ms, replies in self._held:
             if self._is_old and _size_bytes(replies) <= SESSION_BYTES_MAX:
                 here = [(seq, one.reply() if isinstance(one, KeptReply) else one) for seq, one in replies.items()]
@@ -234,7 +234,7 @@ class HeldSessions:
             yield session_id, acked, active_ms, *here
 
     def replies(self) -> Iterator[Any]:
-        """Yield all others, to be asked for after `sessions`: (session, seq, packed, number of each shared part).
+        """Yield the other replies as (session, seq, packed, the number of each shared part). Call after `sessions`.
 
         Each shared part comes before the first reply that has it; they are numbered from 0 in their order.
         """
@@ -250,6 +250,6 @@ class HeldSessions:
 
 
 def _size_bytes(replies: dict[int, Reply | KeptReply]) -> int:
-    """Return how large replies are that hold keys or records, if each has its own copy of them."""
+    """Return the size of the replies that hold keys or records, as if they shared nothing."""
     kept = [one for one in replies.values() if isinstance(one, KeptReply)]
     return sum([len(one.packed) + sum(map(len, one.shared)) for one in kept])

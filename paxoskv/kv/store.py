@@ -1,4 +1,4 @@
-"""Keys in order and their records, with the revision counter that every change moves."""
+"""The ordered keys and their records, and the revision counter that every change advances."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ from paxoskv.kv.records import (
 from paxoskv.kv.schema import Put, PutWith
 
 EXPIRY_KEYS_MAX = 1024
-"""That expire by themselves in one slot: some milliseconds of work, so that writes get between them."""
+"""The most keys that expire in one slot. That takes a few milliseconds, so writes can run in between."""
 EXPIRY_BYTES_MAX = 16 << 20
-"""Of the records that expire in one slot; the one that passes it still does."""
+"""The limit on the size of the records that expire in one slot. The record that exceeds it still expires."""
 
 _NO_KEYS: dict[bytes, None] = {}
 _NOTHING = (0, 0)
-"""Digest and lease of no record."""
+"""The digest and the lease of an absent record."""
 
 _DUE_BYTES = 8
 _due = Struct(">Q").pack
@@ -40,10 +40,10 @@ _due = Struct(">Q").pack
 
 
 class _Walk:
-    """How far a walk has come, and what it still has to find as it was when it began.
+    """The position of a walk, and the old records that it has yet to return.
 
-    next_key: keys below it have been returned. kept: by key, the first record that a later change has replaced, or
-    None where there was none.
+    next_key: keys below it have been returned. kept: for each key changed since the walk began, its record at that
+    time, or None if it was absent.
     """
 
     __slots__ = ("kept", "next_key")
@@ -53,12 +53,12 @@ class _Walk:
         self.kept: dict[bytes, bytes | None] = {}
 
     def keep(self, key: bytes, prior: bytes | None) -> None:
-        """`key` is about to change."""
+        """Save the record of `key`, which is about to change."""
         if key >= self.next_key and key not in self.kept:
             self.kept[key] = prior
 
     def deleted(self, keys_max: int, bytes_max: int) -> list[bytes] | None:
-        """Return some keys that are gone since, with their records; None after the last ones. No other key is left."""
+        """Return some of the keys deleted during the walk, with their records, or None at the end. Called last."""
         found: list[bytes] = []
         size = 0
         while self.kept and len(found) < 2 * keys_max and size <= bytes_max:
@@ -75,12 +75,12 @@ class Store:
     revision: +1 with every change, never reused (P28). contents: digest of all records, see `paxoskv.kv.digest`.
     history: the changes of the last revisions. size_bytes: of all keys and records, as a snapshot has them.
 
-    packed: returns the record of a key as it is kept, None if the key is absent.
-    _deadlines: of all keys that expire by themselves, in order, each with the key behind it. _taken: those of a state
-    that is being loaded, to be sorted at once. _leased_order: the sorted keys of the leases that `next_leased` was
-    asked about.
+    packed: returns the packed record of a key, or None if the key is absent.
+    _deadlines: the sorted deadlines of all keys with a TTL, each followed by its key. _taken: the deadlines of a state
+    that is being loaded, which are sorted at the end. _leased_order: the sorted keys of each lease that `next_leased`
+    was asked about.
 
-    The order lives beside the map, so that overwriting a key and reading one cost no more than in a plain dict.
+    The order is kept apart from the map, so that reading or overwriting a key costs no more than in a plain dict.
     """
 
     __slots__ = (
@@ -138,7 +138,7 @@ class Store:
         return next(self._leased_order[lease].irange(start), None)
 
     def leased_by(self, leases: Iterable[int]) -> list[Collection[bytes]]:
-        """Return the keys of each of these leases that holds any: many leases at once, for those who look at all."""
+        """Return the keys of each of these leases that has any. This is for callers that scan many leases."""
         return list(filter(None, map(self._leased.get, leases)))
 
     # One change at one revision
@@ -205,9 +205,9 @@ class Store:
     # Many changes at one revision
 
     def write(self, key: bytes, value: bytes, lease: int) -> bytes | None:
-        """Set `key` to `value` at the next revision; return the record before, as it is kept.
+        """Set `key` to `value` at the next revision, and return the previous packed record.
 
-        A key that was absent begins again at version 1. Written twice at a revision, it is one version further.
+        A key that was absent starts again at version 1. Two writes at one revision raise the version only once.
         """
         modified = self.revision + 1
         prior = self._packed.get(key)
@@ -236,7 +236,7 @@ class Store:
         self.history.add_together(self._write_all(puts, 0))
 
     def replace(self, key: bytes, packed: bytes | None) -> bytes | None:
-        """Set the record of `key` as it is kept, None to remove it, and return the one before."""
+        """Set the packed record of `key`, or remove the key if it is None. Return the previous record."""
         prior = self._packed.get(key)
         if self._walk is not None:
             self._walk.keep(key, prior)
@@ -279,12 +279,12 @@ class Store:
         return dict(zip(keys, priors, strict=True))
 
     def seal(self, priors: dict[bytes, bytes | None]) -> None:
-        """Count what was written and replaced as one revision. priors: the records before, of all keys concerned."""
+        """End a revision made of the preceding writes. priors: the previous record of every key that they touched."""
         self.revision += 1
         self.history.add_all(self.revision, sorted(priors.items()), self.packed)
 
     def _move(self, key: bytes, prior: int, lease: int) -> None:
-        """Keep the index of the records' lease fields: `key` goes from one lease to another, 0 is none."""
+        """Update the indexes when the lease field of `key` changes from `prior` to `lease`. 0 means none."""
         if prior == lease:
             return
         if is_deadline(prior):
@@ -304,17 +304,17 @@ class Store:
             if lease in self._leased_order:
                 self._leased_order[lease].add(key)
 
-    # Keys that expire by themselves
+    # Keys with a TTL
 
     @property
     def next_deadline_ms(self) -> int | None:
-        """The last log time at which the next key that expires is still there; None without any."""
+        """The last log time at which the next key to expire still exists, or None if no key has a TTL."""
         return int.from_bytes(self._deadlines[0][:_DUE_BYTES]) - DEADLINE if self._deadlines else None
 
     def expire(self, now_ms: int, keys_max: int) -> None:
-        """Delete keys whose time is over, the earliest first, at one revision; of too many some wait for the next slot.
+        """Delete expired keys at one revision, earliest first. Those beyond the limits wait for the next slot.
 
-        Late is allowed, early is not, and no number of them may hold up a node (P42).
+        A key may expire late but never early, and a mass expiry must not stall a node (P42).
         """
         if not self._deadlines:
             return
@@ -338,18 +338,18 @@ class Store:
     # All records as they were at one moment
 
     def begin_walk(self) -> None:
-        """From now on `walk` returns the records as they are now, whatever is written meanwhile. One walk at a time."""
+        """Make `walk` return the records as they are now, regardless of later writes. One walk at a time."""
         assert self._walk is None, "a walk is under way"
         self._walk = _Walk()
 
     def end_walk(self) -> None:
-        """Forget the walk, whether it came to its end or not."""
+        """Discard the walk, finished or not."""
         self._walk = None
 
     def walk(self, keys_max: int, bytes_max: int) -> list[bytes] | None:
-        """Return the next keys, each followed by its record as it is kept; perhaps none, and None after the last ones.
+        """Return the next keys, each followed by its packed record. The list may be empty. None marks the end.
 
-        At most `keys_max`, and not another one once they have `bytes_max`: a piece of a snapshot may not be large.
+        It holds at most `keys_max` keys and ends once it exceeds `bytes_max`, because snapshot pieces must be small.
         """
         found: list[bytes] = []
         walk, size = self._walk, 0
@@ -368,7 +368,7 @@ class Store:
         return found
 
     def take(self, records: Sequence[bytes]) -> None:
-        """Begin with these records, each after its key; `end_taking` follows."""
+        """Load records, given as alternating keys and packed records. Call `end_taking` after the last ones."""
         for key, packed in zip(records[::2], records[1::2], strict=True):
             self._packed[key] = packed
             self.size_bytes += len(key) + len(packed)
@@ -380,7 +380,7 @@ class Store:
                 self._move(key, 0, lease)
 
     def end_taking(self) -> None:
-        """All records are there."""
+        """Finish loading, and build the sorted indexes."""
         self.contents &= MASK
         self._order = SortedList(self._packed)
         self._deadlines, self._taken = SortedList(self._taken), []

@@ -1,4 +1,4 @@
-"""Where a node listens, as people write it: `host:port`, or `[address]:port` for IPv6."""
+"""Node addresses in their written form: `host:port`, or `[address]:port` for IPv6."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from paxoskv.untrusted import shown
 
 _PORT_MAX = 65_535
 _HOST_CHARS_MAX = 253
-"""Of a name in DNS."""
+"""The limit for a DNS name."""
 
 
 def split_address(text: str) -> tuple[str, int] | None:
-    """Return host, an IPv6 address without its brackets, and port; None if `text` is no address."""
+    """Return (host, port), without the brackets of an IPv6 address. Return None if `text` is not an address."""
     host, _, port = text.strip().rpartition(":")
     is_bracketed = host.startswith("[") and host.endswith("]")
     if is_bracketed:
@@ -24,8 +24,8 @@ def split_address(text: str) -> tuple[str, int] | None:
 def why_no_address(text: str) -> str | None:
     """Return what is wrong with an address that is new to the cluster, None if it can be dialled.
 
-    One that is copied often brings a character that nobody sees. In a name of a host it is no less wrong than a space,
-    or than what has no form in DNS.
+    A pasted address often contains an invisible character. In a host name it is rejected, as are spaces and names that
+    have no DNS encoding.
     """
     found = split_address(text)
     if found is None:

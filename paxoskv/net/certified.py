@@ -1,7 +1,7 @@
-"""Connections whose other end has shown a certificate, closed once that counts no more.
+"""Closes connections whose remote certificate is no longer valid.
 
-TLS looks at a certificate when a connection begins. One that stands for months would go on after its certificate has
-ended, or after the authority that certified it was taken out of the files.
+TLS checks a certificate only when a connection is made. A connection that lasts for months would outlive the expiry of
+its certificate, or the removal of its certificate authority from the files.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from paxoskv.net.stream import FrameStream
 
 CLOSED_AT_ONCE_MIN = 100
 CLOSED_AT_ONCE_SHARE = 30
-"""Of all connections that have to go, one in so many goes at a time: they come back, and handshakes take time."""
+"""One connection in this many is closed at a time, because the clients reconnect and handshakes take time."""
 
 
 class Certified:
-    """The connections of a node with TLS.
+    """The TLS connections of a node.
 
-    contexts: with which they are made; those that were made with another one go, once `withdraw` was called.
-    now_s: tells Unix time.
+    contexts: the valid TLS contexts. Connections made with a context that `renew` has withdrawn are closed.
+    now_s: returns Unix time.
     """
 
     def __init__(self, contexts: Iterable[ssl.SSLContext], now_s: Callable[[], float] = time.time) -> None:
@@ -37,20 +37,20 @@ class Certified:
         return len(self._standing)
 
     def renew(self, contexts: Iterable[ssl.SSLContext], withdraws: bool) -> None:
-        """Connections are made with these from now on. withdraws: and those that were made before do not count."""
+        """Add the contexts for new connections. withdraws: connections made with earlier contexts become invalid."""
         if withdraws:
             self._contexts.clear()
         self._contexts.update(contexts)
 
     def add(self, transport: asyncio.BaseTransport, has_end: bool = True) -> None:
-        """Look after a new connection. has_end: whether it goes when the certificate ends."""
+        """Track a new connection. has_end: whether to close it when its certificate expires."""
         certificate = transport.get_extra_info("peercert")
         if certificate:
             end_s = float(ssl.cert_time_to_seconds(certificate["notAfter"])) if has_end else math.inf
             self._standing[transport] = end_s
 
     def look(self) -> None:
-        """Close what counts no more, a part of it if that is much."""
+        """Close the invalid connections, or some of them if there are many."""
         self._standing = {one: end_s for one, end_s in self._standing.items() if not one.is_closing()}
         now_s = self._now_s()
         over = [

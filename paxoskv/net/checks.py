@@ -1,4 +1,4 @@
-"""Checks of what stands in a payload: each returns the field that it is given, or says what is wrong with it (P43)."""
+"""Validators for the fields of a payload. Each returns its argument or raises an error that describes it (P43)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def number(raw: Any) -> int:
 
 
 def lease_number(raw: Any) -> int:
-    """Return `raw` if it is a natural number of at most 64 bits, as those of leases are. Raises: ProtocolError."""
+    """Return `raw` if it is a natural number of at most 64 bits, like a lease id. Raises: ProtocolError."""
     if type(raw) is not int or raw >> 64:
         raise ProtocolError(f"expected a number from 0 to 2**64 - 1, got {shown(raw)}")
     return raw
@@ -39,7 +39,7 @@ def text(raw: Any) -> str:
 
 
 def words(raw: Any) -> str:
-    """Return what the other side says to people, bounded. Raises: ProtocolError."""
+    """Return a human-readable message from the other side, limited in length. Raises: ProtocolError."""
     return prose(text(raw))
 
 

@@ -1,7 +1,7 @@
-"""Messages of the core on the wire between peers: `[tag, field, ...]` in msgpack, the fields in class order.
+"""The wire format of the core's messages between peers: `[tag, field, ...]` in msgpack, with fields in class order.
 
-A peer is trusted to run our code, not to deliver sound bytes: every field is checked for type and range before
-a message object exists (P43, H1). Tags and fields are append-only.
+A peer is trusted to run our code, but its bytes may be damaged. Every field is checked for type and range before a
+message object is created (P43, H1). Tags and fields are append-only.
 """
 
 from __future__ import annotations
@@ -44,13 +44,13 @@ from paxoskv.paxos.messages import (
 )
 
 Number = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
-"""Natural, and of at most 63 bits (H14)."""
+"""A natural number of at most 63 bits (H14)."""
 Slot = Annotated[int, Meta(ge=1, le=NUMBER_MAX)]
-"""One in which something may stand: where 0 means "before the first", a field is a Number."""
+"""A slot that can hold a value. A field in which 0 means "before the first slot" is a Number."""
 
 
 class Ballot(ballot.Ballot):
-    """As it is read: with the range of its numbers."""
+    """A ballot with range checks, for decoding."""
 
     __slots__ = ()
     round: Number
@@ -58,7 +58,7 @@ class Ballot(ballot.Ballot):
 
 
 class Vote(ballot.Vote):
-    """The same for a vote."""
+    """A vote with range checks, for decoding."""
 
     __slots__ = ()
     ballot: Ballot
@@ -88,12 +88,12 @@ _FORMS: dict[type[Message], tuple[int, tuple[Any, ...]]] = {
     TakeOver: (19, (Ballot, Number, Number, Number)),
     Full: (40, (Ballot,)),
 }
-"""Class -> tag, and what its fields are. The tags from 20 to 39 are the node's own, not the core's."""
+"""Class -> its tag and the types of its fields. The tags from 20 to 39 belong to the node, not to the core."""
 
 TAGS = {cls: tag for cls, (tag, _) in _FORMS.items()}
 
 ANNOUNCING: tuple[type[Message], ...] = (HeartbeatAck, Promise, Accepted)
-"""Messages that end with the sequence number of their sender's journal, which is no business of the core (P4)."""
+"""Messages that end with the sequence number of their sender's journal, which the core does not see (P4)."""
 
 
 def _fields_of(cls: type[Message]) -> Callable[[Message], Any]:
@@ -113,18 +113,18 @@ _BY_TAG = {bytes((tag,)): (cls, _reader_of(cls), cls in ANNOUNCING) for cls, tag
 
 
 def encode(message: Message, *more: int) -> bytes:
-    """Return the payload of `message`, and of what follows it."""
+    """Return the payload of `message`, with `more` appended to its fields."""
     cls = type(message)
     return pack((TAGS[cls], *_FIELDS[cls](message), *more))
 
 
 def is_message(payload: bytes) -> bool:
-    """Whether `payload` has the tag of a message: short arrays and small numbers take a byte each."""
+    """Whether `payload` has a core message's tag. The tag is the second byte, after a one-byte array header."""
     return payload[1:2] in _BY_TAG
 
 
 def decode(payload: bytes) -> tuple[Message, int]:
-    """Return the message, and what it announces, 0 if that is nothing. Raises: ProtocolError, naming the fault."""
+    """Return the message and its announced sequence number, or 0. Raises: ProtocolError, naming the fault."""
     known = _BY_TAG.get(payload[1:2])
     if known is None:
         raise ProtocolError("it begins with an unknown message tag")

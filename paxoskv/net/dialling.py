@@ -1,8 +1,8 @@
-"""Reaching a host by its name: the lookup, then its addresses, then TLS, each with a limit of its own (RFC 8305).
+"""Connecting to a host by name: DNS lookup, TCP connection and TLS, each with its own timeout (RFC 8305).
 
-Name servers are slow, names have addresses that answer nothing, and lines take their time. None of that may keep two
-healthy nodes apart. So a step that took too long gets more time at the next try, and a lookup is never given up: its
-answer counts whenever it comes.
+A name server may be slow, some addresses of a name may not answer, and a link may have high latency. None of this may
+keep two healthy nodes apart. So a step that timed out gets more time at the next attempt, and a lookup is never
+abandoned: its answer is used whenever it arrives.
 """
 
 from __future__ import annotations
@@ -22,14 +22,15 @@ T = TypeVar("T")
 
 PATIENCE_S_MIN = 1.0
 PATIENCE_S_MAX = 5.0
-"""What one step may take, at first and after many tries."""
+"""The timeout of one step, at the first attempt and after many."""
 ANSWER_S_MAX = 15.0
-"""The same for answers on a connection that stands: something near us may have taken it for a host that is far away. So
-long a listener waits for a peer, too."""
+"""The longest timeout for answers on an established connection, which a nearby proxy may have accepted for a distant
+host. A listener waits equally long for a peer.
+"""
 NEXT_ADDRESS_S = 0.25
-"""How long an address may keep silent before the next one is tried beside it (RFC 8305, section 5)."""
+"""How long an address may stay silent before the next one is tried in parallel (RFC 8305, section 5)."""
 FORMER_ANSWER_S = 0.5
-"""How long a lookup may take before what the last one has found is used."""
+"""How long to wait for a lookup before using the result of the previous one."""
 
 
 class Target(NamedTuple):
@@ -40,9 +41,9 @@ class Target(NamedTuple):
 
 
 class Dialler:
-    """Connects to a host and port, as often as somebody asks, and learns from what came of it.
+    """Connects to one host and port repeatedly, and adapts its timeouts and its order of addresses to the results.
 
-    tls: how; None for plain text.
+    tls: the TLS context, or None for plain text.
     """
 
     def __init__(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> None:
@@ -55,15 +56,15 @@ class Dialler:
         self._silent: Target | None = None
 
     async def connect(self, make: Callable[[], asyncio.Protocol], answer_s: float = 0.0) -> None:
-        """Connect; the protocol is told when the connection stands.
+        """Connect, and call `connection_made` of the protocol that `make` returns.
 
-        answer_s: what the answer in TLS may take at least, once there is a connection.
+        answer_s: the minimum timeout for the TLS handshake.
 
-        Raises: TimeoutError, after which the next try is more patient; ConnectionRefusedError, if nobody listens at any
-        address of the host; any other OSError.
+        Raises: TimeoutError (the next attempt waits longer); ConnectionRefusedError, if every address of the host
+        refuses; any other OSError.
         """
         targets, is_new = await self._look_up()
-        if self._silent in targets:  # it has taken a connection, and nothing came of that
+        if self._silent in targets:  # it accepted the last connection but never answered
             targets = [*(target for target in targets if target != self._silent), self._silent]
         try:
             sock, target = await self.step("it does not answer", _first_of(targets), at_most_s=PATIENCE_S_MAX)
@@ -79,7 +80,7 @@ class Dialler:
     async def step(
         self, problem: str, work: Awaitable[T], at_least_s: float = 0.0, at_most_s: float = ANSWER_S_MAX
     ) -> T:
-        """Do a part of what it takes to connect, in a time that doubles whenever it was too short.
+        """Run one step of connecting, with a timeout that doubles whenever it expires.
 
         Raises: TimeoutError, with the `problem`.
         """
@@ -91,14 +92,14 @@ class Dialler:
             raise TimeoutError(problem) from None
 
     def on_answer(self) -> None:
-        """All steps were done, those of the caller too."""
+        """Reset the timeouts after all steps have succeeded, including the caller's."""
         self._patience_s = PATIENCE_S_MIN
         self._silent = None
 
     async def _look_up(self) -> tuple[list[Target], bool]:
-        """Return the addresses of the host, and whether that is the newest word; former ones if that takes long.
+        """Return the host's addresses and whether they are fresh. If the lookup is slow, return the previous ones.
 
-        Raises: OSError; TimeoutError, while the answer to the first lookup is on its way.
+        Raises: OSError; TimeoutError, while the first lookup is still running.
         """
         if numeric := _numeric(self.host, self.port):
             return numeric, True
@@ -107,7 +108,7 @@ class Dialler:
         lookup = self._lookup
         await asyncio.wait([lookup], timeout=FORMER_ANSWER_S if self._known else self._patience_s)
         if lookup.done():
-            if self._lookup is lookup:  # nobody else who connects through this has seen the answer yet
+            if self._lookup is lookup:  # no concurrent caller has taken the answer yet
                 self._lookup = None
             if not self._known or lookup.exception() is None:
                 self._known = lookup.result()
@@ -118,7 +119,7 @@ class Dialler:
 
 
 async def look_up(host: str, port: int) -> list[Target]:
-    """Return the addresses of a host; the event loop goes on meanwhile, however slow the name server is.
+    """Return the addresses of a host, without blocking the event loop.
 
     Raises: OSError.
     """
@@ -126,7 +127,7 @@ async def look_up(host: str, port: int) -> list[Target]:
 
 
 def _numeric(host: str, port: int) -> list[Target]:
-    """Return the address that `host` is, nothing if it is a name."""
+    """Return `host` as a target if it is an IP address, or an empty list if it is a name."""
     try:
         ip_address(host)
     except ValueError:
@@ -135,15 +136,15 @@ def _numeric(host: str, port: int) -> list[Target]:
 
 
 def _resolve(host: str, port: int) -> list[Target]:
-    """Ask the system for the addresses of a name; it may take its time. Raises: OSError."""
+    """Ask the system for the addresses of a name. This blocks. Raises: OSError."""
     try:
         return _targets(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
-    except ValueError as error:  # members are whoever the log names (P35)
+    except ValueError as error:  # member addresses come from the log and may be anything (P35)
         raise OSError(f"{host!r:.300} cannot be the name of a host: {error}") from error
 
 
 def _targets(found: list[Any]) -> list[Target]:
-    """Return what was found with the families in turn, the system's favourite first (RFC 8305, section 4)."""
+    """Return the addresses with alternating families, the system's preferred one first (RFC 8305, section 4)."""
     targets = [Target(family, address) for family, _, _, _, address in found]
     first = [target for target in targets if target.family == targets[0].family]
     others = [target for target in targets if target.family != targets[0].family]
@@ -152,13 +153,13 @@ def _targets(found: list[Any]) -> list[Target]:
 
 
 def _in_thread(work: Callable[[], list[Target]]) -> asyncio.Future[list[Target]]:
-    """Begin blocking work that nobody can cancel, in a thread of its own for which the end of the process never waits.
+    """Start blocking work that cannot be cancelled in its own daemon thread, so that it never delays process exit.
 
-    An event loop would do a few lookups at a time, and those of a dead name would hold up all others.
+    The event loop's pool runs only a few lookups at a time, so lookups of a dead name would block all others.
     """
     loop = asyncio.get_running_loop()
     outcome: asyncio.Future[list[Target]] = loop.create_future()
-    outcome.add_done_callback(_look_at)
+    outcome.add_done_callback(retrieve_error)
 
     def report(settle: Callable[[Any], None], what: object) -> None:
         with suppress(RuntimeError):  # the loop has ended meanwhile
@@ -174,21 +175,21 @@ def _in_thread(work: Callable[[], list[Target]]) -> asyncio.Future[list[Target]]
 
     try:
         threading.Thread(target=run, name="lookup", daemon=True).start()
-    except RuntimeError as error:  # the system has no more threads for us just now
+    except RuntimeError as error:  # the system is out of threads
         outcome.set_exception(OSError(f"no lookup: {error}"))
     return outcome
 
 
-def _look_at(outcome: asyncio.Future[list[Target]]) -> None:
-    """Perhaps nobody wants to know it any more."""
+def retrieve_error(outcome: asyncio.Future[Any]) -> None:
+    """Mark the error of a future as retrieved, so that asyncio does not log it if its waiter has given up."""
     if not outcome.cancelled():
         outcome.exception()
 
 
 async def _first_of(targets: list[Target]) -> tuple[socket.socket, Target]:
-    """Return a connection to the first address that takes one; a silent one does not hold up those after it.
+    """Return a connection to the first address that accepts one. A silent address does not block later ones.
 
-    Raises: ConnectionRefusedError, if nobody listens at any of them; another OSError, if some failed otherwise.
+    Raises: ConnectionRefusedError, if all of them refuse; another OSError, if one failed in another way.
     """
     waiting, errors = list(targets), list[OSError]()
     trying: dict[asyncio.Task[socket.socket], Target] = {}
@@ -225,7 +226,7 @@ async def _connect(target: Target) -> socket.socket:
         sock.setblocking(False)
         await asyncio.get_running_loop().sock_connect(sock, target.address)
         if sock.getsockname() == sock.getpeername():
-            # Nobody listened, and the system gave us the very port that we dialled: such a socket is its own other end.
+            # With no listener, the system may pick the dialled port as our own, and the socket connects to itself.
             raise ConnectionRefusedError("nobody listens there")
     except BaseException:
         sock.close()

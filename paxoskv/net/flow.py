@@ -1,7 +1,7 @@
-"""Flow control: bulk on its way to one peer, how much the link carries, and what waits for it (P46).
+"""Flow control for bulk data to one peer: measures the link's capacity and queues what exceeds it (P46).
 
-Values are bulk. They wait here, cut into pieces, and not in the kernel or on the way, where a heartbeat or a promise
-could not pass them. Marks among the frames tell how far the peer has read: it answers each one at once.
+Values are bulk data. They are cut into pieces and queued here, because in the kernel or on the network a heartbeat or a
+promise could not overtake them. Marks between the frames measure how far the peer has read: it answers each at once.
 
     [MARK, position]                      position: bytes of bulk sent before the mark
     [MARKED, position]                    the answer
@@ -24,7 +24,7 @@ PIECE = 24
 
 PIECE_BYTES = 16 << 10
 WHOLE_BYTES_MAX = 32 << 10
-"""A payload up to here is one frame, a longer one is cut: what is urgent waits for one frame at most."""
+"""A longer payload is cut into pieces, so that an urgent message waits for at most one frame of this size."""
 FAST_WINDOW_BYTES = 1 << 20
 FAST_PIECE_BYTES = 128 << 10
 """A link with such a window carries such a piece in a few milliseconds. Fewer pieces save both nodes time."""
@@ -34,20 +34,20 @@ WINDOW_BYTES_START = 64 << 10
 WINDOW_BYTES_MAX = 16 << 20
 MARKED_BYTES_MIN = 32 << 10
 DELAY_S = 0.06
-"""How long bulk may be on its way, beyond the time an empty link takes: well below an election timeout."""
+"""The delay that bulk may add to that of an idle link. It is well below an election timeout."""
 
 _EMPTY_LINK_S_MAX = 0.3
 _MARK_AGAIN_S = 0.2
 
 BACKLOG_WINDOWS = 6
-"""What waits here and what is on its way, together: about 0.4 s of what the link carries."""
+"""The limit on queued and in-flight bytes together: about 0.4 s of the link's capacity."""
 
 
 class Window:
-    """How many bytes may be on their way. size: as many as the link carries in DELAY_S, as far as is known.
+    """The limit on bytes in flight. size: an estimate of how much the link carries in DELAY_S.
 
-    By Little's law, what was on its way when a mark left, divided by the time until its answer, is what the link
-    carries in a second. Where the answer comes early the link may carry more: the window grows until it does not.
+    By Little's law, the link's throughput is the bytes in flight when a mark was sent, divided by the time until its
+    answer. An early answer means that the link may carry more, so the window grows until answers stop coming early.
     """
 
     def __init__(self) -> None:
@@ -55,7 +55,7 @@ class Window:
         self._empty_link_s = 0.0
 
     def on_answer(self, in_flight: int, delay_s: float) -> None:
-        """A mark was answered after `delay_s`; so many bytes were on their way when it left, itself included."""
+        """Adapt to a mark answered after `delay_s`. in_flight: the bytes in flight when it was sent, including it."""
         if in_flight <= MARKED_BYTES_MIN + WHOLE_BYTES_MAX or delay_s < self._empty_link_s:
             self._empty_link_s = min(delay_s, _EMPTY_LINK_S_MAX)
         wanted_s = self._empty_link_s + DELAY_S
@@ -65,11 +65,11 @@ class Window:
 
 
 class Lane:
-    """The bulk of one connection, in order.
+    """The ordered queue of bulk data of one connection. A parcel is the frames of one payload.
 
-    write: takes a frame. clock: seconds. bytes_max: of what waits and what is on its way, before another parcel.
-    Positions count bytes, from `position` on, where the connection before ended: a late answer to a mark of that one
-    is below all marks of this one. confirmed <= sent <= position.
+    write: sends a frame. clock: returns seconds. bytes_max: no parcel should be added to a larger backlog.
+    Positions count bytes. They start at `position`, where the previous connection ended, so that a late answer to one
+    of its marks is below all marks of this connection. confirmed <= sent <= position.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class Lane:
 
     @property
     def backlog_bytes(self) -> int:
-        """What waits here, and what is on its way."""
+        """The bytes that are queued or in flight."""
         return self.position - self._confirmed
 
     @property
@@ -95,17 +95,17 @@ class Lane:
         return FAST_PIECE_BYTES if self._window.size >= FAST_WINDOW_BYTES else PIECE_BYTES
 
     def has_room(self, share: float = 1.0) -> bool:
-        """Whether another parcel would leave soon. share: of the bound, for who leaves the rest to others."""
+        """Whether another parcel would be sent soon. share: the part of the limit that this caller may use."""
         return self.backlog_bytes <= min(BACKLOG_WINDOWS * self._window.size, self._bytes_max) * share
 
     def carries(self, key: Hashable) -> bool:
-        """Whether the parcel of this name is not known to have arrived yet."""
+        """Whether the parcel with this key is not yet known to have arrived."""
         return key in self._carried
 
     def send(self, parcel: Sequence[bytes], key: Hashable = None, write: Callable[[bytes], None] | None = None) -> None:
-        """Let the frames of a parcel leave as soon as the link takes them.
+        """Send the frames of a parcel as soon as the window allows.
 
-        key: its name for `carries`. write: takes those frames that may leave now, in place of the usual one.
+        key: identifies it for `carries`. write: replaces the usual writer for the frames that can be sent now.
         """
         self._waiting += parcel
         self.position += sum(map(len, parcel))
@@ -122,7 +122,7 @@ class Lane:
             self._release(payload, send)
 
     def on_marked(self, position: int) -> None:
-        """The peer has read all that was sent before `position`; late and repeated answers say nothing."""
+        """Record that the peer has read everything before `position`. Late and repeated answers are ignored."""
         marks = self._marks
         while marks and marks[0][0] <= position:
             self._confirmed, in_flight, since_s = marks.popleft()
@@ -133,7 +133,7 @@ class Lane:
         self._pump(self._write)
 
     def look(self) -> None:
-        """To be called now and then: ask how far the peer has read, if no mark does."""
+        """Send a mark if some bytes have none, or if the last one is overdue. Call this periodically."""
         is_overdue = self._marks and self._clock() - self._marks[-1][2] > _MARK_AGAIN_S
         if self._sent > self._marked or is_overdue:
             self._mark()
@@ -168,9 +168,9 @@ def cut(payload: bytes, piece_bytes: int = PIECE_BYTES) -> tuple[bytes, ...]:
 
 
 class Pieces:
-    """Puts a payload together again; one that lacks a piece is lost, as any message may be (P31).
+    """Reassembles a payload from its pieces. If a piece is missing the payload is lost, as any message may be (P31).
 
-    whole: the payload's checksum, which tells its pieces from those of another one.
+    whole: the payload's checksum, which distinguishes its pieces from those of other payloads.
     """
 
     def __init__(self) -> None:

@@ -20,18 +20,18 @@ HELLO_FRAME_BYTES_MAX = 4096
 """Cap of every frame before the hello was accepted."""
 
 CLIENT_FRAME_BYTES_MAX = 2 << 20
-"""Of what a client sends."""
+"""The limit for frames from a client."""
 ANSWER_FRAME_BYTES_MAX = 5 << 20
-"""Of what a client is sent: one event may hold a value and the one before it."""
+"""The limit for frames to a client. One event may hold both a value and the previous value."""
 PEER_FRAME_BYTES_MAX = 4 << 20
 
 
 TLS_RECORD = 0x1603
-"""What a TLS handshake begins with, where a frame has the upper half of its length."""
+"""The first two bytes of a TLS handshake. In a frame they would be the upper half of the length."""
 
 
 class FrameError(ValueError):
-    """The bytes are not a frame of ours: too long, empty, or damaged. The connection is of no more use."""
+    """A frame is too long, empty or damaged. The connection must be closed."""
 
 
 def frame(payload: bytes) -> bytes:

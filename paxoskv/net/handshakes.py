@@ -1,7 +1,7 @@
-"""A port with TLS that answers one handshake a turn of the event loop, so that no crowd keeps the node from its peers.
+"""A TLS listener that answers one handshake per turn of the event loop, so that clients cannot starve peer traffic.
 
-To answer a handshake takes milliseconds, 8 with a key of RSA-4096. After a failover all clients come at once; if all of
-them were answered in one turn, no heartbeat would leave for seconds, and the next leader would be deposed as well.
+Answering a handshake takes milliseconds: 8 with an RSA-4096 key. After a failover all clients connect at once. If they
+were all answered in one turn, no heartbeat would be sent for seconds, and the new leader would be deposed too.
 """
 
 from __future__ import annotations
@@ -20,28 +20,28 @@ from paxoskv.net.tls import HANDSHAKE_TIMEOUT_S, SHUTDOWN_TIMEOUT_S, LiveServer
 log = logging.getLogger(__name__)
 
 STRANGERS_MAX = 256
-"""Who may wait for the end of the handshake, on one port; it takes milliseconds (H7)."""
+"""The most connections on one port that may wait for their handshake to end, which takes milliseconds (H7)."""
 SILENT_MAX = 2048
-"""Who may have said nothing yet; in a crowd that takes some time, since their machines have much to do as well."""
+"""The most connections that have sent no hello yet. Under a rush that takes a while, since the clients are busy too."""
 UNFINISHED_MAX = 16
-"""How many may have our answer and not have finished, before the next has to wait for them."""
+"""The most answered but unfinished handshakes. The next one waits for one of them to finish."""
 SLOW_S = 0.01
-"""But no longer than this, since they may be far away, or never finish."""
+"""The longest such wait, since those clients may be far away or never finish."""
 ACCEPTS_A_TURN = 32
 PAUSE_S = 0.05
-"""How long nobody is accepted when there is no place; meanwhile the system keeps who comes."""
+"""How long accepting pauses when there is no room. The kernel queues new connections meanwhile."""
 HALF_A_HELLO_S = 0.01
-"""How soon it is looked whether the rest of a hello has come."""
+"""How soon a partial hello is checked again."""
 _HANDSHAKE = 0x16
 _HEAD_BYTES, _RECORD_BYTES_MAX = 5, 5 + (1 << 14)
 
 
 class TlsServer:
-    """Serves connections of `sock`, which is bound, until `close`.
+    """Serves connections on the bound socket `sock` until `close`.
 
-    make: called for each one whose handshake was done. has_room: whether a stranger may take another file descriptor.
-    timeout_s: for a handshake.
-    on_connected: told of each one that stands.
+    make: creates the protocol of a connection. has_room: whether a new connection may take a file descriptor.
+    timeout_s: the limit for a handshake.
+    on_connected: called with each connection whose handshake has succeeded.
     """
 
     def __init__(
@@ -71,7 +71,7 @@ class TlsServer:
         self._loop.add_reader(sock, self._accept)
 
     def close(self) -> None:
-        """Take nobody any more; connections that stand go on."""
+        """Stop accepting connections. Established ones stay open."""
         if not self._is_open:
             return
         self._is_open = False
@@ -85,7 +85,7 @@ class TlsServer:
             task.cancel()
 
     def _accept(self) -> None:
-        """Take who waits, but not more than can be answered soon."""
+        """Accept waiting connections, but no more than can be answered soon."""
         for _ in range(ACCEPTS_A_TURN):
             if len(self._greeted) + len(self._tasks) >= STRANGERS_MAX:
                 return self._pause()
@@ -104,7 +104,7 @@ class TlsServer:
             stranger.setblocking(False)
             self._silent[stranger] = self._loop.call_later(self._timeout_s, self._drop, stranger)
             self._loop.add_reader(stranger, self._hear, stranger)
-            if len(self._silent) > SILENT_MAX:  # of those who say nothing, the one that waited longest goes
+            if len(self._silent) > SILENT_MAX:  # drop the one that has been silent longest
                 self._drop(next(iter(self._silent)))
         return None
 
@@ -122,7 +122,7 @@ class TlsServer:
         stranger.close()
 
     def _hear(self, stranger: socket.socket) -> None:
-        """Somebody has said something: a whole hello, a part of one, or that they leave."""
+        """Handle a readable connection: a whole hello, a part of one, or the end of the stream."""
         if stranger not in self._silent:
             return
         self._loop.remove_reader(stranger)
@@ -145,9 +145,9 @@ class TlsServer:
             self._loop.add_reader(stranger, self._hear, stranger)
 
     async def _answer(self) -> None:
-        """Answer one hello after the other, with a turn of the event loop for everything else in between.
+        """Answer the hellos one at a time, with a turn of the event loop between them.
 
-        What the other side says then takes as long again, and many may say it within one turn.
+        The client's reply costs as much again, and many could arrive in one turn. So unfinished handshakes are limited.
         """
         unfinished: dict[asyncio.Task[None], None] = {}
         try:
@@ -169,7 +169,7 @@ class TlsServer:
             self._answering = None
 
     async def _shake_hands(self, stranger: socket.socket) -> None:
-        with suppress(OSError):  # as which TLS and the network fail: the other side was told, and so was the log
+        with suppress(OSError):  # a TLS or network error, already reported to the other side and the log
             transport, _ = await self._loop.connect_accepted_socket(
                 self._make,
                 stranger,
@@ -187,14 +187,14 @@ class TlsServer:
 
 
 def _is_whole(said: bytes) -> bool:
-    """Whether there is enough to answer: a whole record of TLS, or what is no TLS at all."""
+    """Whether there is enough data to answer: a whole TLS record, or something that is not TLS."""
     if said[0] != _HANDSHAKE:
         return True
     return len(said) >= _HEAD_BYTES and len(said) >= _HEAD_BYTES + int.from_bytes(said[3:_HEAD_BYTES], "big")
 
 
 def _has_left(stranger: socket.socket) -> bool:
-    """Whether the other side has hung up meanwhile: an answer would be for nobody, and take others their time."""
+    """Whether the other side has hung up meanwhile. Answering it would only delay the others."""
     poll = select.poll()
     poll.register(stranger, select.POLLRDHUP)
     return bool(poll.poll(0))

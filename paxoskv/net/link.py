@@ -1,4 +1,4 @@
-"""Our own connection to one peer: what we say to it leaves here; what it says arrives on a connection of its own."""
+"""The outgoing connection to one peer. The peer sends its own messages on a connection that it opens itself."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Callable, Hashable, Sequence
 from typing import Protocol
 
-from paxoskv.net.dialling import ANSWER_S_MAX, Dialler
+from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, retrieve_error
 from paxoskv.net.flow import PIECE_BYTES, Lane
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX
 from paxoskv.net.node_names import PeerNames
@@ -29,29 +29,29 @@ START_GRACE_S = 1.0
 
 
 class LinkOwner(Protocol):
-    """Who hears what becomes of a link."""
+    """Receives the events of a link."""
 
     async def admit(self, hello: Hello, peer: int) -> None:
-        """The peer has welcomed us. Raises: Refused, if we do not want it after all."""
+        """The peer has sent its welcome. Raises: Refused, to reject it."""
 
     def on_link_up(self, peer: int) -> None:
-        """From now on frames leave."""
+        """Frames can be sent from now on."""
 
     def on_link_down(self, peer: int) -> None:
-        """What was sent lately may be lost."""
+        """Recently sent frames may be lost."""
 
     def on_peer_gone(self, peer: int) -> None:
-        """Nobody listens at the peer's address: its process does not exist."""
+        """The peer's address refuses connections, so its process does not exist."""
 
     def on_refused(self, peer: int, refused: Refused) -> None:
-        """The peer will not talk to us."""
+        """The handshake was refused."""
 
 
 class _Outbound(FrameStream):
-    """The dialler's end: a hello out, a welcome in, then only our frames.
+    """The dialling end: sends a hello, receives a welcome, and then only sends.
 
-    hello: makes it when the connection stands, so that what it announces is not older than that (P4).
-    check: makes sure who the other side is, before anything is said. Raises: Refused.
+    hello: called once connected, so that the announced sequence number is not older than the connection (P4).
+    check: verifies the other side's identity before anything is sent. Raises: Refused.
     """
 
     hello_s = ANSWER_S_MAX
@@ -62,7 +62,7 @@ class _Outbound(FrameStream):
         super().__init__(write_bytes_max)
         self._check = check
         self.welcome: asyncio.Future[Hello] = asyncio.get_running_loop().create_future()
-        self.welcome.add_done_callback(_look_at)
+        self.welcome.add_done_callback(retrieve_error)
         self.closed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._hello = hello
         self._introduced_as: Life | None = None
@@ -101,18 +101,12 @@ class _Outbound(FrameStream):
             self.closed.set_result(reason)
 
 
-def _look_at(welcome: asyncio.Future[Hello]) -> None:
-    """A failure that came after the dialler gave up is nobody's concern any more."""
-    if not welcome.cancelled():
-        welcome.exception()
-
-
 class PeerLink:
-    """Dials one peer for ever, and sends while the connection stands.
+    """Keeps reconnecting to one peer, and sends while connected.
 
-    Nothing is kept for a peer that is away (P31, P33): it asks for what it missed.
-    names: how the peer's certificate is checked; None for connections in plain text.
-    traffic: with this peer, over all connections. dialler: makes what reaches an address.
+    Nothing is queued for a disconnected peer (P31, P33). It asks later for what it missed.
+    names: checks the peer's certificate. None for plain text.
+    traffic: counts all connections with this peer. dialler: the class that connects to an address.
     """
 
     def __init__(
@@ -141,21 +135,21 @@ class PeerLink:
 
     @property
     def is_up(self) -> bool:
-        """Whether frames leave."""
+        """Whether frames can be sent."""
         return self._stream is not None and self._stream.is_open
 
     def send(self, payload: bytes) -> None:
-        """Send one message of the node, not of the core, or lose it. It may travel in a bundle."""
+        """Send a message of the node, not of the core, or drop it if disconnected. It may be bundled."""
         if self._stream is not None:
             self._stream.send(payload)
 
     def flush(self) -> None:
-        """Let what was sent in this turn of the loop leave now."""
+        """Write the messages of this turn of the loop now."""
         if self._stream is not None:
             self._stream.flush()
 
     def send_at_once(self, framed: bytes) -> None:
-        """Send a whole frame, or lose it, without waiting for what else this turn of the loop brings."""
+        """Send a whole frame without waiting for the end of this turn of the loop, or drop it if disconnected."""
         if self._stream is not None:
             self._stream.send_at_once(framed)
 
@@ -170,21 +164,21 @@ class PeerLink:
         return PIECE_BYTES if self._lane is None else self._lane.piece_bytes
 
     def takes(self, key: Hashable) -> bool:
-        """Whether bulk that is sent now would leave soon, and that of this name is not on its way already."""
+        """Whether bulk would be sent soon, and no parcel with this key is in flight."""
         return self._lane is not None and self._lane.has_room() and not self._lane.carries(key)
 
     def has_room(self, share: float = 1.0) -> bool:
-        """Whether bulk that is sent now would leave soon."""
+        """Whether bulk would be sent soon."""
         return self._lane is not None and self._lane.has_room(share)
 
     def carries(self, key: Hashable) -> bool:
-        """Whether the bulk of this name is still on its way."""
+        """Whether the parcel with this key is still queued or in flight."""
         return self._lane is not None and self._lane.carries(key)
 
     def send_bulk(self, parcel: Sequence[bytes], key: Hashable = None, at_once: bool = False) -> None:
-        """Send the frames of one payload, or lose them; what is urgent passes them (P46).
+        """Send the frames of one payload, or drop them if disconnected. Urgent messages overtake them (P46).
 
-        at_once: without waiting for what else this turn of the loop brings.
+        at_once: do not wait for the end of this turn of the loop.
         """
         if self._lane is not None and self._stream is not None:
             self._lane.send(parcel, key, self._stream.send_at_once if at_once else None)
@@ -202,7 +196,7 @@ class PeerLink:
             self._lane.on_marked(position)
 
     def look(self) -> None:
-        """Some milliseconds have passed."""
+        """Do the periodic work of flow control. Called every few milliseconds."""
         if self._lane is not None:
             self._lane.look()
 
@@ -212,19 +206,19 @@ class PeerLink:
             self._stream.abort(reason)
 
     def move(self, address: tuple[str, int]) -> None:
-        """The peer is reached at this address from now on."""
+        """Use this address for the peer from now on."""
         if address != self._address:
             self._address, self._dialler = address, self._dialler_to(address)
             self.reset("the peer has another address")
 
     def leave(self) -> None:
-        """The peer is none any more: `run` ends."""
+        """End `run`, because the node is no longer a peer."""
         self._is_left = True
         if self._stream is not None:
             self._stream.close("this node is no longer a peer")
 
     async def run(self) -> None:
-        """Keep the link up until cancelled, or left."""
+        """Keep the link up until cancelled, or until `leave` is called."""
         retry_s, complaint = _RETRY_S_MIN, ""
         clock = asyncio.get_running_loop().time
         warn_from_s = clock() + START_GRACE_S
@@ -258,9 +252,9 @@ class PeerLink:
             self._names.check(transport, self.peer)
 
     async def _connect_once(self) -> None:
-        """Dial, introduce ourselves, and stay until the connection ends.
+        """Connect, exchange hellos, and wait until the connection ends.
 
-        Raises: OSError, TimeoutError or Refused if no welcome came of it.
+        Raises: OSError, TimeoutError or Refused, if the handshake fails.
         """
         stream, dialler = _Outbound(self._hello, self._check, self._queue_bytes_max), self._dialler
         stream.traffic = self.traffic

@@ -1,8 +1,8 @@
-"""Which node a certificate belongs to: it names it as `node-2.CLUSTER`, a DNS name among its alternative names.
+"""Node names in certificates: a node's certificate has a DNS name like `node-2.CLUSTER` among its alternative names.
 
-CLUSTER is what the certificates of a cluster agree on; a node learns it from its own. A certificate without such a
-name, as clients have them, opens no door between nodes. One that names `node-any.CLUSTER` serves for every node, where
-a lost one comes back by itself with a number that nobody has foreseen.
+CLUSTER is the same in all certificates of a cluster, and a node learns it from its own. A certificate without such a
+name, such as a client's, is not accepted between nodes. One that names `node-any.CLUSTER` is valid for every node. It
+is for clusters in which a lost node rejoins automatically, with a number that is not known in advance.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ def names_a_node(certificate: Mapping[str, Any], cluster: str | None = None) -> 
 
 
 def client_name(certificate: Mapping[str, Any]) -> str | None:
-    """Return the common name in a certificate: the user whose client has it."""
+    """Return the common name in a certificate, which names the client's user."""
     names = [value for part in certificate.get("subject", ()) for kind, value in part if kind == "commonName"]
     return names[0] if len(names) == 1 else None
 
 
 def cluster_of(certificate: Mapping[str, Any], node: int) -> str:
-    """Return the cluster in which a certificate is that of `node`. Raises: BadCertificates if it is not one's."""
+    """Return the cluster in which a certificate names `node`. Raises: BadCertificates unless there is exactly one."""
     found = [match for match in map(_NODE_NAME.fullmatch, names_in(certificate)) if match]
     clusters = {match[2] for match in found if match[1] in (str(node), ANY)}
     if len(clusters) == 1:
@@ -54,9 +54,10 @@ def cluster_of(certificate: Mapping[str, Any], node: int) -> str:
 
 
 class PeerNames:
-    """How a node makes sure whom it is connected with.
+    """Verifies the identity of peers by their certificates.
 
-    dialling: for its own connections to others. cluster: see `cluster_of`. on_known: told of each connection to a peer.
+    dialling: the context for outgoing connections. cluster: see `cluster_of`.
+    on_known: called with each verified connection.
     """
 
     def __init__(
@@ -70,7 +71,7 @@ class PeerNames:
         self._on_known = on_known
 
     def check(self, transport: asyncio.BaseTransport, node: int) -> None:
-        """Raises: Refused if the other side of a connection has not the certificate of `node`."""
+        """Raises: Refused, if the other side of a connection does not have the certificate of `node`."""
         names, wanted = names_in(transport.get_extra_info("peercert") or {}), node_name(node, self._cluster)
         if wanted not in names and node_name(ANY, self._cluster) not in names:
             told = prose(", ".join(names)) or "no node"

@@ -1,8 +1,7 @@
-"""Passwords as nodes know them: what they are checked with, which says nothing of them (scrypt).
+"""Password verifiers: scrypt hashes with which nodes check passwords without storing them.
 
-A verifier is a byte that tells the cost, 16 bytes of salt, and 32 of the result. Who has two passwords has two
-verifiers, one behind the other. Making or checking one takes some tenths of a second and 32 MiB: never in an event
-loop.
+A verifier is one byte for the cost, 16 bytes of salt and 32 bytes of hash. A user with two passwords has two verifiers,
+concatenated. Making or checking one takes a few tenths of a second and 32 MiB, so it must never run in an event loop.
 """
 
 from __future__ import annotations
@@ -12,29 +11,30 @@ import os
 from hashlib import scrypt
 
 _EASY = b"\x01"
-"""Of earlier versions, which cannot check others."""
+"""The cost of earlier versions, which cannot check any other."""
 _HARD = b"\x02"
-"""`paxoskv.kv.rights` knows it too: only where all members check these may they enter the log."""
+"""Also known to `paxoskv.kv.rights`: such verifiers may enter the log only if all members can check them."""
 _PASSES = {_EASY: 1, _HARD: 3}
-"""scrypt's p, which takes time and no memory. OWASP counts N=2^15, p=3 as much as N=2^17, p=1, which takes 128 MiB of a
-node for each login."""
+"""scrypt's p, which costs time but no memory. OWASP rates N=2^15, p=3 as equal to N=2^17, p=1, which would take
+128 MiB for each login.
+"""
 _COST = {"n": 1 << 15, "r": 8, "maxmem": 64 << 20, "dklen": 32}
 _SALT_BYTES = 16
 
 VERIFIER_BYTES = 1 + _SALT_BYTES + 32
-"""Of one password."""
+"""The size of one password's verifier."""
 
 NOBODYS = _HARD + bytes(_SALT_BYTES + 32)
-"""The verifier of no password: to check it takes as long as any other, so that nobody learns which users there are."""
+"""Matches no password. Checking it takes the usual time, so timing does not reveal which users exist."""
 
 
 def make_verifier(password: str, is_hard: bool = True) -> bytes:
-    """Return a new verifier of a password. is_hard: not for clusters with members of earlier versions."""
+    """Return a new verifier of a password. is_hard: must be false if the cluster has members of earlier versions."""
     return _verifier(password, _HARD if is_hard else _EASY, os.urandom(_SALT_BYTES))
 
 
 def is_utf8(text: str) -> bool:
-    """Whether a text can be sent; one from the environment may hold other bytes."""
+    """Whether a string can be encoded as UTF-8. One from the environment may hold other bytes."""
     try:
         text.encode()
     except UnicodeEncodeError:
@@ -43,9 +43,9 @@ def is_utf8(text: str) -> bool:
 
 
 def is_right(password: str, verifiers: bytes) -> bool:
-    """Whether one of the verifiers is of this password; where there is none, none is."""
+    """Whether the password matches one of the verifiers. False if there are none."""
     known = [verifiers[at : at + VERIFIER_BYTES] for at in range(0, len(verifiers), VERIFIER_BYTES)]
-    fits = [_fits(password, verifier) for verifier in known or [NOBODYS]]  # all: the time does not tell which
+    fits = [_fits(password, verifier) for verifier in known or [NOBODYS]]  # all, for constant timing
     return any(fits) and bool(verifiers)
 
 

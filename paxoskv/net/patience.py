@@ -1,8 +1,8 @@
-"""How long the other side may keep silent, while we listen.
+"""A timeout that does not count the delays of our own event loop.
 
-A process whose event loop is busy hears late, and would take its own delay for the silence of others. It would give up
-connections that are nearly made, begin them anew, and be busier still: hundreds of clients in one process would get
-nowhere.
+A process with a busy event loop reads answers late, and would mistake its own delay for the other side's silence. It
+would abandon nearly finished connections, start new ones, and become busier still. Hundreds of clients in one process
+would make no progress.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ import asyncio
 from types import TracebackType
 
 STEP_S = 0.1
-"""However late the loop comes to it, a step of waiting counts for no more than this."""
+"""One step of waiting counts for at most this long, however late the loop runs it."""
 
 
 class Patience:
-    """A block of code that may take `limit_s`, the delays of our own event loop left out; None for any time.
+    """Limits a block to `limit_s`, not counting the delays of our own event loop. None means no limit.
 
     Raises: TimeoutError, like `asyncio.timeout`.
     """

@@ -1,4 +1,4 @@
-"""The handshake of two nodes, as it travels: who are you, of which cluster, in which life (P34, P3).
+"""The wire format of the handshake between two nodes: node, cluster and incarnation (P34, P3).
 
     hello    dialler -> listener    a hello: [PEER_MAGIC, PEER_PROTOCOL, cluster, node, incarnation, client_endpoint,
                                              to_node, known, seq, features, roll,
@@ -6,31 +6,33 @@
     welcome  listener -> dialler    the listener's hello
     refusal  listener -> dialler    [PEER_MAGIC, 0, reason, forgotten]
 
-known: [[node, incarnation, seq], ...], the lives that the speaker has met and the highest sequence number that each has
-announced. seq: the speaker's own, durable one (P4). forgotten: nil, or [incarnation, seq] as the refused hello told it,
-if the node is known in another incarnation or with a higher number, that is, it lost its directory, or a part of what
-it had written, and with it its promises. The refused node sees whether it was its own hello that was refused, or a
-late copy of an earlier one (P31): what it has to do otherwise, to leave for good, must not rest on that.
+known: [[node, incarnation, seq], ...], the incarnations that the sender has met and the highest sequence number that
+each has announced. seq: the sender's own durable sequence number (P4).
 
-features: names of what the speaker understands beyond the protocol of that number, so that nodes can be upgraded one by
-one (P35): what is new is said, or put into the log, only once everybody concerned has announced it. Fields that a later
-version appends to a hello are ignored. The number is raised only for what can't be announced.
+forgotten: nil, or [incarnation, seq] from the refused hello. It is set if the node is known with another incarnation or
+a higher number, which means that it has lost its directory or some of its writes, and so its promises. The refused node
+must then leave permanently. The field lets it check first that its current hello was refused, and not a late copy of an
+earlier one (P31).
 
-roll: [slot, highest, [[node, part, address, incarnation], ...]], the members as `paxoskv.kv.members` has them after the
-change that was chosen in `slot`, so that nodes find each other which have seen different ones (P17).
+features: names of the extensions that the sender supports, so that nodes can be upgraded one by one (P35). A new
+message is sent, or a new command logged, only after all nodes concerned have announced it. Fields that a later version
+appends to a hello are ignored. The protocol number is raised only for changes that cannot be announced.
 
-founding: [slot, digest, is_first], the state that the speaker's log continues, see `paxoskv.kv.founding`; nil from
-one that has just joined and has no state yet. Members that began with different states share no log (P50).
+roll: [slot, highest, [[node, part, address, incarnation], ...]], the members (see `paxoskv.kv.members`) after the
+change chosen in `slot`. It lets nodes that have seen different changes find each other (P17).
 
-etcd_url: where the speaker serves etcd's API; left out if it does not.
+founding: [slot, digest, is_first], the state that the sender's log continues (see `paxoskv.kv.founding`). It is nil if
+the sender has just joined and has no state yet. Members that began with different states share no log (P50).
 
-A node without a number begins otherwise, and has its answer, or a refusal, before the connection closes:
+etcd_url: where the sender serves etcd's API. It is omitted if the sender does not.
+
+A node that has no number yet sends a join request instead. It gets an answer or a refusal, and the connection closes:
 
     request  newcomer -> member     [PEER_MAGIC, JOIN, address, node]       node: 0 if it is known by its address alone
     answer   member -> newcomer     [PEER_MAGIC, JOIN, node, birth, roll]   birth: what the founders had agreed on
 
-Who has lost its directory, and wants to come back as a new member at the same address, asks otherwise, and again until
-it has the same answer:
+A node that has lost its directory asks to rejoin as a new member at the same address. It repeats the request until it
+gets the answer above:
 
     request  newcomer -> member     [PEER_MAGIC, REJOIN, address]
     not yet  member -> newcomer     [PEER_MAGIC, REJOIN, reason, leader]    leader: whom to ask instead, "" if not known
@@ -51,26 +53,26 @@ from paxoskv.untrusted import shown
 PEER_MAGIC = "paxoskv-peer"
 
 PEER_PROTOCOL = 2
-"""What peers say to one another, apart from the clients' protocol. 1: releases whose peers announced no features."""
+"""The version of the peer protocol, independent of the client protocol. Version 1 had no announced features."""
 
 JOIN = "join"
 REJOIN = "rejoin"
 
 NAME_CHARS_MAX = 64
-"""Of clusters, incarnations and features; the first two have 32 and less."""
+"""The limit for cluster ids, incarnations and feature names. The first two have at most 32 characters."""
 ENDPOINT_CHARS_MAX = 300
-"""Of a host's name, which has 253 at most, and a port."""
+"""The limit for a host name, which has at most 253 characters, and a port."""
 
 
 class Life(NamedTuple):
-    """An incarnation of a node, and the highest sequence number of its journal that is known (P4)."""
+    """An incarnation of a node, and the highest known sequence number of its journal (P4)."""
 
     incarnation: str
     seq: int
 
 
 class Roll(NamedTuple):
-    """All members after the change that was chosen in `slot`, 0: the founders. highest: of all numbers ever given."""
+    """The members after the change chosen in `slot`, or the founders if 0. highest: the highest node number so far."""
 
     slot: int
     highest: int
@@ -86,7 +88,7 @@ class Began(NamedTuple):
 
 
 class Request(NamedTuple):
-    """Somebody at `address` wants to join. node: its number, if it was told one. has_lost: it was a member before."""
+    """A request to join from `address`. node: its number, if it was given one. has_lost: it was a member before."""
 
     address: str
     node: int
@@ -94,7 +96,7 @@ class Request(NamedTuple):
 
 
 class Refused(Exception):
-    """The other side will not talk to us. forgotten: the life in our hello, if it remembers more of us than that."""
+    """A refused handshake. forgotten: the life in our hello, if the peer knows another incarnation or a higher seq."""
 
     def __init__(self, reason: str, forgotten: Life | None = None) -> None:
         super().__init__(reason)
@@ -103,10 +105,10 @@ class Refused(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """How a node introduces itself to `to_node`, the node it believes to speak to.
+    """A node's introduction to `to_node`, the node that it expects at the other end.
 
-    seq: its journal's durable sequence number. known: the lives of other nodes that it has met, and its own.
-    features: what it understands beyond the protocol. roll, founding: None from a version that knows of none.
+    seq: its journal's durable sequence number. known: its own life and those of the nodes that it has met.
+    features: the extensions that it supports. roll, founding: None from a version that lacks them.
     """
 
     cluster: str
@@ -123,11 +125,11 @@ class Hello:
 
     @property
     def life(self) -> Life:
-        """Which life of the node this is, and how far it has come."""
+        """The node's incarnation and sequence number."""
         return Life(self.incarnation, self.seq)
 
     def encode(self) -> bytes:
-        """Return the payload of a hello or a welcome; of a very large cluster it does not tell the roll."""
+        """Return the payload of a hello or a welcome. The roll is omitted if it does not fit."""
         payload = self._encode(self.roll)
         return payload if len(payload) <= HELLO_FRAME_BYTES_MAX else self._encode(None)
 
@@ -156,7 +158,7 @@ def encode_refusal(reason: str, forgotten: Life | None = None) -> bytes:
 
 
 def decode_hello(payload: bytes) -> Hello:
-    """Return what a hello or a welcome says.
+    """Decode a hello or a welcome.
 
     Raises: ProtocolError for anything else; Refused for a refusal.
     """
@@ -189,7 +191,7 @@ def decode_hello(payload: bytes) -> Hello:
 
 
 def decode_request(payload: bytes) -> Request | None:
-    """Return what a newcomer asks, None if this is something else. Raises: ProtocolError."""
+    """Decode a request to join, or return None if the payload is something else. Raises: ProtocolError."""
     fields = decode(payload, items_max=256)
     if fields[:2] == (PEER_MAGIC, REJOIN):
         return Request(_name(items(fields, 3)[2], ENDPOINT_CHARS_MAX), 0, has_lost=True)
@@ -200,7 +202,7 @@ def decode_request(payload: bytes) -> Request | None:
 
 
 def decode_roll(raw: Any) -> Roll:
-    """Return who belongs to a cluster, as a peer tells it. Raises: ProtocolError."""
+    """Validate the list of members that a peer has sent. Raises: ProtocolError."""
     slot, highest, members = items(raw, 3)
     rows = [items(member, 4) for member in items(members)]
     named = [
@@ -213,7 +215,7 @@ def decode_roll(raw: Any) -> Roll:
 
 
 def _name(raw: Any, chars_max: int = NAME_CHARS_MAX) -> str:
-    """Return a text that is kept and told to others: a forged one must not fill the hellos of who believes it."""
+    """Validate a string that is stored and passed on. A forged long one must not overflow this node's own hellos."""
     name = text(raw)
     if len(name) > chars_max:
         raise ProtocolError(f"a name of {len(name)} characters: at most {chars_max} are allowed")

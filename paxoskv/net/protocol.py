@@ -19,15 +19,15 @@ With COLUMNS, the node may send the `[[key, record], ...]` of a range as a map, 
 
 numbers: created, modified, version and lease of each key in turn, 8 bytes each, little-endian.
 
-Afterwards requests, each with a number the client chooses (from 1, not reused while open), in any depth. Fields in
-braces may be left out from the right, they are 0 then:
+Requests follow, and any number of them may be open. Each has a number chosen by the client, starting at 1 and not
+reused while open. Fields in braces may be omitted from the right, and default to 0:
 
     [WRITE,  number, command]                       command: an encoded `paxoskv.kv` command, opaque here
     [GET,    number, mode, key {, revision, least}]
     [RANGE,  number, mode, start, end, limit, options
              {, revision, least, modified_min, modified_max, created_min, created_max}]
     [STATUS, number]
-    [LEASE,  number, mode, lease {, keys_after, keys_limit, least}]       keys_limit 0: tell no keys
+    [LEASE,  number, mode, lease {, keys_after, keys_limit, least}]       keys_limit 0: list no keys
     [LEASES, number, mode, after, limit {, least}]                        ids above `after`, ascending
     [WATCH,  number, start, end, from_revision, options]                  the watch is called `number` until it ends
     [CANCEL, number, watch]
@@ -35,24 +35,24 @@ braces may be left out from the right, they are 0 then:
     [BACKUP, number, mode]                                                a copy of the whole state
     [PART,   number, backup, offset]                                      of that copy
     [TRANSFER, number, node]                                              let `node` lead
-    [MEMBERS, number, mode]                                               who they are, LINEARIZABLE or STALE
+    [MEMBERS, number, mode]                                               list them, LINEARIZABLE or STALE
     [CHANGE, number, wish, node, address, other, rehearse]                see below
     [LOGIN,  number, user, secret]                                        secret: a password, or a token for one
     [RIGHTS, number]                                                      users and roles, for administrators
 
 An interval is start <= key < end; end b"" is the end of all keys, and that of the key k alone is k + b"\0".
 
-mode: LINEARIZABLE; LEASE_READ, the same under a bound of the clocks; STALE, what this node has applied; AT_LEAST, as
-STALE, but only once it has applied the revision `least`, for which it waits a moment ("read my writes" through any
-node).
-revision: 0 is the present one; else what is read is the state as it was then.
-limit: 0 is as many as the node puts into one answer. options of RANGE: DESCENDING, KEYS_ONLY (values are b""),
-COUNT_ONLY (no records) of `paxoskv.kv.operations`. modified, created: only records whose revision lies within these
-bounds, both included; a bound `max` 0 is none.
-from_revision: 0 is what comes after the answer's revision; else all from there on, past or future.
-options of WATCH: PREVIOUS, tell the records before; NO_PUT, NO_DELETE, leave these events out.
+mode: LINEARIZABLE; LEASE_READ, which is linearizable if clock drift is bounded; STALE, which reads what this node has
+applied; AT_LEAST, which is STALE after waiting briefly until the node has applied the revision `least` ("read my
+writes" through any node).
+revision: 0 reads the current state, and any other number the state at that revision.
+limit: 0 means as many as the node puts into one answer.
+options of RANGE: DESCENDING, KEYS_ONLY (values are b""), COUNT_ONLY (no records) of `paxoskv.kv.operations`.
+modified, created: inclusive bounds on these revisions of a record. A `max` of 0 means no bound.
+from_revision: 0 starts after the answer's revision. Any other number starts at that past or future revision.
+options of WATCH: PREVIOUS includes the previous records. NO_PUT and NO_DELETE omit these events.
 
-Answers come in any order, the first item the request's number, the second OK or an error status:
+Answers come in any order. The first item is the request's number, and the second is OK or an error status:
 
     WRITE   [number, OK, ballot, reply]                                   reply: the tuple `paxoskv.kv` made
     GET     [number, OK, ballot, revision, slot, record {, age_ms}]       record: nil or [value, created, modified,
@@ -65,53 +65,53 @@ Answers come in any order, the first item the request's number, the second OK or
     WATCH   [number, OK, ballot, revision, slot]                          events follow
     CANCEL  [number, OK, existed]                                         0 or 1; nothing of the watch comes after this
     SYNC    [number, OK, ballot, revision, slot {, age_ms}]               after every event up to `revision`
-    BACKUP  [number, OK, backup, size_bytes]                              how to call it in PART
-    PART    [number, OK, bytes]                                           none at the end
-    TRANSFER  [number, OK, ballot]                                        that of the node, which leads
+    BACKUP  [number, OK, backup, size_bytes]                              backup: its id for PART
+    PART    [number, OK, bytes]                                           empty at the end
+    TRANSFER  [number, OK, ballot]                                        the new leader's ballot
     MEMBERS, CHANGE  [number, OK, ballot, revision, slot, node, phase2, settled,
                                     [[node, part, address, endpoint, behind], ...]]       as they are, or are to be
     LOGIN   [number, OK, token]                                           from now on the connection is the user's
-            [number, DENIED, message, 0, 1]                               1: no other node will say anything else
+            [number, DENIED, message, 0, 1]                               1: every other node will deny it too
     RIGHTS  [number, OK, ballot, revision, slot, enforced, [[user, has_password, [role, ...]], ...],
                                                            [[role, [[start, end, access], ...]], ...]
                                                            {, takes_hard      1 if all members know such verifiers
                                                            {, [role, ...]}}]  those that may take backups
     any     [number, status, message, retry_after_ms {, more}]            status: one of the errors below
 
-A change is made by the leader alone; others answer UNAVAILABLE. wish: one of `paxoskv.node.membership`. rehearse: 1 to
-be told what would come of it. node: the one that was added or changed. phase2: votes that choose a value. settled: 0
-while a change is under way. part: as `paxoskv.kv.members` has it. endpoint: of its clients, "" if it is not known.
-behind: slots that it lacks, nil if it is not heard.
+Only the leader makes a change. Other nodes answer UNAVAILABLE. wish: one of `paxoskv.node.membership`. rehearse: 1 for
+a dry run. node: the one that was added or changed. phase2: the votes needed to choose a value. settled: 0 while a
+change is in progress. part: see `paxoskv.kv.members`. endpoint: the member's client address, or "" if unknown. behind:
+the number of slots that it lacks, or nil if it is not heard from.
 
 `ballot` is [round, node] of the leadership known to the answering node.
-A range comes in pages, each read at one `revision`. count: how many keys the page found. resume: nil if it was the
-last one, else the bound of the next page, `start` of an ascending range and `end` of a descending one; asked with
-`revision` of the first page, all pages together are one state. A page may be empty and not the last.
-age_ms: in modes STALE and AT_LEAST, how long ago the node knew all that was committed; nil: never so far.
-A backup is a state of `paxoskv.kv.snapshot` as `paxoskv.storage.pieces` has it, and is asked for from its beginning to
-its end. The node forgets it after its last byte, or when nobody has asked for a minute; other nodes never knew it.
-remaining_ms: an estimate, log time less what has passed at this node since.
-more: COMPACTED the oldest revision that can be read, and watches begin after it; FUTURE_REVISION the present one.
+A range comes in pages, each read at one `revision`. count: how many keys the page found. resume: nil on the last page,
+else the bound of the next page: `start` of an ascending range, `end` of a descending one. If later pages are requested
+with the `revision` of the first, all pages show one state. An empty page need not be the last.
+age_ms: in modes STALE and AT_LEAST, how long ago the node last knew all that was committed, or nil if it never did.
+A backup is a state of `paxoskv.kv.snapshot` in the format of `paxoskv.storage.pieces`, and is requested in order. The
+node discards it after its last byte, or after a minute without a request. Other nodes do not have it.
+remaining_ms: an estimate: the remaining log time, less the time that has passed at this node since.
+more: with COMPACTED, the oldest readable revision (watches begin after it). With FUTURE_REVISION, the current one.
 
-Watches that stand are told, those of a connection that watch the same all at once,
+Events are sent in one message for all identical watches of a connection:
 
     [0, EVENTS, last, [[revision, [[key, record, previous], ...]], ...], [watch, ...]]      record nil: deleted
 
-or each under its number, when it has ended,
+A watch that ends gets a message under its own number:
 
     [watch, status, message, retry_after_ms {, more}]
 
-revisions ascending, and the events of a revision by key, at most one for each. Of a key that has expired by itself
-`previous` is always told, without its value unless the watch asked for that. Everything up to `last` has been told,
-so the watch can be resumed from last + 1 at any node, without loss and without a copy (P29). A revision larger than a
-frame comes in parts: as long as it is above `last`, more of it follows under the same revision, or if nothing more of
-it is for this watch, a larger `last`.
+Revisions ascend. The events of a revision are sorted by key, with at most one for each key. For a key that has expired,
+`previous` is always sent, but without its value unless the watch asked for it. All events up to `last` have been sent,
+so the watch can be resumed from last + 1 at any node, without loss or duplicates (P29). A revision larger than a frame
+is sent in parts. While it is above `last`, a later message continues it, or only raises `last` if the rest of it does
+not concern this watch.
 
-Number 0 is news, not an answer:
+Number 0 marks a notification, not an answer:
 
     [0, LEADER, leader, leader_endpoint {, endpoints}]       leader 0: none is known just now
     [0, GOODBYE, reason]                           the server closes; open requests: outcome unknown; watches end
-    [0, PROGRESS, revision, age_ms]                every watch of this connection has been told all up to `revision`
+    [0, PROGRESS, revision, age_ms]                every watch of this connection has all events up to `revision`
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ COLUMNS = "columns"
 """The feature by which a client announces that it reads pages of ranges as columns."""
 CLIENT_FEATURES = (BUNDLES, COLUMNS)
 WANTS_TLS = 1
-"""Why a refusal came in plain text: everything else is said under TLS there."""
+"""Marks a refusal that was sent in plain text because the port requires TLS."""
 
 WRITE = 1
 GET = 2
@@ -168,7 +168,7 @@ KINDS = {
 
 LINEARIZABLE = 0
 LEASE_READ = 1
-"""Linearizable as long as the clocks of the nodes keep to their bound; refused where none is agreed on (P24)."""
+"""Linearizable as long as clock drift stays within its bound. Refused if no bound is configured (P24)."""
 STALE = 2
 AT_LEAST = 3
 
@@ -177,39 +177,39 @@ NO_PUT = 2
 NO_DELETE = 4
 
 ORDER_SHIFT = 16
-"""The options of a RANGE have its order (BY_KEY...) above so many bits. See `Page` in `paxoskv.kv.queries`."""
+"""The options of a RANGE hold its order (BY_KEY...) above this many bits. See `Page` in `paxoskv.kv.queries`."""
 
 OK = 0
 BAD_REQUEST = 1
-"""The client is wrong: nothing was done, and nothing will be however often it tries."""
+"""The request is invalid. Nothing was done, and a retry fails again."""
 TOO_LARGE = 2
 """A limit is exceeded; otherwise as BAD_REQUEST."""
 UNAVAILABLE = 3
-"""Surely not applied: no leader is known or reachable from here just now. Try again, or elsewhere."""
+"""Certainly not applied: no leader is known or reachable from this node. Retry, here or elsewhere."""
 OUTCOME_UNKNOWN = 4
-"""It may have been applied or may still be: try again with the same session and sequence number only."""
+"""It may have been applied, or may still be. Retry only with the same session and sequence number."""
 OVERLOADED = 5
-"""Surely not applied: too much is in flight. Try again after `retry_after_ms`."""
+"""Certainly not applied: too much is in flight. Retry after `retry_after_ms`."""
 SHUTTING_DOWN = 6
-"""Surely not applied: this node is going down. Try elsewhere."""
+"""Certainly not applied: this node is shutting down. Retry elsewhere."""
 
 DISK_FULL = 7
-"""Surely not applied: no leader is known here, and this node's disk is full. Make room, or try elsewhere (P9)."""
+"""Certainly not applied: this node knows no leader and its disk is full. Free space, or retry elsewhere (P9)."""
 
 COMPACTED = 8
-"""The revision asked for is not in the history any more, or a watch was too slow for it: begin anew."""
+"""The requested revision is no longer in the history, or a watch fell behind the history. Start over."""
 FUTURE_REVISION = 9
-"""The revision asked for does not exist yet, as far as this node knows: it may be behind."""
+"""The requested revision does not exist yet on this node, which may be behind."""
 TOO_MANY_WATCHES = 10
-"""No room for another watch, on this connection or on this node: nothing was begun."""
+"""This connection or this node has no room for another watch. The watch was not started."""
 NOT_TRANSFERRED = 11
-"""The node does not take over, and another one leads on."""
+"""The node did not take over, and another node remains the leader."""
 
 NOT_CHANGED = 12
-"""The members stay as they are: the cluster would stand still with others, just now."""
+"""The membership was not changed, because the change would make the cluster unavailable now."""
 
 DENIED = 20
-"""Whoever asks has not logged in, or may not do that. Nothing was done."""
+"""The client has not logged in, or lacks the permission. Nothing was done."""
 
 STATUSES = {
     OK: "ok",
@@ -225,7 +225,7 @@ STATUSES = {
     TOO_MANY_WATCHES: "too_many_watches",
     DENIED: "denied",
 }
-"""What these are called in metrics and in the audit log."""
+"""The names of the statuses in metrics and in the audit log."""
 
 EVENTS = 50
 
@@ -238,7 +238,7 @@ _FIXARRAY = 0x90
 """The head of a msgpack array of fewer than 16 items is this byte plus their number."""
 
 REQUEST_ITEMS_MAX = 16
-"""Items of any array in what a client sends: a request has at most 13, what is longer inside it is opaque bytes."""
+"""The limit for any array from a client. A request has at most 13 items, and longer content is opaque bytes."""
 BUNDLE_MAX = REQUEST_ITEMS_MAX
 """Messages in one bundle. A longer one would save little more, and would need a looser limit on arrays."""
 BUNDLE_HEADS = {count: pack((0,) * count)[:-count] for count in range(1, BUNDLE_MAX + 1)}
@@ -255,12 +255,12 @@ def encode(*items: Any) -> bytes:
 
 
 def encode_part(*items: Any) -> bytes:
-    """Return the part, of fewer than 15 items, that payloads share which differ around it; see `complete`."""
+    """Encode fewer than 15 items that several payloads share. See `complete`."""
     return encode(*items)[1:]
 
 
 def complete(first: int, part: bytes, items_in_part: int, *more: Any) -> bytes:
-    """Return the payload `[first, *items, *more]`, the items encoded already, once for many payloads."""
+    """Return the payload `[first, *items, *more]`, where `part` holds the items as `encode_part` encoded them."""
     head = bytes((_FIXARRAY | 1 + items_in_part + len(more),))
     return b"".join((head, pack(first), part, *map(pack, more)))
 
@@ -282,9 +282,9 @@ def prefix_end(prefix: bytes) -> bytes:
 
 
 def decode(payload: bytes, items_max: int = _ARRAY_ITEMS_MAX) -> tuple[Any, ...]:
-    """Return the array in `payload` as a tuple; nothing inside is validated yet but how long and deep it is.
+    """Return the array in `payload` as a tuple. Only the length and depth of its contents are validated.
 
-    items_max: of every array and map in it. Raises: ProtocolError.
+    items_max: the limit for every array and map in it. Raises: ProtocolError.
     """
     try:
         return unpack(payload, items_max)

@@ -20,7 +20,7 @@ Messages = tuple[tuple[Any, ...], ...]
 
 _Number = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
 _Request = Annotated[int, Meta(ge=1, lt=NUMBER_MAX)]
-"""The number of a request. 0 marks news, and clients keep the highest number for their login."""
+"""The number of a request. 0 marks a notification, and clients keep the highest number for their login."""
 _Zero = Annotated[int, Meta(ge=0, le=0)]
 """The status OK, and the reply code APPLIED."""
 _Ballot = tuple[_Number, _Number]

@@ -1,4 +1,4 @@
-"""One TCP connection that carries frames, whichever side it is."""
+"""A TCP connection that carries frames. Both ends use this class."""
 
 from __future__ import annotations
 
@@ -22,15 +22,16 @@ log = logging.getLogger(__name__)
 
 HELLO_TIMEOUT_S = 5.0
 _KEEPALIVE = (("TCP_KEEPIDLE", 30), ("TCP_KEEPALIVE", 30), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 3))
-"""When the kernel looks after an idle connection, in seconds, and how often: a dead one is gone within a minute. The
-second name is that of the first on macOS."""
+"""TCP keepalive: idle seconds, seconds between probes, and probes. A dead connection ends within a minute.
+TCP_KEEPALIVE is the macOS name of TCP_KEEPIDLE.
+"""
 FLUSH_BYTES = 64 << 10
 """Frames of one turn of the loop leave in one write, or in several of about this size."""
 BUNDLED_BYTES = 2 << 10
 """Only shorter messages are bundled, so a bundle stays far below every limit on frames."""
 
 Act = Callable[[], object]
-"""What is left to do with a payload once it is understood."""
+"""The action that remains after a payload has been decoded and validated."""
 
 
 def act_on_all(acts: list[Act | None]) -> None:
@@ -41,7 +42,7 @@ def act_on_all(acts: list[Act | None]) -> None:
 
 
 class Traffic:
-    """Bytes that connections have brought and taken."""
+    """The bytes that connections have received and sent."""
 
     __slots__ = ("received_bytes", "sent_bytes")
 
@@ -50,20 +51,20 @@ class Traffic:
 
 
 class FrameStream(asyncio.Protocol, ABC):
-    """Cuts what arrives into payloads, writes frames, and closes with a reason.
+    """Splits incoming data into payloads, writes frames, and closes with a reason.
 
-    A subclass handles `on_payload` and `on_closed`. Anything wrong with the bytes closes this connection and
-    nothing else (H1): raise ProtocolError, or a subclass of ValueError named in `faults`. See `data_received` for
-    what any other error does.
-    traffic: what it counts; connections that belong together may be given the same.
+    A subclass implements `on_payload` and `on_closed`. Invalid input closes this connection and affects nothing else
+    (H1). To report it, raise ProtocolError or a subclass of ValueError listed in `faults`. See `data_received` for the
+    effect of other errors.
+    traffic: the byte counters, which related connections may share.
     """
 
     faults: tuple[type[ValueError], ...] = (FrameError, ProtocolError)
     stuck_s = 5.0
-    """For how long the other side may take nothing of what waits for it, before the kernel ends the connection."""
+    """The kernel ends the connection if the other side accepts no pending data for this long."""
 
     hello_s: float | None = None
-    """Within this the other side has to say who it is; None for HELLO_TIMEOUT_S."""
+    """The time within which the other side must send its hello. None means HELLO_TIMEOUT_S."""
 
     def __init__(self, write_bytes_max: int) -> None:
         self.traffic = Traffic()
@@ -84,21 +85,21 @@ class FrameStream(asyncio.Protocol, ABC):
 
     @abstractmethod
     def on_payload(self, payload: bytes) -> Act | None:
-        """Decode and validate what a frame brought; return what to do about it, unless that is done already.
+        """Decode and validate a payload. Return the action to take, or None if none remains.
 
-        Nothing but this connection may change before that is returned: `data_received` says why.
+        This method must change nothing outside this connection. `data_received` explains why.
         """
 
     @abstractmethod
     def on_closed(self, reason: str) -> None:
-        """The connection is gone; called once, only after it was made."""
+        """The connection has closed. Called once, and only if it was established."""
 
     def refusal(self, reason: str) -> bytes | None:
-        """Return the last payload for the other side before a close by our fault-finding, None for silence."""
+        """Return the last payload to send before closing on an error that this side found, or None to send none."""
         return None
 
     def on_turn(self) -> None:
-        """A turn in which something was sent is over."""
+        """Called at the end of a turn of the loop in which something was sent."""
 
     # For the owner
 
@@ -109,7 +110,7 @@ class FrameStream(asyncio.Protocol, ABC):
 
     @property
     def untaken_bytes(self) -> int:
-        """What is on its way: written here, and not acknowledged by the other machine."""
+        """The bytes that were written but not yet acknowledged by the other machine."""
         transport = self._transport
         return 0 if transport is None else transport.get_write_buffer_size() + _unacknowledged_bytes(transport)
 
@@ -134,7 +135,7 @@ class FrameStream(asyncio.Protocol, ABC):
             self.send_frame(frame(payload))
 
     def send_frame(self, framed: bytes) -> None:
-        """Send what is a whole frame already, on an open connection."""
+        """Send a complete frame on an open connection."""
         if not self._turn_bytes:
             self._loop.call_soon(self._end_turn)
         self._turn_bytes += len(framed)
@@ -143,14 +144,14 @@ class FrameStream(asyncio.Protocol, ABC):
         self._queue(framed)
 
     def send_at_once(self, framed: bytes) -> None:
-        """Send a whole frame that somebody waits for, and before it what the turn has brought so far."""
+        """Send a complete, urgent frame now, after the earlier messages of this turn."""
         if self._outgoing or self._bundle:
             self.flush()
         if self._transport is not None and self.closed_because is None:
             self._write(self._transport, framed)
 
     def flush(self) -> None:
-        """Write what the turn has brought so far."""
+        """Write the messages of this turn now."""
         if self._bundle:
             self._end_bundle()
         if self._outgoing:
@@ -177,14 +178,14 @@ class FrameStream(asyncio.Protocol, ABC):
             self.abort(f"more than {self._write_bytes_max} bytes wait to be read by {self.peername}")
 
     def hello_done(self, frame_bytes_max: int) -> None:
-        """The other side is known: lift the limits that held until now."""
+        """Lift the frame limit and the timeout that apply until the other side has identified itself."""
         self.reader.frame_bytes_max = frame_bytes_max
         if self._hello_timer:
             self._hello_timer.cancel()
             self._hello_timer = None
 
     def close(self, reason: str) -> None:
-        """Close after what is written has left."""
+        """Close after the pending data has been sent."""
         if self._transport and self.closed_because is None:
             self.flush()
         if self._transport and self.closed_because is None:
@@ -217,11 +218,11 @@ class FrameStream(asyncio.Protocol, ABC):
         self._hello_timer = self._loop.call_later(self.hello_s or HELLO_TIMEOUT_S, self._no_hello)
 
     def data_received(self, data: bytes) -> None:
-        """Understand what arrived, then act on it.
+        """Decode what arrived, then act on it.
 
-        This is the line between what a stranger may cost and what an error of ours must. Until a payload is understood
-        only this connection knows of it, so whatever goes wrong ends the connection alone. To act on it changes the
-        node: an unexpected error in the middle of that leaves memory and journal apart, and has to end the process.
+        The two steps differ in what an error does. Decoding affects only this connection, so any error in it ends only
+        the connection, and a stranger can do no more harm. Acting changes the node. An unexpected error there could
+        leave memory and journal inconsistent, so it has to end the process.
         """
         self.traffic.received_bytes += len(data)
         act: Act | None = None
@@ -238,13 +239,13 @@ class FrameStream(asyncio.Protocol, ABC):
         except Exception as error:
             if act is None:
                 self._on_unforeseen(error)
-            elif isinstance(error, OSError):  # which an event loop would take for the connection's, and keep to itself
+            elif isinstance(error, OSError):  # the event loop would swallow it as a connection error
                 raise RuntimeError(f"the node met an unforeseen {type(error).__name__}: {error}") from error
             else:
                 raise
 
     def _on_unforeseen(self, error: Exception) -> None:
-        """An error of ours came up while bytes were read."""
+        """Log an internal error that occurred while decoding, and close the connection."""
         log.error(
             "unexpected error while reading input: please report this", extra={"remote": self.peername}, exc_info=error
         )
@@ -268,7 +269,7 @@ class FrameStream(asyncio.Protocol, ABC):
 
 
 def _detect_dead_peer(transport: asyncio.Transport, stuck_s: float) -> None:
-    """Let the kernel end a connection whose other end vanished without a word (R22)."""
+    """Let the kernel end a connection whose other end has vanished silently (R22)."""
     sock = transport.get_extra_info("socket")
     if sock is None or sock.family not in (socket.AF_INET, socket.AF_INET6):
         return
@@ -280,7 +281,7 @@ def _detect_dead_peer(transport: asyncio.Transport, stuck_s: float) -> None:
 
 
 def _unacknowledged_bytes(transport: asyncio.Transport) -> int:
-    """Return what the kernel has of ours and the other machine has not, 0 where it does not tell."""
+    """Return the bytes in the kernel's send queue that are not acknowledged, or 0 if the system does not report it."""
     sock, answer = transport.get_extra_info("socket"), array("i", [0])
     if sock is not None and sock.fileno() >= 0:
         with suppress(OSError):
@@ -289,9 +290,9 @@ def _unacknowledged_bytes(transport: asyncio.Transport) -> int:
 
 
 def _share_port(transport: asyncio.Transport) -> None:
-    """Let a node listen at the port of our end, too.
+    """Allow a node to listen on this connection's local port.
 
-    The system chooses that for whoever connects, perhaps the port of a node of this machine that is being restarted.
+    The system picks that port for an outgoing connection, and may pick the port of a local node that is restarting.
     """
     sock = transport.get_extra_info("socket")
     if sock is not None and sock.family in (socket.AF_INET, socket.AF_INET6):

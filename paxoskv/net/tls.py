@@ -1,7 +1,7 @@
-"""TLS: from certificate files to contexts that any server or connection of asyncio and uvloop takes.
+"""TLS: builds contexts from certificate files, for any server or connection of asyncio and uvloop.
 
-A context made here stands for the files, not for what was in them once: each new connection uses what was read last,
-and those that stand go on with what they began with. Whoever fails to connect is told why, in plain text if need be.
+These contexts follow changes to the files. Each new connection uses what was read last, and established connections
+keep what they started with. A client whose handshake fails is told why, in plain text if necessary.
 """
 
 from __future__ import annotations
@@ -19,22 +19,22 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 HANDSHAKE_TIMEOUT_S = 5.0
-"""For whoever connects to a server; asyncio itself would wait for a minute."""
+"""The time that a server allows for a handshake. asyncio's default is a minute."""
 SHUTDOWN_TIMEOUT_S = 2.0
-"""How long a connection that we have closed waits for the farewell of the other side."""
+"""How long a connection that we have closed waits for the other side's TLS shutdown."""
 
 _PLAIN_TEXT = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST")
-"""How OpenSSL calls it when the other side does not speak TLS at all."""
+"""OpenSSL's error reasons when the other side does not speak TLS at all."""
 _WRONG_TIME = (9, 10)
-"""How it numbers certificates that are not valid yet, and not any more."""
+"""OpenSSL's codes for a certificate that is not yet valid, and for one that has expired."""
 _IN_PEM = re.compile(rb"-----BEGIN [A-Z0-9 ]*CERTIFICATE-----([^-]+)-----END")
 
 
 class BadCertificates(ValueError):
-    """Certificate files are missing, unreadable, or do not go together; the message names file and remedy.
+    """Certificate files are missing, unreadable or mismatched. The message names the file and the remedy.
 
-    may_pass: whether they can be right soon without anybody's doing: files that are yet to come or half written, and a
-    clock that is still to be set.
+    may_pass: whether the problem may resolve itself soon: missing or half-written files, or a clock that is not yet
+    set.
     """
 
     def __init__(self, message: str, may_pass: bool = False) -> None:
@@ -43,14 +43,14 @@ class BadCertificates(ValueError):
 
 
 class Files(NamedTuple):
-    """PEM files. ca: the authorities whose certificates are believed. cert, key: our own; both or none."""
+    """PEM files. ca: the trusted certificate authorities. cert, key: our own; both or none."""
 
     ca: Path
     cert: Path | None = None
     key: Path | None = None
 
     def stamp(self) -> tuple[object, ...]:
-        """Return what changes when a file is written or replaced; a file that is missing has a stamp too."""
+        """Return a value that changes when a file is written or replaced. A missing file has a stamp too."""
         return tuple(_stamp(file) for file in self if file is not None)
 
 
@@ -71,14 +71,14 @@ def server_side(files: Files, clients: ssl.VerifyMode = ssl.CERT_REQUIRED) -> ss
     """Return a context for a server. clients: whether they need certificates. Raises: BadCertificates."""
     context = _load(_ServerSide(ssl.PROTOCOL_TLS_SERVER), files)
     context.verify_mode = clients
-    context.num_tickets = 0  # a resumed session would go on with a certificate that has expired since: TLS 1.3
+    context.num_tickets = 0  # TLS 1.3: a resumed session could outlive its certificate
     context.options |= ssl.OP_NO_TICKET  # TLS 1.2 resumes without tickets too: see `_Handshake`
     return context
 
 
 def _load(context: ssl.SSLContext, files: Files) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # whom `ca` names is believed, also without its own authority
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # trust every certificate in `ca`, even without its issuer
     _check_readable(files)
     try:
         context.load_verify_locations(files.ca)
@@ -99,7 +99,7 @@ def _load(context: ssl.SSLContext, files: Files) -> ssl.SSLContext:
 
 
 def certificates_in(file: Path) -> frozenset[bytes]:
-    """Return the certificates in a PEM file, those of no authority too. Raises: BadCertificates."""
+    """Return all certificates in a PEM file, including those that are not a CA's. Raises: BadCertificates."""
     try:
         return frozenset(b"".join(found.split()) for found in _IN_PEM.findall(file.read_bytes()))
     except OSError as error:
@@ -107,7 +107,7 @@ def certificates_in(file: Path) -> frozenset[bytes]:
 
 
 def _check_readable(files: Files) -> None:
-    """Raises: BadCertificates, with the name of the file, which the ssl module does not tell."""
+    """Raises: BadCertificates, with the name of the file, which the ssl module's errors omit."""
     for file in files:
         try:
             if file is not None:
@@ -129,10 +129,10 @@ def _refuse_to_ask() -> NoReturn:
 
 
 def certificate_of(server: ssl.SSLContext, client: ssl.SSLContext, host: str | None = None) -> dict[str, Any]:
-    """Let the two sides greet each other in memory; return the server's certificate, as `getpeercert` does.
+    """Run a handshake in memory, and return the server's certificate in the form of `getpeercert`.
 
-    So a certificate is known to serve before anybody relies on it. host: as which the server is addressed, if the
-    client checks that. Raises: BadCertificates.
+    This proves that a certificate works before it is used. host: the server name, if the client checks it.
+    Raises: BadCertificates.
     """
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     serving = server.wrap_bio(to_server, to_client, server_side=True)
@@ -163,22 +163,22 @@ def is_plain_text(error: ssl.SSLError) -> bool:
 
 
 class _Unwelcome(ssl.SSLError):
-    """Whoever connects has a sound certificate, and it is not for this door."""
+    """The client's certificate is valid, but is not accepted for the requested host name."""
 
     reason = "THE_CERTIFICATE_IS_OF_NO_NODE_OF_THIS_CLUSTER"
 
 
 class _Expired(ssl.SSLError):
-    """Whoever connects resumes a session, and its certificate has ended since the session began."""
+    """The client resumes a session whose certificate has expired since the session began."""
 
     reason = "THE_CERTIFICATE_HAS_EXPIRED"
 
 
 class _Handshake(ssl.SSLObject):
-    """The server's side of a connection. When the handshake fails, the other side hears of it before the end.
+    """The server side of a connection. It reports a failed handshake to the client before the connection closes.
 
-    An event loop drops what is to be sent as soon as a handshake raises. So the failure is kept until the next call,
-    which comes when the other side has said more, has left, or HANDSHAKE_TIMEOUT_S is over.
+    An event loop drops unsent data as soon as a handshake raises. So the error is delayed until the next call, which
+    happens when the client sends more or disconnects, or after HANDSHAKE_TIMEOUT_S.
     """
 
     failure: ssl.SSLError | None = None
@@ -186,7 +186,7 @@ class _Handshake(ssl.SSLObject):
     outgoing: ssl.MemoryBIO
     answered: asyncio.Future[None] | None = None
     is_welcome: Callable[[Mapping[str, Any]], bool] | None = None
-    """Whether a certificate gets in that an authority has certified; None lets all in."""
+    """Whether to admit a certificate that has passed verification. None admits all."""
 
     def do_handshake(self) -> None:
         if self.failure is not None:
@@ -223,7 +223,7 @@ class _ServerSide(ssl.SSLContext):
 def open_second_door(
     context: ssl.SSLContext, name: str, other: ssl.SSLContext, is_welcome: Callable[[Mapping[str, Any]], bool]
 ) -> None:
-    """Let whoever asks for the host `name` in by the authorities of `other`, if the certificate is welcome.
+    """Verify clients that ask for the host `name` with the context `other`, and admit those that `is_welcome` accepts.
 
     Both contexts are made by `server_side`.
     """
@@ -237,10 +237,10 @@ def open_second_door(
 
 
 class LiveServer(ssl.SSLContext):
-    """The context of a port, for `TlsServer`: what `present` returns counts at each connection.
+    """A server context for `TlsServer` that uses the result of `present` for each new connection.
 
-    present: made by `server_side`. plain_answer: what somebody hears who speaks plain text.
-    on_failure: told why a handshake failed.
+    present: returns a context made by `server_side`. plain_answer: sent to a client that speaks plain text.
+    on_failure: called with the reason when a handshake fails.
     """
 
     def __new__(cls, *_: object) -> Self:
@@ -255,7 +255,7 @@ class LiveServer(ssl.SSLContext):
         self._answered: asyncio.Future[None] | None = None
 
     def next_answer(self) -> asyncio.Future[None]:
-        """Return what is done when the next connection has its first answer, which is what a handshake costs."""
+        """Return a future that completes when the next connection has its first answer, the costly handshake step."""
         self._answered = asyncio.get_running_loop().create_future()
         return self._answered
 
@@ -272,9 +272,9 @@ class LiveServer(ssl.SSLContext):
 
 
 class LiveClient(ssl.SSLContext):
-    """A context for connecting: what `present` returns counts at each connection.
+    """A client context that uses the result of `present` for each new connection.
 
-    host: what to ask for, whatever the host is called; see `open_second_door`.
+    host: the server name to request instead of the real one. See `open_second_door`.
     """
 
     def __new__(cls, *_: object) -> Self:
@@ -296,7 +296,7 @@ class LiveClient(ssl.SSLContext):
         return context
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Travel to another process, as a client may that is not connected yet."""
+        """Support pickling, so that an unconnected client can be passed to another process."""
         return type(self), (self._present, self._host)
 
     def wrap_bio(self, *arguments: Any, **named: Any) -> ssl.SSLObject:
@@ -309,7 +309,7 @@ class LiveClient(ssl.SSLContext):
 
 
 class Renewed:
-    """What `client_side` makes of the files, made anew when they have changed. Broken ones leave it as it was."""
+    """Returns the `client_side` context of the files, rebuilt when they change. Broken files leave it unchanged."""
 
     def __init__(self, files: Files) -> None:
         self._files = files
@@ -322,7 +322,7 @@ class Renewed:
     def __call__(self) -> ssl.SSLContext:
         stamp = self._files.stamp()
         if stamp != self._stamp:
-            with suppress(BadCertificates):  # perhaps half of them are written: the next connection looks again
+            with suppress(BadCertificates):  # they may be half written: the next connection retries
                 self._present = client_side(self._files)
                 self._stamp = stamp
         return self._present

@@ -1,4 +1,4 @@
-"""Who waits for an answer: a client on this node, or a peer that forwarded a client's request."""
+"""Requests that wait for an answer, from a client of this node or from a peer that forwarded them."""
 
 from __future__ import annotations
 
@@ -14,26 +14,26 @@ RETRY_AFTER_MS = 20
 
 
 class Sink(Protocol):
-    """Where answers go; one that is gone meanwhile swallows them.
+    """The destination of answers. A closed sink discards them.
 
-    is_writable: whether whoever asked reads what is sent. If not, large answers are not even made (H5).
+    is_writable: whether the requester is reading its answers. If not, large answers are not even built (H5).
     """
 
     @property
     def is_writable(self) -> bool: ...
 
     def hold(self, work: Callable[[], object]) -> None:
-        """Do `work`, which makes an answer, once the sink is writable again; never, if it closes before."""
+        """Run `work`, which builds an answer, when the sink is writable again. Drop it if the sink closes first."""
 
     def answer(self, number: int, *fields: Any) -> None:
-        """Answer the request that its sender called `number`; it leaves at the end of this turn of the loop."""
+        """Answer the request with this number. The answer is sent at the end of this turn of the loop."""
 
     def flush(self) -> None:
-        """Let the answers made so far leave now."""
+        """Send the pending answers now."""
 
 
 def denial(user: str | None) -> str:
-    """Return why a user, or nobody in particular, is refused."""
+    """Return the message for a denied request. user: None if the connection is not logged in."""
     return "this connection is not logged in" if user is None else f"no role of the user {user} allows that"
 
 
@@ -45,15 +45,15 @@ class Waiter(Struct):
 
     @property
     def user(self) -> str | None:
-        """Who asks; None where nobody has logged in, or nobody can."""
+        """The user of the request, or None if the sink has no login."""
         return getattr(self.sink, "user", None)
 
     def deny(self) -> None:
-        """Refuse what the user may not do."""
+        """Refuse the request for lack of permission."""
         self.fail(protocol.DENIED, denial(self.user), 0)
 
     def serve(self, work: Callable[[Waiter], object]) -> None:
-        """Have `work` answer a read: now, or when there is room for its answer."""
+        """Call `work` to answer a read, now or when there is room for its answer."""
         if self.sink.is_writable:
             work(self)
         else:
@@ -64,9 +64,9 @@ class Waiter(Struct):
         self.sink.answer(self.number, status, message, retry_after_ms, *more)
 
     def unavailable(self, message: str) -> None:
-        """Surely not applied."""
+        """Fail a request that was certainly not applied."""
         self.fail(protocol.UNAVAILABLE, message)
 
     def unknown(self, message: str) -> None:
-        """Perhaps applied."""
+        """Fail a request that may have been applied."""
         self.fail(protocol.OUTCOME_UNKNOWN, message)

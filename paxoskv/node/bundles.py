@@ -28,7 +28,7 @@ class BundleSink(Sink, Protocol):
         """Send up to BUNDLE_MAX short answers, all of them OK, to requests of one kind."""
 
     def waiter(self, kind: int, number: int) -> Waiter:
-        """Return the waiter for a request of a bundle that is answered by itself after all."""
+        """Return the waiter for a request of a bundle that has to be answered separately."""
 
 
 class _Bundle(Struct, eq=False):
@@ -94,7 +94,7 @@ class Gets(_Bundle):
             self._serve_each()
             return
         ok, ballot, revision, slot = self.reads.header()
-        ballot = tuple(ballot)  # encoded sooner than a named tuple
+        ballot = tuple(ballot)  # encodes faster than a named tuple
         answers = [
             (number, ok, ballot, revision, slot, packed and unpack(packed))
             for number, packed in zip(self.numbers, found, strict=True)
@@ -108,6 +108,6 @@ class Gets(_Bundle):
             self.connection.waiter(protocol.GET, number).serve(serve)
 
     def answer(self, number: int, *fields: Any) -> None:
-        """The read has failed, and so has every get."""
+        """Fail every get, because their shared read has failed."""
         for each in self.numbers:
             self.connection.waiter(protocol.GET, each).fail(*fields)

@@ -1,4 +1,4 @@
-"""Log compaction: writes the whole state from time to time, and forgets the votes that made it (P15)."""
+"""Log compaction: writes a checkpoint of the whole state periodically, and trims the votes that it covers (P15)."""
 
 from __future__ import annotations
 
@@ -24,55 +24,59 @@ from paxoskv.storage.pieces import Head
 from paxoskv.untrusted import shown
 
 FEATURE = "replies apart"
-"""What a node has to understand to read checkpoints in their present form (P35), see `paxoskv.kv.snapshot`. A peer may
-ask for the one that is on the disk, so it has the older form until all members have announced that."""
+"""The feature that a node needs to read checkpoints in the current form (P35); see `paxoskv.kv.snapshot`. A peer may
+ask for the checkpoint on disk, so the older form is written until all members have announced the feature.
+"""
 
 OLD_FORM_BYTES_MAX = 16 << 20
-"""Of keys and values in replies. While it costs no more, the form stays the older one even then: there is a way back to
-that version until something new is used, and the journal may have forgotten all that is not in a checkpoint."""
+"""While replies hold no more bytes of keys and values than this, the older form is written even then. A downgrade must
+stay possible until a new feature is used, and the checkpoint may be the only copy of the trimmed state.
+"""
 
 LOOK_S = 0.5
 
 GROWTH_BYTES_MIN = 32 << 20
-"""So much is written at least before the next checkpoint; then half of what the last one has. What a start has to apply
-once more is bounded by that, and so is what the disk holds; for each byte of the log it writes two more at most."""
+"""The next checkpoint is due after this many bytes, or after half the size of the last one if that is more. This bounds
+the replay at startup and the disk usage. Checkpoints write at most two more bytes for each byte of the log.
+"""
 
 UNCONFIRMED_MAX = 3
-"""So many checkpoints in a row the journal keeps what no other member has confirmed; then they may be gone for good."""
+"""After this many unconfirmed checkpoints in a row, the journal is trimmed anyway: the other members may be gone."""
 
 PUT_OFF_MAX = 2
-"""So often a peer has to ask again for a checkpoint that nobody has confirmed yet."""
+"""How often a peer has to repeat its request for a checkpoint that no other member has confirmed."""
 
 FULL_S = 10.0
-"""After so long a full disk is tried again."""
+"""The pause before another attempt on a full disk."""
 
 UNREADABLE_S = 60.0
-"""After so long the next checkpoint is tried when one could not be read again: its cause may have passed."""
+"""The pause after a new checkpoint could not be read back. The cause may be gone by then."""
 
 LEFT_BYTES_MAX = 16 << 20
 LEFT_SHARE = 32
-"""A checkpoint leaves that part of the disk free, and no more than this: who takes the last byte stops the journal."""
+"""A checkpoint leaves 1/LEFT_SHARE of the disk free, up to LEFT_BYTES_MAX, because a full disk stops the journal."""
 
 REST_SHARE = 4
-"""For every moment in which a piece is made the loop has so many for others."""
+"""After making a piece, the checkpointer pauses this many times as long, so that the loop can do other work."""
 
 PART_BYTES_MAX = 256 << 10
-"""Of a checkpoint that a peer takes over, so much is sent at once."""
+"""The most bytes of a checkpoint that are sent to a peer at once."""
 ASKED_MAX = 16
 
 VERIFIED_S = 60.0
-"""So long ago a checkpoint may have been verified before a peer gets it."""
+"""A checkpoint is verified again before a peer gets it, unless that was done within this time."""
 
 SERVED_S = 10.0
 SERVED_GROWTH = 4
-"""While a peer takes over a checkpoint, the next one waits until so many times as much was written: then the peer is
-too slow, and has to begin anew."""
+"""While a peer fetches a checkpoint, the next one waits for this many times the usual growth. A peer that is even
+slower has to start over.
+"""
 
 log = logging.getLogger(__name__)
 
 
 class Sender(Protocol):
-    """The mesh, as far as it matters here."""
+    """The part of the mesh that the checkpointer uses."""
 
     def send_state(self, peer: int, part: StatePart) -> None:
         """Send a part of a checkpoint."""
@@ -81,9 +85,11 @@ class Sender(Protocol):
 class Checkpointer:
     """Writes checkpoints while the node serves, and gives them to peers that are far behind.
 
-    scrub_s: how often those on the disk are verified; 0: only before a peer gets one. times: in which one was written.
-    digests: tells whether the state here is that of the others (P49). all_understand: whether all members know a
-    feature. problem: why there is no new checkpoint, None if all is well.
+    scrub_s: how often the checkpoints on disk are verified. 0 means only before a peer gets one.
+    times: how long checkpoints took to write.
+    digests: reports whether this node's state matches the others' (P49).
+    all_understand: whether all members support a feature.
+    problem: why no new checkpoint can be made, or None.
     """
 
     def __init__(
@@ -119,16 +125,16 @@ class Checkpointer:
 
     @property
     def written_bytes(self) -> int:
-        """What was written into the journal since the state of the last checkpoint, or since the start."""
+        """The bytes written to the journal since the state of the last checkpoint, or since the start."""
         return self._journal.value_bytes - self._began_bytes
 
     @property
     def needed_bytes(self) -> int:
-        """How much room it takes until the journal can forget: it continues two files, and the next one is a third."""
+        """The space needed before the journal can be trimmed: two checkpoints that it continues, and the next one."""
         return self._engine.machine.snapshot_bytes * (3 - len(self._checkpoints.heads))
 
     async def _check_room(self, states: int) -> None:
-        """See that so many states find room, and leave some: the journal must not wait for them. Raises: DiskFull."""
+        """Check that this many states fit on the disk and leave room for the journal. Raises: DiskFull."""
         free, total = await self._checkpoints.folder.space()
         needed = states * self._engine.machine.snapshot_bytes + min(LEFT_BYTES_MAX, total // LEFT_SHARE)
         if free < needed:
@@ -138,7 +144,7 @@ class Checkpointer:
             )
 
     async def run(self) -> None:
-        """Look from time to time whether enough has been written, until cancelled. Raises: StorageError."""
+        """Write and verify checkpoints when they are due, until cancelled. Raises: StorageError."""
         while True:
             await asyncio.sleep(LOOK_S)
             if self._digests.is_suspect:
@@ -155,7 +161,7 @@ class Checkpointer:
 
     @property
     def _has_one_state(self) -> bool:
-        """Whether the journal continues one file alone: the other was damaged, or the state came from a peer (P5)."""
+        """Whether the journal depends on one checkpoint: the other is damaged, or the state came from a peer (P5)."""
         return self._checkpoints.safe_slot < self._journal.compacted_slot
 
     @property
@@ -164,7 +170,7 @@ class Checkpointer:
         return self._checkpoints.slot < self._needed_slot <= self._engine.machine.applied_slot
 
     async def verify(self) -> None:
-        """Read what is on the disk, and write a new checkpoint if one is not what it was (P5). Raises: StorageError."""
+        """Verify the checkpoints on disk, and write a new one if one is damaged (P5). Raises: StorageError."""
         for name, _ in list(self._checkpoints.heads):
             try:
                 async for _ in self._checkpoints.read(name):
@@ -180,11 +186,11 @@ class Checkpointer:
         self._verified_s = self._clock()
 
     async def save(self, rest_share: int = REST_SHARE) -> bool:
-        """Write a checkpoint of the state as it is now, and trim the journal; return whether there is a new one.
+        """Write a checkpoint of the current state and trim the journal. Return whether a checkpoint was written.
 
-        rest_share: 0 where the journal is about to take the room for it.
-        A state that may be wrong replaces none, and is no reason to forget how it came about. Nor is a file that cannot
-        be read again: then the journal has what nobody else may have.
+        rest_share: see REST_SHARE. Use 0 when the journal is about to use up the space for the checkpoint.
+        A state that may be wrong replaces no checkpoint and allows no trimming. The same holds for a file that cannot
+        be read back, because the journal may then have the only copy of the data.
         """
         async with self._checkpoints.saving:
             self._rest_share = rest_share
@@ -221,9 +227,9 @@ class Checkpointer:
         return True
 
     async def copy(self) -> HeldFile:
-        """Write what a backup has of the state as it is now into a file, which has no name.
+        """Write a backup of the current state into an unlinked file.
 
-        There has to be room for the next checkpoint beside it: no backup keeps a node from taking writes.
+        The disk must also have room for the next checkpoint, so that a backup never stops a node from taking writes.
         Raises: CheckpointDamaged, BadSnapshot; DiskFull, StorageError.
         """
         async with self._checkpoints.saving:
@@ -244,9 +250,9 @@ class Checkpointer:
         return Head(machine.applied_slot, max(replica.promised, replica.log.chosen_ballot)), machine.snapshot(form)
 
     def _forgettable(self, slot: Slot) -> Slot:
-        """Return up to where votes may go, of those up to `slot`: what another member has confirmed.
+        """Return the slot up to which votes may be trimmed: at most `slot`, and confirmed by another member.
 
-        Without any word for a long time all may go, or a disk would fill up because others are gone.
+        After a long time without confirmation the result is `slot`. Otherwise absent members would fill the disk.
         """
         if self._digests.is_confirmed(slot):
             self._unconfirmed = 0
@@ -255,7 +261,7 @@ class Checkpointer:
         return slot if self._unconfirmed >= UNCONFIRMED_MAX else min(slot, self._digests.confirmed_slot)
 
     async def _slowly(self, snapshot: Snapshot) -> AsyncIterator[bytes]:
-        """Yield the pieces, with rests between them in which the node does its work (P42). Raises: BadSnapshot."""
+        """Yield the pieces, with pauses in which the node does its other work (P42). Raises: BadSnapshot."""
         pieces = iter(snapshot)
         while True:
             began_s = self._clock()
@@ -268,7 +274,7 @@ class Checkpointer:
             await asyncio.sleep(self._rest_share * took_s)
 
     async def _check(self, pieces: AsyncIterator[bytes]) -> None:
-        """See whether a start could make a state of these pieces, with the same rests. Raises: BadSnapshot."""
+        """Check that these pieces could be loaded at startup, with the same pauses. Raises: BadSnapshot."""
         proof = Proof()
         async for piece in pieces:
             began_s = self._clock()
@@ -279,7 +285,7 @@ class Checkpointer:
     # For peers that are far behind
 
     def on_asked(self, peer: NodeId, slot: Slot, offset: int) -> None:
-        """A peer wants a part of a checkpoint; one question too many is lost, it asks again (P33)."""
+        """Queue a peer's request for a part of a checkpoint. On a full queue it is dropped, and repeated (P33)."""
         self._served_s = self._clock()
         if not self._asked.full():
             self._asked.put_nowait((peer, slot, offset))
@@ -289,19 +295,19 @@ class Checkpointer:
         self._needed_slot = slot
 
     def _is_put_off(self, peer: NodeId) -> bool:
-        """Whether a peer has to wait until somebody else has confirmed the newest checkpoint, if anybody soon can.
+        """Whether a peer has to wait for another member to confirm the newest checkpoint, if one can do so soon.
 
-        Not for long: whoever could may need the same checkpoint first.
+        The wait is limited, because that member may need the same checkpoint first.
         """
         is_ready = self._digests.is_confirmed(self._checkpoints.slot) or not self._digests.can_be_confirmed(peer)
         self._put_off[peer] = 0 if is_ready or self._put_off[peer] == PUT_OFF_MAX else self._put_off[peer] + 1
         return self._put_off[peer] > 0
 
     async def serve(self) -> None:
-        """Answer what peers ask, one after the other, until cancelled. Raises: StorageError.
+        """Answer the requests of peers one at a time, until cancelled. Raises: StorageError.
 
-        A wrong state must not spread: then it would soon be that of the majority. So a peer is told that there is none,
-        or asks again while others have not confirmed it yet.
+        A wrong state must not spread, or a majority would soon have it. So a suspect node answers that it has no
+        checkpoint, and a peer has to ask again while the checkpoint is unconfirmed.
         """
         while True:
             peer, slot, offset = await self._asked.get()
@@ -315,7 +321,7 @@ class Checkpointer:
             try:
                 part = await self._checkpoints.part(slot, offset, PART_BYTES_MAX)
             except CheckpointDamaged:
-                await self.verify()  # and writes another one; the peer asks again
+                await self.verify()  # this writes a new one, and the peer asks again
             except Shortage:
                 continue  # the peer asks again
             else:
@@ -331,10 +337,10 @@ class Checkpointer:
 
 
 async def read(checkpoints: Checkpoints, name: str, machine: Machine, cluster: str = "") -> None:
-    """Fill a new machine from a file, a piece in each turn of the loop.
+    """Load a new machine from a checkpoint file, one piece per turn of the loop.
 
-    cluster: whose state it has to be; "" takes that of any. Versions that did not write it down are believed.
-    Raises: CheckpointDamaged, BadSnapshot, and the machine is of no use; StorageError.
+    cluster: the cluster that the state must belong to, or "" for any. A state that names no cluster is accepted.
+    Raises: CheckpointDamaged or BadSnapshot, after which the machine is unusable; StorageError.
     """
     loading = machine.loading()
     async for piece in checkpoints.read(name):
@@ -347,10 +353,10 @@ async def read(checkpoints: Checkpoints, name: str, machine: Machine, cluster: s
 
 
 async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Machine]) -> Machine:
-    """Return a machine with the newest state that is sound, and let the journal continue it.
+    """Return a machine loaded from the newest intact checkpoint, and let the journal continue from it.
 
-    Where the journal has every slot there may be none: then it is new, and continues nothing.
-    Raises: JournalCorrupt, if the journal continues a state that is not there; StorageError.
+    A journal that was never trimmed needs no checkpoint. Without one, the machine is empty.
+    Raises: JournalCorrupt, if the journal continues a checkpoint that is missing; StorageError.
     """
     await checkpoints.look()
     problems = []

@@ -1,4 +1,4 @@
-"""The client port: connections, their limits, and news for all of them."""
+"""The client port: connections, their limits, and notifications to all of them."""
 
 from __future__ import annotations
 
@@ -24,26 +24,27 @@ from paxoskv.packing import pack
 from paxoskv.untrusted import shown
 
 WRITE_BYTES_MAX = 16 << 20
-"""Answers that may wait for a client that does not read; beyond, it is cut off (H5)."""
+"""The most bytes of answers that may wait for a client that does not read. Beyond that it is disconnected (H5)."""
 
 PAUSE_BYTES = 1 << 20
-"""While more answers wait for a client, its reads wait too, and nothing more is taken from it (H5)."""
+"""While more bytes of answers wait for a client, its reads are held back and its connection is not read (H5)."""
 
 
 SIGN_OF_LIFE_S = 0.25
-"""A client that waits is told something at least so often: it takes a node that says nothing for dead, and would send
-the same again to another one (P46)."""
+"""A waiting client gets a message at least this often. It would treat a silent node as dead, and send the same
+request to another one (P46).
+"""
 
 
 class ClientStream(FrameStream):
-    """One connection of a client: a hello, then requests in any depth.
+    """One client connection: a hello, then any number of concurrent requests.
 
-    While the client does not read its answers, they pile up in the transport, no further. What a turn brings counts as
-    well, since a transport may take notice of it only when the turn is over, as that of uvloop does.
+    Answers that the client does not read accumulate in the transport, and nowhere else. The bytes sent in the current
+    turn count too, because a transport, such as uvloop's, may notice them only when the turn is over.
     """
 
     stuck_s = 60.0
-    """A program that stands still for a while, in a debugger or under load, is slow and not dead."""
+    """A client that stalls for a while, in a debugger or under load, must not be treated as dead."""
 
     def __init__(self, clients: Clients) -> None:
         super().__init__(WRITE_BYTES_MAX)
@@ -96,7 +97,7 @@ class ClientStream(FrameStream):
         self.send_frame(frame(pack(answers)))
 
     def waiter(self, kind: int, number: int) -> Waiter:
-        """Return the waiter for a request of a bundle that is answered by itself after all."""
+        """Return the waiter for a request of a bundle that has to be answered separately."""
         self._kinds[number] = kind
         return Waiter(self, number)
 
@@ -105,27 +106,27 @@ class ClientStream(FrameStream):
         self.send(payload)
 
     def hold(self, work: Callable[[], object]) -> None:
-        """Make an answer when the client has read more of those before."""
+        """Postpone an answer until the client has read more of the earlier ones."""
         self._held.append(work)
 
     def tell(self, news: bytes) -> None:
-        """Send news, once the client is known to understand them."""
+        """Send a notification, if the handshake is complete."""
         if self._welcomed:
             self.send(news)
 
     def reassure(self, news: bytes) -> None:
-        """Say something if the client waits and has heard nothing since the last call."""
+        """Send a sign of life if the client is waiting and has had no answer since the last call."""
         if self._in_flight and not self._has_answered:
             self.tell(news)
         self._has_answered = False
 
     def become(self, user: str | None) -> None:
-        """It is known who the client is; what it asks from now on is held against the user's rights."""
+        """Set the connection's user. Later requests are checked against that user's permissions."""
         self.user = user
         self.epoch = self._clients.rights().epoch_of(user)
 
     def dismiss(self, reason: str) -> None:
-        """Say goodbye; the client may come again."""
+        """Send GOODBYE and close. The client may reconnect."""
         self.tell(protocol.encode(0, protocol.GOODBYE, reason))
         self.close(reason)
 
@@ -147,14 +148,14 @@ class ClientStream(FrameStream):
             self._transport.pause_reading()
 
     def resume_writing(self) -> None:
-        """Called by the transport when most of it has left."""
+        """Called by the transport when most of its buffer has been sent."""
         self._is_paused = False
         self.on_turn()
         if not self._is_paused and self._transport and self.is_open:
             self._transport.resume_reading()
 
     def on_turn(self) -> None:
-        """Make the answers that wait, as far as there is room."""
+        """Build the postponed answers, as far as there is room."""
         while self._held and self.is_writable:
             self._held.popleft()()
 
@@ -202,9 +203,9 @@ class ClientStream(FrameStream):
             raise ProtocolError("a request is [kind, number, ...] with a number from 1 to 2**63 - 1")
         self._in_flight += 1
         kind = fields[0]
-        if kind != protocol.WRITE:  # most are writes: what is not noted is one
+        if kind != protocol.WRITE:  # writes are the common case, so only other kinds are recorded
             self._kinds[fields[1]] = kind if type(kind) is int and kind in protocol.KINDS else 0
-        if self._in_flight > self._clients.requests_max and kind != protocol.CANCEL:  # which only frees something
+        if self._in_flight > self._clients.requests_max and kind != protocol.CANCEL:  # a cancel only frees resources
             reason = f"more than {self._clients.requests_max} requests on one connection"
             Waiter(self, fields[1]).fail(protocol.OVERLOADED, reason)
             return None
@@ -216,10 +217,10 @@ class ClientStream(FrameStream):
 class Clients:
     """All client connections of the node.
 
-    identity: (cluster, node). leader: returns what a welcome tells of leader and members.
-    served: requests that were answered with OK, by kind: most are, and to count one costs next to nothing (P42).
-    refused: all others, see `answered`. traffic: of all connections.
-    rights: returns users and roles as they are now.
+    identity: (cluster, node). leader: returns the fields of a welcome that describe the leader and the members.
+    served: the number of requests answered with OK, by kind. Most are, so counting them must be cheap (P42).
+    refused: the number of all others; see `answered`. traffic: of all connections.
+    rights: returns the current users and roles.
     """
 
     def __init__(
@@ -259,7 +260,7 @@ class Clients:
         return self.served[protocol.GET] + self.served[protocol.RANGE]
 
     def admit(self, stream: ClientStream) -> None:
-        """Count a new connection, or turn it away (H7)."""
+        """Register a new connection, or refuse it if there are too many (H7)."""
         self._streams[stream] = None
         if len(self._streams) > self._connections_max:
             stream.refuse(f"this node serves at most {self._connections_max} connections: try another one")
@@ -274,7 +275,7 @@ class Clients:
         return protocol.encode(protocol.MAGIC, protocol.PROTOCOL, *self._identity, *self._leader(), *more)
 
     def on_leader(self) -> None:
-        """Tell everybody who leads now."""
+        """Notify all clients of the current leader."""
         self._tell(protocol.encode(0, protocol.LEADER, *self._leader()))
 
     def reassure(self) -> None:
@@ -285,14 +286,14 @@ class Clients:
                 stream.reassure(news)
 
     def on_rights(self) -> None:
-        """Users or roles have changed: whoever has logged in with a password that counts no more has to come again."""
+        """After a change of users or roles, disconnect the clients whose login is no longer valid."""
         rights = self.rights()
         for stream in list(self._streams):
             if stream.epoch != rights.epoch_of(stream.user):
                 stream.dismiss(f"the user {stream.user} was deleted or has a new password")
 
     def close(self, reason: str) -> None:
-        """Say goodbye to everybody."""
+        """Send GOODBYE to all clients and close their connections."""
         self._tell(protocol.encode(0, protocol.GOODBYE, reason))
         for stream in list(self._streams):
             stream.close(reason)

@@ -7,22 +7,22 @@ from collections.abc import Callable
 from paxoskv.node.turns import CallLater, Timer
 
 COMMANDS_MIN = 16
-"""With fewer commands about, nobody waits for anybody."""
+"""With fewer concurrent commands than this, batches are not delayed."""
 
 WAIT_S = 0.006
 SLOTS_SKIPPED_MAX = 64
 
 
 class CommitDelay:
-    """Holds a batch back until about as many commands are there as took part a moment ago, for WAIT_S at most.
+    """Delays a batch, for at most WAIT_S, until about as many commands are queued as were active a moment ago.
 
-    A slot costs all nodes together as much as some dozens of commands in it, and most clients ask again as soon as
-    they are answered. Without a wait they fall into two crowds, one of which is in flight while the other one queues:
-    twice the slots for the same commands. PostgreSQL's commit_delay and commit_siblings rest on the same thought.
+    A slot costs the cluster as much as a few dozen commands in it, and most clients send their next request as soon as
+    they are answered. Without a delay they split into two groups, one in flight while the other queues, which doubles
+    the slots for the same commands. PostgreSQL's commit_delay and commit_siblings use the same idea.
 
-    Clients that do not ask again at once make the wait vain, so it is left out after the next 1, 2, 4 ... slots each
-    time that happens, up to SLOTS_SKIPPED_MAX; the first wait that pays ends this.
-    on_late: called when a wait was vain.
+    The delay is wasted if clients do not send again at once. Each time that happens, it is skipped for the next 1, 2, 4
+    ... slots, up to SLOTS_SKIPPED_MAX. The first successful delay resets this backoff.
+    on_late: called when a delay times out.
     """
 
     def __init__(self, call_later: CallLater, on_late: Callable[[], None]) -> None:
@@ -34,7 +34,7 @@ class CommitDelay:
         self._skipped_next = 1
 
     def begin(self, commands: int) -> None:
-        """A slot was chosen: so many commands stood in it, or queue already."""
+        """Start a delay after a slot was chosen. commands: the number in that slot plus those already queued."""
         self.end()
         if self._skip:
             self._skip -= 1
@@ -51,7 +51,7 @@ class CommitDelay:
         return False
 
     def end(self) -> None:
-        """Wait no more, whatever is there."""
+        """Stop waiting, however many commands are queued."""
         self._wanted = 0
         if self._timer is not None:
             self._timer.cancel()

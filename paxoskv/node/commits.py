@@ -16,7 +16,7 @@ QUIET_S = 0.002
 
 
 class Commits:
-    """Both sides of it. is_idle: whether this leader has nothing to propose and nothing in flight."""
+    """Sends and receives these announcements. is_idle: whether this leader has nothing queued or in flight."""
 
     def __init__(self, engine: Engine, is_idle: Callable[[], bool], call_later: CallLater) -> None:
         self._engine = engine
@@ -39,7 +39,7 @@ class Commits:
             self._engine.announce_commit()
 
     def on_forwarded(self, peer: NodeId, fields: tuple[Any, ...]) -> None:
-        """The leader has answered a forwarded write. Apply its slot here before the client hears of it."""
+        """The leader has answered a forwarded write. Apply its slot here before the client gets the answer."""
         match fields:
             case protocol.OK, ballot, (_, _, int(slot), *_) if (
                 slot > self._heard_slot and ballot == self._engine.ballot

@@ -1,8 +1,8 @@
-"""Keeps so much of a nearly full disk free that the next checkpoint finds room there (P9).
+"""Keeps enough of a nearly full disk free for the next checkpoint (P9).
 
-A journal that had taken the last of the space could not be trimmed any more: the way out begins with a checkpoint. So
-the votes stop before. Votes that were forgotten leave free pages in the journal's file, which never becomes smaller:
-while there are enough of them, the journal goes on without growing.
+A journal that has used all the space can no longer be trimmed, because trimming needs a checkpoint first. So votes are
+stopped before that. Trimmed votes leave free pages in the journal's file, which never shrinks. While there are enough
+of them, the journal keeps working without growing.
 """
 
 from __future__ import annotations
@@ -18,40 +18,43 @@ from paxoskv.storage.journal import Journal
 from paxoskv.storage.precheck import WAL_NAME
 
 FEATURE = "full disks"
-"""What a leader has to understand before it is told that a disk takes no votes (P35)."""
+"""The feature that a leader must support before it is told that a disk takes no votes (P35)."""
 
 LOOK_S = 1.0
 LOOKS_PER_SLACK = 4
-"""It is looked this often at least while as much is written as may come between two looks."""
+"""The disk is checked at least this many times while one slack's worth of bytes is written."""
 
 SLACK_SHARE = 16
 SLACK_BYTES_MAX = 32 << 20
-"""What is written between two looks has to fit beside a checkpoint: that part of the disk, and no more than this."""
+"""The slack is room for the writes between two checks: 1/SLACK_SHARE of the disk, up to SLACK_BYTES_MAX."""
 
 SPARE_SHARE = 8
-"""Free pages are enough for the same, and for that part of a checkpoint: or one would follow the other."""
+"""Free pages suffice if they cover the slack and 1/SPARE_SHARE of a checkpoint. With less, checkpoints never stop.
+"""
 
 LOG_BYTES = 8 << 20
-"""So large the write-ahead log may become, whatever is free in the journal; its file keeps its size as well. What it
-still lacks is never counted as free: without a log nothing can be written, and nothing be forgotten."""
+"""The size that the write-ahead log may reach, regardless of free pages. Its file does not shrink either. The space
+that
+it may still need never counts as free, because nothing can be written or trimmed without the log.
+"""
 LOG_SHARE = 8
-"""On a small disk it may take that part of it."""
+"""On a small disk, the log may take 1/LOG_SHARE of it."""
 
 log = logging.getLogger(__name__)
 
 
 class Writer(Protocol):
-    """The journal's writer, as far as it matters here."""
+    """The part of the journal's writer that this module uses."""
 
     def hold_back(self, reason: str | None) -> None:
-        """Stop votes, with the reason, or with None let them go on."""
+        """Stop votes for this reason, or with None allow them again."""
 
     async def grown(self, size_bytes: int) -> None:
-        """Wait until so much more was written."""
+        """Wait until `size_bytes` more have been written."""
 
 
 class DiskRoom:
-    """Looks at the disk from time to time, and more often the faster it fills up."""
+    """Checks the free space periodically, and more often the faster the disk fills."""
 
     def __init__(self, folder: Folder, journal: Journal, checkpointer: Checkpointer, writer: Writer) -> None:
         self._folder = folder
@@ -62,18 +65,18 @@ class DiskRoom:
         self._is_held = False
 
     async def run(self) -> None:
-        """Look, until cancelled. Raises: StorageError."""
+        """Keep checking until cancelled. Raises: StorageError."""
         while True:
             await self.look()
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._writer.grown(self._slack_bytes // LOOKS_PER_SLACK), LOOK_S)
 
     async def look(self) -> None:
-        """Hold votes back, or let them go on. Raises: StorageError.
+        """Stop votes or allow them, depending on the free space. Raises: StorageError.
 
-        Where there would be no room for a checkpoint once as much was written as since the last one, one is written
-        now: two of them let the journal forget. While votes are held back that is tried again: keys may have been
-        deleted, or others have made room.
+        If a checkpoint would not fit once the journal has grown again by as much as since the last one, up to two are
+        written now: two allow the journal to be trimmed. This is retried while votes are stopped, because keys may have
+        been deleted or other programs may have freed space.
         """
         if not await self._has_room(self._checkpointer.written_bytes):
             for _ in range(2):
@@ -85,7 +88,7 @@ class DiskRoom:
         self._decide(None)
 
     async def _save(self) -> bool:
-        """Write a checkpoint. Votes go on meanwhile, but must not use up the room for the next one."""
+        """Write a checkpoint. Votes continue meanwhile, but must not use up the room for the next one."""
         guard = asyncio.create_task(self._guard(), name="room during a checkpoint")
         try:
             return await self._checkpointer.save(rest_share=0)
@@ -107,7 +110,7 @@ class DiskRoom:
         )
 
     async def _has_room(self, growth_bytes: int) -> bool:
-        """Whether a checkpoint fits on the disk when the journal has grown by so much, or that need not grow."""
+        """Whether a checkpoint fits after the journal grows by `growth_bytes`, or free pages make growth needless."""
         free, total = await self._folder.space()
         self._slack_bytes = slack = min(SLACK_BYTES_MAX, total // SLACK_SHARE)
         size = self._checkpointer.needed_bytes

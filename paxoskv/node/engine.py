@@ -1,10 +1,11 @@
 """Carries out what the core decides, in the order of the fields of `Effects`; awaits nothing.
 
-The event loop steps the core for whatever arrives. Records go to the journal's one writer; what speaks of them
-waits for their ticket, everything else leaves at once, so heartbeats and reads never queue behind an fsync.
+The event loop steps the core for everything that arrives. Records go to the journal's writer, and messages that depend
+on them wait for their ticket. All other messages are sent at once, so heartbeats and reads never wait for an fsync.
 
-What was chosen is applied as soon as nothing more urgent is left: after the next batch was proposed, and on a follower
-after its vote in the next slot was written, since others wait for that. Reads see it applied all the same.
+Chosen slots are applied as soon as nothing more urgent remains: after the next batch is proposed, and on a follower
+after its vote for the next slot is written, since other nodes wait for these. Reads still see every chosen slot
+applied.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from paxoskv.paxos.messages import Accept, AcceptAgain, Envelope, Heartbeat, Hea
 from paxoskv.paxos.replica import Replica, Role
 
 BACKLOG_BYTES_MAX = 64 << 20
-"""While more waits for the disk, what brings values counts as lost (P33): it is repeated, or asked for again."""
+"""Above this backlog for the disk, messages with values are dropped (P33). They are resent or requested again."""
 
 _BRINGING_VALUES = (Accept, AcceptAgain, Learn)
 _ROUTINE = (Heartbeat, HeartbeatAck)
@@ -35,7 +36,7 @@ _NOTHING = None, None
 
 
 class Journal(Protocol):
-    """The writer's face to the engine."""
+    """The part of the journal's writer that the engine uses."""
 
     backlog_bytes: int
 
@@ -44,7 +45,7 @@ class Journal(Protocol):
 
 
 class EngineEvents(Protocol):
-    """Who hears what the engine's steps bring about."""
+    """Receives the results of the engine's steps."""
 
     def on_role(self) -> None:
         """The role or the known leader changed; called before anything newly chosen is applied."""
@@ -62,12 +63,12 @@ class EngineEvents(Protocol):
 class Engine:
     """Owns the replica and the state machine of one node.
 
-    send: gives a message to the link of a peer. load: has chosen slots read for a laggard.
-    `connect` comes before the first step.
-    clock: seconds, those of the replica. disk_full: why the disk takes no more votes, None if it does (P9).
-    times: in which slots were applied. reasons: why the core did not do what somebody may have expected.
-    distrusted: why nobody may be told anything of the state here, None if all is well (P49).
-    on_members: called when the members have changed, before the core hears of it and speaks to new ones (P17).
+    send: passes a message to the link of a peer. load: requests chosen slots from the journal for a lagging peer.
+    `connect` must be called before the first step.
+    clock: the replica's clock, in seconds. disk_full: why the disk takes no more votes, or None (P9).
+    times: how long slots took to apply. reasons: why the core refused or omitted something.
+    distrusted: why this node's state must not be served, or None (P49).
+    on_members: called when the members change, before the core learns of it and sends to new ones (P17).
     on_busy: called at the first step after `idle_s` that is more than an exchange of heartbeats.
     """
 
@@ -105,9 +106,9 @@ class Engine:
         self._is_busy = False
 
     def connect(self, journal: Journal, events: EngineEvents, on_behind: Callable[[NodeId], None]) -> None:
-        """Name those who work for the engine.
+        """Set the engine's journal and callbacks.
 
-        on_behind: called when the slots that come next here are gone at a peer: only its whole state helps (P15).
+        on_behind: called when a peer has trimmed the slots that this node needs next, so it needs a checkpoint (P15).
         """
         self._journal, self._events, self._on_behind = journal, events, on_behind
         self._tell_applied()
@@ -119,7 +120,7 @@ class Engine:
 
     @property
     def takes_writes(self) -> bool:
-        """Whether this node leads, or does so again in a moment, since only the members have changed (P17)."""
+        """Whether this node leads, or is about to lead again after a membership change (P17)."""
         return self.leads or self.replica.is_renewing
 
     @property
@@ -129,7 +130,7 @@ class Engine:
 
     @property
     def backlog_bytes(self) -> int:
-        """What waits for our disk."""
+        """The bytes that wait to be written to the journal."""
         return self._journal.backlog_bytes
 
     def why_starved(self) -> str | None:
@@ -156,13 +157,13 @@ class Engine:
     # Steps
 
     def on_message(self, sender: NodeId, message: Message) -> None:
-        """A peer spoke. Raises: Implausible, if no correct peer would."""
+        """Handle a peer's message. Raises: Implausible, if no correct peer would send it."""
         if self._journal.backlog_bytes > BACKLOG_BYTES_MAX and type(message) in _BRINGING_VALUES:
             return
         self._carry_out(self.replica.on_message(sender, message, self.clock()), type(message) in _ROUTINE)
 
     def on_arriving(self) -> None:
-        """A piece of something large has come from a peer."""
+        """A piece of a large message has arrived from a peer."""
         self.replica.on_arriving(self.clock())
 
     def on_timer(self) -> None:
@@ -170,19 +171,19 @@ class Engine:
         self._carry_out(self.replica.on_timer(self.clock()), is_routine=True)
 
     def on_disk_full(self, reason: str | None) -> None:
-        """The disk is full, or with None has space again."""
+        """The disk is full, or has space again if `reason` is None."""
         self.disk_full = reason
         self._carry_out(self.replica.on_disk_full(reason is not None, self.clock()))
 
     def distrust(self, reason: str | None) -> None:
-        """The state here is wrong, or with None right again: meanwhile this node votes, but does not lead (P49)."""
+        """Mark the state as wrong, or with None as right again. A distrusted node votes but does not lead (P49)."""
         self.distrusted = reason
         self._carry_out(self.replica.bar(reason is not None, self.clock()))
 
     def correct(self, machine: Machine) -> bool:
-        """Go on from `machine`, made from the same log, in place of a state that is wrong.
+        """Replace a wrong state by `machine`, which was built from the same log.
 
-        Returns False if it has not come as far as the log is chosen here: then nothing has changed.
+        Returns False, and changes nothing, if `machine` is not at the last slot chosen here.
         """
         self._apply()
         if machine.applied_slot != self.machine.applied_slot:
@@ -196,14 +197,14 @@ class Engine:
         self.replica.on_trim(slot)
 
     def needs(self, machine: Machine) -> bool:
-        """Whether the state of `machine` is news: a leader, and who has caught up meanwhile, goes on with its own."""
+        """Whether to install the state of `machine`. A leader, or a node that has caught up, keeps its own."""
         return not self.leads and machine.applied_slot > self.replica.log.commit_slot
 
     def on_state(self, machine: Machine, promised: Ballot) -> None:
-        """Go on from the state of `machine`, which is needed, and durable here.
+        """Install the state of `machine`, which has passed `needs` and is durable here.
 
-        promised: see `Replica.on_state`. What was chosen and not applied yet is in that state, and must not be applied
-        to it (P16).
+        promised: see `Replica.on_state`. Chosen slots that were not applied yet are already in that state, and must not
+        be applied to it (P16).
         """
         self._unapplied.clear()
         self._proposed.clear()
@@ -220,7 +221,7 @@ class Engine:
         self._carry_out(self.replica.on_peer_down(peer, self.clock()))
 
     def on_written(self, ticket: int) -> None:
-        """All records up to `ticket` are durable: say what waited for them."""
+        """All records up to `ticket` are durable. Send the messages that waited for them."""
         self._written = ticket
         self.replica.on_written(ticket, self.clock())
         while self._unsynced and self._unsynced[0][0] <= ticket:
@@ -229,9 +230,9 @@ class Engine:
         self._apply()
 
     def propose(self, value: bytes, decoded: Decoded | None = None) -> None:
-        """Propose `value` in the next slot; only while the replica can.
+        """Propose `value` in the next slot. The replica must be able to propose.
 
-        decoded: what is in it, so that it need not be decoded again if this very value is chosen there.
+        decoded: the contents of `value`, so that it need not be decoded again if this same value is chosen there.
         """
         slot, out = self.replica.propose(value, self.clock())
         if decoded is not None:
@@ -251,9 +252,9 @@ class Engine:
         self._carry_out(self.replica.read(token, self.clock()))
 
     def has_lease(self) -> bool:
-        """Whether reads may be answered from the state as it is now: all that was chosen is applied (P24).
+        """Whether reads may be answered from the current state under a lease. Applies all chosen slots first (P24).
 
-        That may bring other members, who have granted nothing yet (P17).
+        Applying may add members that have not granted a lease yet, so the lease is checked again (P17).
         """
         if not self.replica.has_lease(self.clock()):
             return False
@@ -263,7 +264,7 @@ class Engine:
         return True
 
     def hand_over(self, successor: NodeId) -> None:
-        """Let a peer lead instead, if it comes soon."""
+        """Offer the leadership to a peer, which has to take it soon."""
         self._carry_out(self.replica.hand_over(successor, self.clock()))
 
     def step_down(self) -> None:
@@ -321,7 +322,7 @@ class Engine:
         self._tell_applied()
 
     def _tell_applied(self) -> None:
-        """The core may propose further now; where that was what it waited for, others have waited for it (P17)."""
+        """Report the applied slot to the core. If that unblocks it, wake the proposals that waited (P17)."""
         changes, changed = self.machine.members, None
         if changes is not self._members:
             self._members, changed = changes, configurations(self.replica.founding, changes)
@@ -339,7 +340,7 @@ class Engine:
                 self._send(envelope.to, envelope.message)
 
     def _hear_self(self) -> None:
-        """Step the core for messages to ourselves, each only after the step before it was carried out whole."""
+        """Step the core for messages to this node, each only after the previous step was carried out completely."""
         if self._stepping:
             return
         self._stepping = True

@@ -1,4 +1,4 @@
-"""What a node takes of its machine: asked of the system, beside the event loop, since a disk may be slow to answer."""
+"""The disk space and memory that a node uses. Measure them off the event loop, since a disk may be slow."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from paxoskv.storage.checkpoints import NEWEST
 
 
 class Footprint(NamedTuple):
-    """Bytes on the disk, left on it, and in memory; 0 where the system does not tell."""
+    """Bytes used on the disk, free on the disk, and in memory. A value is 0 if the system does not report it."""
 
     journal_bytes: int = 0
     checkpoint_bytes: int = 0
@@ -21,12 +21,12 @@ class Footprint(NamedTuple):
 
     @property
     def disk_bytes(self) -> int:
-        """All that is in the directory."""
+        """The size of all files in the directory."""
         return self.journal_bytes + self.checkpoint_bytes
 
 
 def footprint(directory: Path) -> Footprint:
-    """Look at a node's directory and at this process."""
+    """Measure a node's directory and this process."""
     sizes = {True: 0, False: 0}
     for entry in os.scandir(directory):
         with suppress(FileNotFoundError):  # a file was renamed or removed meanwhile

@@ -1,4 +1,4 @@
-"""What a node needs of its machine: a clock that no time of day moves (P30), and enough file descriptors (H7, R24).
+"""What a node needs from its host: a monotonic clock (P30) and enough file descriptors (H7, R24).
 
 A node that runs out of descriptors cannot be reached by its peers, nor open its own files.
 """
@@ -16,23 +16,23 @@ from paxoskv.node.exits import USAGE, NodeFailure
 RESERVED = 96
 """For the journal, the logs, the event loop, the peers, strangers on the peer port, and some requests over HTTP."""
 SPARE = 56
-"""So many of them are for the peers and for the node itself: no client gets one, on whatever port."""
+"""This many of them are kept for the peers and the node itself. No client gets one, on any port."""
 SPARE_OF_PEERS = 24
-"""So many are for the node itself: whoever connects as a peer gets none of them."""
+"""This many are kept for the node itself. No connection to the peer port gets one."""
 CONNECTIONS_MIN = 8
 
 log = logging.getLogger(__name__)
 
 
 def boottime() -> float:
-    """Return seconds since boot, those included in which the machine was suspended."""
+    """Return the seconds since boot, including the time that the machine was suspended."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def clock_for(leases: bool) -> Callable[[], float]:
     """Return the clock of a node.
 
-    leases: its clock has to go on while the machine is suspended, or its lease would outlast that (P24).
+    leases: the clock must keep running while the machine is suspended, or a lease would outlast the suspension (P24).
     Raises: NodeFailure, if the system has no such clock.
     """
     if not leases:
@@ -65,9 +65,9 @@ def room_for(connections: int) -> int:
 
 
 def has_files_left(spare: int = SPARE) -> bool:
-    """Whether a stranger may have another file descriptor, and `spare` are left (R24).
+    """Whether a new connection may take a file descriptor and leave `spare` free (R24).
 
-    The system gives the lowest free number, so the next one tells how many are taken.
+    The system assigns the lowest free number, so the next one shows how many are in use.
     """
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     try:

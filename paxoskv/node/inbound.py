@@ -21,21 +21,21 @@ WRITE_BYTES_MAX = 1 << 16
 
 
 class Host(Protocol):
-    """The mesh, as far as it matters here. names: checks certificates, None where there are none."""
+    """The part of the mesh that an Inbound uses. names: checks certificates, or is None without TLS."""
 
     names: PeerNames | None
 
     def on_stranger(self, inbound: Inbound) -> None:
-        """Somebody has connected."""
+        """A connection was made, and has not sent its hello yet."""
 
     def welcome(self, inbound: Inbound, hello: Hello) -> None:
         """Check a hello, and answer it."""
 
     def on_newcomer(self, inbound: Inbound, request: Request) -> None:
-        """Tell a new member who it is."""
+        """Answer a request to join."""
 
     def on_payload(self, peer: int, payload: bytes, pieces: Pieces) -> Act | None:
-        """A welcomed peer says something."""
+        """Decode a payload of a welcomed peer, and return the action to take."""
 
     def on_inbound_closed(self, inbound: Inbound, reason: str) -> None:
         """The connection ended."""
@@ -66,7 +66,7 @@ class Inbound(FrameStream):
         self.send(welcome)
 
     def refuse_peer(self, refused: Refused) -> None:
-        """The hello was not accepted: say why, and whether the peer has lost its memory."""
+        """Refuse the hello with the reason, and with whether the peer has lost its data."""
         log.warning("peer refused", extra={"remote": self.peername, "reason": str(refused)})
         self.send(encode_refusal(str(refused), refused.forgotten))
         self.close(str(refused))
@@ -89,7 +89,7 @@ class Inbound(FrameStream):
         return partial(self._mesh.welcome, self, hello)
 
     def is_not(self, node: int) -> Refused | None:
-        """Return what is wrong if the certificate at the other end is not that of `node`, None if it is."""
+        """Return a refusal if the other end's certificate is not that of `node`, and otherwise None."""
         if self._mesh.names is not None and self._transport is not None:
             try:
                 self._mesh.names.check(self._transport, node)

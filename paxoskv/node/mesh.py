@@ -1,9 +1,9 @@
-"""The connections between nodes: what this one says leaves on its own links, what it hears comes in here."""
+"""The connections between nodes. This node sends on its own links, and receives on those that its peers open."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Hashable, Mapping
+from collections.abc import Collection, Hashable, Mapping
 from dataclasses import replace
 from functools import partial
 from itertools import takewhile
@@ -17,11 +17,7 @@ from paxoskv.net.flow import MARK, MARKED, PIECE, Pieces, cut
 from paxoskv.net.frames import frame
 from paxoskv.net.link import PeerLink
 from paxoskv.net.node_names import PeerNames
-from paxoskv.net.peering import (
-    Hello,
-    Refused,
-    Request,
-)
+from paxoskv.net.peering import Hello, Refused, Request
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Messages
 from paxoskv.net.stream import Act, act_on_all
@@ -55,17 +51,17 @@ DIGESTS = 30
 SETTLED = 31
 VIEW = 32
 _NEEDED: Mapping[type[Message], str] = {TakeOver: TRANSFER_FEATURE, Full: FULL_FEATURE}
-"""What a peer has to understand before it is sent one of these."""
+"""The feature that a peer must support before it is sent one of these messages."""
 
 STRANGERS_MAX = 32
 """Connections that may wait for their welcome at the same time; a peer's takes milliseconds (H7)."""
 
 
 class Mesh:
-    """The links to all peers, and one incoming connection from each. `connect` comes before `start`.
+    """The links to all peers, and one incoming connection from each. Call `connect` before `start`.
 
-    names: how the certificates of peers are checked; None if they speak plain text.
-    birth: what the founders had agreed on, for new members. dialler: makes what reaches the address of a peer.
+    names: checks the certificates of peers. None for plain text.
+    birth: the settings that the founders agreed on, for new members. dialler: the class that connects to an address.
     """
 
     _events: PeerEvents
@@ -85,7 +81,7 @@ class Mesh:
         self._liveness = LivenessProbes()
 
     def connect(self, events: PeerEvents) -> None:
-        """Name who hears of the peers."""
+        """Set the receiver of the peers' events."""
         self._events = events
 
     def start(self, addresses: Mapping[int, tuple[str, int]], queue_bytes_max: int) -> None:
@@ -94,9 +90,9 @@ class Mesh:
         self.follow(addresses)
 
     def follow(self, addresses: Mapping[int, tuple[str, int]]) -> None:
-        """Dial these peers from now on, and nobody else; before `start` nobody at all.
+        """Dial exactly these peers from now on. Before `start`, no peer is dialled.
 
-        Whoever turns out to have another directory than the one that has the vote is heard no more (P3).
+        A peer is disconnected if its incarnation turns out not to be the one that has the vote (P3).
         """
         for peer, inbound in list(self._inbound.items()):
             if self.handshake.incarnation(peer) != inbound.incarnation:
@@ -112,8 +108,8 @@ class Mesh:
             if peer in self._links:
                 self._links[peer].move(address)
                 continue
-            hello, queue_bytes_max = self._hello_to(peer), self._queue_bytes_max
-            link = PeerLink(peer, address, hello, self, queue_bytes_max, self.names, self.dialler)
+            hello = partial(self.handshake.hello, peer)
+            link = PeerLink(peer, address, hello, self, self._queue_bytes_max, self.names, self.dialler)
             self._links[peer] = link
             self._sinks[peer] = PeerSink(link)
             if peer in self._inbound:
@@ -122,22 +118,22 @@ class Mesh:
 
     @property
     def connected(self) -> list[int]:
-        """The peers to which frames leave just now."""
+        """The peers whose links are up."""
         return sorted(peer for peer, link in self._links.items() if link.is_up)
 
     @property
     def links(self) -> Mapping[NodeId, PeerLink]:
-        """Those to every peer, for others to look at."""
+        """The link to each peer, for inspection."""
         return self._links
 
     def send(self, to: int, message: Message) -> None:
-        """Send a core message, or lose it; the same object to several peers is encoded once.
+        """Send a core message, or drop it. The same object sent to several peers is encoded once.
 
-        Values are bulk: they are lost if too much waits already, and not sent again while they are on their way. Who
-        lacks them asks for them, or is told again (P33, P46). A promise is asked for once: it leaves, however large.
+        Values are bulk. They are dropped if too much is queued, and not resent while they are in flight. A peer that
+        lacks them asks for them, or gets them again (P33, P46). A promise is requested only once, so it is always sent.
         """
         link = self._links.get(to)
-        if link is None:  # a member that only we do not know yet, or do not know any more
+        if link is None:  # a member that this node does not know yet, or no longer knows
             return
         if isinstance(message, Accept):
             self._send_values(link, message, (message.slot, message.ballot))
@@ -148,7 +144,7 @@ class Mesh:
         elif isinstance(message, Promise):
             self._send_promise(link, cut(codec.encode(message, self.handshake.seq())))
         elif (feature := _NEEDED.get(type(message))) is not None and not self.understands(to, feature):
-            return  # it would take it for damage, and close the connection (P35)
+            return  # the peer would treat it as damage and close the connection (P35)
         elif type(message) in codec.ANNOUNCING:
             link.send_at_once(frame(codec.encode(message, self.handshake.seq())))
         else:
@@ -163,7 +159,7 @@ class Mesh:
             link.send_bulk(parcel, at_once=True)
 
     def _send_lesson(self, link: PeerLink, lesson: Learn) -> None:
-        """Send what was asked for, but for what is on its way: a heartbeat may have told of it first."""
+        """Send the requested votes up to the first that is in flight: a heartbeat may have overtaken that one."""
         votes = tuple(takewhile(lambda vote: not link.carries((vote[0], vote[1].ballot)), lesson.votes))
         if len(votes) < len(lesson.votes):
             if not votes:
@@ -176,33 +172,33 @@ class Mesh:
             link.send_bulk(self._parcel(message, link.piece_bytes), key, at_once=True)
 
     def _parcel(self, message: Message, piece_bytes: int = 0) -> tuple[bytes, ...]:
-        """Return the frames of a message. An urgent one is not cut: its pieces would get between those of a value."""
+        """Return a message's frames. An urgent one is not cut, since its pieces would mix with those of a value."""
         if self._last[0] is not message or self._last[1] != piece_bytes:
             payload = codec.encode(message)
             self._last = (message, piece_bytes, cut(payload, piece_bytes) if piece_bytes else (frame(payload),))
         return self._last[2]
 
     def has_room(self, quorums: Quorums, share: float = 1.0) -> bool:
-        """Whether values that are sent now would reach those soon who choose them. share: see `Lane.has_room`."""
+        """Whether values sent now would reach a phase 2 quorum soon. share: see `Lane.has_room`."""
         missing = quorums.phase2
         for node in quorums.members:
-            missing -= self._links[node].has_room(share) if node in self._links else 1  # the one that is left is us
+            missing -= self._links[node].has_room(share) if node in self._links else 1  # no link: this node
         return missing <= 0
 
     def forward(self, leader: int, number: int, command: bytes) -> bool:
-        """Pass a client's write on; return whether a connection took it, and another one can bring the answer."""
+        """Forward a client's write. Return whether the link took it and a connection exists for the answer."""
         link = self._links.get(leader)
         return link is not None and leader in self._inbound and link.offer(pack((FORWARD, number, command)))
 
     def tell_idle(self, slot: Slot, elapsed_ms: int) -> None:
-        """Tell all peers for how long nothing was put into the log since a slot."""
+        """Tell all peers how long the log has been idle since a slot."""
         for link in self._links.values():
             link.send(protocol.encode(IDLE, slot, elapsed_ms))
 
     def ask_state(self, peer: int, slot: Slot, offset: int) -> bool:
-        """Ask for a part of the peer's checkpoint of `slot`, 0 for its newest one; the question may get lost.
+        """Ask for a part of the peer's checkpoint of `slot`, or of its newest if 0. The request may be lost.
 
-        Returns whether there is a connection at all.
+        Returns whether the link is up.
         """
         link = self._links.get(peer)
         if link is None:
@@ -211,7 +207,7 @@ class Mesh:
         return link.is_up
 
     def send_state(self, peer: int, part: StatePart) -> None:
-        """Answer that, behind the values that wait: a peer asks for one part at a time."""
+        """Answer `ask_state`, behind the queued values. A peer asks for one part at a time."""
         if peer in self._links:
             self._links[peer].send_bulk(cut(protocol.encode(STATE_PART, *part)))
 
@@ -231,43 +227,42 @@ class Mesh:
         self._say(peer, TRANSFER, successor)
 
     def answer_transfer(self, peer: int, successor: int, why_not: str) -> None:
-        """Answer that: "" is yes."""
+        """Answer `ask_transfer`. An empty `why_not` means yes."""
         self._say(peer, TRANSFER_ANSWER, successor, why_not)
 
     def _say(self, peer: int, *fields: Any) -> None:
-        """Send a few words to a peer, or lose them, as where it is none any more."""
+        """Send a short message to a peer. It is dropped if the link is down or the node is no longer a peer."""
         if peer in self._links:
             self._links[peer].send(protocol.encode(*fields))
 
     def tell_digests(self, marks: Mapping[Slot, str], needed_slot: Slot) -> None:
-        """Tell the digests of slots to all peers that know what they are; see `divergence` for what else is told."""
-        payload = protocol.encode(DIGESTS, sorted(marks.items()), needed_slot)
+        """Send the digests of slots to all peers that support them. See `divergence` for `needed_slot`."""
+        self._broadcast(FEATURE, protocol.encode(DIGESTS, sorted(marks.items()), needed_slot))
+
+    def _broadcast(self, feature: str, payload: bytes) -> None:
         for peer, link in self._links.items():
-            if self.handshake.understands(peer, FEATURE):
+            if self.handshake.understands(peer, feature):
                 link.send(payload)
 
     # node.member_changes.Links
 
     def tell_settled(self, slot: Slot, peer: int | None = None) -> None:
-        """Tell a peer up to where this node durably knows what was chosen; without one all of them, who answer."""
+        """Send the slot up to which this node durably knows what was chosen: to `peer`, or to all, who then reply."""
         for one in self._links if peer is None else (peer,):
             if self.handshake.understands(one, MEMBERS_FEATURE):
                 self._say(one, SETTLED, slot, int(peer is None))
 
     def tell_view(self, seen: Collection[int]) -> None:
         """Tell all peers with whom this node could form a quorum."""
-        payload = protocol.encode(VIEW, sorted(seen))
-        for peer, link in self._links.items():
-            if self.handshake.understands(peer, VIEWS_FEATURE):
-                link.send(payload)
+        self._broadcast(VIEWS_FEATURE, protocol.encode(VIEW, sorted(seen)))
 
     def redial(self, peer: int, reason: str) -> None:
-        """Drop the connection to a peer, which is good for nothing, and make a new one."""
+        """Drop a useless connection to a peer, and reconnect."""
         if peer in self._links:
             self._links[peer].reset(reason)
 
     def close(self, reason: str) -> None:
-        """Close what comes in; the links end with their tasks."""
+        """Close the incoming connections. The links end with their tasks."""
         for inbound in list(self._inbound.values()):
             inbound.close(reason)
 
@@ -277,7 +272,7 @@ class Mesh:
         try:
             await self.handshake.admit(hello, expected=peer)
         except Refused as refused:
-            raise Refused(str(refused)) from refused  # it is the peer that lost its memory, not we
+            raise Refused(str(refused)) from refused  # the peer has lost its data, not this node
 
     def on_link_up(self, peer: int) -> None:
         pass
@@ -295,7 +290,7 @@ class Mesh:
     # For Inbound
 
     def on_stranger(self, inbound: Inbound) -> None:
-        """Somebody has connected; of too many who do not introduce themselves, the one that waited longest goes."""
+        """Register a new connection. If too many have sent no hello, refuse the oldest."""
         self._strangers[inbound] = None
         if len(self._strangers) > STRANGERS_MAX:
             oldest = next(iter(self._strangers))
@@ -307,7 +302,7 @@ class Mesh:
         self._supervisor.spawn(self._welcome(inbound, hello), f"welcome of node {hello.node}")
 
     def on_newcomer(self, inbound: Inbound, request: Request) -> None:
-        """Answer a node that does not know who it is."""
+        """Answer a request to join."""
         newcomers.answer(inbound, request, self.handshake, self.birth, self._events.on_lost)
 
     def on_inbound_closed(self, inbound: Inbound, reason: str) -> None:
@@ -320,11 +315,11 @@ class Mesh:
             self._events.on_broken(peer)
 
     def on_payload(self, peer: int, payload: bytes, pieces: Pieces) -> Act | None:
-        """Return what to do about the words of a welcomed peer; that may raise Implausible.
+        """Decode a payload of a welcomed peer and return the action to take, which may raise Implausible.
 
-        pieces: those of its connection. Raises: ProtocolError.
+        pieces: the reassembly buffer of its connection. Raises: ProtocolError.
         """
-        if codec.is_message(payload):  # as nearly always
+        if codec.is_message(payload):  # the common case
             return self._hear(peer, payload)
         if protocol.is_bundle(payload):
             return self._understand_bundle(peer, payload)
@@ -364,7 +359,7 @@ class Mesh:
         return self._understand(peer, protocol.decode(payload))
 
     def _understand(self, peer: int, fields: tuple[Any, ...]) -> Act | None:
-        """Return what to do about a message of the nodes' own."""
+        """Return what to do about a message of the node layer, not of the core."""
         if fields[0] == FORWARD:
             _, number, command = checks.items(fields, 3)
             if peer not in self._sinks:  # it could not be answered
@@ -411,7 +406,7 @@ class Mesh:
         return partial(self._events.on_message, peer, message)
 
     def _on_piece(self, act: Act | None) -> None:
-        """A piece has come; act: what to do about the message that it was the last of."""
+        """Handle a piece. act: the action for the message that this piece completed, if any."""
         self._events.on_arriving()
         if act is not None:
             act()
@@ -441,7 +436,7 @@ class Mesh:
         except Refused as refused:
             inbound.refuse_peer(refused)
             return
-        if not inbound.is_open:  # it ended while the introduction was written down
+        if not inbound.is_open:  # it closed while the peer's record was being written
             return
         former = self._inbound.pop(hello.node, None)
         if former is not None:
@@ -450,25 +445,22 @@ class Mesh:
         self._inbound[hello.node] = inbound
         self._strangers.pop(inbound, None)
         link = self._links.get(hello.node)
-        if link is not None:  # a peer may be here before we dial anybody: its bytes are not counted then
+        if link is not None:  # a peer may connect before dialling starts; its bytes are then not counted
             inbound.traffic = link.traffic
         inbound.incarnation = hello.incarnation
         inbound.welcomed(hello.node, self.handshake.hello(hello.node).encode())
 
     def _is_here(self, hello: Hello) -> bool:
-        """Whether a node introduces itself that is connected: with this very directory, and to this node.
+        """Whether the hello is addressed to this node, and its sender is already connected with that incarnation.
 
-        Who has lost its directory, or looks for another member at this address, has to hear of that instead.
+        A node that has lost its directory, or expects another member at this address, must get that refusal instead.
         """
         known = self._inbound.get(hello.node)
         return known is not None and (known.incarnation, self.handshake.node) == (hello.incarnation, hello.to_node)
 
-    def _hello_to(self, peer: int) -> Callable[[], Hello]:
-        return lambda: self.handshake.hello(peer)
-
 
 def _marks(raw: Any) -> dict[Slot, str]:
-    """Return slots and digests as a peer tells them. Raises: ProtocolError."""
+    """Validate the slots and digests that a peer has sent. Raises: ProtocolError."""
     pairs = [checks.items(pair, 2) for pair in checks.items(raw)]
     if len(pairs) > MARKS_MAX or any(len(checks.text(mark)) != DIGEST_CHARS for _, mark in pairs):
         raise ProtocolError(f"more than {MARKS_MAX} digests, or one that does not have {DIGEST_CHARS} characters")

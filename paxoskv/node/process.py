@@ -21,7 +21,7 @@ from paxoskv.node.service_manager import ServiceManager
 log = logging.getLogger(__name__)
 
 SWITCH_INTERVAL_S = 0.0005
-"""How long the journal's thread may wait for the interpreter when the loop is busy (default: ten times it)."""
+"""How long the journal's thread may wait for the GIL when the loop is busy. Python's default is ten times longer."""
 
 
 def run(config: NodeConfig, doors: Iterable[Door] = ()) -> int:
@@ -50,7 +50,7 @@ async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> Non
 
     def on_signal() -> None:
         ServiceManager().tell(STOPPING=1)
-        if not loaded.is_set():  # there is nothing to finish, and it may take long
+        if not loaded.is_set():  # there is nothing to finish, and loading may take long
             _leave_at_once(NodeFailure(OK, "stopped during startup"), logs)
         stop.set()
 
@@ -69,15 +69,15 @@ async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> Non
 
 
 def _freeze() -> None:
-    """Let collections pass over what was loaded: it is there to stay (P42)."""
+    """Exclude the loaded objects from garbage collection, since they are long-lived (P42)."""
     gc.collect()
     gc.freeze()
 
 
 def _leave_at_once(failure: NodeFailure, logs: LogPipe) -> NoReturn:
-    """End the process without its threads: those that wait for a disk that hangs would keep it alive with them.
+    """Exit without joining threads, because one that waits for a hung disk would keep the process alive.
 
-    For what is on the disk this is a kill like any other.
+    For the data on disk, this is the same as a kill.
     """
     log.log(logging.INFO if failure.code == OK else logging.CRITICAL, str(failure))
     logs.stop()

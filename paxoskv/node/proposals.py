@@ -1,4 +1,4 @@
-"""Batching: commands on their way into slots of the log, and who waits for their replies."""
+"""Batching: groups commands into slots of the log, and answers their waiters."""
 
 from __future__ import annotations
 
@@ -25,53 +25,54 @@ from paxoskv.node.turns import CallLater, CallSoon
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot
 
 Submitted = tuple[bytes, Command, Waiter, float]
-"""A command, what is in it, who waits for its reply, and since when."""
+"""An encoded command, its decoded form, its waiter, and its arrival time."""
 
 HasRoom = Callable[[float], bool]
-"""Whether a quorum would get another batch soon. The argument: up to which share of the links' bound (P46)."""
+"""Whether a quorum would get another batch soon. The argument is the usable share of the links' limit (P46)."""
 
 PIPELINED_COMMANDS = 256
 PIPELINED_BYTES = 64 << 10
-"""A batch of so many commands, or of so many bytes, does not wait for the one before it."""
+"""A batch with this many commands or bytes does not wait for the previous one."""
 
 LARGE_BYTES = 64 << 10
-"""A command of so many bytes waits apart, and leaves some of the links' room to small ones: those pass it (P46)."""
+"""A command of this size is queued separately and leaves part of the links to small ones, which overtake it (P46).
+"""
 
 LARGE_SHARE = 0.3
 
 LARGE_AGE_S = 0.25
-"""While a large command is in flight for so long, no other one begins: links or disks have enough to do."""
+"""While a large command has been in flight for this long, no other is proposed: the links or disks are saturated."""
 
 LARGE_BACKLOG_BYTES = 4 << 20
-"""Nor while so much waits for our own disk, which a quorum may do without."""
+"""No large command is proposed while this much waits for the local disk. A quorum may not include that disk."""
 LARGE_BATCH_BYTES = 256 << 10
-"""Large commands share a slot up to here."""
+"""Large commands share a slot up to this size."""
 
 WAIT_S_MAX = 2.0
-"""Whoever has waited for so long at the door would soon give up: better say now that nothing was applied (P33)."""
+"""A command that was queued this long is refused: its client would soon give up, and learns that nothing ran (P33)."""
 
 WAITED_RETRY_MS = 250
 
 TIMED_COMMANDS = 4
-"""So many commands of a batch have their time taken; it must cost nothing (P42)."""
+"""About this many commands of a batch are timed, so that timing stays cheap (P42)."""
 
 BATCH_WEIGHT_MS_MAX = 50.0
-"""A batch takes one command whatever it is, and more until it would take that long to apply."""
+"""A batch always takes one command, and takes more until applying it would last this long."""
 
 
 class Proposals:
     """Makes one batch of all commands that arrive in one turn of the loop, or while the batch before is in flight.
 
-    bytes_in_flight: of commands accepted and not answered; beyond `bytes_max` the answer is OVERLOADED (P33), as it is
-    for what the links do not take within WAIT_S_MAX.
-    Log time: a batch carries the milliseconds since the one before it under the same leadership, the first one 0,
-    so that neither a clock jump nor a failover makes anything expire early (P26, P30). If there are leases, or keys
-    that expire, the first one begins with a command that says how old the log is, and gives leases time: nobody could
-    renew one while nobody led (P18).
-    call_soon: runs a function at the end of this turn of the event loop; call_later: after some seconds.
+    bytes_in_flight: the size of the commands accepted and not yet answered. Beyond `bytes_max` the answer is OVERLOADED
+    (P33). So is the answer to a command that the links do not take within WAIT_S_MAX.
+    Log time: a batch carries the milliseconds since the previous batch of the same leadership, and the first carries 0.
+    So neither a clock jump nor a failover makes anything expire early (P26, P30). If there are leases or keys with a
+    TTL, the first batch begins with a command that gives the log's age and extends leases, since they could not be
+    renewed without a leader (P18).
+    call_soon: runs a function at the end of this turn of the event loop. call_later: runs it after some seconds.
     times: from the arrival of a command to its answer.
-    full_disks: why no quorum can vote for anything, None if one can (P9).
-    who_lacks: see `Handshake`; whoever has not asked the members lets nothing new into the log.
+    full_disks: why no quorum can vote, or None (P9).
+    who_lacks: see `Handshake`. Until it is set, every command that needs a feature is refused.
     """
 
     def __init__(
@@ -161,7 +162,7 @@ class Proposals:
             self._flush_soon()
 
     def _is_understood(self, fields: Command, waiter: Waiter) -> bool:
-        """Whether all members could apply a command; if not, its client hears what to do (P35)."""
+        """Whether all members can apply a command. If not, the waiter is failed with the remedy (P35)."""
         for feature in sorted(features_needed(fields)):
             if lacking := self.who_lacks(feature):
                 node, has_spoken = lacking
@@ -175,7 +176,7 @@ class Proposals:
         return True
 
     def _replace_former(self, fields: Command) -> None:
-        """A client that repeats a large command has given up the connection on which it waits: send it once."""
+        """Drop the queued copy of a retried large command, so that it is sent once. Its client has left that route."""
         for former in self._large:
             command, queued, waiter, _ = former
             if queued.session and (queued.session, queued.seq) == (fields.session, fields.seq):
@@ -192,7 +193,7 @@ class Proposals:
             await self._drained.wait()
 
     def advance(self) -> None:
-        """Put a batch with nothing in it into an idle log: the votes for it tell the journals what was chosen."""
+        """Propose an empty batch in an idle log, so that the votes for it record the commit slot in the journals."""
         if self.is_idle and self._engine.replica.can_propose():
             self._propose([])
 
@@ -200,7 +201,7 @@ class Proposals:
         """Propose a bare advance of log time once something is due to expire by it; an idle log stays idle."""
         self._look_at_disks()
         self._turn_away()
-        if self._queue or self._large:  # the core takes proposals again after a transfer that came to nothing
+        if self._queue or self._large:  # the core accepts proposals again after a failed transfer
             self._flush_soon()
         elapsed_ms = self._elapsed_ms()  # at every tick, so that no time without a quorum goes unnoticed
         machine = self._engine.machine
@@ -222,9 +223,9 @@ class Proposals:
         return math.inf if expiry_ms is None else (expiry_ms - machine.now_ms - self._elapsed_ms()) / 1000
 
     def _look_at_disks(self) -> None:
-        """While full disks leave no quorum that could vote, say so to all who wait, and let no log time pass (P9, P18).
+        """While full disks prevent a quorum, fail the waiting commands and stop log time (P9, P18).
 
-        What was proposed before may still be chosen, now or when there is room.
+        Commands that were already proposed may still be chosen, now or when there is space.
         """
         self.full_disks = self._engine.why_starved()
         if self.full_disks is None:
@@ -239,9 +240,9 @@ class Proposals:
                 self._leave_open(commands, self.full_disks)
 
     def on_role(self) -> None:
-        """Leadership began or ended: what is out under the old one has an unknown outcome.
+        """Handle a change of leadership. Commands proposed under the old one have an unknown outcome.
 
-        What is not out surely was not applied; it waits if this node leads on, with other members.
+        Queued commands were certainly not applied. They stay queued if this node still leads after a membership change.
         """
         if self._engine.leads and self._ballot == self._engine.ballot:
             return
@@ -261,13 +262,13 @@ class Proposals:
             self._drained.set()
 
     def _leave_open(self, commands: list[Submitted], reason: str) -> None:
-        """Nobody waits any more for what becomes of these."""
+        """Answer these commands with an unknown outcome."""
         for command, _, waiter, _ in commands:
             self.bytes_in_flight -= len(command)
             waiter.unknown(reason)
 
     def _drop_queue(self, status: int, reason: str) -> None:
-        """Answer those whose commands were not proposed, and surely not applied."""
+        """Fail all queued commands. They were not proposed, so they are certainly not applied."""
         queue, self._queue, self._queue_bytes = [*self._queue, *self._large], deque(), 0
         self._large.clear()
         for command, _, waiter, _ in queue:
@@ -275,7 +276,7 @@ class Proposals:
             waiter.fail(status, reason)
 
     def on_chosen(self, slots: list[Slot]) -> None:
-        """There is room for other slots, and the next one need not wait for the state machine."""
+        """Free the slots' room in the window, and propose the next batch without waiting for the state machine."""
         if self.is_idle:
             return
         answered = 0
@@ -288,7 +289,7 @@ class Proposals:
         self._flush()
 
     def on_applied(self, slot: Slot, replies: list[Reply]) -> None:
-        """Answer those whose commands stand in `slot`."""
+        """Answer the commands in `slot`."""
         commands = self._pending.pop(slot, None)
         if commands is None:
             return
@@ -302,25 +303,25 @@ class Proposals:
             sink = waiter.sink
             sink.answer(waiter.number, ok, ballot, reply)
             sinks[sink] = None
-        for sink in sinks:  # while we go on, the clients do too
+        for sink in sinks:  # so that the clients can work in parallel with this node
             sink.flush()
         self._note_times(commands)
         if self.closing and self.is_idle:
             self._drained.set()
 
     def _note_times(self, answered: list[Submitted]) -> None:
-        """Note how long commands have taken, the oldest first: of many, some stand for those next to them."""
+        """Record the latency of commands, given oldest first. In a large batch, samples stand for their neighbours."""
         now, step = self._clock(), 1 + len(answered) // TIMED_COMMANDS
         for at in range(0, len(answered), step):
             self.times.record_s(now - answered[at][3], min(step, len(answered) - at))
 
     def _flush_soon(self) -> None:
-        """Propose at the end of this turn of the loop, together with what else it brings."""
+        """Propose at the end of this turn of the loop, together with the other commands of the turn."""
         self._flush_is_due = True
         self._call_soon(self._flush)
 
     def on_room(self) -> None:
-        """The links may take more. Nobody else is hurried: what arrives in a turn shares a slot."""
+        """The links may have room again. Flush only if a batch waited for it, so that a turn still shares a slot."""
         if self._waits_for_room and not self._flush_is_due:
             self._flush_soon()
 
@@ -329,7 +330,7 @@ class Proposals:
         self._flush_is_due = self._waits_for_room = False
         while (self._queue or self._large) and self._engine.replica.can_propose():
             if self._is_heavy and (self._in_flight or self._large_in_flight):
-                return  # or several slots would be applied in one turn of the loop
+                return  # otherwise several slots would be applied in one turn of the loop
             if self._large_is_next():
                 self._propose(self._take_large())
             elif self._queue and self._is_worth_a_slot() and self._has_room(1.0):
@@ -362,7 +363,7 @@ class Proposals:
         return commands
 
     def _turn_away(self) -> None:
-        """Answer those who wait in vain: links or disks are slower than what is asked of them."""
+        """Fail the commands that have been queued too long, because the links or disks cannot keep up."""
         before_s = self._clock() - WAIT_S_MAX
         for queue in (self._queue, self._large):
             while queue and queue[0][3] < before_s:
@@ -380,8 +381,8 @@ class Proposals:
     def _is_worth_a_slot(self) -> bool:
         """Whether to propose now: nothing of ours is in flight, or a batch is full enough to pay for its slot.
 
-        Otherwise the slot in flight is waited for, and what arrives meanwhile shares the next one: under load that
-        halves the slots, the syncs and the messages, and costs no more time than they would.
+        Otherwise the batch waits for the slot in flight, and later arrivals join it. Under load that halves the slots,
+        syncs and messages, and costs no more time than they would.
         """
         if len(self._queue) >= PIPELINED_COMMANDS or self._queue_bytes >= PIPELINED_BYTES:
             return True
@@ -407,9 +408,9 @@ class Proposals:
         self._engine.propose(value, decoded)
 
     def _own_commands(self) -> list[Entry]:
-        """Return what a leadership begins with: nobody waits for its reply.
+        """Return the commands that start a leadership. They have no waiter.
 
-        In a recovered slot that is not applied yet there may be a lease or a time limit that nobody here knows of.
+        A recovered slot that is not applied yet may hold a lease or a TTL that this node does not know of.
         """
         if self._ballot is not None:
             return []
@@ -424,7 +425,7 @@ class Proposals:
             not self._may_be_heavy
             and self._queue_bytes <= limits.batch_bytes_max
             and len(queue) <= limits.batch_commands_max
-        ):  # all of them, as nearly always
+        ):  # the common case: all fit
             self._queue, self._queue_bytes, self._is_heavy = deque(), 0, False
             return [*queue]
         size, weight_ms = 0, 0.0
@@ -443,9 +444,9 @@ class Proposals:
         return commands
 
     def _elapsed_ms(self) -> int:
-        """Whole milliseconds since the last batch of this leadership; nothing before its first.
+        """Return the whole milliseconds since the last batch of this leadership, or 0 before its first.
 
-        Time without a quorum is left out, because nobody could renew a lease then (P18). The time before it still
+        Time without a quorum is left out, because no lease could be renewed then (P18). The time before it still
         counts: otherwise nothing would ever expire under a leader that stalls often (P57).
         """
         now = self._clock()

@@ -1,4 +1,4 @@
-"""What a client may ask of a node, and who answers it: one table of handlers."""
+"""The requests that a client may send to a node, and the table of their handlers."""
 
 from __future__ import annotations
 
@@ -35,20 +35,20 @@ from paxoskv.untrusted import shown
 _OPTIONS = protocol.PREVIOUS | protocol.NO_PUT | protocol.NO_DELETE
 
 FORWARDED_MAX = 4096
-"""So many numbers of forwarded writes are remembered, the latest ones. They begin at random in each process."""
+"""How many of the latest numbers of forwarded writes are remembered. Each process starts its numbers at random."""
 
 NO_LEASE = DEADLINE
 """A number that no lease ever has."""
 
 Handler = Callable[[Request, Waiter, Subscriber], Act | None]
-"""Understands a request, with who waits for its answer, and the connection, which may be told more than that."""
+"""Validates a request and returns its action. Takes the waiter, and the connection, which may also get events."""
 
 
 class Requests:
-    """Validates requests of clients and finds each its way: the log, the leader, the applied state, or the watches.
+    """Validates client requests and routes each to the log, the leader, the applied state or the watches.
 
-    It goes that way only when what is returned is called: `paxoskv.net.stream` says why.
-    status: makes the answer to STATUS.
+    A request is routed only when the returned action is called. `paxoskv.net.stream` explains why.
+    status: builds the answer to STATUS.
     """
 
     def __init__(
@@ -84,27 +84,27 @@ class Requests:
         }
 
     def add(self, handlers: Mapping[int, Handler], may: Callable[[Waiter], bool] | None = None) -> None:
-        """Have further kinds of requests answered, by parts of the node that do not serve clients alone.
+        """Register the handlers of other parts of the node for more kinds of requests.
 
-        They are for whoever `may`, without it for administrators. What this class answers itself is held against the
-        rights of its user where it is carried out, or tells nothing.
+        These requests are allowed if `may` accepts them, by default only for administrators. The requests that this
+        class handles itself are checked against the user's permissions when they are executed, or reveal nothing.
         """
         may = may or self._reads.may_all
         self._handlers.update({kind: partial(self._understand_few, may, handler) for kind, handler in handlers.items()})
 
     def when_fresh(self, work: Callable[[Waiter], object], waiter: Waiter) -> None:
-        """Call `work(waiter)` once the state here has all that was acknowledged before, or fail the waiter."""
+        """Call `work(waiter)` once this node has applied every write acknowledged so far, or fail the waiter."""
         self._reads.read(protocol.LINEARIZABLE, 0, work, waiter)
 
     def audit_writes(self) -> None:
-        """Have a line in the audit log for every write of a client."""
+        """Record every client write in the audit log."""
         self._handlers[protocol.WRITE] = self._write_audited
         self._audits_writes = True
 
     def understand(self, request: Request, connection: Subscriber) -> Act | None:
-        """Return what to do about a request `[kind, number, ...]`; a wrong one gets its answer, the connection goes on.
+        """Return the action for a request `[kind, number, ...]`. A bad request gets an error, and no disconnect.
 
-        Raises: ProtocolError if the fields are not of their kind's shape.
+        Raises: ProtocolError, if the fields do not have the shape of their kind.
         """
         kind = request[0]
         handler = self._handlers.get(kind) if type(kind) is int else None
@@ -115,7 +115,7 @@ class Requests:
         return handler(request, waiter, connection)
 
     def understand_gets(self, gets: Messages, connection: BundleSink) -> Act | None:
-        """Return how to serve plain gets together, or None if each of them has to be understood by itself."""
+        """Return the action that serves plain gets together, or None if each has to be handled separately."""
         _, numbers, modes, keys = zip(*gets, strict=True)
         if modes.count(protocol.LINEARIZABLE) < len(gets):
             return None
@@ -124,7 +124,7 @@ class Requests:
         return Gets(connection, self._reads, self._engine.machine, connection.user, numbers, keys).submit
 
     def understand_writes(self, writes: Messages, connection: BundleSink) -> Act | None:
-        """Return how to propose plain puts together, or None if each write has to be understood by itself."""
+        """Return the action that proposes plain puts together, or None if each has to be handled separately."""
         is_attributed = connection.user is not None and self._engine.machine.rights.changes > 0
         if is_attributed or self._audits_writes or not self._engine.takes_writes:
             return None
@@ -138,15 +138,15 @@ class Requests:
     def _understand_few(
         self, may: Callable[[Waiter], bool], handler: Handler, request: Request, waiter: Waiter, connection: Subscriber
     ) -> Act | None:
-        """Return what to do about what is for administrators, and for few others."""
+        """Return the action for a restricted request, which is audited and runs only if `may` allows it."""
         waiter = audit.administering(waiter, request)
         act = handler(request, waiter, connection)
         return None if act is None else lambda: act() if may(waiter) else None
 
     def write(self, command: bytes, waiter: Waiter, is_forwarded: bool = False) -> Act | None:
-        """Return how a command is proposed on the leader; the gate decides whether it may enter the log.
+        """Return the action that gets a command proposed on the leader, if the gate admits it.
 
-        Whether its user may do that is decided when it is applied, by the rights of that moment.
+        Permissions are checked when the command is applied, as they are at that moment.
         """
         has_users = self._engine.machine.rights.changes > 0
         try:
@@ -160,9 +160,9 @@ class Requests:
         return None
 
     def write_forwarded(self, command: bytes, waiter: Waiter) -> Act | None:
-        """Return the same for what a follower sent, if we lead; it is not passed on again.
+        """Like `write`, for a command that a follower has forwarded. It is refused unless this node leads.
 
-        A copy finds nothing to do: the client may have heard that its write was surely not applied (P31).
+        A duplicate is ignored: the client may already have been told that its write was certainly not applied (P31).
         """
         if waiter.number in self._forwarded:
             return None
@@ -204,15 +204,15 @@ class Requests:
             waiter.unavailable("no leader is known here: a quorum is missing, or an election is under way")
 
     def _rightful(self, renewal: Entry) -> Entry:
-        """Leave out the leases whose owner has lost the right to them, so that they end in time (P56).
+        """Remove from a renewal the leases whose owner has lost permission for their keys, so that they expire (P56).
 
-        The leader decides that, since what a renewal does in the log stays as it was released: there, owners are looked
-        at by name alone. Instead of such a lease one is named that never exists, and the answer says so.
+        The leader decides this, because a renewal in the log must keep its released meaning, which checks only the
+        owner's name. Each such lease is replaced by one that never exists, so the reply reports it as not found.
         """
         machine, (_, fields) = self._engine.machine, renewal
         assert isinstance(fields, KeepAlive), f"{fields.name} is no renewal"
         user, leases = fields.user, fields.leases
-        # The log refuses the leases of others anyway, and a shared one has too many keys to go through (P42).
+        # The log refuses other users' leases anyway, and a shared lease has too many keys to check (P42).
         own = [one for one in set(leases) if machine.lease(one) is not None and machine.may_use_lease(user, one)]
         lost = {lease for lease in own if not machine.rights.may_keep(user, machine.leased(lease))}
         rightful = [NO_LEASE if lease in lost else lease for lease in leases]
@@ -251,7 +251,7 @@ class Requests:
 
 
 class WatchRequests:
-    """Answers what a client asks about its watches: WATCH, CANCEL, and SYNC, which waits for them."""
+    """Handles the requests about watches: WATCH, CANCEL, and SYNC, which waits for their events."""
 
     def __init__(self, engine: Engine, watches: Watches, reads: Reads, limits: KvLimits) -> None:
         self._engine = engine
@@ -301,16 +301,16 @@ class WatchRequests:
         connection.answer(waiter.number, protocol.OK, int(existed))
 
     def sync(self, request: Request, waiter: Waiter, connection: Subscriber) -> Act:
-        """Answer when the watches of the connection have been told all that is committed now."""
+        """Answer when the connection's watches have been sent all events that are committed now."""
         if not 3 <= len(request) <= 4:
             raise ProtocolError(f"a sync has 3 or 4 items, not {len(request)}")
         mode, least = request[2], number(request[3]) if len(request) == 4 else 0
         if mode == protocol.LEASE_READ and self._engine.replica.grants_leases:
-            mode = protocol.LINEARIZABLE  # its answer may wait for the connection, longer than a lease lasts (P24)
+            mode = protocol.LINEARIZABLE  # the answer may wait for the connection longer than a lease lasts (P24)
         return partial(self._reads.read, mode, least, partial(self._serve_sync, mode, connection), waiter)
 
     def _serve_sync(self, mode: int, connection: Subscriber, waiter: Waiter) -> None:
-        """Answer with the state as it is now, once the connection has been told all of it."""
+        """Answer with the current revision, once the connection has been sent all events up to it."""
         revision = self._engine.machine.revision
         header = (*self._reads.header(), *self._reads.age(mode))
         self._watches.sync(connection, revision, partial(connection.answer, waiter.number, *header))

@@ -58,7 +58,7 @@ class Ticker:
         self._jobs.append(_Job(run, period_s, self._engine.clock() + period_s))
 
     def start(self) -> None:
-        """Tick now, and go on until `stop`."""
+        """Tick now, and keep ticking until `stop`."""
         self._watchdog.expect(0.0)
         self._due_s = self._engine.clock()
         self._tick()

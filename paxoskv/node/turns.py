@@ -1,4 +1,4 @@
-"""The event loop, as far as work on it asks for anything: so a simulated one can stand in its place."""
+"""The part of the event loop that a node uses, so that the simulator can replace it."""
 
 from __future__ import annotations
 
@@ -7,21 +7,21 @@ from typing import Protocol
 
 
 class Timer(Protocol):
-    """Something that is due, such as asyncio's TimerHandle."""
+    """A scheduled call, such as asyncio's TimerHandle."""
 
     def cancel(self) -> None:
-        """Let it not happen."""
+        """Cancel the call."""
 
 
 CallSoon = Callable[[Callable[[], None]], object]
 """Runs a function at the end of this turn of the event loop."""
 
 CallLater = Callable[[float, Callable[[], None]], Timer]
-"""Runs a function after so many seconds."""
+"""Runs a function after the given number of seconds."""
 
 
 class Turns(Protocol):
-    """The event loop, or what stands for it."""
+    """The event loop, or a simulated one."""
 
     def call_soon(self, function: Callable[[], None], /) -> object:
         """Run a function at the end of this turn."""

@@ -59,7 +59,7 @@ GAP_RUN_S = 5.0
 
 
 def spread(numbers: list[float]) -> dict[str, float]:
-    """Return the median of several runs, and how far they lie apart."""
+    """Return the median and the extremes of several runs."""
     return {
         "median": round(statistics.median(numbers), 3),
         "least": round(min(numbers), 3),
@@ -253,14 +253,14 @@ def latency(parent: Path, rounds: int, turns: int) -> None:
 @click.option("--seconds", type=click.FloatRange(0.5, 3600), default=5.0)
 @click.pass_obj
 def burden(parent: Path, rounds: int, seconds: float) -> None:
-    """Run what is more than a put, or is beside it; `ratio` is of operations per second to plain puts right before."""
+    """Run transactions, watchers and leases; `ratio` is of operations per second to plain puts just before."""
     alone: list[float] = []
     beside: dict[str, list[tuple[float, float]]] = {name: [] for name in BURDENS}
     for number in range(rounds):
         for name, (op, clients, more) in BURDENS.items():
             click.echo(f"{name}: round {number + 1} of {rounds}", err=True)
             with cluster(parent) as made:
-                os.sync()  # what ran before is not to burden what comes
+                os.sync()  # the writes of the previous run must not slow this one down
                 alone.append(made.bench("put", 64, seconds)["ops_per_s"])
                 beside[name].append((made.bench(op, clients, seconds, *more)["ops_per_s"], alone[-1]))
     document: dict[str, Any] = {"put_per_s": spread(alone)}
@@ -301,8 +301,8 @@ def failover(parent: Path, tries: int, clients: int) -> None:
 def size(parent: Path, keys: tuple[int, ...], rounds: int, seconds: float, clients: int) -> None:
     """Load clusters that hold more and more keys of 256 bytes in turn; `ratio` is to the first one, round by round.
 
-    Those whose turn it is not stand still. Tells memory too, and with one number of keys, so that nobody ever stands
-    still, whether there was an election.
+    The other clusters are paused meanwhile. Also reports memory. With a single --keys, no cluster is paused, and the
+    result says whether there was an election.
     """
     with ExitStack() as stack:
         made = [stack.enter_context(cluster(parent)) for _ in keys]
@@ -310,7 +310,7 @@ def size(parent: Path, keys: tuple[int, ...], rounds: int, seconds: float, clien
             click.echo(f"filling {count} keys", err=True)
             one.bench("get", clients, 0.5, "--keys", str(count))
         resident, born = [one.resident_mb() for one in made], made[0].ballot()
-        os.sync()  # or the first load waits for the disk to take the filling
+        os.sync()  # otherwise the first load waits for the filling to reach the disk
         loads: list[list[dict[str, Any]]] = []
         for number in range(rounds):
             click.echo(f"round {number + 1} of {rounds}", err=True)
@@ -401,7 +401,7 @@ def restart(parent: Path, keys: tuple[int, ...], rounds: int) -> None:
 @click.option("--seconds", type=click.FloatRange(1, 86_400), default=120.0, help="At half load.")
 @click.pass_obj
 def checkpoint_command(parent: Path, keys: int, value_bytes: int, seconds: float) -> None:
-    """Put at half of what the cluster takes; `ratio` is of the time in which a checkpoint is written to the rest."""
+    """Put at half load; `ratio` compares the time during a checkpoint with the rest."""
     with cluster(parent) as made:
         click.echo(f"filling {keys} keys", err=True)
         made.bench("get", 64, 0.5, "--keys", str(keys))
@@ -420,7 +420,7 @@ def checkpoint_command(parent: Path, keys: int, value_bytes: int, seconds: float
 @click.option("--rest", "rest_s", type=click.FloatRange(1, 3600), default=10.0, help="Seconds before and after it.")
 @click.pass_obj
 def replace_member(parent: Path, keys: int, value_bytes: int, rounds: int, rest_s: float) -> None:
-    """Replace a follower while puts come at half of what the cluster takes; `ratio` is of p99 meanwhile to the rest."""
+    """Replace a follower at half load; `ratio` is of the p99 latency during the replacement to that of the rest."""
     runs = []
     for number in range(rounds):
         with cluster(parent) as made:
@@ -470,10 +470,11 @@ def security(parent: Path, rounds: int, seconds: float) -> None:
 )
 @click.pass_obj
 def life_command(parent: Path, minutes: float, clients: int, kill_every: float, html: Path) -> None:
-    """Overwrite 10,000 keys of 256 bytes without an end, and kill a node from time to time; exit code 1 if not flat,
-    3 if too little was written to tell.
+    """Overwrite 10,000 keys of 256 bytes continuously, and kill a node periodically.
 
-    The page is written anew after every restart, so an interrupted run leaves one too.
+    The exit code is 1 if disk or memory use is not flat, and 3 if too little was written to decide.
+
+    The page is rewritten after every restart, so an interrupted run leaves one too.
     """
     with cluster(parent) as made:
         seen = life.live(made, minutes, clients, kill_every, lambda so_far: _write(html, page(so_far)))

@@ -1,6 +1,6 @@
-"""What clients notice of a checkpoint: puts at half of what the cluster takes, while one is written and while none is.
+"""The effect of a checkpoint on clients: puts at half load, while one is written and while none is.
 
-The nodes are started anew before, so that what they say of their event loops is of this load alone.
+The nodes are restarted first, so that their event loop figures cover only this load.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Look(NamedTuple):
 
 
 async def run(made: Cluster, nodes: Nodes, keys: int, value_bytes: int, seconds: float) -> dict[str, Any]:
-    """Load a cluster that holds `keys` keys, first as much as it takes, then half of that for so long."""
+    """Find the maximum put rate of a cluster that holds `keys` keys, then run at half of it for `seconds`."""
     async with half_load(made.endpoints, keys, value_bytes) as load:
         looking = asyncio.create_task(_look(nodes, seconds))
         puts = await load.put(looking)
@@ -40,9 +40,9 @@ async def run(made: Cluster, nodes: Nodes, keys: int, value_bytes: int, seconds:
 
 
 def compared(puts: Sequence[Put], looks: Sequence[Look]) -> dict[str, Any]:
-    """Return the figures of the time in which a checkpoint was written beside those of the rest, and their ratio.
+    """Return the figures during checkpoints and outside them, and their ratio.
 
-    None where there was nothing to compare: a longer run, or fewer keys, has a checkpoint in it.
+    A ratio is None if no checkpoint was written. Use a longer run or fewer keys then.
     """
     during: list[float] = []
     without: list[float] = []
@@ -62,7 +62,7 @@ def compared(puts: Sequence[Put], looks: Sequence[Look]) -> dict[str, Any]:
 
 
 def _memory_ratio(looks: Sequence[Look]) -> float | None:
-    """Return how far a node's memory grew while a checkpoint was written, beside what it was right before."""
+    """Return the highest ratio of a node's memory during a checkpoint to its memory just before."""
     before: tuple[float, ...] = ()
     ratios = [0.0]
     for look in looks:

@@ -69,10 +69,10 @@ def paxoskv(*arguments: str) -> dict[str, Any]:
     return document
 
 
-def resident_mb(pid: int) -> float:
-    """Return the resident memory of a process (Linux)."""
+def resident_mb(pid: int, field: str = "VmRSS") -> float:
+    """Return the resident memory of a process, or with the field VmHWM its peak (Linux)."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    kilobytes = next(int(line.split()[1]) for line in lines if line.startswith("VmRSS"))
+    kilobytes = next(int(line.split()[1]) for line in lines if line.startswith(field))
     return round(kilobytes / 1024, 1)
 
 
@@ -129,7 +129,7 @@ def secured(parent: Path) -> Iterator[Cluster]:
 
 @contextmanager
 def standstill(clusters: list[Cluster]) -> Iterator[None]:
-    """Let clusters take no time from the others for a while."""
+    """Pause clusters during a block, so that they take no processor time from the others."""
     for one in clusters:
         one.to_each("pause")
     try:

@@ -33,7 +33,7 @@ class Stopwatch:
         self.wrapper: tuple[str, ...] = ()
 
     def start(self, pids: Sequence[int]) -> None:
-        """Begin to count. The kernel always does."""
+        """Start counting. The kernel always counts processor time, so there is nothing to do."""
 
     def read(self, pid: int) -> float:
         """Return what a process has used so far."""

@@ -1,4 +1,4 @@
-"""Puts at half of what a cluster takes, so that what happens beside them shows in how long they take."""
+"""Puts at half of a cluster's maximum rate, so that their latency shows the effect of other work."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Put(NamedTuple):
 
 
 class Load(NamedTuple):
-    """Clients that overwrite so many keys. per_s: half of what the cluster took from them."""
+    """Clients that overwrite `keys` keys. per_s: half of the maximum rate that they reached."""
 
     links: Sequence[Client]
     keys: int
@@ -55,7 +55,7 @@ class Load(NamedTuple):
 
 @asynccontextmanager
 async def half_load(endpoints: str, keys: int, value_bytes: int) -> AsyncIterator[Load]:
-    """Connect, and find out how much half is."""
+    """Connect, measure the maximum rate, and yield a load at half of it."""
     async with AsyncExitStack() as stack:
         links = [await stack.enter_async_context(connect(endpoints, timeout_s=TIMEOUT_S)) for _ in range(CONNECTIONS)]
         load = Load(links, keys, value_bytes)
@@ -64,5 +64,5 @@ async def half_load(endpoints: str, keys: int, value_bytes: int) -> AsyncIterato
 
 
 def quantile_ms(taken_s: Sequence[float], quantile: float) -> float:
-    """Return what so many of a thousand do not exceed, 0 if there are none."""
+    """Return a quantile of the durations in milliseconds, or 0 if there are none."""
     return round(sorted(taken_s)[int(len(taken_s) * quantile)] * 1000, 3) if taken_s else 0.0

@@ -1,6 +1,6 @@
-"""Overwrites without an end, and a kill -9 every minute: do disk and memory stay where they are?
+"""Continuous overwrites and a kill -9 every minute, to check that disk and memory use stay flat.
 
-The last node is never killed, so that whatever grows in a process has the whole time to show.
+The last node is never killed, so that a leak in a process has the whole run to show.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from scripts.measure.restarts import Nodes
 KEYS = 10_000
 VALUE_BYTES = 256
 WRITTEN_BYTES_MIN = 6 * GROWTH_BYTES_MIN
-"""With less there are not two checkpoints in every third of a run: then a flat line tells nothing."""
+"""With less, a third of a run may not contain two checkpoints, and a flat line proves nothing."""
 SAMPLE_S = 2.0
 AWAY_S = 3.0
-"""So long a killed node stays away."""
+"""How long a killed node stays down."""
 GROWTH_MAX = 1.1
 SLACK_MB = 8.0
-"""The peak of the last third may be so much above that of the second one."""
+"""The peak of the last third may exceed that of the second by this factor plus this many MB."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """Of one moment. disk_mb, memory_mb: of each node; None where it does not run. puts_per_s: since the last one."""
+    """One sample. disk_mb, memory_mb: of each node; None if it is down. puts_per_s: since the previous sample."""
 
     at_s: float
     disk_mb: tuple[float, ...]
@@ -44,7 +44,7 @@ class Sample:
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """A node was killed at some moment, and served again so long after its new process began."""
+    """A node was killed at `at_s`, and its new process needed `serving_s` until it served."""
 
     at_s: float
     node: int
@@ -53,7 +53,7 @@ class Restart:
 
 @dataclass(slots=True)
 class Life:
-    """What was seen of a run. load: the document of `paxoskv bench`, empty until it is over."""
+    """The results of a run. load: the document of `paxoskv bench`, empty until the run ends."""
 
     minutes: float
     clients: int
@@ -62,7 +62,7 @@ class Life:
     load: dict[str, Any] = field(default_factory=dict)
 
     def rows(self) -> dict[str, list[list[tuple[float, float]]]]:
-        """Return quantity -> node by node its course, as (seconds, MB)."""
+        """Return quantity -> a series of (seconds, MB) for each node."""
         nodes = range(len(self.samples[0].disk_mb)) if self.samples else ()
         return {
             "disk": [[(one.at_s, one.disk_mb[node]) for one in self.samples] for node in nodes],
@@ -88,9 +88,9 @@ class Life:
 
 
 def is_flat(course: Sequence[tuple[float, float]]) -> bool:
-    """Whether what was needed at most in the last third of a course is what was needed in the second one, about.
+    """Whether the peak of the last third of a series is about that of the second third.
 
-    Disk and memory go up and down with every checkpoint, so peaks are compared; the first third is there to fill up.
+    Disk and memory use go up and down with every checkpoint, so peaks are compared. The first third is the warm-up.
     """
     if len(course) < 3:
         return False
@@ -102,7 +102,7 @@ def is_flat(course: Sequence[tuple[float, float]]) -> bool:
 
 
 def live(made: Cluster, minutes: float, clients: int, kill_every_s: float, on_look: Callable[[Life], None]) -> Life:
-    """Load a cluster for so long, and kill a node from time to time. on_look: called after every restart.
+    """Load a cluster for `minutes`, and kill a node periodically. on_look: called after every restart.
 
     Raises: ClickException, if the load ends before its time or a node does not come back.
     """
@@ -146,7 +146,7 @@ class _Watch:
         return time.monotonic() - self._began_s
 
     def look(self) -> None:
-        """Note how things stand."""
+        """Take one sample."""
         before_s, before = self._last
         now_s, revision = self._last = time.monotonic(), max(before, self._nodes.revision())
         numbers = self._nodes.numbers

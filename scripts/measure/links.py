@@ -1,4 +1,4 @@
-"""Large values on links that carry so much and no more: what gets through, and whether small things still do.
+"""Large values on links of limited speed: their throughput, and whether small writes still get through.
 
 Each direction between two nodes has one budget and one short queue, whatever the number of connections.
 """
@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from paxoskv import Client, PaxoskvError, connect
+from paxoskv import PaxoskvError, connect
 from paxoskv.kv import commands
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.effects import SaveVote
@@ -25,6 +25,7 @@ from paxoskv.proof.testbed.links.disturbance import Disturbance
 from paxoskv.proof.testbed.shim.compiled import Shim
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.lockfile import DirectoryLock
+from scripts.measure.clusters import resident_mb
 
 NODES = 3
 SMALL = b"small"
@@ -44,7 +45,7 @@ AMID_S = 2.0
 class Case:
     """One load.
 
-    slower: the node that follows last in the list has links of this part of the speed. is_once: every writer puts once.
+    slower: the relative speed of the last follower's links. is_once: every writer puts once.
     open_votes: slots that no node knows to be chosen when the cluster starts; `voters` nodes have voted in them.
     """
 
@@ -127,7 +128,7 @@ async def _run(cluster: Cluster, case: Case, seconds: float, amid: str | None) -
         "next_put_after_s": next_s,
         "small_ms": _quantiles(seen.small_ms),
         "errors": seen.errors,
-        "peak_rss_mb": {node: _peak_mb(process.pid) for node, process in _processes(cluster).items()},
+        "peak_rss_mb": {node: resident_mb(process.pid, "VmHWM") for node, process in _processes(cluster).items()},
     }
 
 
@@ -145,7 +146,7 @@ async def _load(cluster: Cluster, case: Case, seconds: float, seen: Seen) -> flo
 
 
 async def _write(cluster: Cluster, case: Case, number: int, seen: Seen) -> None:
-    """Put one large value after the other, each of other bytes."""
+    """Put large values one after the other, each with different bytes."""
     noise = os.urandom(case.value_bytes)
     async with connect(cluster.endpoints, timeout_s=WRITER_TIMEOUT_S) as kv:
         while True:
@@ -168,7 +169,7 @@ async def _write_small(cluster: Cluster, seen: Seen) -> None:
             except PaxoskvError as error:
                 seen.errors[f"small: {type(error).__name__}"] += 1
             except asyncio.CancelledError:
-                seen.small_ms.append((time.monotonic() - began_s) * 1000)  # it waited at least so long
+                seen.small_ms.append((time.monotonic() - began_s) * 1000)  # it waited at least this long
                 raise
             seen.small_ms.append((time.monotonic() - began_s) * 1000)
             await asyncio.sleep(SMALL_PAUSE_S)
@@ -179,19 +180,15 @@ async def _next_put_s(cluster: Cluster, since_s: float) -> float | None:
     while time.monotonic() < since_s + PATIENCE_S:
         with suppress(PaxoskvError):
             async with connect(cluster.endpoints, timeout_s=NEXT_PUT_TIMEOUT_S) as kv:
-                await _put_small(kv)
+                await kv.put("small", SMALL)
                 return round(time.monotonic() - since_s, 3)
     return None
-
-
-async def _put_small(kv: Client) -> None:
-    await kv.put("small", SMALL)
 
 
 async def _disturb(
     cluster: Cluster, node: int, speed: Mapping[tuple[int, int], int], after_s: float, amid: str | None
 ) -> None:
-    """Pause a node in the middle of the load, cut it off or kill it, and take that back."""
+    """Pause, cut off or kill a node in the middle of the load, and then undo that."""
     if amid is None:
         return
     await asyncio.sleep(after_s)
@@ -215,7 +212,7 @@ async def _limit(cluster: Cluster, speed: Mapping[tuple[int, int], int]) -> None
 
 
 async def _leave_open(cluster: Cluster, case: Case) -> None:
-    """Write votes into the journals that nobody knows to be chosen, as a leader leaves them that dies under load."""
+    """Write votes that are not known to be chosen into the journals, as a leader leaves them if it dies under load."""
     ballot = Ballot(1, 1)
     puts = [commands.put(1, seq, 0, b"open", os.urandom(case.value_bytes)) for seq in range(1, case.open_votes + 1)]
     votes = [
@@ -237,12 +234,6 @@ async def _rounds(cluster: Cluster) -> int:
 
 def _processes(cluster: Cluster) -> dict[int, Any]:
     return {node: cluster.member(node).process for node in cluster.nodes if cluster.member(node).runs}
-
-
-def _peak_mb(pid: int) -> float:
-    """Return the most resident memory that a process has had (Linux)."""
-    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return round(next(int(line.split()[1]) for line in lines if line.startswith("VmHWM")) / 1024, 1)
 
 
 def _quantiles(numbers: Sequence[float]) -> dict[str, float]:

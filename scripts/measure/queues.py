@@ -1,4 +1,4 @@
-"""How many values a second come out of a queue that is full, with more and more consumers."""
+"""The throughput of a full queue with a growing number of consumers."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def take_out(queue: Queue) -> None:
 
 
 async def work_on(queue: Queue) -> None:
-    """Claim a value, and take it out when the work is done, which is none here."""
+    """Claim a value and release it as done, without doing any work."""
     async with queue.claim(0):
         pass
 
@@ -34,7 +34,7 @@ Rates = dict[tuple[str, int], list[float]]
 async def run(endpoints: str, rounds: int, seconds: float, values: int, held: int) -> Rates:
     """Let 1, 8 and 64 consumers empty the queue in turn, each with a client of its own, beside `held` claims.
 
-    values: in the queue when a turn begins, which ends with them, or with its time.
+    values: the length of the queue when a turn begins. The turn ends when they are gone or its time is over.
     """
     rates: Rates = {(way, count): [] for way in WAYS for count in CONSUMERS}
     async with AsyncExitStack() as stack:
@@ -58,7 +58,7 @@ async def _fill(queue: Queue, size: int) -> None:
 
 
 async def _rate(way: Callable[[Queue], Awaitable[None]], queues: list[Queue], seconds: float) -> float:
-    """Return how many values come out in a second, with all consumers at it until the time is over or nothing left."""
+    """Return the values consumed per second, until the time is over or the queue is empty."""
     began_s = time.perf_counter()
     taken_s = [began_s]
 

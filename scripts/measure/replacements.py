@@ -1,7 +1,7 @@
-"""What clients notice while a member is replaced: puts at half of what the cluster takes, before, during and after.
+"""The effect of replacing a member on clients: puts at half load before, during and after.
 
-The new node's process is there before, and waits to be let in, as on a machine of its own: here it would take the
-processors from the others while it starts.
+The new node's process is started beforehand and waits to be admitted. Otherwise its startup would take processor time
+from the other nodes, which it would not on a machine of its own.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from scripts.measure.half_load import half_load, quantile_ms
 
 
 async def run(made: Cluster, keys: int, value_bytes: int, rest_s: float) -> dict[str, Any]:
-    """Replace a follower under half load, with so much time before and after it."""
+    """Replace a follower at half load, with `rest_s` of load before and after."""
     base_port = free_base(1)
     address = f"127.0.0.1:{base_port + 101}"
     with _newcomer(made, base_port):

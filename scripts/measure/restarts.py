@@ -1,4 +1,4 @@
-"""How long a killed node takes until it serves again, and what a node takes of the machine."""
+"""How long a killed node takes until it serves again, and how much disk and memory a node uses."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class Nodes:
         return leader > 0 and applied >= target
 
     def _status(self, node: int) -> tuple[int, int, int]:
-        """Return leader, applied slot and revision as a node tells them; all 0 if it does not answer."""
+        """Return a node's leader, applied slot and revision, or zeros if it does not answer."""
         told = asyncio.run(try_status(self.layout.endpoints[node - 1]))
         return (0, 0, 0) if told is None else (told["leader"], told["applied_slot"], told["revision"])
 

@@ -1,7 +1,7 @@
 """One client that writes to etcd and to paxoskv in turns of a tenth of a second.
 
-How fast a small virtual machine is changes from one second to the next. Runs of seconds, one after the other, then
-tell more about the machine than about either; of turns this short, the next one finds it as the last one left it.
+The speed of a small virtual machine changes from one second to the next. Consecutive runs of several seconds would
+measure the machine more than the servers. Turns this short see nearly the same machine.
 """
 
 from __future__ import annotations
