@@ -94,7 +94,7 @@ class Connection(FrameStream):
         self._decided = self._loop.create_future()
         self._gone = self._loop.create_future()
         self._welcomed = False
-        self._said: asyncio.Future[tuple[Any, ...] | None] | None = None
+        self._login_answer: asyncio.Future[tuple[Any, ...] | None] | None = None
 
     async def welcome(self) -> None:
         """Wait for the node's welcome. Raises: Unavailable if it refused or closed, ProtocolMismatch."""
@@ -108,11 +108,11 @@ class Connection(FrameStream):
         """Log in, trying each secret in turn. Raises: LoginFailed; LoginDoubted; Unavailable."""
         refusal: tuple[Any, ...] = ()
         for secret in login.secrets():
-            self._said = self._loop.create_future()
+            self._login_answer = self._loop.create_future()
             self.send(protocol.encode(protocol.LOGIN, LOGIN_NUMBER, login.user, secret))
             try:
                 async with asyncio.timeout(LOGIN_TIMEOUT_S):
-                    answer = await self._said
+                    answer = await self._login_answer
             except TimeoutError:
                 raise Unavailable(f"{self.endpoint}: no answer to a login within {LOGIN_TIMEOUT_S:g} s") from None
             if answer is None:
@@ -161,9 +161,9 @@ class Connection(FrameStream):
                 raise ProtocolError("an answer begins with the number of its request and a status")
             request = message[0]
             if request == LOGIN_NUMBER:
-                if len(message) < 3 or self._said is None or self._said.done():
+                if len(message) < 3 or self._login_answer is None or self._login_answer.done():
                     raise ProtocolError("an unexpected answer to a login")
-                self._said.set_result(message)
+                self._login_answer.set_result(message)
             elif request:
                 self._listener.on_answer(self, request, message[1], message)
             else:
@@ -182,8 +182,8 @@ class Connection(FrameStream):
 
     def on_closed(self, reason: str) -> None:
         self._gone.set_result(None)
-        if self._said is not None and not self._said.done():
-            self._said.set_result(None)
+        if self._login_answer is not None and not self._login_answer.done():
+            self._login_answer.set_result(None)
         self._decide()
         self._listener.on_lost(self, reason)
 

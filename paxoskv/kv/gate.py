@@ -222,7 +222,7 @@ def decode_command(encoded: bytes, is_within: bool = False) -> Command:
     try:
         command: Command = _decode(encoded)
     except (ValueError, RecursionError) as error:
-        raise BadCommand(_complaint(encoded, error)) from None
+        raise BadCommand(_error_message(encoded, error)) from None
     if command.acked < command.seq:
         return command
     if command.has_session:
@@ -240,7 +240,7 @@ def as_tuple(command: Command) -> tuple[Any, ...]:
     return unpack(pack(command), ITEMS_MAX)
 
 
-def _complaint(encoded: bytes, error: Exception) -> str:
+def _error_message(encoded: bytes, error: Exception) -> str:
     """Return the decoder's error with the name of the field. The decoder only gives a path, such as `$[5][0][1]`."""
     if isinstance(error.__cause__, BadCommand):
         return str(error.__cause__)

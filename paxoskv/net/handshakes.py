@@ -103,16 +103,16 @@ class TlsServer:
                 self._drop(next(iter(self._silent)))
             stranger.setblocking(False)
             self._silent[stranger] = self._loop.call_later(self._timeout_s, self._drop, stranger)
-            self._loop.add_reader(stranger, self._hear, stranger)
+            self._loop.add_reader(stranger, self._on_readable, stranger)
             if len(self._silent) > SILENT_MAX:  # drop the one that has been silent longest
                 self._drop(next(iter(self._silent)))
         return None
 
     def _pause(self) -> None:
         self._loop.remove_reader(self._sock)
-        self._loop.call_later(PAUSE_S, self._go_on)
+        self._loop.call_later(PAUSE_S, self._resume)
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         if self._is_open:
             self._loop.add_reader(self._sock, self._accept)
 
@@ -121,7 +121,7 @@ class TlsServer:
         self._loop.remove_reader(stranger)
         stranger.close()
 
-    def _hear(self, stranger: socket.socket) -> None:
+    def _on_readable(self, stranger: socket.socket) -> None:
         """Handle a readable connection: a whole hello, a part of one, or the end of the stream."""
         if stranger not in self._silent:
             return
@@ -138,11 +138,11 @@ class TlsServer:
             if self._answering is None:
                 self._answering = self._spawn(self._answer())
         else:
-            self._loop.call_later(HALF_A_HELLO_S, self._hear_again, stranger)
+            self._loop.call_later(HALF_A_HELLO_S, self._watch_again, stranger)
 
-    def _hear_again(self, stranger: socket.socket) -> None:
+    def _watch_again(self, stranger: socket.socket) -> None:
         if stranger in self._silent:
-            self._loop.add_reader(stranger, self._hear, stranger)
+            self._loop.add_reader(stranger, self._on_readable, stranger)
 
     async def _answer(self) -> None:
         """Answer the hellos one at a time, with a turn of the event loop between them.
@@ -153,11 +153,11 @@ class TlsServer:
         try:
             while self._greeted:
                 stranger = self._greeted.popleft()
-                if _has_left(stranger):
+                if _has_hung_up(stranger):
                     stranger.close()
                     continue
                 answered = self._tls.next_answer()
-                handshake = self._spawn(self._shake_hands(stranger))
+                handshake = self._spawn(self._handshake(stranger))
                 await asyncio.wait([answered, handshake], return_when=asyncio.FIRST_COMPLETED)
                 unfinished[handshake] = None
                 if len(unfinished) > UNFINISHED_MAX:
@@ -168,7 +168,7 @@ class TlsServer:
         finally:
             self._answering = None
 
-    async def _shake_hands(self, stranger: socket.socket) -> None:
+    async def _handshake(self, stranger: socket.socket) -> None:
         with suppress(OSError):  # a TLS or network error, already reported to the other side and the log
             transport, _ = await self._loop.connect_accepted_socket(
                 self._make,
@@ -193,7 +193,7 @@ def _is_whole(said: bytes) -> bool:
     return len(said) >= _HEAD_BYTES and len(said) >= _HEAD_BYTES + int.from_bytes(said[3:_HEAD_BYTES], "big")
 
 
-def _has_left(stranger: socket.socket) -> bool:
+def _has_hung_up(stranger: socket.socket) -> bool:
     """Whether the other side has hung up meanwhile. Answering it would only delay the others."""
     poll = select.poll()
     poll.register(stranger, select.POLLRDHUP)

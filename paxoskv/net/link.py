@@ -34,9 +34,6 @@ class LinkOwner(Protocol):
     async def admit(self, hello: Hello, peer: int) -> None:
         """The peer has sent its welcome. Raises: Refused, to reject it."""
 
-    def on_link_up(self, peer: int) -> None:
-        """Frames can be sent from now on."""
-
     def on_link_down(self, peer: int) -> None:
         """Recently sent frames may be lost."""
 
@@ -260,13 +257,12 @@ class PeerLink:
         stream.traffic = self.traffic
         try:
             await dialler.connect(lambda: stream)
-            await dialler.step("it accepts connections but does not answer a hello", self._be_welcomed(stream))
+            await dialler.step("it accepts connections but does not answer a hello", self._await_welcome(stream))
             dialler.on_answer()
             self._stream = stream
             clock = asyncio.get_running_loop().time
             self._lane = Lane(stream.send_frame, clock, self._queue_bytes_max, self._position)
             log.info("peer connected", extra={"peer": self.peer})
-            self._owner.on_link_up(self.peer)
             reason = await asyncio.shield(stream.closed)
             log.warning("peer connection lost", extra={"peer": self.peer, "reason": reason})
         finally:
@@ -277,6 +273,6 @@ class PeerLink:
                 self._stream = self._lane = None
                 self._owner.on_link_down(self.peer)
 
-    async def _be_welcomed(self, stream: _Outbound) -> None:
+    async def _await_welcome(self, stream: _Outbound) -> None:
         await asyncio.wait([stream.welcome])
         await self._owner.admit(stream.welcome.result(), self.peer)

@@ -24,7 +24,7 @@ _SALT_BYTES = 16
 VERIFIER_BYTES = 1 + _SALT_BYTES + 32
 """The size of one password's verifier."""
 
-NOBODYS = _HARD + bytes(_SALT_BYTES + 32)
+DUMMY_VERIFIER = _HARD + bytes(_SALT_BYTES + 32)
 """Matches no password. Checking it takes the usual time, so timing does not reveal which users exist."""
 
 
@@ -45,7 +45,7 @@ def is_utf8(text: str) -> bool:
 def is_right(password: str, verifiers: bytes) -> bool:
     """Whether the password matches one of the verifiers. False if there are none."""
     known = [verifiers[at : at + VERIFIER_BYTES] for at in range(0, len(verifiers), VERIFIER_BYTES)]
-    fits = [_fits(password, verifier) for verifier in known or [NOBODYS]]  # all, for constant timing
+    fits = [_fits(password, verifier) for verifier in known or [DUMMY_VERIFIER]]  # all, for constant timing
     return any(fits) and bool(verifiers)
 
 

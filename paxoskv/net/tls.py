@@ -162,7 +162,7 @@ def is_plain_text(error: ssl.SSLError) -> bool:
     return error.reason in _PLAIN_TEXT
 
 
-class _Unwelcome(ssl.SSLError):
+class _NotAdmitted(ssl.SSLError):
     """The client's certificate is valid, but is not accepted for the requested host name."""
 
     reason = "THE_CERTIFICATE_IS_OF_NO_NODE_OF_THIS_CLUSTER"
@@ -193,10 +193,10 @@ class _Handshake(ssl.SSLObject):
             raise self.failure
         try:
             super().do_handshake()
-            if self.session_reused and _has_ended(self.getpeercert() or None):
+            if self.session_reused and _has_expired(self.getpeercert() or None):
                 raise _Expired
             if self.is_welcome is not None and not self.is_welcome(self.getpeercert() or {}):
-                raise _Unwelcome
+                raise _NotAdmitted
         except ssl.SSLWantReadError:
             raise
         except ssl.SSLError as error:
@@ -212,7 +212,7 @@ class _Handshake(ssl.SSLObject):
                 self.answered = None
 
 
-def _has_ended(certificate: Mapping[str, Any] | None) -> bool:
+def _has_expired(certificate: Mapping[str, Any] | None) -> bool:
     return certificate is not None and ssl.cert_time_to_seconds(certificate["notAfter"]) < time.time()
 
 

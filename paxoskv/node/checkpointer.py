@@ -108,7 +108,7 @@ class Checkpointer:
         self.problem: str | None = None
         self._unconfirmed = 0
         self._needed_slot = 0
-        self._put_off: Counter[NodeId] = Counter()
+        self._deferrals: Counter[NodeId] = Counter()
         self._scrub_s = scrub_s
         self._verified_s = float("-inf")
         self._checkpoints = checkpoints
@@ -201,7 +201,7 @@ class Checkpointer:
         head, snapshot = self._begin(self._form())
         try:
             await self._check_room(1)
-            self._size = await self._checkpoints.save(head, self._slowly(snapshot), self._check)
+            self._size = await self._checkpoints.save(head, self._throttled(snapshot), self._check)
         except DiskFull as error:
             if self._clock() >= self._not_before_s:
                 log.error("there is no room for a checkpoint: the journal grows", extra={"reason": str(error)})
@@ -219,7 +219,7 @@ class Checkpointer:
         self.times.record_s(self._clock() - began_s)
         seconds = round(self._clock() - began_s, 3)
         log.info("checkpoint", extra={"slot": head.slot, "bytes": self._size, "seconds": seconds})
-        slot = self._forgettable(self._checkpoints.safe_slot)
+        slot = self._trimmable_slot(self._checkpoints.safe_slot)
         if slot > self._journal.compacted_slot and not self._digests.is_suspect:
             self._engine.on_trim(slot)
             with suppress(DiskFull):  # the rest is trimmed with the next votes
@@ -237,7 +237,7 @@ class Checkpointer:
             await self._check_room(2)
             head, snapshot = self._begin(Form.CONTENTS)
             try:
-                return await self._checkpoints.copy(head, self._slowly(snapshot))
+                return await self._checkpoints.copy(head, self._throttled(snapshot))
             finally:
                 snapshot.close()
 
@@ -249,7 +249,7 @@ class Checkpointer:
         machine, replica = self._engine.machine, self._engine.replica
         return Head(machine.applied_slot, max(replica.promised, replica.log.chosen_ballot)), machine.snapshot(form)
 
-    def _forgettable(self, slot: Slot) -> Slot:
+    def _trimmable_slot(self, slot: Slot) -> Slot:
         """Return the slot up to which votes may be trimmed: at most `slot`, and confirmed by another member.
 
         After a long time without confirmation the result is `slot`. Otherwise absent members would fill the disk.
@@ -260,7 +260,7 @@ class Checkpointer:
         self._unconfirmed += 1
         return slot if self._unconfirmed >= UNCONFIRMED_MAX else min(slot, self._digests.confirmed_slot)
 
-    async def _slowly(self, snapshot: Snapshot) -> AsyncIterator[bytes]:
+    async def _throttled(self, snapshot: Snapshot) -> AsyncIterator[bytes]:
         """Yield the pieces, with pauses in which the node does its other work (P42). Raises: BadSnapshot."""
         pieces = iter(snapshot)
         while True:
@@ -294,14 +294,14 @@ class Checkpointer:
         """A peer needs a checkpoint of `slot` or a later one."""
         self._needed_slot = slot
 
-    def _is_put_off(self, peer: NodeId) -> bool:
+    def _is_deferred(self, peer: NodeId) -> bool:
         """Whether a peer has to wait for another member to confirm the newest checkpoint, if one can do so soon.
 
         The wait is limited, because that member may need the same checkpoint first.
         """
         is_ready = self._digests.is_confirmed(self._checkpoints.slot) or not self._digests.can_be_confirmed(peer)
-        self._put_off[peer] = 0 if is_ready or self._put_off[peer] == PUT_OFF_MAX else self._put_off[peer] + 1
-        return self._put_off[peer] > 0
+        self._deferrals[peer] = 0 if is_ready or self._deferrals[peer] == PUT_OFF_MAX else self._deferrals[peer] + 1
+        return self._deferrals[peer] > 0
 
     async def serve(self) -> None:
         """Answer the requests of peers one at a time, until cancelled. Raises: StorageError.
@@ -314,7 +314,7 @@ class Checkpointer:
             if self._digests.is_suspect:
                 self._mesh.send_state(peer, StatePart(0, 0, 0, b""))
                 continue
-            if not offset and self._is_put_off(peer):
+            if not offset and self._is_deferred(peer):
                 continue
             if not offset and self._clock() - self._verified_s > VERIFIED_S:
                 await self.verify()

@@ -62,9 +62,9 @@ class ClientStream(FrameStream):
 
     def on_payload(self, payload: bytes) -> Act | None:
         if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
-            return self._on_alike(gets, self._clients.requests.understand_gets)
+            return self._on_same_shape(gets, self._clients.requests.understand_gets)
         if self._bundled_bytes and (writes := shapes.WRITES.read(payload)):
-            return self._on_alike(writes, self._clients.requests.understand_writes)
+            return self._on_same_shape(writes, self._clients.requests.understand_writes)
         fields = protocol.decode(payload, protocol.REQUEST_ITEMS_MAX)
         if not self._welcomed:
             self._on_hello(fields)
@@ -180,7 +180,9 @@ class ClientStream(FrameStream):
         if protocol.BUNDLES in features:
             self.start_bundling()
 
-    def _on_alike(self, requests: Messages, understand: Callable[[Messages, ClientStream], Act | None]) -> Act | None:
+    def _on_same_shape(
+        self, requests: Messages, understand: Callable[[Messages, ClientStream], Act | None]
+    ) -> Act | None:
         """Return what to do about requests of one shape."""
         if len(requests) == 1:
             return self._on_request(requests[0])
@@ -276,7 +278,7 @@ class Clients:
 
     def on_leader(self) -> None:
         """Notify all clients of the current leader."""
-        self._tell(protocol.encode(0, protocol.LEADER, *self._leader()))
+        self._notify_all(protocol.encode(0, protocol.LEADER, *self._leader()))
 
     def reassure(self) -> None:
         """Tell waiting clients that this node is alive. To be called every SIGN_OF_LIFE_S."""
@@ -294,10 +296,10 @@ class Clients:
 
     def close(self, reason: str) -> None:
         """Send GOODBYE to all clients and close their connections."""
-        self._tell(protocol.encode(0, protocol.GOODBYE, reason))
+        self._notify_all(protocol.encode(0, protocol.GOODBYE, reason))
         for stream in list(self._streams):
             stream.close(reason)
 
-    def _tell(self, payload: bytes) -> None:
+    def _notify_all(self, payload: bytes) -> None:
         for stream in list(self._streams):
             stream.tell(payload)

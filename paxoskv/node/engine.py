@@ -111,7 +111,7 @@ class Engine:
         on_behind: called when a peer has trimmed the slots that this node needs next, so it needs a checkpoint (P15).
         """
         self._journal, self._events, self._on_behind = journal, events, on_behind
-        self._tell_applied()
+        self._report_applied()
 
     @property
     def leads(self) -> bool:
@@ -189,7 +189,7 @@ class Engine:
         if machine.applied_slot != self.machine.applied_slot:
             return False
         self.machine.adopt(machine)
-        self._tell_applied()
+        self._report_applied()
         return True
 
     def on_trim(self, slot: Slot) -> None:
@@ -210,7 +210,7 @@ class Engine:
         self._proposed.clear()
         self.machine.adopt(machine)
         self._carry_out(self.replica.on_state(machine.applied_slot, promised, self.clock()))
-        self._tell_applied()
+        self._report_applied()
 
     def on_damaged(self, slots: Collection[Slot]) -> None:
         """The journal found these records damaged (P5)."""
@@ -226,7 +226,7 @@ class Engine:
         self.replica.on_written(ticket, self.clock())
         while self._unsynced and self._unsynced[0][0] <= ticket:
             self._dispatch(self._unsynced.popleft()[1])
-        self._hear_self()
+        self._deliver_to_self()
         self._apply()
 
     def propose(self, value: bytes, decoded: Decoded | None = None) -> None:
@@ -303,7 +303,7 @@ class Engine:
             self._apply()
             self._events.on_reads(out.reads_ready, out.reads_failed)
         if self._to_self:
-            self._hear_self()
+            self._deliver_to_self()
         if self._unapplied and (self.leads or not out.persist):
             self._apply()
 
@@ -319,9 +319,9 @@ class Engine:
             self.times.record_s(self.clock() - began_s)
             self._unapplied.popleft()
             self._events.on_applied(slot, replies)
-        self._tell_applied()
+        self._report_applied()
 
-    def _tell_applied(self) -> None:
+    def _report_applied(self) -> None:
         """Report the applied slot to the core. If that unblocks it, wake the proposals that waited (P17)."""
         changes, changed = self.machine.members, None
         if changes is not self._members:
@@ -339,7 +339,7 @@ class Engine:
             else:
                 self._send(envelope.to, envelope.message)
 
-    def _hear_self(self) -> None:
+    def _deliver_to_self(self) -> None:
         """Step the core for messages to this node, each only after the previous step was carried out completely."""
         if self._stepping:
             return

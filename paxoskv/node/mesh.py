@@ -138,7 +138,7 @@ class Mesh:
         if isinstance(message, Accept):
             self._send_values(link, message, (message.slot, message.ballot))
         elif isinstance(message, Learn):
-            self._send_lesson(link, message)
+            self._send_learn(link, message)
         elif isinstance(message, Recalled):
             self._send_values(link, message, (Recalled, message.slot))
         elif isinstance(message, Promise):
@@ -158,7 +158,7 @@ class Mesh:
         else:
             link.send_bulk(parcel, at_once=True)
 
-    def _send_lesson(self, link: PeerLink, lesson: Learn) -> None:
+    def _send_learn(self, link: PeerLink, lesson: Learn) -> None:
         """Send the requested votes up to the first that is in flight: a heartbeat may have overtaken that one."""
         votes = tuple(takewhile(lambda vote: not link.carries((vote[0], vote[1].ballot)), lesson.votes))
         if len(votes) < len(lesson.votes):
@@ -224,13 +224,13 @@ class Mesh:
 
     def ask_transfer(self, peer: int, successor: int) -> None:
         """Ask a leader to hand over to `successor`, or `successor` itself whether it could lead."""
-        self._say(peer, TRANSFER, successor)
+        self._send_short(peer, TRANSFER, successor)
 
     def answer_transfer(self, peer: int, successor: int, why_not: str) -> None:
         """Answer `ask_transfer`. An empty `why_not` means yes."""
-        self._say(peer, TRANSFER_ANSWER, successor, why_not)
+        self._send_short(peer, TRANSFER_ANSWER, successor, why_not)
 
-    def _say(self, peer: int, *fields: Any) -> None:
+    def _send_short(self, peer: int, *fields: Any) -> None:
         """Send a short message to a peer. It is dropped if the link is down or the node is no longer a peer."""
         if peer in self._links:
             self._links[peer].send(protocol.encode(*fields))
@@ -250,7 +250,7 @@ class Mesh:
         """Send the slot up to which this node durably knows what was chosen: to `peer`, or to all, who then reply."""
         for one in self._links if peer is None else (peer,):
             if self.handshake.understands(one, MEMBERS_FEATURE):
-                self._say(one, SETTLED, slot, int(peer is None))
+                self._send_short(one, SETTLED, slot, int(peer is None))
 
     def tell_view(self, seen: Collection[int]) -> None:
         """Tell all peers with whom this node could form a quorum."""
@@ -273,9 +273,6 @@ class Mesh:
             await self.handshake.admit(hello, expected=peer)
         except Refused as refused:
             raise Refused(str(refused)) from refused  # the peer has lost its data, not this node
-
-    def on_link_up(self, peer: int) -> None:
-        pass
 
     def on_link_down(self, peer: int) -> None:
         self._events.on_broken(peer)
@@ -320,23 +317,23 @@ class Mesh:
         pieces: the reassembly buffer of its connection. Raises: ProtocolError.
         """
         if codec.is_message(payload):  # the common case
-            return self._hear(peer, payload)
+            return self._decode_core(peer, payload)
         if protocol.is_bundle(payload):
-            return self._understand_bundle(peer, payload)
+            return self._decode_bundle(peer, payload)
         fields = protocol.decode(payload)
         if fields[0] == PIECE:
             _, whole, offset, size, part = checks.items(fields, 5)
             complete = pieces.add(checks.number(whole), checks.number(offset), checks.number(size), checks.blob(part))
-            return partial(self._on_piece, None if complete is None else self._understand_whole(peer, complete))
+            return partial(self._on_piece, None if complete is None else self._decode_reassembled(peer, complete))
         if fields[0] == MARK:
             _, position = checks.items(fields, 2)
             return partial(self._answer_mark, peer, checks.number(position))
         if fields[0] == MARKED:
             _, position = checks.items(fields, 2)
             return partial(self._on_marked, peer, checks.number(position))
-        return self._understand(peer, fields)
+        return self._decode_node(peer, fields)
 
-    def _understand_bundle(self, peer: int, payload: bytes) -> Act:
+    def _decode_bundle(self, peer: int, payload: bytes) -> Act:
         """Return what to do about a bundle: most hold only forwarded puts, or only their answers."""
         if answers := PUT_ANSWERS.read(payload):
             return partial(self._on_answers, peer, answers)
@@ -346,19 +343,19 @@ class Mesh:
         messages = writes or protocol.decode(payload)
         if not all(map(checks.items, messages)):
             raise ProtocolError("a message in a bundle is empty")
-        return partial(act_on_all, [self._understand(peer, message) for message in messages])
+        return partial(act_on_all, [self._decode_node(peer, message) for message in messages])
 
     def _on_answers(self, peer: int, answers: Messages) -> None:
         for answer in answers:
             self._events.on_forwarded(peer, answer[1], answer[2:])
 
-    def _understand_whole(self, peer: int, payload: bytes) -> Act | None:
+    def _decode_reassembled(self, peer: int, payload: bytes) -> Act | None:
         """Return what to do about a message that came in pieces."""
         if codec.is_message(payload):
-            return self._hear(peer, payload)
-        return self._understand(peer, protocol.decode(payload))
+            return self._decode_core(peer, payload)
+        return self._decode_node(peer, protocol.decode(payload))
 
-    def _understand(self, peer: int, fields: tuple[Any, ...]) -> Act | None:
+    def _decode_node(self, peer: int, fields: tuple[Any, ...]) -> Act | None:
         """Return what to do about a message of the node layer, not of the core."""
         if fields[0] == FORWARD:
             _, number, command = checks.items(fields, 3)
@@ -398,7 +395,7 @@ class Mesh:
             return partial(self._events.on_view, peer, frozenset(map(checks.number, seen)))
         raise ProtocolError(f"unknown message type {shown(fields[0])}")
 
-    def _hear(self, peer: int, payload: bytes) -> Act:
+    def _decode_core(self, peer: int, payload: bytes) -> Act:
         """Return what to do about a message of the core."""
         message, seq = codec.decode(payload)
         if seq:
@@ -427,7 +424,7 @@ class Mesh:
 
     async def _welcome(self, inbound: Inbound, hello: Hello) -> None:
         try:
-            if self._is_here(hello) and await self._liveness.is_alive(hello.node, self._links.get(hello.node)):
+            if self._is_connected(hello) and await self._liveness.is_alive(hello.node, self._links.get(hello.node)):
                 raise Refused(
                     f"node {hello.node} is connected, and answers at its address: this is a copy of it. Stop all nodes"
                     " that run on copied directories"
@@ -450,7 +447,7 @@ class Mesh:
         inbound.incarnation = hello.incarnation
         inbound.welcomed(hello.node, self.handshake.hello(hello.node).encode())
 
-    def _is_here(self, hello: Hello) -> bool:
+    def _is_connected(self, hello: Hello) -> bool:
         """Whether the hello is addressed to this node, and its sender is already connected with that incarnation.
 
         A node that has lost its directory, or expects another member at this address, must get that refusal instead.

@@ -51,7 +51,7 @@ async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> Non
     def on_signal() -> None:
         ServiceManager().tell(STOPPING=1)
         if not loaded.is_set():  # there is nothing to finish, and loading may take long
-            _leave_at_once(NodeFailure(OK, "stopped during startup"), logs)
+            _exit_now(NodeFailure(OK, "stopped during startup"), logs)
         stop.set()
 
     def on_loaded() -> None:
@@ -64,7 +64,7 @@ async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> Non
         await serve(config, stop, on_loaded, doors)
     except NodeFailure as failure:
         if failure.code == JOURNAL_FAILED:
-            _leave_at_once(failure, logs)
+            _exit_now(failure, logs)
         raise
 
 
@@ -74,7 +74,7 @@ def _freeze() -> None:
     gc.freeze()
 
 
-def _leave_at_once(failure: NodeFailure, logs: LogPipe) -> NoReturn:
+def _exit_now(failure: NodeFailure, logs: LogPipe) -> NoReturn:
     """Exit without joining threads, because one that waits for a hung disk would keep the process alive.
 
     For the data on disk, this is the same as a kill.

@@ -142,7 +142,7 @@ class Proposals:
             if not self._may_be_heavy:
                 self._may_be_heavy = fields.op in WEIGHTY
         else:
-            self._replace_former(fields)
+            self._drop_queued_copy(fields)
             self._large.append((command, fields, waiter, self._clock()))
         if not self._flush_is_due:
             self._flush_soon()
@@ -175,7 +175,7 @@ class Proposals:
                 return False
         return True
 
-    def _replace_former(self, fields: Command) -> None:
+    def _drop_queued_copy(self, fields: Command) -> None:
         """Drop the queued copy of a retried large command, so that it is sent once. Its client has left that route."""
         for former in self._large:
             command, queued, waiter, _ = former
@@ -199,8 +199,8 @@ class Proposals:
 
     def on_timer(self) -> None:
         """Propose a bare advance of log time once something is due to expire by it; an idle log stays idle."""
-        self._look_at_disks()
-        self._turn_away()
+        self._check_full_disks()
+        self._reject_overdue()
         if self._queue or self._large:  # the core accepts proposals again after a failed transfer
             self._flush_soon()
         elapsed_ms = self._elapsed_ms()  # at every tick, so that no time without a quorum goes unnoticed
@@ -222,7 +222,7 @@ class Proposals:
         expiry_ms = machine.next_expiry_ms if self._engine.leads else None
         return math.inf if expiry_ms is None else (expiry_ms - machine.now_ms - self._elapsed_ms()) / 1000
 
-    def _look_at_disks(self) -> None:
+    def _check_full_disks(self) -> None:
         """While full disks prevent a quorum, fail the waiting commands and stop log time (P9, P18).
 
         Commands that were already proposed may still be chosen, now or when there is space.
@@ -237,7 +237,7 @@ class Proposals:
                 del self._pending[slot]
                 self._in_flight.discard(slot)
                 self._large_in_flight.pop(slot, None)
-                self._leave_open(commands, self.full_disks)
+                self._fail_unknown(commands, self.full_disks)
 
     def on_role(self) -> None:
         """Handle a change of leadership. Commands proposed under the old one have an unknown outcome.
@@ -253,7 +253,7 @@ class Proposals:
         self._large_in_flight.clear()
         self._commit_delay.end()
         for commands in pending.values():
-            self._leave_open(commands, "leadership was lost before the outcome was known: retry with the same number")
+            self._fail_unknown(commands, "leadership was lost before the outcome was known: retry with the same number")
         if self._engine.takes_writes:
             self._flush_soon()
         else:
@@ -261,7 +261,7 @@ class Proposals:
         if self.is_idle:
             self._drained.set()
 
-    def _leave_open(self, commands: list[Submitted], reason: str) -> None:
+    def _fail_unknown(self, commands: list[Submitted], reason: str) -> None:
         """Answer these commands with an unknown outcome."""
         for command, _, waiter, _ in commands:
             self.bytes_in_flight -= len(command)
@@ -305,11 +305,11 @@ class Proposals:
             sinks[sink] = None
         for sink in sinks:  # so that the clients can work in parallel with this node
             sink.flush()
-        self._note_times(commands)
+        self._record_latency(commands)
         if self.closing and self.is_idle:
             self._drained.set()
 
-    def _note_times(self, answered: list[Submitted]) -> None:
+    def _record_latency(self, answered: list[Submitted]) -> None:
         """Record the latency of commands, given oldest first. In a large batch, samples stand for their neighbours."""
         now, step = self._clock(), 1 + len(answered) // TIMED_COMMANDS
         for at in range(0, len(answered), step):
@@ -362,7 +362,7 @@ class Proposals:
         self._is_heavy = weight_ms > BATCH_WEIGHT_MS_MAX
         return commands
 
-    def _turn_away(self) -> None:
+    def _reject_overdue(self) -> None:
         """Fail the commands that have been queued too long, because the links or disks cannot keep up."""
         before_s = self._clock() - WAIT_S_MAX
         for queue in (self._queue, self._large):

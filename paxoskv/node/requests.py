@@ -90,7 +90,9 @@ class Requests:
         class handles itself are checked against the user's permissions when they are executed, or reveal nothing.
         """
         may = may or self._reads.may_all
-        self._handlers.update({kind: partial(self._understand_few, may, handler) for kind, handler in handlers.items()})
+        self._handlers.update(
+            {kind: partial(self._understand_restricted, may, handler) for kind, handler in handlers.items()}
+        )
 
     def when_fresh(self, work: Callable[[Waiter], object], waiter: Waiter) -> None:
         """Call `work(waiter)` once this node has applied every write acknowledged so far, or fail the waiter."""
@@ -135,7 +137,7 @@ class Requests:
         waiters = map(Waiter, repeat(Puts(connection, numbers[-1], [])), numbers)
         return partial(self._proposals.submit_puts, commands, puts, waiters)
 
-    def _understand_few(
+    def _understand_restricted(
         self, may: Callable[[Waiter], bool], handler: Handler, request: Request, waiter: Waiter, connection: Subscriber
     ) -> Act | None:
         """Return the action for a restricted request, which is audited and runs only if `may` allows it."""
@@ -194,7 +196,7 @@ class Requests:
             waiter = audit.governing(waiter, fields.action)
         if self._engine.takes_writes:
             is_renewal = fields.op == KEEP_ALIVE and self._engine.machine.rights.is_enforced
-            self._proposals.submit(self._rightful(entry) if is_renewal else entry, waiter)
+            self._proposals.submit(self._permitted_renewal(entry) if is_renewal else entry, waiter)
         elif (leader := self._engine.replica.leader) is not None:
             self._forwards.submit(leader, command, waiter)
         elif self._engine.disk_full is not None:
@@ -203,7 +205,7 @@ class Requests:
         else:
             waiter.unavailable("no leader is known here: a quorum is missing, or an election is under way")
 
-    def _rightful(self, renewal: Entry) -> Entry:
+    def _permitted_renewal(self, renewal: Entry) -> Entry:
         """Remove from a renewal the leases whose owner has lost permission for their keys, so that they expire (P56).
 
         The leader decides this, because a renewal in the log must keep its released meaning, which checks only the
@@ -228,9 +230,9 @@ class Requests:
         return self._write(request, audit.writing(waiter, blob(command)), connection)
 
     def _rights(self, _: Request, waiter: Waiter, __: Subscriber) -> Act:
-        return partial(self._reads.read, protocol.LINEARIZABLE, 0, self._tell_rights, waiter)
+        return partial(self._reads.read, protocol.LINEARIZABLE, 0, self._answer_rights, waiter)
 
-    def _tell_rights(self, waiter: Waiter) -> None:
+    def _answer_rights(self, waiter: Waiter) -> None:
         machine = self._engine.machine
         rights = machine.rights
         if not self._reads.may_all(waiter):

@@ -103,7 +103,7 @@ class Connection:
         try:
             fetched: Any = await self._connection.execute_fetchall(sql, parameters)
         except (sqlite3.Error, UnicodeDecodeError) as error:
-            raise await self._judge(error) from error
+            raise await self._on_error(error) from error
         rows: Sequence[Row] = fetched
         return rows
 
@@ -136,7 +136,7 @@ class Connection:
             self.is_open = False
             self._connection.stop()
 
-    async def _judge(self, error: sqlite3.Error | UnicodeDecodeError) -> StorageError:
+    async def _on_error(self, error: sqlite3.Error | UnicodeDecodeError) -> StorageError:
         """Translate an SQLite error. Any error except a full disk makes the connection unusable (P6).
 
         After a disk failure, SQLite must not checkpoint its log when it closes, because it might copy other data than
@@ -145,7 +145,7 @@ class Connection:
         next start can determine what is lost.
         """
         meaning = _translate(self._path, error)
-        if isinstance(meaning, DirectoryUnusable) and self.on_failed is not None and _opens_nothing(error):
+        if isinstance(meaning, DirectoryUnusable) and self.on_failed is not None and _is_cant_open(error):
             meaning = Shortage(f"{self._path}: {error}. {_RAISE_THE_LIMITS}")
         if isinstance(meaning, JournalCorrupt) and self.on_failed is not None:
             meaning = JournalFailed(f"{self._path} cannot be read any more: {error}. {_CHECK_THE_DISK}")
@@ -235,7 +235,7 @@ def _translate(path: Path, error: sqlite3.Error | UnicodeDecodeError) -> Storage
             return JournalFailed(f"{path}: {error} ({name}). {_CHECK_THE_DISK}")
 
 
-def _opens_nothing(error: sqlite3.Error | UnicodeDecodeError) -> bool:
+def _is_cant_open(error: sqlite3.Error | UnicodeDecodeError) -> bool:
     """Whether SQLite failed to open another file.
 
     For a journal in use the cause is a limit of the process, since the file and its directory were usable at startup.

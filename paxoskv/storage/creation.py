@@ -31,7 +31,7 @@ from paxoskv.storage.records import (
 )
 from paxoskv.storage.salvage import NoEnd, rows_after
 
-UNBORN_NAME = "journal.new"
+NEW_NAME = "journal.new"
 
 FAILED_NAME = "journal.failed"
 DRAFT_NAME = "journal.rebuild"
@@ -51,9 +51,9 @@ def create_journal(directory: Path, identity: Identity, continues: Head = NOTHIN
     Leftovers of an earlier attempt are removed. They never had the final name, so no node has used them.
     Raises: DirectoryUnusable, DiskFull, JournalFailed.
     """
-    unborn = directory / UNBORN_NAME
+    unborn = directory / NEW_NAME
     with usable(directory):
-        for leftover in directory.glob(f"{UNBORN_NAME}*"):
+        for leftover in directory.glob(f"{NEW_NAME}*"):
             leftover.unlink()
         os.close(os.open(unborn, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, FILE_MODE))
         with translated(unborn):
@@ -121,7 +121,7 @@ def rebuild_if_needed(journal: Path, is_readable: bool = True) -> bool:
     with translated_os(journal):
         has_failed = not is_readable or (directory / FAILED_NAME).exists()
         if not (directory / REBUILT_NAME).exists():
-            if not has_failed and not _is_hollow(journal):
+            if not has_failed and not _is_mostly_free(journal):
                 return False
             try:
                 _copy(journal, directory / DRAFT_NAME, is_readable)
@@ -136,7 +136,7 @@ def rebuild_if_needed(journal: Path, is_readable: bool = True) -> bool:
     return has_failed
 
 
-def _is_hollow(journal: Path) -> bool:
+def _is_mostly_free(journal: Path) -> bool:
     """Whether most of a large file is free (https://www.sqlite.org/fileformat2.html, section 1.3)."""
     with journal.open("rb") as file:
         header = file.read(40)

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 LOOK_S = 1.0
 
-_Place = tuple[int, int]
+_FileId = tuple[int, int]
 """Device and inode."""
 
 
@@ -109,10 +109,10 @@ async def guard(directory: Path) -> None:
     Raises: JournalCorrupt, if one was removed or replaced; JournalFailed, if the disk fails.
     """
     paths = (directory / JOURNAL_NAME, directory / WAL_NAME)
-    seen = await asyncio.to_thread(_places, paths)
+    seen = await asyncio.to_thread(_file_ids, paths)
     while True:
         await asyncio.sleep(LOOK_S)
-        before_all, seen = seen, await asyncio.to_thread(_places, paths)
+        before_all, seen = seen, await asyncio.to_thread(_file_ids, paths)
         for path, before, now in zip(paths, before_all, seen, strict=True):
             if before not in (None, now):
                 raise JournalCorrupt(
@@ -121,11 +121,11 @@ async def guard(directory: Path) -> None:
                 )
 
 
-def _places(paths: tuple[Path, ...]) -> list[_Place | None]:
-    return [_place(path) for path in paths]
+def _file_ids(paths: tuple[Path, ...]) -> list[_FileId | None]:
+    return [_file_id(path) for path in paths]
 
 
-def _place(path: Path) -> _Place | None:
+def _file_id(path: Path) -> _FileId | None:
     with translated_os(path):
         try:
             found = path.stat()

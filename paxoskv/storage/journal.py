@@ -309,7 +309,7 @@ class Journal:
                     break
                 last = one
             await self._connection.query(_TRIM, (at, last, self._compaction.seq))
-            self._settle_later(self.seq, 0)
+            self._count_commit(self.seq, 0)
             at = last + 1
 
     # Reading
@@ -382,7 +382,7 @@ class Journal:
 
         The copy in memory was verified at startup and includes every change since. Raises: StorageError.
         """
-        mended = await self._inspector.mend_meta(self._facts)
+        mended = await self._inspector.mend_meta(self._meta_rows)
         async with self._peering:
             damaged = await self._inspector.damaged_peers()
             if damaged and self._peers:
@@ -421,7 +421,7 @@ class Journal:
         except (OSError, TimeoutError) as error:
             log.error("could not record the disk failure", extra={"reason": str(error)})
 
-    def _facts(self) -> dict[str, Row]:
+    def _meta_rows(self) -> dict[str, Row]:
         """Return the correct rows of `meta`."""
         return {
             "identity": encode_identity(self.identity),
@@ -443,7 +443,7 @@ class Journal:
     async def _save_promise(self, ballot: Ballot, seq: int) -> None:
         await self._connection.query(SAVE_META, ("promise", *encode_promise(self._seal, PromiseRecord(ballot, seq))))
         self._promised = ballot
-        self._settle_later(seq, 0)
+        self._count_commit(seq, 0)
 
     async def _save_compaction(self, slot: Slot) -> None:
         """Record that a durable checkpoint covers the slots up to `slot`. `write` and `trim` may call concurrently."""
@@ -472,9 +472,9 @@ class Journal:
             self.commit_slot = max(self.commit_slot, save.commit_slot)
             value_bytes += len(save.vote.value)
         self.value_bytes += value_bytes
-        self._settle_later(seq, value_bytes)
+        self._count_commit(seq, value_bytes)
 
-    def _settle_later(self, seq: int, value_bytes: int) -> None:
+    def _count_commit(self, seq: int, value_bytes: int) -> None:
         self.seq = seq
         self.unsettled_bytes += (_FRAMES_PER_STATEMENT + value_bytes // PAGE_BYTES) * _FRAME_BYTES
 

@@ -82,7 +82,7 @@ class Remains:
             check_wal(wal, PAGE_BYTES)
         except JournalCorrupt:
             self.lacks_latest = f"{WAL_NAME} is damaged"
-            _fold(wal, journal)
+            _apply_damaged_wal(wal, journal)
         self._connection = sqlite3.connect(existing_uri(journal), uri=True, isolation_level=None)
         self._connection.text_factory = bytes
         promise = self._meta("promise", decode_promise)
@@ -113,7 +113,7 @@ class Remains:
         return found
 
 
-def _fold(wal: Path, journal: Path) -> None:
+def _apply_damaged_wal(wal: Path, journal: Path) -> None:
     """Move the committed pages of a damaged write-ahead log into the database, as SQLite does with an intact one.
 
     SQLite would drop everything after the first damaged frame. Here only the rows on a damaged page are lost.

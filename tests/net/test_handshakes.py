@@ -162,8 +162,8 @@ async def test_who_has_left_is_not_answered(
     port: Port, connect: Callable[[], socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Clients that wait too long try elsewhere: to answer them would take the time of those who still wait."""
-    answered, shake_hands = [], port.server._shake_hands
-    monkeypatch.setattr(port.server, "_shake_hands", lambda stranger: answered.append(1) or shake_hands(stranger))
+    answered, shake_hands = [], port.server._handshake
+    monkeypatch.setattr(port.server, "_handshake", lambda stranger: answered.append(1) or shake_hands(stranger))
     hello = port.hello()
     strangers = [connect() for _ in range(CROWD)]
     await eventually(lambda: len(port.server._silent) == CROWD)

@@ -18,6 +18,7 @@ from tests.support import LOOPBACK, eventually
 QUEUE_BYTES_MAX = 8 << 20
 HELLO = Hello("c1", 1, "life-1", "127.0.0.1:7301", to_node=2, known={}, seq=5)
 WELCOME = Hello("c1", 2, "life-2", "127.0.0.1:7302", to_node=1, known={}, seq=7)
+ADMITTED = ("admit", 2, 2)
 
 
 class Owner:
@@ -31,9 +32,6 @@ class Owner:
         self.events.append(("admit", hello.node, peer))
         if self.objection is not None:
             raise self.objection
-
-    def on_link_up(self, peer: int) -> None:
-        self.events.append(("up", peer))
 
     def on_link_down(self, peer: int) -> None:
         self.events.append(("down", peer))
@@ -101,6 +99,13 @@ class Peer:
             writer.close()
 
 
+async def cancel(running: asyncio.Task[None]) -> None:
+    """End the task of a link, which must not have ended by itself."""
+    running.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await running
+
+
 @pytest.fixture
 def owner() -> Owner:
     return Owner()
@@ -120,9 +125,7 @@ async def link(owner: Owner, peer: Peer) -> AsyncIterator[PeerLink]:
     link = PeerLink(2, (LOOPBACK, peer.port), lambda: HELLO, owner, QUEUE_BYTES_MAX)
     running = asyncio.create_task(link.run())
     yield link
-    running.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await running
+    await cancel(running)
     assert not link.is_up
 
 
@@ -133,7 +136,7 @@ async def test_a_link_introduces_itself_and_looks_at_the_answer_before_it_is_use
     link.send(protocol.encode("too early"))
     await eventually(lambda: link.is_up)
     assert peer.hellos == [HELLO]
-    assert owner.events == [("admit", 2, 2), ("up", 2)]
+    assert owner.events == [ADMITTED]
     link.send(protocol.encode("now"))
     await eventually(lambda: peer.got)
     assert peer.got == [("now",)]
@@ -151,8 +154,7 @@ async def test_a_lost_connection_is_dialled_again_and_what_was_said_meanwhile_is
     link.send(protocol.encode("heard"))
     await eventually(lambda: peer.got)
     assert peer.got == [("heard",)]
-    ups_and_downs = [event for event in owner.events if event[0] in ("up", "down")]
-    assert ups_and_downs == [("up", 2), ("down", 2), ("up", 2)]
+    assert [event for event in owner.events if event[0] != "gone"] == [ADMITTED, ("down", 2), ADMITTED]
 
 
 async def test_a_peer_whose_port_is_closed_is_gone_and_found_again(link: PeerLink, owner: Owner, peer: Peer) -> None:
@@ -182,9 +184,7 @@ async def test_a_host_that_no_resolver_takes_is_a_peer_out_of_reach(
     """P35: members are whoever the log names, and a link that fails would end its node, and every other one."""
     running = asyncio.create_task(PeerLink(2, (host, 7401), lambda: HELLO, owner, QUEUE_BYTES_MAX).run())
     await eventually(lambda: running.done() or "peer unreachable" in caplog.text)
-    running.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await running
+    await cancel(running)
 
 
 async def test_a_refusal_of_an_earlier_hello_is_none(link: PeerLink, owner: Owner, peer: Peer) -> None:
@@ -201,7 +201,7 @@ async def test_a_peer_that_we_do_not_want_is_not_spoken_to(link: PeerLink, owner
     await eventually(lambda: any(event[0] == "refused" for event in owner.events))
     link.send(protocol.encode("to nobody"))
     assert not link.is_up
-    assert ("up", 2) not in owner.events
+    assert ("down", 2) not in owner.events, "the link was up for a moment"
     owner.objection = None
     await eventually(lambda: link.is_up)
     assert peer.got == []
@@ -238,9 +238,7 @@ async def test_a_peer_whose_answers_take_long_is_waited_for(
     running = asyncio.create_task(link.run())
     await eventually(lambda: link.is_up)
     assert len(peer.hellos) > 1
-    running.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await running
+    await cancel(running)
 
 
 async def test_a_peer_says_nothing_on_a_connection_that_is_not_its_own(
@@ -249,7 +247,7 @@ async def test_a_peer_says_nothing_on_a_connection_that_is_not_its_own(
     """What a peer says arrives on the connection that it has dialled; anything here is a fault (P31)."""
     await eventually(lambda: link.is_up)
     peer.say(frame(protocol.encode(1, 2, 3)))
-    await eventually(lambda: owner.events.count(("up", 2)) == 2)
+    await eventually(lambda: owner.events.count(ADMITTED) == 2 and link.is_up)
 
 
 async def test_a_connection_leaves_its_port_to_who_wants_to_listen_there(link: PeerLink) -> None:
@@ -265,7 +263,7 @@ async def test_a_link_can_be_reset(link: PeerLink, owner: Owner) -> None:
     await eventually(lambda: link.is_up)
     link.reset("the test wants it")
     assert not link.is_up
-    await eventually(lambda: owner.events.count(("up", 2)) == 2)
+    await eventually(lambda: owner.events.count(ADMITTED) == 2 and link.is_up)
 
 
 async def test_a_peer_that_does_not_read_costs_a_bounded_queue(owner: Owner, peer: Peer) -> None:
@@ -282,9 +280,7 @@ async def test_a_peer_that_does_not_read_costs_a_bounded_queue(owner: Owner, pee
         await asyncio.sleep(0)
     assert not link.is_up
     await eventually(lambda: ("down", 2) in owner.events)
-    running.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await running
+    await cancel(running)
 
 
 @pytest.mark.parametrize(("grace_s", "warnings"), [(3600, 0), (0, 1)])
