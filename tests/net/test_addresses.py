@@ -1,4 +1,4 @@
-"""Addresses that people bring: what cannot be dialled is refused before every node has to try (P35)."""
+"""Addresses from users: one that cannot be dialled is refused before every node has to try it (P35)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A connection ends with what its other end was let in for, on each event loop that nodes run on."""
+"""A connection ends when its remote certificate becomes invalid, on every event loop that nodes use."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ DAY_S = 86_400
 
 
 class Ear(FrameStream):
-    """A connection that only tells why it ends."""
+    """A connection that only reports why it ends."""
 
     def on_payload(self, payload: bytes) -> None:
         raise AssertionError("nobody says anything")
@@ -58,7 +58,7 @@ def test_a_connection_ends_with_its_certificate_or_with_the_authority(
         async def connect() -> asyncio.StreamReader:
             before = len(certified)
             reader, writer = await asyncio.open_connection(*sock.getsockname(), ssl=client)
-            writers.append(writer)  # a newer Python closes the connection of one that nobody has
+            writers.append(writer)  # newer Pythons close the connection of an unreferenced writer
             await eventually(lambda: len(certified) > before, what="a connection that is looked after")
             return reader
 
@@ -116,7 +116,7 @@ def test_a_crowd_goes_little_by_little() -> None:
 def test_a_resumed_session_of_tls_1_2_ends_with_its_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """OpenSSL looks at no certificate then, and remembers these sessions whatever it is told about tickets."""
+    """OpenSSL checks no certificate on resumption, and caches these sessions even with tickets disabled."""
     good = Certificates(tmp_path).good
     server = server_side(Files(good / "ca.pem", good / "node-1.pem", good / "node-1.key"))
     client = client_side(Files(good / "ca.pem", good / "client-ana.pem", good / "client-ana.key"))

@@ -1,4 +1,4 @@
-"""The messages of the core on the wire: every one round, none out of bad bytes (P43, H1, H3, H14)."""
+"""The core's messages on the wire: each survives a round trip, and bad bytes yield none (P43, H1, H3, H14)."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def test_a_message_comes_back_equal_and_typed(message: Message) -> None:
 
 
 def test_every_message_of_the_core_has_a_tag() -> None:
-    """A node has words of its own beside them, whose tags are others."""
+    """The node layer has messages of its own, with other tags."""
     own = {mesh.FORWARD, mesh.FORWARDED, mesh.IDLE, mesh.STATE, mesh.STATE_PART, mesh.TRANSFER, mesh.TRANSFER_ANSWER}
     own |= {mesh.DIGESTS, mesh.SETTLED, mesh.VIEW, flow.MARK, flow.MARKED, flow.PIECE}
     tags = [codec.TAGS[cls] for cls in get_args(Message)]

@@ -1,4 +1,4 @@
-"""Hosts are reached in spite of slow name servers, names with a dead address, and lines that take their time (R33)."""
+"""Hosts are reached despite slow name servers, names with a dead address, and high latency (R33)."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ DEAF = "127.0.0.2"
 
 
 class NameServer:
-    """Stands for the one of this machine.
+    """Replaces this machine's resolver.
 
-    addresses: of each name. is_slow: while it is set, nobody gets an answer. dead: a name for which there never is one.
+    addresses: of each name. is_slow: while it is set, no lookup is answered. dead: a name that is never answered.
     """
 
     def __init__(self) -> None:
@@ -118,7 +118,7 @@ async def test_a_host_is_found_again_while_the_name_server_is_away(names: NameSe
 
 
 async def test_a_host_is_gone_only_if_its_name_still_leads_there(names: NameServer, port: int) -> None:
-    """Whoever is refused takes the node for dead; but its former address may be somebody else's by now."""
+    """A refusal marks the node as dead, but its former address may belong to another host by now."""
     names.addresses["n1.test"] = ["127.0.0.3"]
     dialler = Dialler("n1.test", port)
     with pytest.raises(ConnectionRefusedError):
@@ -161,7 +161,7 @@ async def test_an_address_that_takes_connections_and_says_nothing_comes_last_the
 
 
 async def test_a_step_gets_more_time_after_each_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A satellite, a jammed line: a round trip takes what it takes."""
+    """On a link with high latency, a round trip cannot be made shorter."""
     monkeypatch.setattr(dialling, "PATIENCE_S_MIN", 0.02)
     dialler, tries = Dialler(LOOPBACK, 1), 0
 
@@ -186,7 +186,7 @@ async def test_what_cannot_be_a_name_is_an_ordinary_failure(port: int) -> None:
 
 
 async def test_nobody_is_connected_to_itself(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where nobody listens, the system may choose the dialled port for our own end, and connect that to itself."""
+    """With no listener, the system may pick the dialled port as our own, and connect the socket to itself."""
     with socket.create_server((LOOPBACK, 0)) as server:
         free = server.getsockname()[1]
 
@@ -217,7 +217,7 @@ async def test_where_a_node_listens_is_looked_up_beside_the_event_loop(names: Na
 
 
 async def test_an_answer_may_take_longer_than_a_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On lines to satellites something near us takes connections at once, and everything after that is slow."""
+    """On a satellite link, a nearby proxy accepts connections at once, and everything after that is slow."""
     for name, limit_s in (("PATIENCE_S_MIN", 0.05), ("PATIENCE_S_MAX", 0.1), ("ANSWER_S_MAX", 0.4)):
         monkeypatch.setattr(dialling, name, limit_s)
     dialler = Dialler("far.test", 1)

@@ -100,7 +100,7 @@ def test_a_peer_that_stood_still_gets_little_at_first_and_soon_as_much_as_before
 
 
 def test_a_window_is_bounded_however_fast_the_link() -> None:
-    """P33: it is memory at the other side, if that stands still."""
+    """P33: it takes memory on the other side if that side stalls."""
     window = Window()
     for _ in range(50):
         window.on_answer(window.size, 0.0001)
@@ -144,7 +144,7 @@ def test_a_parcel_is_carried_until_a_mark_behind_it_is_answered() -> None:
 
 
 def test_a_mark_whose_answer_is_lost_is_repeated() -> None:
-    """P31: what loses single frames must not stop the lane for good."""
+    """P31: the loss of single frames must not stop the lane permanently."""
     pipe = Pipe(1e9)
     pipe.lane.send(cut(bytes(MIB)), "value")
     pipe.way.clear()

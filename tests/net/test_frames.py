@@ -1,4 +1,4 @@
-"""Frames: whole payloads out of any cut of the bytes, and nothing out of bad ones (P32, H1, H2, R21)."""
+"""Frames: whole payloads come out however the bytes are split, and none out of bad bytes (P32, H1, H2, R21)."""
 
 from __future__ import annotations
 

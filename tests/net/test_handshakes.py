@@ -1,4 +1,4 @@
-"""A crowd at a port with TLS is served one after the other, and everything else goes on in between (R35, H7)."""
+"""A TLS port answers a rush of clients one at a time, and other work runs in between (R35, H7)."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def connect(port: Port) -> AsyncIterator[Callable[[], socket.socket]]:
 
 
 def has_ended(sock: socket.socket) -> bool:
-    """Whether the other side has hung up without a word."""
+    """Whether the other side has hung up without sending anything."""
     try:
         return sock.recv(1) == b""
     except BlockingIOError:
@@ -161,7 +161,7 @@ async def test_without_file_descriptors_who_says_nothing_makes_room(
 async def test_who_has_left_is_not_answered(
     port: Port, connect: Callable[[], socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Clients that wait too long try elsewhere: to answer them would take the time of those who still wait."""
+    """Clients that wait too long try elsewhere. Answering them would delay those that still wait."""
     answered, shake_hands = [], port.server._handshake
     monkeypatch.setattr(port.server, "_handshake", lambda stranger: answered.append(1) or shake_hands(stranger))
     hello = port.hello()
@@ -178,7 +178,7 @@ async def test_who_has_left_is_not_answered(
 async def test_few_have_an_answer_and_have_not_finished(
     port: Port, connect: Callable[[], socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What they say last takes as long as the first answer, and all of them may say it within one turn."""
+    """A client's last message costs as much as the first answer, and all clients may send it within one turn."""
     monkeypatch.setattr(handshakes, "UNFINISHED_MAX", 3)
     monkeypatch.setattr(handshakes, "SLOW_S", 60)
     hello = port.hello()

@@ -1,4 +1,4 @@
-"""Our connection to a peer: dialled for ever, introduced before it is used, and nothing kept while it is down (P31)."""
+"""The link to a peer: it keeps reconnecting, shakes hands before use, and queues nothing while it is down (P31)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ADMITTED = ("admit", 2, 2)
 
 
 class Owner:
-    """Hears of the link. events: what happened, in order. objection: why the peer is not wanted, if it is not."""
+    """Records the link's events in order. objection: the refusal that `admit` raises, if any."""
 
     def __init__(self) -> None:
         self.events: list[tuple[Any, ...]] = []
@@ -46,7 +46,7 @@ class Owner:
 class Peer:
     """The listener that is dialled.
 
-    greeting: its answer to a hello, b"" for silence. delay_s: how long that takes. hellos, got: what it was told.
+    greeting: its answer to a hello, b"" for silence. delay_s: how long that takes. hellos, got: what it received.
     """
 
     def __init__(self) -> None:
@@ -76,7 +76,7 @@ class Peer:
             writer.transport.abort()
 
     def say(self, raw: bytes) -> None:
-        """Say something on every connection."""
+        """Write to every connection."""
         for writer in self._writers:
             writer.write(raw)
 
@@ -181,14 +181,14 @@ async def test_a_refusal_is_told_with_what_the_peer_knows_of_us(
 async def test_a_host_that_no_resolver_takes_is_a_peer_out_of_reach(
     owner: Owner, host: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """P35: members are whoever the log names, and a link that fails would end its node, and every other one."""
+    """P35: member addresses come from the log, so a link that crashed on one would end every node."""
     running = asyncio.create_task(PeerLink(2, (host, 7401), lambda: HELLO, owner, QUEUE_BYTES_MAX).run())
     await eventually(lambda: running.done() or "peer unreachable" in caplog.text)
     await cancel(running)
 
 
 async def test_a_refusal_of_an_earlier_hello_is_none(link: PeerLink, owner: Owner, peer: Peer) -> None:
-    """P31: a late copy of it has come first. What it says of our memory would end this node for good."""
+    """P31: a late copy of the earlier hello arrived first. Accepting its refusal would end this node for good."""
     peer.greeting = frame(encode_refusal("lost its memory", Life(HELLO.incarnation, HELLO.seq - 1)))
     await eventually(lambda: len(peer.hellos) >= 2)
     assert owner.events == []
@@ -231,7 +231,7 @@ async def test_a_listener_that_stays_silent_is_left_and_tried_again(link: PeerLi
 async def test_a_peer_whose_answers_take_long_is_waited_for(
     owner: Owner, peer: Peer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A satellite, a jammed line: the first tries are too short, and the link comes up all the same."""
+    """On a link with high latency the first attempts time out, but the link still comes up."""
     monkeypatch.setattr(dialling, "PATIENCE_S_MIN", 0.05)
     peer.delay_s = 0.15
     link = PeerLink(2, (LOOPBACK, peer.port), lambda: HELLO, owner, QUEUE_BYTES_MAX)
@@ -244,14 +244,14 @@ async def test_a_peer_whose_answers_take_long_is_waited_for(
 async def test_a_peer_says_nothing_on_a_connection_that_is_not_its_own(
     link: PeerLink, owner: Owner, peer: Peer
 ) -> None:
-    """What a peer says arrives on the connection that it has dialled; anything here is a fault (P31)."""
+    """A peer sends only on the connection that it has dialled. Any data on this one is a fault (P31)."""
     await eventually(lambda: link.is_up)
     peer.say(frame(protocol.encode(1, 2, 3)))
     await eventually(lambda: owner.events.count(ADMITTED) == 2 and link.is_up)
 
 
 async def test_a_connection_leaves_its_port_to_who_wants_to_listen_there(link: PeerLink) -> None:
-    """The system has chosen it; it may be that of a node of this machine that is being restarted."""
+    """The system has picked the port, and it may belong to a local node that is restarting."""
     await eventually(lambda: link.is_up)
     assert link._stream is not None
     assert link._stream._transport is not None

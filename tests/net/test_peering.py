@@ -1,4 +1,4 @@
-"""The first words between nodes: a hello says all, a refusal says why, and nothing else gets through (P34, H1, H10)."""
+"""The peer handshake: hellos and refusals keep all their fields, and nothing else is accepted (P34, H1, H10)."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def test_a_hello_of_the_largest_cluster_fits_in_a_hello() -> None:
     ids=["cluster", "incarnation", "endpoint", "known life", "feature"],
 )
 def test_names_are_bounded(hello: Hello) -> None:
-    """H1: who believes a hello tells others of it, and must not outgrow the frame of a hello by that."""
+    """H1: a node passes on what it accepts from a hello, which must not overflow the frame of its own hello."""
     with pytest.raises(ProtocolError, match=r"a name of (65|301) characters: at most (64|300) are allowed"):
         decode_hello(hello.encode())
 
@@ -122,7 +122,7 @@ def test_a_field_of_another_type_is_an_error_and_never_a_hello(position: int, wr
 
 @pytest.mark.parametrize("count", [1, 2, 3, 5, 9])
 def test_a_hello_has_all_its_fields(count: int) -> None:
-    """Ten of them: who belongs to the cluster came later, and older nodes do not tell it."""
+    """Ten fields: the list of members was added later, and older nodes do not send it."""
     with pytest.raises(ProtocolError):
         decode_hello(protocol.encode(*[*FIELDS, 0][:count]))
 

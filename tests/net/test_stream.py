@@ -133,7 +133,7 @@ async def test_a_fault_in_the_bytes_ends_the_connection_with_its_reason(house: H
 async def test_an_unforeseen_error_while_bytes_are_read_ends_their_connection_and_is_loud(
     house: House, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """H1: whatever a stranger finds to send, it costs no more than what it was sent on."""
+    """H1: whatever a stranger sends can end only its own connection."""
     wire, listener = await house.pair()
     other, _ = await house.pair()
     wire.send("unforeseen")
@@ -148,9 +148,9 @@ async def test_an_unforeseen_error_while_bytes_are_read_ends_their_connection_an
 
 @pytest.mark.parametrize("payload", ["entered", "entered a disk"])
 async def test_an_error_once_the_node_was_entered_is_not_survived(house: House, payload: str) -> None:
-    """P38: memory may have changed without its record. The event loop hears of it, and the supervisor behind it.
+    """P38: memory may have changed without its record. The error must reach the event loop and the supervisor.
 
-    Also of an OSError, which loops think to be the connection's.
+    That includes an OSError, which loops would treat as a connection error.
     """
     heard: list[BaseException] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: heard.append(context["exception"]))

@@ -1,7 +1,8 @@
-"""What the tests of the storage share: short ways to make, change and read back journals."""
+"""Helpers for the storage tests that create, change and read back journals."""
 
 from __future__ import annotations
 
+import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, closing
@@ -20,6 +21,8 @@ from paxoskv.storage.writer import JournalWriter
 CLUSTER = "5eed"
 NODE = 1
 B1, B2, B3 = Ballot(1, 1), Ballot(2, 2), Ballot(3, 3)
+FULL = (sqlite3.SQLITE_FULL, "SQLITE_FULL")
+IO_ERROR = (sqlite3.SQLITE_IOERR, "SQLITE_IOERR")
 
 
 def vote(slot: Slot, value: bytes = b"value", ballot: Ballot = B1, commit_slot: Slot | None = None) -> SaveVote:
@@ -28,9 +31,9 @@ def vote(slot: Slot, value: bytes = b"value", ballot: Ballot = B1, commit_slot: 
 
 
 @asynccontextmanager
-async def opened(directory: Path) -> AsyncIterator[Journal]:
+async def opened(directory: Path, ballast_bytes: int = 0) -> AsyncIterator[Journal]:
     """The journal in `directory`, made if it is not there; closed at the end."""
-    journal = await Journal.create(directory, CLUSTER, NODE)
+    journal = await Journal.create(directory, CLUSTER, NODE, ballast_bytes)
     try:
         yield journal
     finally:
@@ -45,7 +48,7 @@ async def written(directory: Path, *writes: Write) -> None:
 
 
 def tamper(directory: Path, sql: str, *parameters: Any) -> None:
-    """Change a closed journal behind its back."""
+    """Change a closed journal directly with SQL."""
     with closing(sqlite3.connect(directory / "journal.db", isolation_level=None)) as connection:
         assert connection.execute(sql, parameters).rowcount != 0, f"nothing was changed by {sql}"
 
@@ -53,6 +56,13 @@ def tamper(directory: Path, sql: str, *parameters: Any) -> None:
 async def replayed(journal: Journal, from_slot: Slot = 1) -> list[tuple[Slot, Vote]]:
     """All chosen votes from `from_slot` on."""
     return [item async for chunk in journal.replay(from_slot, journal.commit_slot) for item in chunk]
+
+
+async def slots_in(directory: Path) -> set[int]:
+    """The slots of which a restart finds a vote."""
+    async with opened(directory) as journal:
+        found = journal.recovered
+        return set(range(1, found.commit_slot + 1)) | set(found.open_votes)
 
 
 class Disk:
@@ -103,6 +113,20 @@ class Reports:
     def writer(self, journal: Journal) -> JournalWriter:
         """A writer that reports here."""
         return JournalWriter(journal, self.tickets.append, self.failures.append, self.full.append)
+
+
+@asynccontextmanager
+async def writing(directory: Path, ballast_bytes: int = 0) -> AsyncIterator[tuple[JournalWriter, Reports]]:
+    """A running writer of the journal in `directory`, and its reports. It is closed at the end."""
+    async with opened(directory, ballast_bytes) as journal:
+        reports = Reports()
+        writer = reports.writer(journal)
+        task = asyncio.create_task(writer.run())
+        try:
+            yield writer, reports
+        finally:
+            await writer.close()
+            await task
 
 
 def promises_and_votes(*slots: Slot, ballot: Ballot = B1) -> Sequence[Write]:

@@ -1,4 +1,4 @@
-"""Whole states on the disk: what comes back is what was written, or nothing (P5, P15, P16)."""
+"""Checkpoint files: a read returns what was written, or fails (P5, P15, P16)."""
 
 import os
 from collections.abc import AsyncIterator
@@ -57,7 +57,7 @@ async def test_a_large_state_is_read_in_parts(tmp_path: Path, monkeypatch: pytes
 
 
 async def test_checksums_are_no_work_for_the_event_loop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """P42: those of a large state held up the loop for seconds in all, written and checked."""
+    """P42: writing and verifying the checksums of a large state once blocked the loop for seconds in total."""
     threads: set[int] = set()
     checksum = pieces._Chain.next
 
@@ -134,7 +134,7 @@ async def test_nor_does_a_file_without_a_head(tmp_path: Path) -> None:
 
 
 async def test_a_state_that_took_long_to_write_replaces_no_newer_one(tmp_path: Path) -> None:
-    """P15: that of a peer came meanwhile, and the journal was trimmed up to it. What is older would be of no use."""
+    """P15: a peer's checkpoint arrived meanwhile and the journal was trimmed up to it, so an older one is useless."""
 
     async def overtaken() -> AsyncIterator[bytes]:
         yield b"a7"
@@ -151,14 +151,14 @@ async def test_a_state_that_took_long_to_write_replaces_no_newer_one(tmp_path: P
 
 
 async def test_what_a_crash_left_under_way_is_removed_at_the_start(tmp_path: Path) -> None:
-    """A whole state may be as large as the data: nobody else would ever free its space."""
+    """The file may be as large as the data, and nothing else would ever free its space."""
     for name in (DRAFT, FETCHED):
         (tmp_path / name).write_bytes(b"half")
     await saved(tmp_path)
     assert os.listdir(tmp_path) == []
 
 
-# Read before it counts
+# A checkpoint is read back before it is used
 
 
 class Disk(Folder):
@@ -173,7 +173,7 @@ class Disk(Folder):
 
 
 async def test_a_state_that_cannot_be_read_again_does_not_count(tmp_path: Path) -> None:
-    """P5, P15: the journal would forget what is in it."""
+    """P5, P15: the journal would drop the votes that it covers."""
     disk = Disk(tmp_path)
     checkpoints = Checkpoints(disk)
     await checkpoints.save(Head(5, B1), some(b"a"))
@@ -216,7 +216,7 @@ async def test_what_the_disk_cannot_read_is_damaged(tmp_path: Path) -> None:
 
 
 async def test_a_verdict_that_cannot_be_read_is_one(tmp_path: Path) -> None:
-    """P49: somebody has found the state wrong."""
+    """P49: the state was found to be wrong."""
     await (await saved(tmp_path, 5)).condemn("wrong")
     disk = Disk(tmp_path)
     disk.bad = WRONG
@@ -257,7 +257,7 @@ async def test_nothing_is_written_that_nobody_would_read(tmp_path: Path, monkeyp
 async def test_large_pieces_of_older_versions_are_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, read_bytes: int
 ) -> None:
-    """They wrote them, and forgot what was in them. A length that is damaged must not fill the memory."""
+    """Older versions wrote such pieces and trimmed their votes. A damaged length must not exhaust memory."""
     written = [b"a", b"b" * 3_000, b"c" * 500, b"d" * 500, b"e"]
     await (await saved(tmp_path)).save(Head(5, B1), some(*written))
     monkeypatch.setattr(pieces, "PIECE_BYTES_MAX", 100)

@@ -242,7 +242,7 @@ async def test_settings_are_taken_and_read_back(tmp_path: Path) -> None:
 
 
 async def test_a_setting_that_is_not_taken_ends_the_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """P7: a PRAGMA that SQLite does not know is ignored without a word."""
+    """P7: SQLite silently ignores a PRAGMA that it does not know."""
     monkeypatch.setattr(connection, "SETTINGS", (("synchronus", "FULL", 2),))
     with pytest.raises(JournalFailed, match="did not take PRAGMA synchronus = FULL, it reads None"):
         await Journal.create(tmp_path, CLUSTER, NODE)
@@ -267,7 +267,7 @@ async def test_a_damaged_identity_is_refused(tmp_path: Path) -> None:
 
 @pytest.fixture
 async def failed(tmp_path: Path) -> Path:
-    """A directory as a process leaves it whose disk has failed: votes in the log alone, and the mark."""
+    """A directory as it is left after a disk failure: votes only in the log, and the failure marker."""
     async with opened(tmp_path / "live") as journal:
         await journal.write([SavePromise(B2), *(vote(slot, b"v%d" % slot * 50, B2) for slot in range(1, 40))])
         await journal.save_peers({2: PeerRecord("aa", 7)})

@@ -84,7 +84,7 @@ async def test_a_missing_chosen_vote_is_faulty(directory: Path) -> None:
 
 
 async def test_what_vanished_together_with_a_chosen_vote_is_faulty_too(directory: Path) -> None:
-    """Slots 4 and 5 are open: alone, they would pass for slots without a vote. But whatever took 3 took them too."""
+    """Slots 4 and 5 are open and could pass for slots without a vote. But the damage that removed 3 removed them."""
     tamper(directory, "DELETE FROM votes WHERE slot IN (3, 4, 5)")
     async with opened(directory) as journal:
         found = journal.recovered
@@ -117,7 +117,7 @@ async def test_a_missing_row_of_meta_is_refused(directory: Path, name: str) -> N
 
 
 async def test_a_damaged_peer_is_refused(directory: Path) -> None:
-    """P3: whom it would believe is no longer certain."""
+    """P3: the node could no longer be sure which incarnation of the peer to trust."""
     tamper(directory, "UPDATE peers SET incarnation = x'6162'")
     with pytest.raises(JournalCorrupt, match="peer 2 fails its checksum"):
         await Journal.open(directory, CLUSTER, NODE)
@@ -193,7 +193,7 @@ async def test_a_page_in_the_wrong_place_is_refused(tmp_path: Path) -> None:
 
 
 async def test_damage_that_sqlite_cannot_even_describe_is_damage(directory: Path) -> None:
-    """R12: a flipped bit makes the schema no text; so is the message that quotes it, which the driver cannot decode."""
+    """R12: a flipped bit makes the schema invalid UTF-8, and the driver cannot decode the message that quotes it."""
     path = directory / "journal.db"
     content = path.read_bytes()
     assert b"CREATE TABLE votes" in content

@@ -1,4 +1,4 @@
-"""A directory in quarantine is refused whoever starts it (P3, P4)."""
+"""A directory in quarantine is refused on every start (P3, P4)."""
 
 from __future__ import annotations
 

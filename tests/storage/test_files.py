@@ -1,4 +1,4 @@
-"""A reserve for the day the disk is full: promises are recorded, and space is noticed when it is back (P9, R11)."""
+"""The reserve for a full disk: promises are still recorded, and free space is detected when it returns (P9, R11)."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ import asyncio
 import errno
 import os
 import zlib
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -20,14 +19,23 @@ from paxoskv.storage.errors import DiskFull, JournalCorrupt, JournalFailed, Stor
 from paxoskv.storage.files import BALLAST_NAME, Ballast, guard
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.precheck import JOURNAL_NAME
-from paxoskv.storage.writer import JournalWriter
 from tests.disks import empty, fill, mounted
-from tests.storage.journals import B1, CLUSTER, NODE, Disk, Reports, opened, sqlite_error, vote
+from tests.storage.journals import (
+    B1,
+    CLUSTER,
+    FULL,
+    NODE,
+    Disk,
+    Reports,
+    opened,
+    sqlite_error,
+    vote,
+    writing,
+)
 from tests.support import eventually
 
 DISK_BYTES = 4 << 20
 BALLAST_BYTES = 1 << 20
-FULL = (13, "SQLITE_FULL")
 
 
 @pytest.fixture
@@ -41,19 +49,6 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Try again soon."""
     monkeypatch.setattr(writer_module, "RETRY_S", 0.001)
     monkeypatch.setattr(writer_module, "REFILL_S", 0.001)
-
-
-@asynccontextmanager
-async def writing(directory: Path, reports: Reports) -> AsyncIterator[JournalWriter]:
-    """A writer at work, with a reserve."""
-    journal = await Journal.create(directory, CLUSTER, NODE, BALLAST_BYTES)
-    writer = reports.writer(journal)
-    task = asyncio.create_task(writer.run())
-    try:
-        yield writer
-    finally:
-        await writer.close()
-        await task
 
 
 async def test_a_reserve_takes_its_space_once_and_gives_it_up(tmp_path: Path) -> None:
@@ -118,9 +113,8 @@ async def test_a_reserve_that_does_not_fit_leaves_nothing_behind(small_disk: Pat
 
 @pytest.mark.usefixtures("quick")
 async def test_promises_are_recorded_on_a_full_disk(small_disk: Path) -> None:
-    """What was queued too; then the reserve is taken back as soon as there is space."""
-    reports = Reports()
-    async with writing(small_disk, reports) as writer:
+    """Queued votes are written too. The reserve is reacquired as soon as there is space."""
+    async with writing(small_disk, BALLAST_BYTES) as (writer, reports):
         fill(small_disk)
         for ticket in range(1, 9):
             writer.submit(ticket, [vote(ticket, bytes(50_000))])
@@ -145,11 +139,10 @@ async def test_promises_are_recorded_on_a_full_disk(small_disk: Path) -> None:
 
 @pytest.mark.usefixtures("quick")
 async def test_a_start_on_a_full_disk_uses_the_reserve_and_says_so(small_disk: Path) -> None:
-    async with writing(small_disk, Reports()):
+    async with writing(small_disk, BALLAST_BYTES):
         pass
     fill(small_disk)
-    reports = Reports()
-    async with writing(small_disk, reports) as writer:
+    async with writing(small_disk, BALLAST_BYTES) as (writer, reports):
         await eventually(lambda: writer.stalled)
         writer.submit(1, [SavePromise(B1)])
         await eventually(lambda: reports.tickets == [1])
@@ -179,25 +172,19 @@ async def test_nothing_is_written_before_the_journal_is_marked_as_in_use(
 async def test_without_a_reserve_the_first_write_that_succeeds_ends_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    reports = Reports()
-    async with opened(tmp_path) as journal:
-        writer = reports.writer(journal)
-        task = asyncio.create_task(writer.run())
+    async with writing(tmp_path) as (writer, reports):
         disk = Disk(monkeypatch)
         disk.errors = [sqlite_error(*FULL) for _ in range(3)]
         writer.submit(1, [vote(1)])
         await eventually(lambda: reports.tickets == [1])
         assert len(reports.full) == 4
         assert reports.full[-1] is None
-        await writer.close()
-        await task
 
 
 @pytest.mark.usefixtures("quick")
 async def test_space_is_noticed_although_nothing_is_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node that refuses votes has nothing to write: it looks by itself."""
-    reports = Reports()
-    async with writing(tmp_path, reports) as writer:
+    """A node that refuses votes has nothing to write, so the writer has to poll."""
+    async with writing(tmp_path, BALLAST_BYTES) as (writer, reports):
         disk = Disk(monkeypatch)
         allocate = Ballast._allocate
         monkeypatch.setattr(Ballast, "_allocate", lambda self: _full())
@@ -218,7 +205,7 @@ def _full() -> None:
     raise DiskFull("journal.ballast cannot grow: disk full")
 
 
-# What a running node makes of files that are not where it has left them (P3)
+# Files that are removed or replaced under a running node (P3)
 
 
 def remove(directory: Path) -> None:

@@ -1,4 +1,4 @@
-"""Every so-many-th byte of every file of a directory flipped: harmless, repaired or refused, never silent (R12).
+"""Flips sampled bytes of every file of a directory. Each flip must be harmless, repaired or refused (R12).
 
 The short form, in this process. `paxoskv verify --exhaustive bytes` flips every byte, and starts real nodes as well.
 """
@@ -20,7 +20,7 @@ from paxoskv.storage.records import PeerRecord
 from tests.storage.journals import B1, B2, CLUSTER, NODE, opened, vote
 
 EVERY = 101
-"""A prime: over all pages, every place of a page and every bit has its turn."""
+"""A prime, so that every offset in a page and every bit is hit on some page."""
 
 
 async def left_by(how: str, root: Path) -> Files:

@@ -1,4 +1,4 @@
-"""A second look at a journal in use: damage that came later is found, and facts are mended from memory (P5)."""
+"""Scrubbing a journal in use: later damage is found, and meta rows are repaired from memory (P5)."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ async def test_facts_are_written_anew_from_memory(tmp_path: Path, name: str, dam
 async def test_a_damaged_promise_is_not_written_over_a_newer_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P1a: between the look and the mending the writer makes a higher promise durable."""
+    """P1a: between the check and the repair, the writer makes a higher promise durable."""
     disk = Disk(monkeypatch)
     async with opened(tmp_path) as journal:
         await journal.write([SavePromise(B1)])
@@ -138,7 +138,7 @@ async def test_a_damaged_row_of_a_peer_that_was_never_met_is_removed(tmp_path: P
 
 
 async def test_damage_of_the_file_is_found_below_the_caches(tmp_path: Path) -> None:
-    """A byte changes on the disk; SQLite has the page in memory, and goes on as if nothing had happened."""
+    """A byte changes on the disk. SQLite has the page cached and does not notice."""
     await written(tmp_path, *(vote(slot, b"value %d!" % slot * 10) for slot in range(1, 40)))
     async with opened(tmp_path) as journal:
         assert await sweep(journal) == (39, [])

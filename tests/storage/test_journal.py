@@ -37,7 +37,7 @@ async def test_votes_survive_a_restart_chosen_and_open(tmp_path: Path) -> None:
 async def test_a_long_loading_says_how_far_it_is(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Whoever has started the node waits for as long as it does."""
+    """The process that started the node keeps waiting as long as this message appears."""
     await written(tmp_path, *map(vote, range(1, 5)))
     monkeypatch.setattr(recovery, "LOADING_S", 0.0)
     monkeypatch.setattr(recovery, "CHUNK_BYTES_MAX", 10)
@@ -72,7 +72,7 @@ async def test_a_promise_is_never_lowered(tmp_path: Path) -> None:
 
 
 async def test_promises_of_one_round_are_told_apart_by_their_node(tmp_path: Path) -> None:
-    """P2, P1a: a crash after a duel must not bring the loser back."""
+    """P2, P1a: a crash after a contested election must not restore the lower promise."""
     async with opened(tmp_path) as journal:
         for node in (2, 3, 1):
             await journal.write([SavePromise(Ballot(7, node))])
@@ -119,7 +119,7 @@ async def test_the_sequence_number_grows_with_every_transaction_and_stays_over_r
 
 
 async def test_one_transaction_is_one_statement(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One hop to the thread, and nothing half done in between."""
+    """One thread switch, and no partial result in between."""
     disk = Disk(monkeypatch)
     async with opened(tmp_path) as journal:
         await journal.write([SavePromise(B1)])

@@ -45,7 +45,7 @@ async def test_an_undamaged_log_is_read_back_whole(crashed: Path) -> None:
 @pytest.mark.parametrize("opener", [Journal.open, Journal.create])
 @pytest.mark.parametrize("offset", [0, 5, 9, 13, 17, 21, 24, 2000, 4119])
 async def test_a_flipped_bit_in_the_middle_is_refused_every_time(crashed: Path, offset: int, opener: type) -> None:
-    """SQLite alone would start without a word, and without this commit and all later ones."""
+    """SQLite alone would start silently, without this commit and all later ones."""
     flip(crashed, _frame(crashed, 3) + offset)
     for _ in range(2):
         with pytest.raises(
@@ -58,7 +58,7 @@ async def test_a_flipped_bit_in_the_middle_is_refused_every_time(crashed: Path, 
 async def test_a_sector_of_the_log_that_cannot_be_read_hides_no_commit(
     crashed: Path, monkeypatch: pytest.MonkeyPatch, after_last: int
 ) -> None:
-    """P1: no later commit betrays that the last one is lost, so only the disk can tell. Behind them nothing counts."""
+    """P1: no later commit reveals the loss of the last one, only the read error. Sectors after it do not matter."""
     last = _frames(crashed) - 1
     with (crashed / "journal.db-wal").open("ab") as file:
         file.write(bytes(6 * FRAME_BYTES))
@@ -87,7 +87,7 @@ async def test_a_damaged_header_is_refused(crashed: Path, offset: int) -> None:
 
 
 async def test_a_half_written_last_transaction_is_dropped(crashed: Path) -> None:
-    """Power was lost in the middle of it: nobody ever spoke of it."""
+    """Power was lost in the middle of it, so it was never acknowledged."""
     frames = _frames(crashed)
     os.truncate(crashed / "journal.db-wal", HEADER_BYTES + frames * FRAME_BYTES - 100)
     async with opened(crashed) as journal:
@@ -108,7 +108,7 @@ async def test_leftovers_of_an_earlier_cycle_are_no_damage(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("bytes_left", [None, 0, 20, 32, 1000])
 async def test_a_log_that_is_gone_is_missed(crashed: Path, bytes_left: int | None) -> None:
-    """R13: the votes of the last minutes are in it alone."""
+    """R13: it holds the only copy of the latest votes."""
     if bytes_left is None:
         (crashed / "journal.db-wal").unlink()
     else:

@@ -1,4 +1,4 @@
-"""What can still be read of a damaged journal: every sound row, whatever has become of its neighbours (P5)."""
+"""Salvaging a damaged journal: every intact row is read, regardless of its neighbours (P5)."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def with_a_lost_page(directory: Path, slot: int, commit_slot: int | None =
 
 
 async def test_a_bad_sector_costs_a_node_the_votes_on_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """They are damaged, not absent: others tell them, as after a flipped bit. The rest is copied into a new file."""
+    """They are damaged, not absent, and peers restore them. The rest is copied into a new file."""
     await with_a_lost_page(tmp_path, 50)
     with pytest.raises(JournalCorrupt, match="SQLite finds"):
         await written(tmp_path)
@@ -65,7 +65,7 @@ async def test_a_bad_sector_costs_a_node_the_votes_on_it(tmp_path: Path, monkeyp
 async def test_open_votes_on_a_bad_sector_are_not_taken_for_none(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P5: nobody knows whether these slots were chosen, and this node may have voted for the choice."""
+    """P5: it is unknown whether these slots were chosen, and this node may have voted for the chosen value."""
     await with_a_lost_page(tmp_path, 50, commit_slot=0)
     monkeypatch.setattr(precheck, "is_readable", lambda fd: False)
     async with opened(tmp_path) as journal:
@@ -77,7 +77,7 @@ async def test_open_votes_on_a_bad_sector_are_not_taken_for_none(
 async def test_a_node_that_may_have_lost_its_latest_votes_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P3: nobody could tell in which slots it had voted."""
+    """P3: the slots in which the node had voted could not be determined."""
     await with_a_lost_page(tmp_path, 100)
     monkeypatch.setattr(precheck, "is_readable", lambda fd: False)
     with pytest.raises(JournalCorrupt, match="the latest votes cannot be read"):
@@ -85,7 +85,7 @@ async def test_a_node_that_may_have_lost_its_latest_votes_is_refused(
 
 
 async def test_a_sector_that_goes_bad_in_use_ends_the_node_until_its_next_start(tmp_path: Path) -> None:
-    """P6: that one examines the files. It would not come if this was called damage for good."""
+    """P6: the next start examines the files. It would not happen if this were reported as permanent damage."""
     await with_a_lost_page(tmp_path, 50)
     marks: list[int] = []
 

@@ -1,4 +1,4 @@
-"""The verdict over all rows: chosen, open, damaged, lost; and the sequence number (P4, P5)."""
+"""The classification of all rows as chosen, open, damaged or lost, and the sequence number (P4, P5)."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ def test_a_damaged_row_may_hold_the_latest_sequence_number(claim: int, seq: int)
 
 @pytest.mark.parametrize("claim", [8 + SEQ_AHEAD_MAX, (1 << 63) - 1, -1, None, b"x"])
 def test_an_absurd_claim_is_part_of_the_damage(claim: object) -> None:
-    """And a plausible one beside it counts still."""
+    """A plausible number in another damaged row still counts."""
     found = verdict(row(1, 0, seq=7), damaged(row(2, 1), seq=claim), damaged(row(3, 1), seq=8))
     assert found.seq == 8
 
@@ -124,7 +124,7 @@ def test_no_slot_that_had_a_vote_passes_for_empty(votes: set[int], chosen: int, 
 
 
 def test_a_row_that_a_trim_left_behind_still_tells_of_the_latest_transaction() -> None:
-    """P4: sound or not; without its number the node looks as if it was rolled back, and its peers would shun it."""
+    """P4: intact or not. Without its number the node would look rolled back, and its peers would refuse it."""
     late = encode_vote(SEAL, VoteRecord(2, Vote(Ballot(5, 3), b"late"), 0, 7))
     assert (verdict(late, compacted_slot=4).seq, verdict(late, compacted_slot=4).promised) == (7, Ballot(5, 3))
     found = verdict(damaged(late), compacted_slot=4)

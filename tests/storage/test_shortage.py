@@ -1,4 +1,4 @@
-"""A process without a file descriptor to spare has no failed disk: it waits, and goes on (R24)."""
+"""Running out of file descriptors is not a disk failure: the process waits and then continues (R24)."""
 
 from __future__ import annotations
 
@@ -14,8 +14,7 @@ import pytest
 from paxoskv.storage import writer as writer_module
 from paxoskv.storage.errors import Shortage
 from paxoskv.storage.folder import Folder
-from tests.storage.journals import Disk, Reports, opened, sqlite_error, vote
-from tests.storage.test_writer import slots_in, writing
+from tests.storage.journals import Disk, slots_in, sqlite_error, vote, writing
 from tests.support import eventually
 
 
@@ -48,8 +47,7 @@ async def test_a_journal_that_cannot_open_its_log_writes_when_it_can(
 ) -> None:
     """SQLite says only that it cannot open a file."""
     monkeypatch.setattr(writer_module, "RETRY_S", 0.001)
-    reports = Reports()
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
+    async with writing(tmp_path) as (writer, reports):
         disk = Disk(monkeypatch)
         disk.errors = [sqlite_error(sqlite3.SQLITE_CANTOPEN, "SQLITE_CANTOPEN") for _ in range(20_000)]
         writer.submit(1, [vote(1)])

@@ -1,4 +1,4 @@
-"""Votes that a checkpoint has made needless go, and nothing else is lost with them (P4, P15)."""
+"""Trimming removes the votes that a checkpoint covers, and loses nothing else (P4, P15)."""
 
 import asyncio
 from contextlib import suppress
@@ -21,7 +21,7 @@ class PowerCut(Exception):
 
 
 class Power:
-    """Lasts for so many statements that write."""
+    """Allows `left` more statements that write, and then raises PowerCut."""
 
     def __init__(self, journal: Journal, left: int) -> None:
         self.left = left
@@ -77,7 +77,7 @@ async def test_rows_that_a_crash_left_behind_mean_nothing_but_their_number(tmp_p
 
 
 async def test_a_sweep_takes_trimmed_rows_for_what_they_are(tmp_path: Path) -> None:
-    """Nobody fetches and writes them again; the row that tells of the trim is mended from what is true now."""
+    """Trimmed rows are not fetched again, and a damaged compaction row is repaired with its current value."""
     await written(tmp_path, *votes(*range(1, 9)))
     async with opened(tmp_path) as journal:
         await journal.trim(4)
@@ -120,7 +120,7 @@ async def test_a_damaged_vote_that_the_state_has_holds_nothing_up(tmp_path: Path
 
 
 async def test_votes_that_the_state_has_overtaken_are_not_taken_for_chosen(tmp_path: Path) -> None:
-    """P14: it was taken over from a peer, or written faster than they were: nobody must be taught what stands here."""
+    """P14: the state came from a peer or was written before them, so these votes must not be sent as chosen."""
     await written(tmp_path, *votes(*range(1, 6)))
     async with opened(tmp_path) as journal:
         await journal.continue_from(7, B2)
@@ -175,7 +175,7 @@ async def test_open_votes_above_the_state_stay(tmp_path: Path) -> None:
 
 
 async def test_the_promise_of_a_state_that_was_taken_over_outlives_it(tmp_path: Path) -> None:
-    """P1a: it is spoken of from the start on, and the next start may begin with another state."""
+    """P1a: the node acts on the promise from startup on, and the next start may use another checkpoint."""
     await written(tmp_path, *votes(*range(1, 6)))
     async with opened(tmp_path) as journal:
         await journal.continue_from(7, B3)
@@ -209,7 +209,7 @@ async def test_that_votes_are_gone_on_purpose_is_durable_before_the_first_goes(
 
 
 async def test_the_latest_transaction_is_known_when_its_row_is_trimmed(tmp_path: Path) -> None:
-    """P4: or the node looks as if it was rolled back, and its peers shun it."""
+    """P4: otherwise the node would look rolled back, and its peers would refuse it."""
     async with opened(tmp_path) as journal:
         for one in votes(*range(1, 4)):
             await journal.write([one])

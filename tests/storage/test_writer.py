@@ -3,23 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import sqlite3
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
 
 from paxoskv.storage import writer as writer_module
 from paxoskv.storage.errors import JournalFailed
-from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import PeerRecord
-from paxoskv.storage.writer import IdleTimer, JournalWriter
-from tests.storage.journals import Disk, Reports, opened, sqlite_error, vote
+from paxoskv.storage.writer import IdleTimer
+from tests.storage.journals import FULL, IO_ERROR, Disk, Reports, opened, slots_in, sqlite_error, vote, writing
 from tests.support import eventually
-
-FULL = (sqlite3.SQLITE_FULL, "SQLITE_FULL")
-IO_ERROR = (sqlite3.SQLITE_IOERR, "SQLITE_IOERR")
 
 LULL_S = 0.02
 
@@ -38,31 +31,11 @@ class Gate:
             await self.opened.wait()
 
 
-@asynccontextmanager
-async def writing(journal: Journal, reports: Reports) -> AsyncIterator[JournalWriter]:
-    """A writer at work; closed at the end, unless the test did that."""
-    writer = reports.writer(journal)
-    task = asyncio.create_task(writer.run())
-    try:
-        yield writer
-    finally:
-        await writer.close()
-        await task
-
-
-async def slots_in(directory: Path) -> set[int]:
-    """The slots of which a restart finds a vote."""
-    async with opened(directory) as journal:
-        found = journal.recovered
-        return set(range(1, found.commit_slot + 1)) | set(found.open_votes)
-
-
 async def test_a_ticket_comes_back_when_its_records_are_durable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P1: what waits for a ticket speaks of records; while the disk has not answered, nobody may."""
-    reports = Reports()
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
+    """P1: messages that wait for a ticket depend on its records, so it is not reported before the disk answers."""
+    async with writing(tmp_path) as (writer, reports):
         gate = Gate(Disk(monkeypatch))
         writer.submit(1, [vote(1)])
         await gate.reached.wait()
@@ -79,8 +52,7 @@ async def test_what_arrives_during_a_commit_is_the_next_transaction(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Group commit: one report for all of them, under the last ticket."""
-    reports = Reports()
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
+    async with writing(tmp_path) as (writer, reports):
         writer.submit(1, [vote(1)])
         await eventually(lambda: reports.tickets == [1])
         disk = Disk(monkeypatch)
@@ -98,8 +70,7 @@ async def test_what_arrives_during_a_commit_is_the_next_transaction(
 
 async def test_what_was_submitted_is_written_before_the_end(tmp_path: Path) -> None:
     """P37."""
-    reports = Reports()
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
+    async with writing(tmp_path) as (writer, reports):
         for ticket in range(1, 9):
             writer.submit(ticket, [vote(ticket)])
     assert reports.tickets[-1] == 8
@@ -107,8 +78,7 @@ async def test_what_was_submitted_is_written_before_the_end(tmp_path: Path) -> N
 
 
 async def test_nothing_is_taken_after_the_end(tmp_path: Path) -> None:
-    reports = Reports()
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
+    async with writing(tmp_path) as (writer, reports):
         await writer.close()
         writer.submit(1, [vote(1)])
         assert writer.backlog_records == 0
@@ -120,8 +90,7 @@ async def test_a_full_disk_is_waited_out_and_never_reported_as_written(
 ) -> None:
     """P9: the records are tried again, and their ticket comes back once, when there is room."""
     monkeypatch.setattr(writer_module, "RETRY_S", 0.001)
-    reports = Reports()
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
+    async with writing(tmp_path) as (writer, reports):
         disk = Disk(monkeypatch)
         disk.errors = [sqlite_error(*FULL) for _ in range(20_000)]
         writer.submit(1, [vote(1)])
@@ -137,11 +106,10 @@ async def test_a_full_disk_is_waited_out_and_never_reported_as_written(
 
 
 async def test_votes_that_are_held_back_for_a_checkpoint_wait_longer_than_the_disk_is_full(tmp_path, monkeypatch):
-    """P9: two reasons to take no votes; each ends by itself, and only then may any come."""
+    """P9: there are two independent reasons to refuse votes, and votes resume only when both are gone."""
     monkeypatch.setattr(writer_module, "RETRY_S", 0.001)
     monkeypatch.setattr(writer_module, "REFILL_S", 0.001)
-    reports = Reports()
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
+    async with writing(tmp_path) as (writer, reports):
         disk = Disk(monkeypatch)
         disk.errors = [sqlite_error(*FULL) for _ in range(20_000)]
         writer.submit(1, [vote(1)])
@@ -160,8 +128,7 @@ async def test_a_full_disk_does_not_hold_up_the_end_and_is_not_reported(
 ) -> None:
     """P9, P37."""
     monkeypatch.setattr(writer_module, "RETRY_S", 0.001)
-    reports = Reports()
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
+    async with writing(tmp_path) as (writer, reports):
         disk = Disk(monkeypatch)
         disk.errors = [sqlite_error(*FULL) for _ in range(20_000)]
         writer.submit(1, [vote(1)])
@@ -172,32 +139,25 @@ async def test_a_full_disk_does_not_hold_up_the_end_and_is_not_reported(
 async def test_what_a_full_disk_did_not_take_at_the_end_is_not_reported_with_what_came_after_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P1: a ticket speaks for all before it. The second unit finds room, for the reserve was given up meanwhile."""
-    reports, disk = Reports(), Disk(monkeypatch)
-    is_under_way, may_go_on = asyncio.Event(), asyncio.Event()
-
-    async def wait(sql: str) -> None:
-        if sql.startswith("INSERT"):
-            is_under_way.set()
-            await may_go_on.wait()
-
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
-        disk.before = wait
+    """P1: a ticket covers all earlier ones. The second unit would fit, because the reserve was released."""
+    async with writing(tmp_path) as (writer, reports):
+        disk = Disk(monkeypatch)
+        gate = Gate(disk)
         writer.submit(1, [vote(1)])
-        await is_under_way.wait()
+        await gate.reached.wait()
         writer.submit(2, [vote(2)])
         closing = asyncio.create_task(writer.close())
         disk.errors = [sqlite_error(*FULL)]
         await asyncio.sleep(0)
-        may_go_on.set()
+        gate.opened.set()
         await closing
     assert reports.tickets == []
 
 
 async def test_a_failed_disk_keeps_its_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P6: SQLite would move it into the database as it closes: copies of what may never have been written."""
-    reports, log = Reports(), tmp_path / "journal.db-wal"
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
+    log = tmp_path / "journal.db-wal"
+    async with writing(tmp_path) as (writer, reports):
         writer.submit(1, [vote(1)])
         await eventually(lambda: reports.tickets == [1])
         Disk(monkeypatch).errors = [sqlite_error(*IO_ERROR)]
@@ -210,9 +170,8 @@ async def test_a_failed_disk_keeps_its_log(tmp_path: Path, monkeypatch: pytest.M
 async def test_after_an_io_error_nothing_is_written_or_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P6: SQLite would go on, and a commit that was called failed may be there later. The first error is the last."""
-    reports = Reports()
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
+    """P6: SQLite would continue, and a commit reported as failed may appear later. So the first error is final."""
+    async with writing(tmp_path) as (writer, reports):
         disk = Disk(monkeypatch)
         disk.errors = [sqlite_error(*IO_ERROR)]
         writer.submit(1, [vote(1)])
@@ -228,7 +187,7 @@ async def test_after_an_io_error_nothing_is_written_or_reported(
 
 
 async def test_a_failed_journal_refuses_every_later_statement(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """P6: whoever asks, and although the disk would answer again."""
+    """P6: for every caller, even though the disk works again."""
     async with opened(tmp_path) as journal:
         disk = Disk(monkeypatch)
         disk.errors = [sqlite_error(*IO_ERROR)]
@@ -246,10 +205,9 @@ async def test_a_long_log_is_moved_when_nobody_writes(tmp_path: Path, monkeypatc
     """P8: not inside a commit, where it would hold up votes."""
     monkeypatch.setattr(writer_module, "IDLE_CHECKPOINT_BYTES", 1)
     monkeypatch.setattr(writer_module, "IDLE_S", 0.001)
-    reports = Reports()
-    async with opened(tmp_path) as journal, writing(journal, reports) as writer:
+    async with writing(tmp_path) as (writer, reports):
         writer.submit(1, [vote(1)])
-        await eventually(lambda: reports.tickets and journal.unsettled_bytes == 0)
+        await eventually(lambda: reports.tickets and writer._journal.unsettled_bytes == 0)
 
 
 async def test_tickets_ascend(tmp_path: Path) -> None:
@@ -261,7 +219,7 @@ async def test_tickets_ascend(tmp_path: Path) -> None:
         await writer.close()
 
 
-# A lull is noticed once it is there, and not while it is busy
+# IdleTimer fires when it is idle, and not while it is busy
 
 
 async def test_a_lull_is_told_once() -> None:
@@ -270,16 +228,14 @@ async def test_a_lull_is_told_once() -> None:
     lull.expect()
     lull.expect()
     await eventually(lambda: told)
-    over = asyncio.get_running_loop().create_future()
-    asyncio.get_running_loop().call_later(2 * LULL_S, over.set_result, None)
-    await over
+    await asyncio.sleep(2 * LULL_S)  # a timer that is still set would fire before this one
     assert len(told) == 1
     lull.expect()
     await eventually(lambda: len(told) == 2)
 
 
 async def test_what_happens_meanwhile_puts_it_off() -> None:
-    """The look that finds something noted looks again; ours comes between its first and its second one."""
+    """A check that finds activity schedules another one. This test looks between the first and the second."""
     told: list[bool] = []
     lull = IdleTimer(LULL_S, lambda: told.append(True))
     lull.expect()
@@ -295,7 +251,5 @@ async def test_a_cancelled_one_is_never_told() -> None:
     lull = IdleTimer(LULL_S, lambda: told.append(True))
     lull.expect()
     lull.cancel()
-    over = asyncio.get_running_loop().create_future()
-    asyncio.get_running_loop().call_later(2 * LULL_S, over.set_result, None)
-    await over
+    await asyncio.sleep(2 * LULL_S)  # a timer that is still set would fire before this one
     assert not told
