@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -123,6 +122,8 @@ def read_toml(file: Path, settings: Iterable[Setting]) -> dict[str, Any]:
         raise ConfigError(f"cannot read configuration {file}: {error.strerror or error}") from None
     except NotText as error:
         raise ConfigError(f"{file}: {error}") from None
+    import tomllib  # imported late, so that a node without a file starts faster
+
     try:
         content = tomllib.loads(text)
     except (ValueError, RecursionError) as error:  # also numbers with thousands of digits, and very deep nesting (H18)
