@@ -1,4 +1,4 @@
-"""What is wrong with a cluster, in words, and what to do about it: judged by what its members tell."""
+"""Describes a cluster's problems and their remedies, based on the status of its members."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ from paxoskv.client.attendance import (
 from paxoskv.client.survey import Survey
 
 SLOW_SYNC_MS = 100
-"""So long a write waits for the disk now and then: people notice, and an election is not far."""
+"""Users notice if a write occasionally waits this long for the disk, and it comes close to causing an election."""
 
 CERTIFICATE_DAYS = 30
-"""A certificate that ends so soon is to be renewed."""
+"""A certificate that expires within this many days should be renewed."""
 
 AUTHORITY_DAYS = 60
-"""An authority that ends so soon is to be exchanged: everybody needs new certificates."""
+"""An authority that expires within this many days should be replaced, which requires new certificates for all."""
 
 CLOCKS_APART_S = 1.0
-"""Clocks that are further apart are not kept right by anybody; half of this is what asking over a slow link feigns."""
+"""Clocks that differ by more are not synchronized. A query over a slow link can be wrong by half of this."""
 
 __all__ = [
     "BEHIND_SLOTS",
@@ -50,7 +50,7 @@ __all__ = [
 
 
 def problems(survey: Survey) -> list[Problem]:
-    """Return what is wrong, the worst first."""
+    """Return the cluster's problems, the worst first."""
     found = [
         *no_service(survey),
         *absences(survey),
@@ -71,7 +71,7 @@ def heading(survey: Survey, found: list[Problem]) -> str:
 
 
 def verdict(survey: Survey, found: list[Problem]) -> str:
-    """Return how the cluster is, in a few words."""
+    """Return the cluster's condition in a few words."""
     if is_unknown(survey):
         return "It is unknown whether the cluster accepts writes"
     if not survey.serves:
@@ -84,7 +84,7 @@ def verdict(survey: Survey, found: list[Problem]) -> str:
 
 
 def _strangers(survey: Survey) -> Iterator[Problem]:
-    """Who asks nodes of two clusters at once gets a picture of neither."""
+    """Report endpoints of several clusters, because their combined status describes none of them."""
     clusters = {row["cluster"] for row in survey.rows if row.get("cluster")}
     if len(clusters) > 1:
         what = f"The nodes belong to {len(clusters)} clusters: {', '.join(sorted(clusters))}"
@@ -94,9 +94,9 @@ def _strangers(survey: Survey) -> Iterator[Problem]:
 
 
 def _different(survey: Survey) -> Iterator[Problem]:
-    """Members that have applied the same slots hold the same state, or something is badly broken.
+    """Report members that have applied the same slots but hold different states, which is a serious fault.
 
-    Not so founders that began with different ones: they say themselves what is wrong, and what to do.
+    Founders that began with different states are left out, because they report the problem and its remedy themselves.
     """
     first: dict[tuple[str | None, int], Row] = {}
     for row in survey.rows:
@@ -128,7 +128,7 @@ def versions(survey: Survey) -> str | None:
 
 
 def _running(survey: Survey) -> dict[str, list[int]]:
-    """Return the nodes of each build that runs."""
+    """Return the nodes that run each build."""
     running: dict[str, list[int]] = {}
     for row in filter(answers, survey.rows):
         running.setdefault(build_of(row) or "an older one", []).append(row["node"])
@@ -136,7 +136,7 @@ def _running(survey: Survey) -> dict[str, list[int]]:
 
 
 def _left_out(running: dict[str, list[int]]) -> list[int]:
-    """Return the nodes that an upgrade has left out: all but those of the newest version, or of what most run."""
+    """Return the nodes that an upgrade has missed: all except those on the newest, and then commonest, build."""
 
     def rank(build: str) -> tuple[list[int], int]:
         version = build.partition("+")[0].split(".")
@@ -185,7 +185,7 @@ def _slow_disks(survey: Survey) -> Iterator[Problem]:
 
 
 def _clocks(survey: Survey) -> Iterator[Problem]:
-    """Only beside each other: the clock of whoever asks may be the wrong one."""
+    """Compare the nodes' clocks only with each other, because the client's own clock may be the wrong one."""
     remedy = (
         "Synchronize the clocks with NTP (chrony, systemd-timesyncd). Certificate checks and log timestamps depend on"
         " them."

@@ -41,10 +41,10 @@ from paxoskv.net.shapes import Columns
 from paxoskv.untrusted import shown
 
 WriteAnswer = tuple[Ballot, replies.Reply]
-"""The reply is (code, revision, slot, ...) as the state machine made it, the first three checked."""
+"""The reply is the state machine's (code, revision, slot, ...). The first three fields are checked."""
 
 GetAnswer = tuple[Any, ...]
-"""(ballot, revision, slot, record), and age_s if the node told it. The record is None if the key does not exist."""
+"""(ballot, revision, slot, record), and age_s if the node sent it. The record is None if the key does not exist."""
 
 RangeAnswer = tuple[Any, ...]
 """(ballot, revision, slot, found, count, resume, age_s). `entries` reads `found`."""
@@ -53,7 +53,7 @@ T = TypeVar("T")
 
 
 class SyncAnswer(NamedTuple):
-    """Where the store stands."""
+    """The store's current position."""
 
     ballot: Ballot
     revision: int
@@ -61,7 +61,7 @@ class SyncAnswer(NamedTuple):
 
 
 class Refusal(NamedTuple):
-    """An error status and what the node says about it. detail: the number that some statuses come with."""
+    """An error status and the node's message. detail: the number that some statuses come with."""
 
     status: int
     message: str
@@ -258,7 +258,7 @@ def transfer_answer(answer: tuple[Any, ...]) -> Ballot:
 
 
 def status_answer(answer: tuple[Any, ...]) -> dict[str, Any]:
-    """`[number, OK, {field: value}]`: fields that others rely on are of their type, the rest can be said in JSON."""
+    """Check `[number, OK, {field: value}]`. Known fields must have their types, and all must be JSON values."""
     fields = answer[2] if len(answer) > 2 else None
     if type(fields) is not dict or not _is_plain(fields):
         raise ProtocolError(f"a status is a map of names and what JSON knows, not {shown(fields)}")
@@ -277,7 +277,7 @@ def refusal(answer: tuple[Any, ...]) -> Refusal:
 
 
 def entries(found: tuple[Any, ...] | Columns, scope: bytes) -> tuple[Entry, ...]:
-    """Return the entries for keys and records that are checked already, with `scope` taken off each key."""
+    """Return the entries for keys and records that are already checked, with `scope` removed from each key."""
     cut, new = len(scope), tuple.__new__  # the constructor of a named tuple takes twice as long
     if isinstance(found, Columns):
         keys = map(itemgetter(slice(cut, None)), found.keys) if cut else found.keys
@@ -302,7 +302,7 @@ def record_fields(record: Any) -> tuple[Any, ...]:
 
 
 def _is_plain(value: Any) -> bool:
-    """Whether JSON knows a value; a decoded one is not nested without end."""
+    """Whether a value can be written as JSON. The decoder has already limited its depth."""
     if type(value) is dict:
         return all(type(name) is str and _is_plain(one) for name, one in value.items())
     if type(value) is tuple:
@@ -311,7 +311,7 @@ def _is_plain(value: Any) -> bool:
 
 
 _LIMITS = KvLimits()
-"""No configuration changes those that are named below as numbers alone."""
+"""The limits that the messages below give without a setting's name cannot be configured."""
 
 REFUSALS: dict[int, tuple[type[Refused | TooLarge], str]] = {
     replies.LEASE_NOT_FOUND: (LeaseNotFound, "the lease does not exist: it expired, was revoked, or never existed"),
@@ -357,7 +357,7 @@ CROWDED = {
 
 
 def refused(reply: tuple[Any, ...]) -> PaxoskvError:
-    """Return the error for `(code, revision, slot)`, or of a transaction `(code, revision, slot, operation)`."""
+    """Return the error for `(code, revision, slot)`, or for a transaction's `(code, revision, slot, operation)`."""
     kind, message = REFUSALS[reply[0]]
     operation = reply[3] if len(reply) > 3 else None
     if issubclass(kind, Refused):

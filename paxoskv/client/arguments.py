@@ -1,6 +1,6 @@
-"""What callers write, checked before anything is made of it: numbers, times, keys, values, intervals, endpoints.
+"""Validates the arguments of calls: numbers, times, keys, values, intervals and endpoints.
 
-A wrong Python type is a TypeError, a value that can never work a BadRequest: see `paxoskv.errors`.
+A wrong Python type raises TypeError. A value that can never work raises BadRequest. See `paxoskv.errors`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from paxoskv.untrusted import shown
 T = TypeVar("T")
 
 _SECONDS_BITS_MAX = 1_000
-"""Larger ones cannot be added to the time of a clock, which is a float."""
+"""A larger number of seconds cannot be added to a clock's time, which is a float."""
 
 
 def to_int(what: str, given: int) -> int:
@@ -28,7 +28,7 @@ def to_int(what: str, given: int) -> int:
 
 
 def to_seconds(what: str, given: float) -> float:
-    """Return a time in seconds. Raises: TypeError; BadRequest for a number beyond those of any clock."""
+    """Return a time in seconds. Raises: TypeError; BadRequest if it is too large for a clock."""
     if not isinstance(given, (int, float)):
         raise TypeError(f"the {what} must be a number of seconds, not {type(given).__name__}")
     if isinstance(given, int) and given.bit_length() > _SECONDS_BITS_MAX:
@@ -44,12 +44,12 @@ def to_timeout_s(given: float) -> float:
 
 
 def to_patience_s(given: float | None) -> float | None:
-    """Return how long to wait for others, None for as long as it takes. Raises: TypeError."""
+    """Return a timeout, or None to wait indefinitely. Raises: TypeError."""
     return None if given is None else to_seconds("timeout", given)
 
 
 def to_limit_s(given: float | None, blocking: bool = True) -> float | None:
-    """Return how long to wait for others, 0 for not at all, None for ever. Raises: TypeError, BadRequest."""
+    """Return a timeout: 0 to not wait, or None to wait indefinitely. Raises: TypeError, BadRequest."""
     if given is not None and not to_seconds("timeout", given) >= 0:
         raise BadRequest(f"timeout_s is {given}: it must be 0 or more, or None to wait indefinitely")
     if blocking:
@@ -60,7 +60,7 @@ def to_limit_s(given: float | None, blocking: bool = True) -> float | None:
 
 
 def to_items(what: str, expected: str, given: Iterable[T], is_item: Callable[[T], bool]) -> tuple[T, ...]:
-    """Return the items of a collection. Raises: TypeError if it is none, or text, or an item is not as expected."""
+    """Return the items of a collection. Raises: TypeError for text, a non-collection, or a wrong item."""
     if isinstance(given, (list, tuple)) or (hasattr(given, "__iter__") and not isinstance(given, (str, bytes))):
         items = tuple(given)
         if not items or all(map(is_item, items)):
@@ -69,10 +69,10 @@ def to_items(what: str, expected: str, given: Iterable[T], is_item: Callable[[T]
 
 
 Revisions = tuple[int, int]
-"""The first and the last of some revisions, both included; 0 as the last: no end."""
+"""The first and the last revision of an inclusive range. A last revision of 0 means no upper bound."""
 
 UNBOUNDED = b""
-"""As the end of an interval: the end of all keys."""
+"""The end of an interval that has no upper bound."""
 
 
 class Interval(NamedTuple):
@@ -124,12 +124,12 @@ def interval(
 
 
 def within(scope: bytes, start: bytes, end: bytes) -> Interval:
-    """Return the interval `start <= key < end` of what follows `scope` in the keys that begin with it."""
+    """Return the interval `start <= key < end`, relative to `scope`, as an interval of full keys."""
     return Interval(scope + start, prefix_end(scope) if end == UNBOUNDED else scope + end)
 
 
 def to_revision(what: str, given: int) -> int:
-    """Return a revision that a caller names. Raises: BadRequest, TypeError."""
+    """Check and return a revision. Raises: BadRequest, TypeError."""
     if type(given) is int and 0 <= given <= NUMBER_MAX:
         return given
     raise BadRequest(f"the {what} is {shown(to_int(what, given))}: revisions are numbers from 0 to 2**63 - 1")
@@ -151,7 +151,7 @@ def to_limit(given: int) -> int:
 
 
 def to_signed(what: str, given: int) -> int:
-    """Return a number that a key may hold, or that may be added to it. Raises: BadRequest, TypeError."""
+    """Check and return a counter's value or increment. Raises: BadRequest, TypeError."""
     if not -NUMBER_MAX - 1 <= to_int(what, given) <= NUMBER_MAX:
         raise BadRequest(f"the {what} is {shown(given)}: it must fit in a signed 64-bit integer")
     return given

@@ -1,6 +1,6 @@
-"""Which members take part, and what to do about those that do not: judged by what the members see of one another.
+"""Diagnoses members that are missing, unhealthy or behind, based on what the members report about each other.
 
-The list of endpoints may be old, short or mistyped. It only tells whom we can ask.
+The list of endpoints may be outdated, incomplete or mistyped. It only determines which nodes are queried.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from paxoskv.client.survey import MISMATCH, REFUSED, VOTER, MemberView, Survey
 ERROR, WARNING = "error", "warning"
 
 BEHIND_SLOTS = 1_000
-"""A member that is so far behind the leader is no help if another one fails now, whatever the others say of it."""
+"""A member that is this far behind cannot stand in for a failing one, whatever the others report."""
 
 LEVEL_SLOTS = 256
-"""A member that lacks no more than this is level in a moment: the others count on it."""
+"""A member that lacks at most this many slots catches up at once, so the others count on it."""
 
 Row = Mapping[str, Any]
 
 
 class Problem(NamedTuple):
-    """severity: ERROR where clients notice it, else WARNING. nodes: those it is about."""
+    """severity: ERROR if clients are affected, otherwise WARNING. nodes: the nodes concerned."""
 
     severity: str
     what: str
@@ -33,12 +33,12 @@ class Problem(NamedTuple):
 
 
 def answers(row: Row) -> bool:
-    """Whether a node has told its status at all."""
+    """Whether a node returned its status."""
     return row["role"] is not None
 
 
 def name_of(row: Row) -> str:
-    """Return what to call a node; the number of one that never answered may not be known."""
+    """Return a node's name for messages. The number of a node that never answered may be unknown."""
     return f"Node {row['node']}" if row["node"] else f"The node at {row['endpoint']}"
 
 
@@ -48,7 +48,7 @@ def numbers(*rows: Row) -> tuple[int, ...]:
 
 
 def build_of(row: Row) -> str:
-    """Return the version that a node runs, with the commit if it tells one; "" for an older node."""
+    """Return a node's version, with the commit if it reports one, or "" for an older node."""
     return "+".join(str(row[name]) for name in ("version", "commit") if row.get(name))
 
 
@@ -60,7 +60,7 @@ def headcount(survey: Survey) -> str:
 
 
 def tolerated(survey: Survey) -> str | None:
-    """Return how many more nodes may fail, in words; None if nobody tells, or if the cluster could never lose one."""
+    """Return in words how many more nodes may fail. None if that is unknown, or if the cluster can never lose one."""
     tolerance = survey.failure_tolerance
     if tolerance is None or not survey.failure_tolerance_max:
         return None
@@ -70,7 +70,7 @@ def tolerated(survey: Survey) -> str | None:
 
 
 def no_service(survey: Survey) -> Iterator[Problem]:
-    """Yield why no writes are taken."""
+    """Yield the reasons why the cluster accepts no writes."""
     if survey.serves:
         return
     there, members = sum(map(answers, survey.rows)), len(survey.voters) or len(survey.rows)
@@ -98,7 +98,7 @@ def no_service(survey: Survey) -> Iterator[Problem]:
 
 
 def is_unknown(survey: Survey) -> bool:
-    """Whether it may be our connection, or our list of endpoints, that keeps us from knowing how the cluster is."""
+    """Whether the cluster's state may be unknown only because of our connection or our list of endpoints."""
     if survey.seats or survey.serves:
         return False
     there = sum(map(answers, survey.rows))
@@ -108,7 +108,7 @@ def is_unknown(survey: Survey) -> bool:
 
 
 def absences(survey: Survey) -> Iterator[Problem]:
-    """Yield what is wrong with who takes part."""
+    """Yield the problems of missing, unhealthy and lagging members."""
     silent = [row for row in survey.rows if not answers(row)]
     if survey.seats:
         yield from _absent(survey, silent)
@@ -119,7 +119,7 @@ def absences(survey: Survey) -> Iterator[Problem]:
 
 
 def _absent(survey: Survey, silent: list[Row]) -> Iterator[Problem]:
-    """Yield who does not take part, as the members see it, and which endpoints are nobody's."""
+    """Yield the members that the others report as missing, and the endpoints that belong to no member."""
     rows = {row["node"]: row for row in survey.rows if row["node"]}
     found = [problem for seat in survey.seats if (problem := _about(survey, seat, rows.get(seat.node)))]
     yield from found
@@ -129,7 +129,7 @@ def _absent(survey: Survey, silent: list[Row]) -> Iterator[Problem]:
 
 
 def _about(survey: Survey, seat: MemberView, row: Row | None) -> Problem | None:
-    """Return what is wrong with a member, None if nothing is that its own status does not tell."""
+    """Return a member's problem, or None if it has none beyond those in its own status."""
     row = row or {"node": seat.node, "endpoint": seat.endpoint, "role": None, "error": "it was not queried"}
     severity = WARNING if survey.serves or seat.part != VOTER else ERROR
     if not answers(row):
@@ -149,7 +149,7 @@ def _about(survey: Survey, seat: MemberView, row: Row | None) -> Problem | None:
 
 
 def _silent(survey: Survey, row: Row, seat: MemberView | None = None) -> Problem:
-    """Return what to say of a node that tells nothing."""
+    """Return the problem of a node that does not answer."""
     severity = WARNING if survey.serves or (seat is not None and seat.part != VOTER) else ERROR
     what = "is in quarantine" if row.get("quarantined") else "does not answer"
     remedy = f"{_revival(row)}{_rest(survey, seat)} ({row['error']})"
@@ -157,19 +157,19 @@ def _silent(survey: Survey, row: Row, seat: MemberView | None = None) -> Problem
 
 
 def _rest(survey: Survey, seat: MemberView | None) -> str:
-    """Return how many others may fail beside a member that takes no part."""
+    """Return in words how many other members may fail in addition to this missing one."""
     if not survey.serves:
         return ""
     if seat is not None and seat.part != VOTER:
         return " It is not a voter, so writes continue without it."
     spare = survey.failure_tolerance
-    if spare is None:  # older nodes do not tell
+    if spare is None:  # older nodes do not report it
         spare = sum(map(answers, survey.rows)) - survey.needed
     return f" {spare} more may fail." if spare > 0 else " No other member may fail now."
 
 
 def _revival(row: Row) -> str:
-    """Return how a node that tells nothing comes to answer again."""
+    """Return the remedy for a node that does not answer."""
     if row.get("quarantined"):
         return "Its files are older than its peers remember. Put the original files back, or replace the node."
     if row.get("process") == "paused":
@@ -185,7 +185,7 @@ def _revival(row: Row) -> str:
 
 
 def _command(verb: str, row: Row) -> str:
-    """Return what to type for a node on this machine, whose log lies in the directory of its cluster."""
+    """Return the command line for a local node, whose log is in its cluster's directory."""
     return shlex.join(["paxoskv", "cluster", verb, str(row["node"]), "--dir", str(PurePath(row["log"]).parent)])
 
 
@@ -206,7 +206,7 @@ def _unwell(survey: Survey) -> Iterator[Problem]:
 
 
 def _behind(survey: Survey) -> Iterator[Problem]:
-    """Yield who lacks slots: by its own word, which may be a moment older than that of the others, and by theirs."""
+    """Yield the members that lag, by their own status (which may be slightly older) or by the others' reports."""
     seats = {seat.node: seat for seat in survey.seats}
     there = [row for row in survey.rows if is_counted(row)]
     newest_slot = max((row["commit_slot"] for row in there), default=0)
@@ -221,12 +221,12 @@ def _behind(survey: Survey) -> Iterator[Problem]:
 
 
 def is_counted(row: Row) -> bool:
-    """Whether a member tells how far it is, in numbers: what a peer says may be anything."""
+    """Whether a member reports its slots as numbers. A status may contain anything."""
     return answers(row) and type(row["commit_slot"]) is int and type(row["applied_slot"]) is int
 
 
 def _former(survey: Survey) -> Iterator[Problem]:
-    """Processes that go on although their node is no member any more."""
+    """Yield the nodes that are still running although they were removed."""
     assert survey.witness is not None, "somebody tells who the members are"
     members = {seat.node for seat in survey.seats}
     for row in survey.rows:
@@ -236,7 +236,7 @@ def _former(survey: Survey) -> Iterator[Problem]:
 
 
 def _nowhere(survey: Survey, lost: list[Row]) -> Iterator[Problem]:
-    """Endpoints where no member is known to be. A member of whom only the number is known may be at one of them."""
+    """Yield the endpoints that have no known member. A member whose endpoint is unknown may be at one of them."""
     there = {row["node"] for row in survey.rows if answers(row)}
     away = [seat for seat in survey.seats if not survey.reaches(seat) and seat.node not in there]
     if len(lost) <= sum(1 for seat in away if not seat.endpoint):
@@ -251,7 +251,7 @@ def _nowhere(survey: Survey, lost: list[Row]) -> Iterator[Problem]:
 
 
 def _gaps(survey: Survey, told: set[int]) -> Iterator[Problem]:
-    """Members that do not reach each other, and are well otherwise; and whatever else keeps a node from failing."""
+    """Yield the pairs of otherwise healthy members that cannot reach each other."""
     assert survey.witness is not None, "somebody tells who the members are"
     unwell = told | {row["node"] for row in survey.rows if answers(row) and not row["healthy"]}
     unwell |= {seat.node for seat in survey.seats if (seat.behind or 0) > LEVEL_SLOTS}

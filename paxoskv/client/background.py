@@ -1,4 +1,4 @@
-"""What a client does beside its calls: connecting, renewing and revoking leases, looking after watches."""
+"""A client's background work: connecting, renewing leases, checking watches, and cleaning up."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ T = TypeVar("T")
 
 
 class BackgroundTasks:
-    """The background tasks of one client. They end by being cancelled, or by themselves when nothing is left to do.
+    """The background tasks of one client. Each ends when it is cancelled or has finished its work.
 
-    on_died: told why, when a task has died of an error: that is a bug, and without it nobody would ever know (P38).
+    on_died: called with the reason when a task dies of an error. That is a bug, and must not go unnoticed (P38).
     """
 
     def __init__(self, on_died: Callable[[str], None]) -> None:
@@ -20,7 +20,7 @@ class BackgroundTasks:
         self._tasks: dict[asyncio.Task[Any], None] = {}
 
     def begin(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
-        """Run `work` beside the calls."""
+        """Run `work` in the background."""
         task = asyncio.create_task(work, name=f"paxoskv client: {name}")
         task._log_destroy_pending = False  # type: ignore[attr-defined]  # nothing is lost with a loop that just stops
         self._tasks[task] = None
@@ -28,7 +28,7 @@ class BackgroundTasks:
         return task
 
     async def close(self) -> None:
-        """Cancel all that is left, and wait for its end."""
+        """Cancel the remaining tasks, and wait until they have ended."""
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()

@@ -22,14 +22,14 @@ from paxoskv.net import protocol
 T = TypeVar("T")
 
 Progress = Callable[[int, int], object]
-"""Called with the bytes that have come, and with how many there are in all."""
+"""Called with the bytes received and the total."""
 
 BYTES_PER_S_MAX = 64 << 20
-"""And at most half of what the link carries: the others on it are in a hurry."""
+"""A backup also uses at most half of the link, to leave room for other traffic."""
 
 
 class _Drafting:
-    """A draft, and the thread in which it is written: it would hold up the event loop. For `async with`."""
+    """Writes a draft in a separate thread, so that it does not block the event loop. For `async with`."""
 
     def __init__(self, path: Path, overwrite: bool) -> None:
         self._draft = Draft(path, overwrite)
@@ -55,18 +55,18 @@ class _Drafting:
         await self._do(self._draft.take, data)
 
     async def finish(self, connection: Connection) -> Backup:
-        """Verify what was written, of the node that was connected, and give it its name. Raises: as `Draft.finish`."""
+        """Verify the draft from this connection's node, and give it its final name. Raises: as `Draft.finish`."""
         return await self._do(self._draft.finish, connection.cluster, connection.node)
 
     async def _do(self, work: Callable[..., T], *args: Any) -> T:
-        """Run `work` after what came before it, to its end, also if nobody waits for it any more."""
+        """Run `work` after all earlier work. It completes even if the caller is cancelled."""
         return await asyncio.shield(asyncio.get_running_loop().run_in_executor(self._pool, work, *args))
 
 
 class Source(NamedTuple):
-    """Whom to ask. leader: asked last, since it has most to do. cluster: of which they have to be.
+    """The nodes to ask. leader: asked last, because it is the busiest. cluster: the one that they must belong to.
 
-    silence_s: how long a node may say nothing. entrance: how to get in.
+    silence_s: how long a node may be silent. entrance: the credentials.
     """
 
     endpoints: Sequence[Endpoint]
@@ -77,9 +77,9 @@ class Source(NamedTuple):
 
 
 async def fetch(source: Source, mode: int, path: Path, overwrite: bool, progress: Progress) -> BackupResult:
-    """Write the state of the first node that can tell it to `path`, whole and verified, or nothing.
+    """Write the state of the first node that can send it to `path`. The file is complete and verified, or absent.
 
-    Raises: PaxoskvError, if no node could; FileExistsError, OSError.
+    Raises: PaxoskvError if no node could; FileExistsError, OSError.
     """
     problems: list[PaxoskvError] = []
     for endpoint in sorted(source.endpoints, key=lambda one: one == source.leader):
@@ -100,13 +100,13 @@ async def fetch(source: Source, mode: int, path: Path, overwrite: bool, progress
     if len({type(problem) for problem in problems}) == 1:
         raise problems[0]
     denied = [one for one in problems if isinstance(one, LoginFailed | PermissionDenied)]
-    if denied:  # that others do not answer is no matter then
+    if denied:  # this matters more than the nodes that did not answer
         raise denied[0]
     raise Unavailable("; ".join(map(str, problems)))
 
 
 async def _copy(probe: Probe, silence_s: float, mode: int, draft: _Drafting, progress: Progress) -> None:
-    """Take a state over, a part after the other, with rests in which the node and the link do their other work."""
+    """Copy a state part by part, with pauses in which the node and the link do other work."""
     loop = asyncio.get_running_loop()
     try:
         backup, size = await probe.ask(silence_s, answers.backup_answer, protocol.BACKUP, mode)

@@ -7,18 +7,18 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 
 KEYS_MAX = 100
 BYTES_MAX = 256 << 10
-"""Of a transaction; nodes allow 128 operations and 1.5 MiB by default. A larger value travels alone."""
+"""Limits per transaction. Nodes allow 128 operations and 1.5 MiB by default. A larger value is sent alone."""
 
 UNDER_WAY_MAX = 8
-"""Transactions at a time: so many keep the disks of the nodes busy."""
+"""Concurrent transactions. This many keep the nodes' disks busy."""
 
 Pair = tuple[bytes, bytes]
 
 
 async def write_all(pairs: Iterable[Pair], write: Callable[[list[Pair]], Awaitable[object]]) -> int:
-    """Write all pairs of keys and values, the last one of each key at the end; return how many pairs there were.
+    """Write all pairs of keys and values, and return their number. If a key repeats, its last value wins.
 
-    Raises: what `write` raises, when all that was under way has ended.
+    Raises: the error of `write`, after all running writes have ended.
     """
     under_way: dict[asyncio.Future[object], set[bytes]] = {}
     count = 0
@@ -37,7 +37,7 @@ async def write_all(pairs: Iterable[Pair], write: Callable[[list[Pair]], Awaitab
         raise
     finally:
         if under_way:
-            await asyncio.gather(*under_way, return_exceptions=True)  # one error is told
+            await asyncio.gather(*under_way, return_exceptions=True)  # only one error is raised
     return count
 
 
@@ -49,7 +49,7 @@ async def _some_written(under_way: dict[asyncio.Future[object], set[bytes]]) -> 
 
 
 def _batches(pairs: Iterable[Pair]) -> Iterator[list[Pair]]:
-    """Yield what fits in a transaction, no key twice."""
+    """Yield batches that fit in a transaction and have no key twice."""
     batch: dict[bytes, bytes] = {}
     size_bytes = 0
     for key, value in pairs:

@@ -1,8 +1,8 @@
-"""Who calls a client, and so who holds what it acquires.
+"""Identifies the caller of a client, which becomes the holder of what it acquires.
 
-The holder is the task that acquired something, or the thread that did so through the blocking client, with all that it
-began since: subtasks and `asyncio.to_thread` inherit it by a context variable. So whoever works for a holder has its
-guard, also when the lock is lost and somebody else has got it with the same object.
+The holder is the acquiring task, or the acquiring thread with the blocking client. Subtasks and `asyncio.to_thread`
+calls inherit it through a context variable. Code that works for a holder therefore gets that holder's guard, even after
+the lock was lost and another caller acquired it through the same object.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from contextvars import ContextVar
 from typing import Any, TypeVar
 
 BLOCKED: ContextVar[threading.Thread | None] = ContextVar("paxoskv_blocked_thread", default=None)
-"""The thread that waits for what runs now, if the blocking client was called."""
+"""The thread that is waiting in the blocking client for the current work, if any."""
 
 Caller = threading.Thread | asyncio.Task[object]
 
@@ -24,10 +24,11 @@ CallT = TypeVar("CallT", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
 class Holder:
-    """A task or a thread that acquires things.
+    """A task or a thread that acquires locks and similar recipes.
 
-    before: the one that it works for, if that held anything when this one began to acquire. held: how many places in
-    lines it has. origin: whoever was the holder here before, held anything or not; None if nobody was.
+    before: the holder that it works for, if that one held anything when this one began to acquire.
+    held: the number of its places in waiting lines.
+    origin: the previous holder in this context, whether or not it held anything, or None.
     """
 
     __slots__ = ("__weakref__", "_caller", "before", "held", "origin")
@@ -39,11 +40,11 @@ class Holder:
         self.origin: Callable[[], Holder | None] = (lambda: None) if origin is None else weakref.ref(origin)
 
     def is_caller(self, caller: Caller) -> bool:
-        """Whether it is this task or thread itself."""
+        """Whether this holder is the given task or thread."""
         return self._caller() is caller
 
     def may_help(self, other: Holder) -> bool:
-        """Whether this one may have acquired something for another one, who waited for that: not a task that runs."""
+        """Whether this holder may have acquired something on behalf of `other`. A running task does not count."""
         caller = self._caller()
         has_ended = caller is None or isinstance(caller, threading.Thread) or caller.done()
         return has_ended and self.origin() is other
@@ -53,12 +54,12 @@ _HOLDER: ContextVar[Holder | None] = ContextVar("paxoskv_holder", default=None)
 
 
 def present_holder() -> Holder | None:
-    """Return the last one that acquired anything here, or that began what runs here; None if nobody did."""
+    """Return the last holder that acquired anything in this context or in its ancestors, or None."""
     return _HOLDER.get()
 
 
 def present_holders() -> Iterator[Holder]:
-    """Yield the present holder, and then those that it works for, the nearest first."""
+    """Yield the current holder, and then the holders that it works for, nearest first."""
     holder = _HOLDER.get()
     while holder is not None:
         yield holder
@@ -66,7 +67,7 @@ def present_holders() -> Iterator[Holder]:
 
 
 def acting_holder(by: Caller | None = None) -> Holder:
-    """Return the holder of what is acquired now, and remember it for all that runs here later. by: the caller."""
+    """Return the holder for a new acquisition, and record it in the context. by: the caller."""
     me = by or caller()
     for holder in present_holders():
         if holder.is_caller(me):
@@ -77,7 +78,7 @@ def acting_holder(by: Caller | None = None) -> Holder:
 
 
 def caller() -> Caller:
-    """Return the thread that called the blocking client, or the task that runs, or else the thread that does."""
+    """Return the thread that called the blocking client, or else the current task, or else the current thread."""
     blocked = BLOCKED.get()
     if blocked is not None:
         return blocked
@@ -89,8 +90,11 @@ def caller() -> Caller:
 
 
 def noting_caller(call: CallT) -> CallT:
-    """Mark a method that asks for the holder and returns a coroutine, which may run in another task, as
-    `asyncio.wait_for` lets it do before Python 3.12. It still counts as a coroutine function: mocks depend on that."""
+    """Mark a method that identifies the holder and then returns a coroutine.
+
+    The coroutine may run in another task, as with `asyncio.wait_for` before Python 3.12. Mocks need the method to count
+    as a coroutine function.
+    """
     if hasattr(inspect, "markcoroutinefunction"):
         inspect.markcoroutinefunction(call)
         return call
@@ -99,7 +103,7 @@ def noting_caller(call: CallT) -> CallT:
 
 
 def _holding(holder: Holder | None) -> Holder | None:
-    """Return the nearest one that holds anything: a chain of tasks that begin one another does not grow for ever."""
+    """Return the nearest holder that holds anything. Skipping the others keeps a chain of tasks from growing."""
     while holder is not None and not holder.held:
         holder = holder.before
     if holder is not None:

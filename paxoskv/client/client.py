@@ -32,11 +32,10 @@ SILENCE_S_MAX = 1.0
 """Longest silence of a node that owes answers before the client asks another one."""
 
 CLOSE_S_MAX = 3.0
-"""How long `close` tries at most to give back what the client holds: long enough to find out that the leader is silent,
-and who the next one is."""
+"""The longest time that `close` spends on releasing. It suffices to notice a silent leader and find the next."""
 
 GOODBYE_S = 0.3
-"""How long it looks for a node, where there is none at hand, just to close the session: that would expire by itself."""
+"""How long a disconnected client looks for a node only to close its session, which expires anyway."""
 
 _LARGE_ANSWER_BYTES = 2 << 20
 """More than a full page of a range, or the largest value."""
@@ -100,7 +99,7 @@ class LoopParts:
         return None if connection is None else connection.leader_endpoint
 
     async def enter(self) -> None:
-        """Make the first connection. Raises: Unavailable, ProtocolMismatch, and nothing is left then."""
+        """Make the first connection. Raises: Unavailable, ProtocolMismatch, after cleaning up."""
         try:
             await self._navigator.enter(self._timeout_s)
         except BaseException:
@@ -109,9 +108,9 @@ class LoopParts:
         self._navigate()
 
     async def close(self) -> None:
-        """Give back what is held, leave the cluster, and end all that runs here; return when that is done.
+        """Release what the client holds, disconnect, and wait until all its tasks have ended.
 
-        A caller that is cancelled waits for what is to be given back, unless it is cancelled again.
+        A cancelled caller still waits for the release, unless it is cancelled again.
         """
         if self._closing is None:
             self._closing = asyncio.create_task(self._close(), name="paxoskv client: closing")
@@ -124,7 +123,7 @@ class LoopParts:
         self._closing.result()
 
     async def _close(self) -> None:
-        """Close in a task of its own. It may be cancelled as soon as all is given back."""
+        """Close in a separate task, which can be cancelled once everything is released."""
         try:
             loop = asyncio.get_running_loop()
             deadline_s = loop.time() + min(CLOSE_S_MAX, self._timeout_s)
@@ -142,14 +141,14 @@ class LoopParts:
         self._navigating = self._background.begin(self._navigator.run(), "navigator")
 
     async def _disconnect(self) -> None:
-        """End everything that is left in the event loop; operations still open fail."""
+        """End all remaining tasks and connections. Pending operations fail."""
         self._end("the client was closed")
         await self._background.close()
         self.keeper.close()
         await self._navigator.wait_closed()
 
     def _fail(self, reason: str) -> None:
-        """A part of the client has died: let no call, watch or lease wait for it (P38)."""
+        """Fail all calls, watches and leases, because a background task has died (P38)."""
         self._end(reason)
         self.keeper.close()
 
@@ -161,8 +160,8 @@ class LoopParts:
 async def _until_dropped(works: LoopParts) -> AsyncGenerator[None, None]:
     """Yield once, and close the client when this generator is closed.
 
-    Python does that when nobody refers to it any more, and asyncio at the end of the loop. So a client whose program
-    never says so ends in order as well.
+    Python closes the generator when it is garbage-collected, and asyncio does when the loop ends. A client therefore
+    shuts down cleanly even if the program never closes it.
     """
     try:
         yield
@@ -262,5 +261,5 @@ class Client(Store):
         await self.__aexit__(None, None, None)
 
     async def aclose(self) -> None:
-        """Do what `close` does, under the name that `contextlib.aclosing` and users of httpx and redis-py look for."""
+        """Close the client. This alias of `close` is for `contextlib.aclosing`, as in httpx and redis-py."""
         await self.close()

@@ -12,14 +12,14 @@ from paxoskv.client.background import BackgroundTasks
 T = TypeVar("T")
 
 FOREVER_S = 1e7
-"""The time limit of a write that pays a debt: it ends with its answer, or with the client."""
+"""The timeout of a write that releases something. In effect, only its answer or closing the client ends it."""
 
 
 class Debts:
-    """Gives back what was taken, in tasks of the client's own: no cancellation of a caller reaches them.
+    """Revokes leases and returns queue items in the client's own tasks, which a caller's cancellation cannot reach.
 
-    A caller that is cancelled is often cancelled again, anyio does so in every turn of the event loop. So nothing that
-    has to happen may be awaited in a task that is not ours.
+    A cancelled caller is often cancelled again: anyio does so in every turn of the event loop. Work that must complete
+    therefore cannot run in the caller's task.
     """
 
     def __init__(self, background: BackgroundTasks) -> None:
@@ -27,9 +27,9 @@ class Debts:
         self._open: dict[asyncio.Task[Any], Callable[[], Coroutine[Any, Any, Any]]] = {}
 
     def owe(self, pay: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
-        """Begin to give something back; whoever wants to know when it is done may wait for the task.
+        """Start a cleanup, and return its task, which the caller may await.
 
-        pay: goes on until it has worked, or there is nothing to give back any more.
+        work: retries until it succeeds, or until there is nothing left to release.
         """
         task = self._background.begin(pay(), "giving back")
         self._open[task] = pay
@@ -37,9 +37,9 @@ class Debts:
         return task
 
     async def settle(self, deadline_s: float) -> None:
-        """Wait until all is given back, or for the deadline, loop time: also if this is cancelled.
+        """Wait until all cleanups have ended, or until the deadline in loop time, even if cancelled.
 
-        At the end of an event loop every task is cancelled once, and waited for. What was cancelled so begins anew.
+        When an event loop ends, it cancels every task once and awaits it. Cleanups cancelled in that way are restarted.
         """
         loop = asyncio.get_running_loop()
         while self._open and (left_s := deadline_s - loop.time()) > 0:

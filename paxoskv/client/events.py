@@ -1,4 +1,4 @@
-"""What a watch is told: events in batches of one revision, and what of them waits to be read."""
+"""The events of a watch, in batches of one revision, and the buffer in which they wait to be read."""
 
 from __future__ import annotations
 
@@ -17,14 +17,15 @@ from paxoskv.net.checks import blob, items, number
 from paxoskv.net.protocol import ProtocolError
 
 EVENT_BYTES = 512
-"""What an event takes in memory beside its key and its values, about."""
+"""The approximate memory that an event takes in addition to its key and values."""
 
 
 class Event(NamedTuple):
-    """One key was changed.
+    """A change to one key.
 
-    entry: what it holds since then, None if it was deleted. previous: what it held before, if the watch asked for it;
-    of a key that has expired by itself there always is one, without its value unless that was asked for.
+    entry: the new entry, or None if the key was deleted.
+    previous: the old entry, if the watch requested it. An expired key always has one, but with its value only if
+    requested.
     is_last: no other event of this revision follows.
     """
 
@@ -36,22 +37,22 @@ class Event(NamedTuple):
 
     @property
     def value(self) -> bytes | None:
-        """What the key holds since then, None if it was deleted."""
+        """The new value, or None if the key was deleted."""
         return None if self.entry is None else self.entry.value
 
     @property
     def previous_value(self) -> bytes | None:
-        """What the key held before, None if it did not exist, or the watch did not ask for it."""
+        """The old value, or None if the key did not exist or the watch did not request it."""
         return None if self.previous is None else self.previous.value
 
     @property
     def is_delete(self) -> bool:
-        """Whether the key was deleted, by whatever: a call, a range, or the end of a lease."""
+        """Whether the key was deleted, for any reason: by a call, with a range, or at the end of its lease."""
         return self.entry is None
 
     @property
     def has_expired(self) -> bool:
-        """Whether the key is gone because its own time was over: see `ttl_s` of `put`."""
+        """Whether the key was deleted because its own TTL ran out. See `ttl_s` of `put`."""
         return self.entry is None and self.previous is not None and has_expired(self.previous.lease)
 
     @property
@@ -61,22 +62,22 @@ class Event(NamedTuple):
 
 
 class Batch(NamedTuple):
-    """All that a watch is told of one revision; without events: nothing happened up to it."""
+    """All events of a watch at one revision. An empty batch means that nothing changed up to that revision."""
 
     revision: int
     events: tuple[Event, ...]
 
     def after(self, event: Event) -> Batch:
-        """Return what comes after an event that was told before: all of it if the event is not of this revision."""
+        """Return the events after `event`, or all of them if it is not in this batch."""
         told = [at for at, one in enumerate(self.events, start=1) if one[:3] == event[:3]]
         return Batch(self.revision, self.events[told[-1] :]) if told else self
 
 
 class WatchResponse(NamedTuple):
-    """What some watches were told: every change up to the revision `last`, if it was for them.
+    """A message for some watches, with all their changes up to the revision `last`.
 
-    batches: of revisions that are told whole, ascending. part: of a revision above `last`, if any: more of it follows,
-    or else only a larger `last`. sizes_bytes: what each of the batches takes in memory, about.
+    batches: the complete revisions, ascending. sizes_bytes: the approximate memory of each.
+    part: the start of a revision above `last`, if any. Either more of it follows, or only a larger `last`.
     """
 
     last: int
@@ -86,13 +87,13 @@ class WatchResponse(NamedTuple):
 
     @property
     def first(self) -> int:
-        """The first revision of which anything is told; 0 if there is none."""
+        """The first revision that has events here, or 0 if there is none."""
         if self.batches:
             return self.batches[0].revision
         return self.part.revision if self.part is not None else 0
 
     def after(self, part: Batch) -> WatchResponse:
-        """Return the same with a part in front that was told before. Raises: ProtocolError if it cannot stand there."""
+        """Return this response with an earlier partial revision in front. Raises: ProtocolError if it does not fit."""
         if self.first not in (0, part.revision) and min(self.first, self.last) < part.revision:
             raise ProtocolError(f"revision {part.revision} was incomplete when revision {self.first} arrived")
         if self.last < part.revision:
@@ -107,20 +108,20 @@ class WatchResponse(NamedTuple):
 
 _new_event: Callable[[Iterable[Any]], Event] = partial(tuple.__new__, Event)
 _new_entry: Callable[[Iterable[Any]], Entry] = partial(tuple.__new__, Entry)
-"""As the classes, without their handling of arguments: half of what it costs to be told an event."""
+"""These bypass the constructors, whose argument handling is half the cost of receiving an event."""
 
 
 def addressees(answer: tuple[Any, ...]) -> tuple[int, ...]:
-    """Return which watches the events in `[0, EVENTS, last, changes, [watch, ...]]` are for. Raises: ProtocolError."""
+    """Return the watches named in `[0, EVENTS, last, changes, [watch, ...]]`. Raises: ProtocolError."""
     if len(answer) < 5:
         raise ProtocolError("an event message must have a revision, the changes and their watches")
     return tuple([number(watch) for watch in items(answer[4])])
 
 
 def told(answer: tuple[Any, ...], cut: int) -> WatchResponse:
-    """Check the rest of them: `changes` are `[[revision, [[key, record, previous], ...]], ...]`.
+    """Check and decode the `changes` of such a message: `[[revision, [[key, record, previous], ...]], ...]`.
 
-    cut: how much of each key is the prefix of the view. Raises: ProtocolError.
+    cut: the length of the view's prefix, which is removed from each key. Raises: ProtocolError.
     """
     last, before = number(answer[2]), 0
     batches: list[Batch] = []
@@ -155,7 +156,7 @@ def _joined(part: Batch, more: Batch | None) -> Batch:
 
 
 def _completed(part: Batch) -> Batch:
-    """Return a revision that was told in parts, and then only that they were all."""
+    """Return a partial revision as complete, after the node has confirmed that nothing follows."""
     *events, last = part.events
     return Batch(part.revision, (*events, last._replace(is_last=True)))
 
@@ -169,11 +170,11 @@ def _event(revision: int, raw: Any, cut: int, is_last: bool) -> Event:
 
 
 HELD_BYTES_MAX = 16 << 20
-"""Memory for events that wait for a slow reader. Beyond, the node is asked to stop, and to go on when half is read."""
+"""The memory for events that wait for a slow reader. Beyond it, the watch pauses until half of them are read."""
 
 
 class Mark:
-    """The revision up to which a node has told everything to all watches that are level: one mark for all of them."""
+    """The revision up to which all synced watches have received everything. They share one such object."""
 
     __slots__ = ("revision",)
 
@@ -184,10 +185,10 @@ class Mark:
 class WatchStream:
     """The revisions of a watch, in order, each once (P29).
 
-    number: of the request under which a node tells it now, 0 if none does. stands: whether that node said so.
-    has_stood: whether any node ever did.
-    error: why it can never go on. news: set when there is something to look at.
-    cut: how much of each key is the prefix of the view.
+    number: the request under which a node currently serves it, or 0. is_confirmed: whether that node has confirmed it.
+    was_confirmed: whether any node ever has.
+    error: why it has ended for good. news: set when the reader should check for events.
+    cut: the length of the view's prefix.
     """
 
     __slots__ = (
@@ -228,27 +229,27 @@ class WatchStream:
 
     @property
     def next_revision(self) -> int:
-        """The first revision not told yet: on whatever node, the watch goes on there."""
+        """The first revision not yet received. The watch resumes there on any node."""
         mark = self._mark
         return self._next_revision if mark is None else max(self._next_revision, mark.revision + 1)
 
     @property
     def is_partial(self) -> bool:
-        """Whether a revision was told in part, so that the next mark may say that this was all."""
+        """Whether a revision has arrived in part. The next progress notice may complete it."""
         return self._part is not None
 
     @property
     def is_full(self) -> bool:
-        """Whether so much waits to be read that no more should be asked for."""
+        """Whether the buffer is so full that the watch should pause."""
         return self._held_bytes > HELD_BYTES_MAX
 
     @property
     def has_room(self) -> bool:
-        """Whether so little waits to be read that more should be asked for."""
+        """Whether the buffer is empty enough for the watch to resume."""
         return self._held_bytes <= HELD_BYTES_MAX // 2
 
     def take(self, told: WatchResponse) -> None:
-        """Take what a node tells. Raises: ProtocolError if it is not what comes next."""
+        """Add a node's response. Raises: ProtocolError if it is out of order."""
         next_revision = self.next_revision
         if 0 < told.first < next_revision:
             raise ProtocolError(f"a watch received revision {told.first} but expected {next_revision} (P29)")
@@ -262,7 +263,7 @@ class WatchStream:
         self.news.set()
 
     def follow(self, mark: Mark) -> None:
-        """It is level, so that what a mark says of all others holds for it as well, until it is interrupted."""
+        """Let the shared progress apply to this synced watch, until it is interrupted."""
         self._mark = mark
 
     def pop(self) -> Batch | None:
@@ -273,7 +274,7 @@ class WatchStream:
         return self._batches.popleft()
 
     def interrupt(self) -> None:
-        """No node tells it any more; what was told in part will be told again."""
+        """Record that no node serves it any more. A partial revision is dropped, and will be sent again."""
         self._next_revision, self._mark = self.next_revision, None
         self.number = 0
         self.stands = False
@@ -283,7 +284,7 @@ class WatchStream:
             self.timer = None
 
     def fail(self, error: PaxoskvError) -> None:
-        """Let the reader know, after what was told, that there will never be more."""
+        """End the watch with an error, which the reader gets after the buffered events."""
         self.interrupt()
         self.error = error
         self.news.set()

@@ -1,4 +1,4 @@
-"""Writes under guards: a transaction around one operation, whose reply becomes that of the operation (P27)."""
+"""Guarded writes: one operation is wrapped in a transaction, and its reply is unwrapped again (P27)."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from paxoskv.net.checks import items
 
 
 def guarded_parse(op: int, parse: Parse) -> Parse:
-    """Return how to read the answer of `txn(guards, [operation])`: as `parse` reads that of the operation alone.
+    """Return a parser for the answer to `txn(guards, [operation])`, given `parse` for the operation alone.
 
-    The result is a GuardFailed, as a value, if a guard did not hold.
+    The parser returns a GuardFailed, without raising it, if a guard did not hold.
     """
 
     def parse_guarded(answer: tuple[Any, ...]) -> Any:
@@ -31,7 +31,7 @@ def guarded_parse(op: int, parse: Parse) -> Parse:
 
 
 def _places_alone(op: int, places: list[Any]) -> list[Any]:
-    """Return which operation a refusal names, as the transaction that was guarded counts them; nothing otherwise."""
+    """Return the index of the refused operation within a guarded transaction, or nothing for other operations."""
     if op != operations.TXN:
         return []
     return [place - 1 if type(place) is int and place > 0 else place for place in places]

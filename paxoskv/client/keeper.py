@@ -1,4 +1,4 @@
-"""Keeps the leases of a client alive, many of them with one command, and judges by its own clock whether they are."""
+"""Renews a client's leases, many per command, and decides by the client's own clock whether they are alive."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from paxoskv.kv import commands
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 boot_s: Callable[[], float] = partial(time.clock_gettime, _CLOCK)
-"""Return seconds that no clock jump moves (P30), and that pass while the machine is suspended, too (P24)."""
+"""Return seconds that are unaffected by clock jumps (P30) and include time spent suspended (P24)."""
 
 RENEWALS_PER_TTL = 3
-"""A lease is renewed when a third of its time is gone, and then again and again until it works or has run out."""
+"""A lease is renewed after a third of its TTL. The renewal is retried until it succeeds or the lease expires."""
 
 _EARLY = 0.1
-"""A renewal that goes out takes along those due within so much of their time to live."""
+"""A renewal also includes the leases that are due within this fraction of their TTL."""
 _RETRY = 0.05
 _AGAIN_S = 0.2
 _BATCH_MAX = 1024
@@ -35,9 +35,9 @@ log = logging.getLogger(__name__)
 
 
 class LeaseOwner:
-    """Whom a lease is kept alive for.
+    """The object for which a lease is kept alive.
 
-    what: how to call it in the log. thread: that got it through the blocking client, if one did.
+    what: its name in the log. thread: the thread that acquired it through the blocking client, if any.
     """
 
     __slots__ = ("_owner", "_thread", "_told", "_what")
@@ -49,9 +49,9 @@ class LeaseOwner:
         self._told = ""
 
     def is_gone(self) -> bool:
-        """Whether nobody is left who could give it back: nothing refers to it, and the thread that got it has ended.
+        """Whether the lease can never be released: the owner is garbage-collected and the acquiring thread has ended.
 
-        Where only one of these holds, the owner may have failed, or may rely on it: then only the log says so.
+        If only one of these is true, the program may still rely on the lease, so this only logs a warning.
         """
         is_forgotten = self._owner() is None
         has_ended = self._thread is not None and not self._thread.is_alive()
@@ -72,9 +72,9 @@ class LeaseOwner:
 class Kept:
     """A lease that is kept alive.
 
-    expires_s: when it may have ended, by our clock and counted from before the last renewal that worked was sent:
-    as long as it has not come, the lease is alive (P24, P26). renew_s: when the next renewal is due.
-    lost: set when it has ended, or may have; that is final. problem: why the last renewal failed, "" if it did not.
+    expires_s: the lease is certainly alive until this time of our clock. It counts from just before the last successful
+    renewal was sent (P24, P26). renew_s: when the next renewal is due.
+    lost: set permanently when the lease has ended, or may have. problem: why the last renewal failed, or "".
     """
 
     __slots__ = ("_clock", "expires_s", "id", "is_renewing", "lease_owner", "lost", "problem", "renew_s", "ttl_s")
@@ -92,26 +92,26 @@ class Kept:
 
     @property
     def is_lost(self) -> bool:
-        """Whether it may have ended: by the clock, and so right even before any task could notice, after a pause."""
+        """Whether it may have ended. This reads the clock, so it is accurate right after a pause."""
         return self.lost.is_set() or self._clock() >= self.expires_s
 
     @property
     def left_s(self) -> float:
-        """For how long it surely lives on without another renewal, 0 once it is lost."""
+        """Seconds for which it is certain to live without another renewal. 0 once it is lost."""
         return 0.0 if self.is_lost else max(self.expires_s - self._clock(), 0.0)
 
     def renew(self, sent_s: float) -> None:
-        """A grant or a renewal sent at `sent_s` has worked."""
+        """Record a successful grant or renewal that was sent at `sent_s`."""
         self.problem = ""
         self.expires_s = sent_s + self.ttl_s
         self.renew_s = sent_s + self.ttl_s / RENEWALS_PER_TTL
 
 
 class Keeper:
-    """One task that renews all leases of a client; it lives while there are any.
+    """Renews all leases of a client, in one task that runs while there are any.
 
-    clock: monotonic seconds, of suspended time too. is_closed: whether it takes no more of them.
-    client: what ends the client when nobody refers to it any more. As long as there are leases somebody does: we.
+    clock: monotonic seconds, including suspended time. is_closed: whether it accepts no more leases.
+    client: returns the object whose garbage collection closes the client. The keeper refers to it while it has leases.
     """
 
     def __init__(self, writer: Writer, clock: Callable[[], float], background: BackgroundTasks, debts: Debts) -> None:
@@ -135,34 +135,34 @@ class Keeper:
         self._client = self.client()
         if self._task is None:
             self._task = self._background.begin(self._run(), "lease keeper")
-        elif kept.renew_s < self._wakes_s:  # else it need not look at all of them again for every new one
+        elif kept.renew_s < self._wakes_s:  # otherwise every new lease would cause a scan of all
             self._wake.set()
         return kept
 
     def drop(self, kept: Kept) -> None:
-        """Keep a lease alive no longer."""
+        """Stop renewing a lease."""
         if kept in self._kept:
             self._remove(kept)
         if not self._kept:
             self._wake.set()
 
     def close(self) -> None:
-        """Nothing is kept alive any more: whatever is left is lost."""
+        """Stop renewing, and mark all remaining leases as lost."""
         self.is_closed = True
         for kept in list(self._kept):
             self._lose(kept)
 
     def give_back(self) -> None:
-        """Close, and revoke what is left, so that nobody has to wait for its end."""
+        """Close, and revoke the remaining leases, so that other clients need not wait for them to expire."""
         left = list(self._kept)
-        self.close()  # first: whoever relies on any of them has to stop before others begin
+        self.close()  # first, because holders must stop before their successors start
         for kept in left:
             self.revoke(kept.id)
 
     def revoke(self, lease: int) -> asyncio.Task[bool]:
-        """Begin to revoke a lease, which goes on until it has worked, or the lease has ended.
+        """Start revoking a lease, with retries until that succeeds or the lease has ended.
 
-        The task returns whether the lease was there, as far as known: one that was not may have let others in.
+        The task returns whether the lease still existed, as far as known. If not, others may have taken over.
         """
         return self._debts.owe(partial(self._revoked, lease))
 
@@ -177,7 +177,7 @@ class Keeper:
             except OutcomeUnknown:
                 was_tried = True
                 await asyncio.sleep(_AGAIN_S)
-            except PaxoskvError:  # we may not: it ends by itself
+            except PaxoskvError:  # not permitted, so the lease has to expire
                 break
             else:
                 break
@@ -206,7 +206,7 @@ class Keeper:
             self._background.begin(self._renew(due[first : first + _BATCH_MAX]), "lease renewal")
 
     async def _renew(self, batch: list[Kept]) -> None:
-        """Renew some leases with one command; those that fail are due again soon, until their time is over."""
+        """Renew leases with one command. Failed renewals are retried soon, until the lease expires."""
         for kept in batch:
             kept.is_renewing = True
         sent_s = self.clock()
@@ -242,7 +242,7 @@ class Keeper:
             self._client = None
 
     def _next_s(self) -> float:
-        """Return when there is something to do next, as far as known now."""
+        """Return the time of the next renewal or expiry."""
         renewals = (kept.renew_s for kept in self._kept if not kept.is_renewing)
         expiries = (kept.expires_s for kept in self._kept)
         return min([*renewals, *expiries], default=self.clock())

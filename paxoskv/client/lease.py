@@ -15,7 +15,7 @@ from paxoskv.client.wire import Wire
 from paxoskv.errors import LeaseLost, LeaseNotFound
 
 GIVE_UP_S = 1.0
-"""How long somebody who was cancelled, has failed, or has no time left waits at most until a lease is revoked."""
+"""The longest wait for a revocation by a caller that was cancelled, has failed or has timed out."""
 
 
 class Lease:
@@ -39,7 +39,7 @@ class Lease:
         self._begin = begin
         self._renew = renew
         self._timeout_s = timeout_s
-        self._owner: LeaseOwner | None = None  # whoever refers to this, unless a recipe says otherwise
+        self._owner: LeaseOwner | None = None  # by default this object; a recipe may set another
         self._kept: Kept | None = None
         self._was_given_up = False
 
@@ -83,9 +83,9 @@ class Lease:
         self._let_go(kept)
         keeper = self._wire.keeper
         try:
-            if keeper.is_closed:  # which has given it back
+            if keeper.is_closed:  # closing has revoked it
                 return not was_lost
-            revoking = keeper.revoke(kept.id)  # a lost one, too: after an outage the store may have it for longer
+            revoking = keeper.revoke(kept.id)  # even a lost one may outlast an outage in the store
             done, _ = await asyncio.wait((revoking,), timeout=self._waits_s(patience_s, was_lost))
             return not was_lost and (not done or revoking.result())
         finally:
@@ -146,7 +146,7 @@ class Lease:
         self._wire.keeper.drop(kept)
 
     def _waits_s(self, patience_s: float | None, was_lost: bool) -> float:
-        """Return how long to wait for the end of a lease at most."""
+        """Return the longest time to wait for the revocation."""
         limit_s = GIVE_UP_S if was_lost else self._timeout_s
         return limit_s if patience_s is None else min(patience_s, limit_s)
 

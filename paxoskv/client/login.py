@@ -1,4 +1,4 @@
-"""How a client gets past the door: certificates for TLS, and a user's password or the token that it got for one."""
+"""A client's credentials: certificates for TLS, and a user's password or login token."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from paxoskv.errors import BadRequest
 
 
 class Login:
-    """A user of the cluster. token: what a node gave for the password, good for other connections for some hours."""
+    """A user of the cluster. token: issued by a node for the password, and valid on any connection for some hours."""
 
     def __init__(self, user: str, password: str) -> None:
         self.user = user
@@ -18,14 +18,14 @@ class Login:
         self._password = password
 
     def secrets(self) -> Iterator[str]:
-        """Yield what to try: the token first, since to check a password takes a node a while."""
+        """Yield the secrets to try. The token comes first, because checking a password is slow."""
         if self.token:
             yield self.token
         yield self._password
 
 
 class Entrance(NamedTuple):
-    """context: for TLS, None for plain text. login: None if a certificate does, or nobody asks."""
+    """context: for TLS, or None for plain text. login: None if a certificate suffices or no login is required."""
 
     context: SSLContext | None = None
     login: Login | None = None
@@ -35,7 +35,7 @@ PLAIN = Entrance()
 
 
 def to_login(user: str | None, password: str | None) -> Login | None:
-    """Return what `connect` was given. Raises: BadRequest, TypeError; never with the password in it."""
+    """Check the login arguments of `connect`. Raises: BadRequest, TypeError. No error contains the password."""
     if user is None and password is None:
         return None
     from paxoskv.net.passwords import is_utf8  # imported late, so that commands without a login start faster

@@ -1,4 +1,4 @@
-"""The members of a cluster: who they are, and how they change while everything runs."""
+"""Reads and changes the members of a running cluster."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.protocol import ProtocolError
 
 ADD, PROMOTE, REMOVE, MOVE, QUORUM = range(1, 6)
-"""What may be changed, as `paxoskv.node.membership` has it."""
+"""The kinds of changes, as in `paxoskv.node.membership`."""
 
 PARTS = {VOTER: "voter", LEARNER: "learner", FORMER: "removed"}
 
@@ -20,9 +20,9 @@ _POLL_S = 0.1
 
 
 class Member(NamedTuple):
-    """part: "voter", "learner", or "removed". address: for the other nodes. endpoint: for clients, "" if not known.
+    """part: "voter", "learner" or "removed". address: for other nodes. endpoint: for clients, or "" if unknown.
 
-    behind: how many slots it lacks that others have; None if it is not heard.
+    behind: the number of slots that it lacks, or None if it is unreachable.
     """
 
     node: int
@@ -44,12 +44,12 @@ class Membership(NamedTuple):
     members: tuple[Member, ...]
 
     def member(self, node: int) -> Member | None:
-        """Return one of them."""
+        """Return the member with this number, or None."""
         return next((member for member in self.members if member.node == node), None)
 
 
 async def known(kv: Store) -> Membership:
-    """Return who the members are."""
+    """Return the current members."""
     found: Membership = await kv._read(_membership, protocol.MEMBERS, protocol.LINEARIZABLE)
     return found
 
@@ -57,10 +57,10 @@ async def known(kv: Store) -> Membership:
 async def change(
     kv: Store, kind: int, node: int = 0, address: str = "", other: int = 0, is_rehearsal: bool = False
 ) -> Membership:
-    """Change the members, and return who they are to be; with `is_rehearsal` only say so.
+    """Change the members, and return the new ones. With `is_rehearsal`, only return them.
 
-    To ask for the same twice is to ask for it once. Raises: BadRequest, if it makes no sense; Unavailable, also if the
-    cluster would stand still with these members.
+    Repeating a change has no further effect.
+    Raises: BadRequest for an invalid change; Unavailable, also if the cluster would stall with these members.
     """
     fields = kind, node, address, other, int(is_rehearsal)
     found: Membership = await kv._read(_membership, protocol.CHANGE, *fields)

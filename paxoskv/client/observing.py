@@ -1,4 +1,4 @@
-"""What keys hold now, and from then on: nothing is missed between the look and the changes."""
+"""Yields the current state of keys and then every change, with no gap between the two."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ _RETRY_S = 0.2
 
 
 async def of_key(kv: Store, key: bytes) -> AsyncGenerator[Entry | None, None]:
-    """Yield what a key holds, and then whatever it is changed to: see `Store.observe`."""
+    """Yield a key's entry, and then each new one. See `Store.observe`."""
     found = await kv.get(key)
     yield found.entry
     shown, revision = found.entry, found.revision
     while True:
-        with suppress(Compacted):  # then look again
+        with suppress(Compacted):  # then read again
             async with kv.watch(key=key, revision=revision + 1) as events:
                 async for event in events:
                     shown = event.entry
@@ -38,7 +38,7 @@ async def of_key(kv: Store, key: bytes) -> AsyncGenerator[Entry | None, None]:
 
 
 async def of_range(kv: Store, where: Interval) -> AsyncGenerator[Entries, None]:
-    """Yield what a range holds, and then again after every revision that changes it: see `Store.observe_range`."""
+    """Yield a range's entries, and again after every revision that changes them. See `Store.observe_range`."""
     entries, revision = await _read(kv, where)
     yield Entries(entries)
     while True:
@@ -70,7 +70,7 @@ async def _read(kv: Store, where: Interval) -> tuple[dict[bytes, Entry], int]:
 
 
 async def _asked(ask: Callable[[], Awaitable[T]]) -> T:
-    """Return an answer as soon as there is a node to give it: who has begun to observe goes on through outages."""
+    """Retry a read until a node answers, so that an observer continues through outages."""
     while True:
         try:
             return await ask()

@@ -1,4 +1,4 @@
-"""What transactions are made of: operations and compares, for `txn`.
+"""The operations and compares of transactions, for `txn`.
 
     from paxoskv import ops
 
@@ -11,9 +11,9 @@
     if done.succeeded:
         print(done.of(counted))
 
-All compares are decided on the store before the transaction; operations see what earlier ones did. A compare names a
-key, or with `keys` an interval, every key of which has to pass. Of an absent key all numbers are 0, and no compare on
-its value holds, "!=" neither.
+All compares see the store as it was before the transaction. Operations see the effects of earlier ones. A compare names
+a key, or an interval from `keys`, in which every key must pass. All numbers of an absent key are 0, and every compare
+on its value fails, even "!=".
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ __all__ = [
 
 Order = Literal["key", "version", "created", "modified", "value"]
 ORDERS = get_args(Order)
-"""Fields of an entry; the place of each is its number in the log."""
+"""The fields to sort by. The index of each is its number in the log."""
 
 Relation = Literal["=", "!=", "<", ">"]
 _RELATIONS = {
@@ -98,7 +98,7 @@ def put(
     previous: bool = False,
     ttl_s: float | None = None,
 ) -> Operation[Written]:
-    """Set a key, as `put` of the client does; a condition that fails does not fail the transaction."""
+    """Set a key, like the client's `put`. A failed condition does not fail the transaction."""
     name, content = to_key(key), to_bytes("value", value)
     if lease is None and ttl_s is None and not (keep_lease or if_absent or if_present or previous):
         return Operation((operations.PUT, name, content, 0))
@@ -115,17 +115,17 @@ def get(key: Text) -> Operation[Entry | None]:
 
 
 def delete(key: Text) -> Operation[bool]:
-    """Remove a key; the result says whether it existed."""
+    """Remove a key. The result is whether it existed."""
     return Operation((operations.DELETE, to_key(key)))
 
 
 def incr(key: Text, by: int = 1) -> Operation[int]:
-    """Add to the number that a key holds; the result is the sum."""
+    """Add to the number in a key. The result is the sum."""
     return Operation((operations.INCR, to_key(key), to_signed("number to add", by)))
 
 
 def append(key: Text, suffix: Text) -> Operation[int]:
-    """Add to the end of what a key holds; the result is the size in bytes."""
+    """Append to the value of a key. The result is the new size in bytes."""
     return Operation((operations.APPEND, to_key(key), to_bytes("suffix", suffix)))
 
 
@@ -137,7 +137,7 @@ def delete_range(
     limit: int = 0,
     previous: bool = False,
 ) -> Operation[Deleted]:
-    """Remove the keys of a range, as `delete_range` of the client does."""
+    """Remove the keys of a range, like the client's `delete_range`."""
     if prefix is None and start is None and end is None:
         raise BadRequest('name what to delete: a prefix, start or end; the prefix "" means every key')
     where = interval(prefix, start, end)
@@ -154,7 +154,7 @@ def range(
     keys_only: bool = False,
     count_only: bool = False,
 ) -> Operation[Page]:
-    """Read the keys of a range, at most `limit`; 0: as many as one reply may hold."""
+    """Read at most `limit` keys of a range. With 0, read as many as fit in one reply."""
     options = range_options(descending, keys_only) | bool(count_only) * operations.COUNT_ONLY
     return Operation((operations.RANGE, *interval(prefix, start, end), to_limit(limit), options))
 
@@ -171,7 +171,7 @@ def sorted_range(
     created: Revisions = (0, 0),
     modified: Revisions = (0, 0),
 ) -> Operation[SortedResult]:
-    """Read a range as `sorted_range` of the client does. If it is too large for a reply, the transaction is refused."""
+    """Read a range like the client's `sorted_range`. The transaction is refused if the reply would be too large."""
     if by not in ORDERS:
         raise BadRequest(f"cannot sort by {shown(by)}: choose {', '.join(ORDERS)}")
     how = to_limit(limit), range_options(descending, keys_only), ORDERS.index(by)
@@ -182,14 +182,14 @@ def sorted_range(
 def txn(
     compare: Sequence[Compare] = (), then: Sequence[Operation[Any]] = (), otherwise: Sequence[Operation[Any]] = ()
 ) -> Operation[TxnResult]:
-    """A transaction within a transaction; its compares, too, are decided on the store before the outermost one."""
+    """Nest a transaction. Its compares also see the store as it was before the outermost transaction."""
     branches = to_operations("then", then), to_operations("otherwise", otherwise)
     _check_depth(branches)
     return Operation((operations.TXN, to_compares("compare", compare), *branches))
 
 
 def _check_depth(branches: Iterable[Iterable[operations.Operation]], left: int = DEPTH_MAX - 1) -> None:
-    """Refuse more nested transactions than any node takes: deep ones cannot even be sent. Raises: TooLarge."""
+    """Refuse deeper nesting than any node accepts, because it might not even be encodable. Raises: TooLarge."""
     for branch in branches:
         for one in branch:
             if one[0] == operations.TXN:
@@ -202,47 +202,47 @@ def _check_depth(branches: Iterable[Iterable[operations.Operation]], left: int =
 
 
 def keys(prefix: Text | None = None, *, start: Text | None = None, end: Text | None = None) -> Interval:
-    """Every key of a range, as what a compare is about; a range without keys counts as one absent key."""
+    """Select every key of a range for a compare. An empty range counts as one absent key."""
     return interval(prefix, start, end)
 
 
 def value(where: Text | Interval, relation: Relation, operand: Text) -> Compare:
-    """What the key holds."""
+    """Compare the value of the key."""
     return _compare(operations.VALUE, where, relation, to_bytes("compared value", operand))
 
 
 def version(where: Text | Interval, relation: Relation, operand: int) -> Compare:
-    """How often the key was written since its creation, that included."""
+    """Compare the number of writes to the key, including its creation."""
     return _compare(operations.VERSION, where, relation, to_revision("compared number", operand))
 
 
 def created(where: Text | Interval, relation: Relation, operand: int) -> Compare:
-    """The revision at which the key was created."""
+    """Compare the revision at which the key was created."""
     return _compare(operations.CREATED, where, relation, to_revision("compared number", operand))
 
 
 def modified(where: Text | Interval, relation: Relation, operand: int) -> Compare:
-    """The revision at which the key was last changed."""
+    """Compare the revision at which the key was last changed."""
     return _compare(operations.MODIFIED, where, relation, to_revision("compared number", operand))
 
 
 def lease(where: Text | Interval, relation: Relation, operand: LeaseLike) -> Compare:
-    """The lease that the key is attached to."""
+    """Compare the lease that the key is attached to."""
     return _compare(operations.LEASE, where, relation, lease_id(operand))
 
 
 def absent(where: Text | Interval) -> Compare:
-    """No such key exists."""
+    """Require that no such key exists."""
     return _compare(operations.ABSENT, where, "=", None)
 
 
 def present(where: Text | Interval) -> Compare:
-    """The key exists; of an interval, at least one does."""
+    """Require that the key exists, or at least one key of an interval."""
     return _compare(operations.ABSENT, where, "!=", None)
 
 
 def guard(key: bytes, created_at: int) -> Compare:
-    """The key `key`, whole and in no view's scope, still is the one created at this revision."""
+    """Require that `key` is still the one created at this revision. It is a full key: views add no prefix."""
     return Guard((operations.CREATED, operations.EQUAL, key, None, created_at))
 
 

@@ -1,4 +1,4 @@
-"""What the operations of a transaction return, checked by the schema (H1)."""
+"""The results of a transaction's operations, checked against the schema (H1)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from paxoskv.net.checks import items, number
 
 
 class Written(NamedTuple):
-    """written: whether the condition held, if there was one. previous: the entry before, if asked for or failed."""
+    """written: False if a condition failed. previous: the old entry, if it was requested or failed the condition."""
 
     written: bool = True
     previous: Entry | None = None
@@ -22,7 +22,7 @@ _WRITTEN = Written()
 
 
 class Deleted(NamedTuple):
-    """deleted: how many keys. more: keys are left in the range beyond the limit. previous: entries, if asked for."""
+    """deleted: the number of keys. more: the limit left keys in the range. previous: the old entries, if requested."""
 
     deleted: int
     more: bool
@@ -30,7 +30,7 @@ class Deleted(NamedTuple):
 
 
 class Page(NamedTuple):
-    """keys: how many are told here. more: the range has others. entries: in the order asked for."""
+    """keys: the number of keys in this result. more: the range has more. entries: in the requested order."""
 
     keys: int
     more: bool
@@ -38,7 +38,7 @@ class Page(NamedTuple):
 
     @property
     def key_count(self) -> int:
-        """How many keys are told here."""
+        """The number of keys in this result."""
         return self.keys
 
 
@@ -47,7 +47,7 @@ Place = tuple[int, int, Ballot]
 
 
 def carried_out(operation: Operation, raw: Any, scope: bytes, place: Place) -> TxnResult:
-    """Return what `[succeeded, [result, ...]]` says; its keys have `scope` before them. Raises: ProtocolError."""
+    """Decode `[succeeded, [result, ...]]`, and remove `scope` from its keys. Raises: ProtocolError."""
     succeeded, results = items(raw, 2)
     branch = operation[2 if number(succeeded) else 3]
     decoded = []

@@ -1,4 +1,4 @@
-"""One named node, asked on a connection of its own: for its status, or for all that it has."""
+"""A separate connection to one given node, for its status or for a backup."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _ERRORS: dict[int, Callable[[str], PaxoskvError]] = {
 
 
 class Probe:
-    """Asks one question at a time. Made by `probing`, which has connected it to a node."""
+    """Sends one request at a time. `probing` creates it and connects it to a node."""
 
     connection: Connection
 
@@ -38,9 +38,9 @@ class Probe:
         self._answered: asyncio.Future[Any] = self._loop.create_future()
 
     async def ask(self, silence_s: float, parse: Parse, kind: int, *fields: Any) -> Any:
-        """Return what `parse` makes of the answer, however long that takes, while the node gives signs of life.
+        """Send a request, and return its parsed answer. There is no time limit while the node shows signs of life.
 
-        Raises: Unavailable, if it says nothing for `silence_s`, or is gone; BadRequest, Overloaded, DiskFull.
+        Raises: Unavailable if it is silent for `silence_s` or disconnects; BadRequest, Overloaded, DiskFull.
         """
         connection, loop = self.connection, self._loop
         if connection.closed_because is not None:
@@ -60,7 +60,7 @@ class Probe:
         return outcome
 
     def on_answer(self, connection: Connection, request: int, status: int, answer: tuple[Any, ...]) -> None:
-        """Take the answer to the last question; a late one means nothing. Raises: ProtocolError."""
+        """Take the answer to the last request, and ignore late ones. Raises: ProtocolError."""
         if request == self._number:
             self._settle(self._parse(answer) if status == protocol.OK else _error(connection, answer))
 
@@ -70,7 +70,7 @@ class Probe:
             self.on_answer(connection, answer[0], protocol.OK, answer)
 
     def on_news(self, connection: Connection) -> None:
-        """Who leads is no matter here."""
+        """A probe does not follow the leader."""
 
     def on_events(self, connection: Connection, answer: tuple[Any, ...]) -> None:
         """There is no watch."""
@@ -111,10 +111,9 @@ async def probing(where: Endpoint, timeout_s: float, entrance: Entrance) -> Asyn
 
 
 async def node_status(endpoint: str, *, timeout_s: float = 1.0, ssl: SSLContext | None = None) -> dict[str, Any]:
-    """Return what the node at `endpoint` ("host:port") says about itself; needs no client and no healthy cluster.
+    """Return the status of the node at `endpoint` ("host:port"). This needs no client and no healthy cluster.
 
     ssl: as for `connect`.
-
     Raises: Unavailable if it cannot be reached or does not answer within `timeout_s`; ProtocolMismatch; BadRequest;
     TypeError.
     """

@@ -1,12 +1,14 @@
-"""What the calls of a client return. Plain tuples with names: cheap to make, impossible to change.
+"""The results of a client's calls. They are immutable named tuples.
 
-Every result says where in the cluster's one order it stands:
-    revision   the store's revision after a write, or the one a read saw; one more for every change of a key
-    slot       the position in the log at which the write was applied, or up to which a read saw everything
-    ballot     (round, node) of the leadership known to the node that answered
-A revision that a write returned only grows and is never used again: it serves as a fencing token (P27).
+Every result has its position in the cluster's total order:
 
-As a condition, a result is false if the call found nothing or changed nothing: `if kv.cas("lock", "me", absent=True):`.
+- revision: the store's revision after a write, or the one that a read saw. It grows by one with every change.
+- slot: the log position at which a write was applied, or up to which a read saw everything.
+- ballot: (round, node) of the leadership known to the node that answered.
+
+The revisions of writes only grow and are never reused, so they can serve as fencing tokens (P27).
+
+A result is false if the call found nothing or changed nothing: `if kv.cas("lock", "me", absent=True):`.
 """
 
 # No `from __future__ import annotations`: NamedTuple would compile each annotation, which slows down the import.
@@ -24,9 +26,9 @@ Ballot = tuple[int, int]
 class Entry(NamedTuple):
     """A key that exists.
 
-    created, modified: revisions of its creation and last change. version: writes since its creation, from 1.
-    lease: that the key is attached to, 0 for none; a very large number if the key expires by itself. value: empty if
-    only keys were asked for.
+    created, modified: the revisions of its creation and last change. version: the number of writes, from 1.
+    lease: the key's lease, 0 for none, or a very large number if the key has a TTL.
+    value: empty if only keys were requested.
     """
 
     key: bytes
@@ -38,12 +40,12 @@ class Entry(NamedTuple):
 
     @property
     def expires(self) -> bool:
-        """Whether the key expires by itself, as it was put with `ttl_s`; `ttl` of a client tells when."""
+        """Whether the key was put with `ttl_s`. The client's `ttl` returns the remaining time."""
         return is_deadline(self.lease)
 
 
 class Entries(dict[bytes, Entry]):
-    """Entries by their keys, which may be asked for as str as well."""
+    """A dict of entries that accepts keys as str or bytes."""
 
     __slots__ = ()
 
@@ -75,16 +77,16 @@ class WriteResult(NamedTuple):
 
 
 class TransferResult(NamedTuple):
-    """The node asked for leads. leader: its number. ballot: of its leadership."""
+    """Leadership was transferred. leader, ballot: the number and the ballot of the new leader."""
 
     leader: int
     ballot: Ballot
 
 
 class PutResult(NamedTuple):
-    """The key has its new value, unless `written` is False: then the condition failed and nothing changed.
+    """The result of a put. If `written` is False, the condition failed and nothing changed.
 
-    previous: the entry before, if it was asked for or failed the condition; None if there was none.
+    previous: the old entry, if it was requested or failed the condition. None if the key did not exist.
     """
 
     revision: int
@@ -107,7 +109,7 @@ class CountResult(NamedTuple):
 
 
 class AppendResult(NamedTuple):
-    """size_bytes: of the value that the key holds now."""
+    """size_bytes: the new size of the value."""
 
     size_bytes: int
     revision: int
@@ -116,10 +118,10 @@ class AppendResult(NamedTuple):
 
 
 class GetResult(NamedTuple):
-    """What a key holds; `entry` is None if it does not exist.
+    """The result of a get. `entry` is None if the key does not exist.
 
-    age_s: of a read that asked no other node: how long ago the node last was in touch with a leader and a quorum;
-    None if it never was, and for other reads.
+    age_s: for a stale read, the time since the node was last in contact with a leader and a quorum. It is None if the
+    node never was, and for other reads.
     """
 
     entry: Entry | None
@@ -138,7 +140,7 @@ class GetResult(NamedTuple):
 
 
 class DeleteResult(NamedTuple):
-    """The key is gone. deleted: whether it had existed; if not, nothing changed. previous: it, if asked for."""
+    """The result of a delete. deleted: whether the key existed. previous: the old entry, if requested."""
 
     deleted: bool
     revision: int
@@ -151,9 +153,9 @@ class DeleteResult(NamedTuple):
 
 
 class DeleteRangeResult(NamedTuple):
-    """The keys are gone, all at one revision.
+    """The result of deleting a range, at one revision.
 
-    deleted: how many. more: keys are left in the range beyond the limit. previous: the entries, if asked for.
+    deleted: the number of keys. more: the limit left keys in the range. previous: the old entries, if requested.
     """
 
     deleted: int
@@ -168,10 +170,10 @@ class DeleteRangeResult(NamedTuple):
 
 
 class CasResult(NamedTuple):
-    """The outcome of a compare-and-set.
+    """The result of a compare-and-set.
 
-    succeeded: whether the condition held, and with it the key has its new value.
-    current: the entry that failed the condition; None if the key does not exist, or after a success.
+    succeeded: whether the condition held and the key was set.
+    current: the entry that failed the condition. None after a success, or if the key does not exist.
     """
 
     succeeded: bool
@@ -185,17 +187,17 @@ class CasResult(NamedTuple):
 
 
 class Continuation(NamedTuple):
-    """Where the next page of a range begins; only for giving back to `range`."""
+    """The start of the next page of a range. Its only use is to be passed to `range`."""
 
     revision: int
     bound: bytes
 
 
 class RangeResult(NamedTuple):
-    """One page of a range, in the order asked for.
+    """One page of a range, in the requested order.
 
-    continuation: for the next page, None if this was the last. A page may be empty, and not the last.
-    revision: the one that the page was read at. age_s: as in GetResult.
+    continuation: for the next page, or None if this is the last. An empty page is not necessarily the last.
+    revision: the revision at which the page was read. age_s: as in GetResult.
     """
 
     entries: tuple[Entry, ...]
@@ -207,14 +209,14 @@ class RangeResult(NamedTuple):
 
     @property
     def more(self) -> bool:
-        """Whether the range goes on after this page."""
+        """Whether another page follows."""
         return self.continuation is not None
 
 
 class SortedResult(NamedTuple):
     """A sorted range, read at one revision.
 
-    total: keys in the range, whatever the limit and the filters. more: the limit left entries out.
+    total: the number of keys in the range, regardless of limit and filters. more: the limit left entries out.
     """
 
     entries: tuple[Entry, ...]
@@ -226,7 +228,7 @@ class SortedResult(NamedTuple):
 
 
 class CountOfKeys(NamedTuple):
-    """keys: how many there are in a range, the number that `key_count` tells as well."""
+    """keys: the number of keys in a range, also available as `key_count`."""
 
     keys: int
     revision: int
@@ -238,12 +240,12 @@ class CountOfKeys(NamedTuple):
 
     @property
     def key_count(self) -> int:
-        """How many keys there are. `count` is what every tuple has, and something else."""
+        """The number of keys. Do not confuse it with `count`, which is a method of every tuple."""
         return self.keys
 
 
 class GetManyResult(NamedTuple):
-    """What some keys hold, all at one revision. entries: of those that exist, by key, as str or bytes."""
+    """Several keys at one revision. entries: the existing ones by key, which may be given as str or bytes."""
 
     entries: Entries
     revision: int
@@ -252,15 +254,15 @@ class GetManyResult(NamedTuple):
 
 
 class LeaseNumber(int):
-    """The number of a lease, as an int that is never taken for seconds."""
+    """The number of a lease. Its own type keeps it from being mistaken for a time in seconds."""
 
     __slots__ = ()
 
 
 class GrantResult(NamedTuple):
-    """A lease was granted; it can be given wherever a lease is taken: `put("key", "value", lease=kv.grant(60))`.
+    """A granted lease. Any call that takes a lease accepts it: `put("key", "value", lease=kv.grant(60))`.
 
-    lease: the id of the new lease. ttl_s: how long it lives unless it is kept alive.
+    lease: the number of the new lease. ttl_s: how long it lives without a renewal.
     """
 
     lease: int
@@ -271,12 +273,12 @@ class GrantResult(NamedTuple):
 
     @property
     def id(self) -> int:
-        """The number of the lease, under the name that it has in a `Lease`."""
+        """The number of the lease, named as in `Lease`."""
         return self.lease
 
 
 class RevokeResult(NamedTuple):
-    """The lease is gone. deleted: how many keys went with it."""
+    """The lease was revoked. deleted: the number of keys deleted with it."""
 
     deleted: int
     revision: int
@@ -285,7 +287,7 @@ class RevokeResult(NamedTuple):
 
 
 class LeaseInfo(NamedTuple):
-    """A lease that exists. remaining_s: an estimate, rather too long. keys: that it holds, if asked for, in order."""
+    """An existing lease. remaining_s: an estimate that tends to be too long. keys: its sorted keys, if requested."""
 
     lease: int
     ttl_s: float
@@ -295,14 +297,14 @@ class LeaseInfo(NamedTuple):
 
     @property
     def id(self) -> int:
-        """The number of the lease, as in a `GrantResult`: what is listed can be kept alive, revoked or taken over."""
+        """The number of the lease. With it, a listed lease can be renewed, revoked or taken over."""
         return self.lease
 
 
 class BackupResult(NamedTuple):
-    """A backup was written, and verified.
+    """A backup was written and verified.
 
-    revision, slot: everything up to there is in it, nothing later. node: whose state it is. keys: how many there are.
+    revision, slot: it contains exactly the changes up to here. node: its source. keys: the number of keys.
     """
 
     revision: int
@@ -313,10 +315,11 @@ class BackupResult(NamedTuple):
 
 
 class TxnResult(NamedTuple):
-    """What a transaction did. Its revision is new only if it wrote a key; one within another shares its place.
+    """The result of a transaction. The revision is new only if it wrote a key.
 
-    succeeded: whether all compares held, so that `then` was carried out, not `otherwise`.
-    results: one for each operation of that branch. operations: these.
+    succeeded: whether all compares held, so that `then` ran instead of `otherwise`.
+    operations, results: the operations of that branch, and the result of each.
+    A nested transaction has the revision, slot and ballot of the outer one.
     """
 
     succeeded: bool
@@ -330,10 +333,10 @@ class TxnResult(NamedTuple):
         return self.succeeded
 
     def of(self, operation: Operation[T]) -> T:
-        """Return the result of an operation, also of one within a nested transaction.
+        """Return the result of an operation, which may be in a nested transaction.
 
-        Raises: LookupError if it was not carried out. An operation is known by itself, not by what it says: whoever
-        pickles a result has to pickle its operations together with it.
+        Operations are matched by identity, so pickle a result together with its operations.
+        Raises: LookupError if the operation did not run.
         """
         for each, result in zip(self.operations, self.results, strict=True):
             if each is operation:
@@ -347,7 +350,7 @@ class TxnResult(NamedTuple):
         )
 
     def has(self, operation: Operation[Any]) -> bool:
-        """Return whether the operation was carried out."""
+        """Return whether the operation ran."""
         return any(
             each is operation or (isinstance(result, TxnResult) and result.has(operation))
             for each, result in zip(self.operations, self.results, strict=True)

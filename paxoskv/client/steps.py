@@ -1,6 +1,6 @@
-"""Operations and compares of a transaction as data: what `paxoskv.kv.operations` describes, ready to travel.
+"""The operations and compares of a transaction, as the tuples that `paxoskv.kv.operations` describes.
 
-Keys and intervals are those of the caller. A view with a prefix puts it before all of them when it sends.
+Keys and intervals are as the caller gave them. A view adds its prefix when it sends them.
 """
 
 from __future__ import annotations
@@ -26,23 +26,23 @@ _is_operation = Operation.__instancecheck__
 
 
 class Guard(tuple[int, int, bytes, None, int]):
-    """A compare whose key is whole: no view puts its prefix before it."""
+    """A compare on a full key, to which no view adds its prefix."""
 
     __slots__ = ()
 
 
 def to_operations(what: str, given: Iterable[Operation[Any]]) -> tuple[Operation[Any], ...]:
-    """Return a branch of a transaction, as a caller gives it. Raises: TypeError."""
+    """Check and return a branch of a transaction. Raises: TypeError."""
     return to_items(what, "a list of operations made by `paxoskv.ops`", given, _is_operation)
 
 
 def to_compares(what: str, given: Iterable[Compare]) -> tuple[Compare, ...]:
-    """Return the compares that a caller gives. Raises: TypeError."""
+    """Check and return a list of compares. Raises: TypeError."""
     return to_items(what, "compares made by `paxoskv.ops`, or by `guard` of a lock", given, _is_compare)
 
 
 def put_options(keep_lease: bool, if_absent: bool, if_present: bool, previous: bool) -> int:
-    """Return the options of a put as they travel."""
+    """Return the option bits of a put."""
     return (
         bool(keep_lease) * operations.KEEP_LEASE
         | bool(if_absent) * operations.IF_ABSENT
@@ -52,12 +52,12 @@ def put_options(keep_lease: bool, if_absent: bool, if_present: bool, previous: b
 
 
 def range_options(descending: bool, keys_only: bool) -> int:
-    """Return the options of reading a range as they travel."""
+    """Return the option bits of a range."""
     return bool(descending) * operations.DESCENDING | bool(keys_only) * operations.KEYS_ONLY
 
 
 def scoped(operation: operations.Operation, scope: bytes) -> operations.Operation:
-    """Return an operation on the keys that it names, each with `scope` before it."""
+    """Return an operation with `scope` added to each of its keys."""
     if not scope:
         return operation
     op, *arguments = operation
@@ -73,7 +73,7 @@ def scoped(operation: operations.Operation, scope: bytes) -> operations.Operatio
 
 
 def scoped_compares(compares: Sequence[Compare], scope: bytes) -> tuple[Compare, ...]:
-    """Return compares of the keys that they name, each with `scope` before it unless it is that of a guard."""
+    """Return compares with `scope` added to each key, except those of guards."""
     return tuple(one if isinstance(one, Guard) else _scoped_compare(one, scope) for one in compares)
 
 

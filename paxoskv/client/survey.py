@@ -1,4 +1,4 @@
-"""Asks several nodes for their status at the same time and makes one picture of the answers."""
+"""Queries the status of several nodes concurrently, and combines their answers."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from paxoskv.client.probe import node_status
 from paxoskv.errors import PaxoskvError, ProtocolMismatch
 
 ASK_TIMEOUT_S_MAX = 1.0
-"""A node that does not tell its status within this time is not healthy."""
+"""A node that does not return its status within this time is not healthy."""
 
 REFUSED, SILENT, MISMATCH = "refused", "silent", "mismatch"
-"""How a node cannot be asked: nothing listens there; no answer comes; it runs, but certificates or versions differ."""
+"""Why a node is unreachable: nothing listens, it does not answer, or its certificates or version do not match."""
 
 FIELDS = (
     "role",
@@ -39,7 +39,7 @@ VOTER = "voter"
 class MemberView(NamedTuple):
     """A member as another one sees it. part: "voter" or "learner". address: for peers. endpoint: for clients, or "".
 
-    behind: how many slots it lacks; None if the other one does not reach it.
+    behind: the number of slots that it lacks, or None if the other member cannot reach it.
     """
 
     node: int
@@ -51,28 +51,28 @@ class MemberView(NamedTuple):
 
 @dataclass(frozen=True)
 class Survey:
-    """The rows of all nodes asked, in the order of the endpoints.
+    """The rows of all queried nodes, in the order of the endpoints.
 
-    Who belongs to the cluster say its members: a list of endpoints may be old, short or mistyped. Nodes of before 0.2.0
-    do not tell; then every node asked counts as one that decides.
+    The members themselves report who belongs to the cluster, because a list of endpoints may be outdated, incomplete or
+    mistyped. Nodes older than 0.2.0 do not report it. Every queried node then counts as a voter.
     """
 
     rows: tuple[Mapping[str, Any], ...]
 
     @cached_property
     def witness(self) -> Mapping[str, Any] | None:
-        """The row of the node that knows best who the members are and how they do: the leader, if it answers."""
+        """The row of the node that is best informed about the members. That is the leader, if it answers."""
         telling = [row for row in self.rows if _seats(row)]
         return max(telling, key=_knowledge, default=None)
 
     @cached_property
     def seats(self) -> tuple[MemberView, ...]:
-        """All members; empty if nobody tells."""
+        """All members, or none if no node reports them."""
         return () if self.witness is None else _seats(self.witness)
 
     @property
     def voters(self) -> list[MemberView]:
-        """Those who decide."""
+        """The members that vote."""
         return [seat for seat in self.seats if seat.part == VOTER]
 
     def reaches(self, seat: MemberView) -> bool:
@@ -81,10 +81,10 @@ class Survey:
 
     @property
     def leader(self) -> int | None:
-        """The node that leads: the one that says so, of several the one with the highest ballot.
+        """The node that reports itself as the leader. If several do, the one with the highest ballot.
 
-        Former members may take one of themselves for the leader: only who decides now counts. What a follower believes
-        counts while it reaches that leader, and in older versions only if every node asked has answered.
+        Only current voters count, because former members may consider one of themselves the leader. A follower's
+        opinion counts while it reaches that leader, and in older versions only if every queried node has answered.
         """
         voters = {seat.node: seat for seat in self.voters}
         leading = [row for row in self.rows if row["healthy"] and row["role"] == "leader"]
@@ -102,7 +102,7 @@ class Survey:
 
     @property
     def serves(self) -> bool:
-        """Whether a leader is known, and enough nodes are well to choose a value."""
+        """Whether a leader is known, and enough nodes are healthy to choose a value."""
         return self.leader is not None and self.able >= self.needed
 
     @property
@@ -122,14 +122,14 @@ class Survey:
 
     @property
     def failure_tolerance(self) -> int | None:
-        """How many nodes that decide may fail now, whichever they are, while the cluster goes on; None if not told."""
+        """How many voters, whichever they are, may fail now without stopping the cluster. None if not reported."""
         if self.witness is None:
             return None
         return _number(self.witness, "failure_tolerance") if self.serves else 0
 
     @property
     def failure_tolerance_max(self) -> int | None:
-        """The same if all were well and reached each other."""
+        """The failure tolerance if all members were healthy and connected."""
         return None if self.witness is None else _number(self.witness, "failure_tolerance_max")
 
     def document(self) -> dict[str, Any]:
@@ -145,7 +145,7 @@ class Survey:
 
 
 def _seats(row: Mapping[str, Any]) -> tuple[MemberView, ...]:
-    """Return the members that a node tells; what it says may be anything."""
+    """Return the members that a node reports. Its status may contain anything."""
     told = row.get("members")
     if row["role"] is None or not isinstance(told, (tuple, list)):
         return ()
@@ -156,7 +156,7 @@ def _seats(row: Mapping[str, Any]) -> tuple[MemberView, ...]:
 
 
 def _knowledge(row: Mapping[str, Any]) -> tuple[Any, ...]:
-    """Return what makes a node a better witness than another: newer members, a leader, a higher ballot."""
+    """Return the rank of a node as a witness. Newer members, being the leader and a higher ballot count."""
     ballot = tuple(row["ballot"] or ())
     return _number(row, "members_slot") or 0, row["healthy"], row["role"] == "leader", bool(row.get("leader")), ballot
 
@@ -166,9 +166,9 @@ def _number(row: Mapping[str, Any], name: str) -> int | None:
 
 
 async def look(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None) -> Survey:
-    """Return what the nodes at `endpoints` say, and then all members that are not among them. Arguments: as for `ask`.
+    """Query the nodes at `endpoints`, and then all members that are not among them. The arguments are those of `ask`.
 
-    A node that says nothing has its number if the members know who serves clients there, or if it can be no other.
+    A silent node gets its number if the members know its endpoint, or if only one member is unaccounted for.
     """
     asked = await ask(endpoints, timeout_s, ssl=ssl)
     at = {seat.endpoint: seat.node for seat in asked.seats if seat.endpoint}
@@ -192,7 +192,7 @@ async def _ask_member(seat: MemberView, timeout_s: float, ssl: SSLContext | None
 
 
 async def ask(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None) -> Survey:
-    """Return what the nodes at `endpoints` say within `timeout_s`. Raises: nothing that a node could cause.
+    """Query the nodes at `endpoints` within `timeout_s`. No failure of a node raises an error.
 
     ssl: as for `connect`.
     """
@@ -211,9 +211,9 @@ async def ask_one(endpoint: str, timeout_s: float, ssl: SSLContext | None) -> di
 
 
 def answered(endpoint: str, told: Mapping[str, Any], took_s: float = 0.0) -> dict[str, Any]:
-    """Return the row of a node that tells this; fields that this version does not know are passed on.
+    """Return the row for a node's status. Fields that this version does not know are passed on.
 
-    took_s: how long it took to ask. Half of it is how far `clock_ahead_s`, its clock beside ours, may be wrong.
+    took_s: the duration of the query. Half of it bounds the error of `clock_ahead_s`, the offset of the node's clock.
     """
     row = {"healthy": True, "error": None, **_blank(endpoint), **told, "endpoint": endpoint}
     if type(node_s := told.get("time_s")) is float:
@@ -222,7 +222,7 @@ def answered(endpoint: str, told: Mapping[str, Any], took_s: float = 0.0) -> dic
 
 
 def silent(endpoint: str | None, error: str, unreachable: str = SILENT) -> dict[str, Any]:
-    """Return the row of a node that tells nothing. unreachable: how, REFUSED, SILENT or MISMATCH."""
+    """Return the row of a node that does not answer. unreachable: REFUSED, SILENT or MISMATCH."""
     return {**_blank(endpoint), "healthy": False, "error": error, "unreachable": unreachable}
 
 

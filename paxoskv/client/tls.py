@@ -1,4 +1,4 @@
-"""TLS for clients: a context made of files, and what a failed handshake means for who has to mend it."""
+"""TLS for clients: creates a context from files, and explains failed handshakes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from paxoskv.net.tls import BadCertificates, Files, LiveClient, Renewed, explain
 _NOT_YET_VALID, _EXPIRED = 9, 10
 _OTHER_HOST, _OTHER_ADDRESS = 62, 64
 _UNKNOWN = (2, 18, 19, 20, 21)
-"""What OpenSSL calls the ways in which a chain does not end at a known authority (X509_V_ERR_...)."""
+"""OpenSSL's codes for a chain that does not end at a trusted authority (X509_V_ERR_...)."""
 
 _REFUSALS = {
     "CERTIFICATE_REQUIRED": "it requires a client certificate",
@@ -33,10 +33,10 @@ _REFUSALS = {
 def tls_context(
     ca: str | os.PathLike[str], cert: str | os.PathLike[str] | None = None, key: str | os.PathLike[str] | None = None
 ) -> ssl.SSLContext:
-    """Return what `connect` takes as `ssl`, made of PEM files.
+    """Return a context for the `ssl` argument of `connect`, created from PEM files.
 
-    ca: the authorities whose nodes are believed. cert, key: the client's own certificate, if the nodes want one.
-    Files that are renewed count for every connection that is made from then on. Raises: BadRequest, TypeError.
+    ca: the authorities to trust. cert, key: the client's own certificate, if the nodes require one.
+    New connections use the new files after a renewal. Raises: BadRequest, TypeError.
     """
     from pathlib import Path  # imported late, so that commands without TLS start faster
 
@@ -50,14 +50,14 @@ def tls_context(
 
 
 def to_context(given: ssl.SSLContext | None) -> ssl.SSLContext | None:
-    """Return what `connect` was given as `ssl`. Raises: TypeError."""
+    """Check and return the `ssl` argument of `connect`. Raises: TypeError."""
     if given is not None and not isinstance(given, ssl.SSLContext):
         raise TypeError(f"ssl must be what paxoskv.tls_context returns, or None, not {type(given).__name__}")
     return given
 
 
 def to_tls_error(endpoint: Endpoint, error: ssl.SSLError) -> TlsError:
-    """Return what to tell the caller whose handshake with `endpoint` has failed."""
+    """Return the error for a failed handshake with `endpoint`."""
     if is_plain_text(error):
         return TlsNotOffered(f"{endpoint} speaks plain text: connect without TLS, or give the nodes certificates")
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -71,7 +71,7 @@ def to_tls_error(endpoint: Endpoint, error: ssl.SSLError) -> TlsError:
 
 
 def _untrusted(endpoint: Endpoint, error: ssl.SSLCertVerificationError) -> TlsError:
-    """We do not accept the node's certificate."""
+    """Return the error for a node's certificate that the client does not accept."""
     code = error.verify_code
     if code == _EXPIRED:
         return CertificateExpired(f"the certificate of {endpoint} has expired: renew it (`paxoskv certs renew`)")

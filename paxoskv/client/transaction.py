@@ -1,7 +1,6 @@
-"""Read, compute and write over several keys as one step, whatever others do meanwhile.
+"""Atomic read-modify-write over several keys, which etcd calls STM.
 
-This is what etcd calls STM: the work runs on a snapshot, and what it wrote is stored only if nothing that it read has
-changed since; else it runs again.
+The work runs on a snapshot. Its writes are committed only if no key that it read has changed. Otherwise it runs again.
 """
 
 from __future__ import annotations
@@ -29,13 +28,13 @@ _RANDOM = Random()
 
 
 class Transaction:
-    """What the work of `transact` reads and writes with.
+    """The object through which the work of `transact` reads and writes.
 
-    It sees the store as it was at one revision, with what it has written itself. Others see all of that, or nothing.
+    It sees one revision of the store, plus its own writes. Other clients see all of these writes or none.
     """
 
     def __init__(self, kv: Store) -> None:
-        self._is_overtaken = False  # whether the store has forgotten the revision, so that the work cannot go on
+        self._is_overtaken = False  # the revision was compacted, so the work must start again
         self._kv = kv
         self._revision: int | None = None
         self._read: dict[bytes, Entry | None] = {}
@@ -43,7 +42,7 @@ class Transaction:
         self._operations: dict[bytes, Operation[Any]] = {}
 
     async def get(self, key: Text) -> bytes | None:
-        """Return the value of `key`, None if it does not exist. Raises: Compacted, which begins the work anew."""
+        """Return the value of `key`, or None if it does not exist. Raises: Compacted, which restarts the work."""
         name = to_key(key)
         if name in self._written:
             return self._written[name]
@@ -61,24 +60,24 @@ class Transaction:
         keep_lease: bool = False,
         ttl_s: float | None = None,
     ) -> None:
-        """Set `key` to `value` at the end, if the work is not begun anew; arguments as of `put` of a store."""
+        """Set `key` to `value` when the transaction commits. The arguments are those of the client's `put`."""
         operation = ops.put(key, value, lease=lease, keep_lease=keep_lease, ttl_s=ttl_s)
         name, content = operation[1:3]
         self._operations[name], self._written[name] = operation, content
 
     def delete(self, key: Text) -> None:
-        """Remove `key` at the end, if the work is not begun anew."""
+        """Remove `key` when the transaction commits."""
         name = to_key(key)
         self._operations[name], self._written[name] = ops.delete(name), None
 
     async def _entry(self, name: bytes) -> Entry | None:
-        """Return an entry as of the revision of the first one that was read."""
+        """Return an entry at the revision of the first read."""
         if self._revision is None:
             found = await self._kv.get(name)
             if self._revision is None:
                 self._revision = found.revision
                 return found.entry
-        if not self._revision:  # nothing was ever written: there is no such revision to ask for
+        if not self._revision:  # the store is empty, and revision 0 would mean the latest
             return None
         try:
             return (await self._kv.get(name, revision=self._revision, min_revision=self._revision)).entry
@@ -87,7 +86,7 @@ class Transaction:
             raise
 
     async def _commit(self) -> bool:
-        """Store what was written, if nothing that was read has changed; return whether that is so."""
+        """Commit the writes if no key that was read has changed. Return whether they were committed."""
         if not self._operations:
             return True
         unchanged = [ops.modified(name, "=", entry.modified if entry else 0) for name, entry in self._read.items()]
@@ -95,7 +94,7 @@ class Transaction:
 
 
 async def transacted(kv: Store, work: Callable[[Transaction], Awaitable[T]]) -> T:
-    """Do `work` until what it read has not changed meanwhile: see `Store.transact`."""
+    """Run `work` until it commits without a conflict. See `Store.transact`."""
     attempts = 0
     while True:
         await asyncio.sleep(pause_s(attempts))
@@ -111,5 +110,5 @@ async def transacted(kv: Store, work: Callable[[Transaction], Awaitable[T]]) -> 
 
 
 def pause_s(attempts: int) -> float:
-    """Return how long to wait after so many attempts: where many change the same, all but one come to nothing."""
+    """Return the pause after this many attempts. Under contention, only one attempt at a time can succeed."""
     return 0.0 if attempts < _EAGER_ATTEMPTS else backoff_s(attempts - 1, _RANDOM)

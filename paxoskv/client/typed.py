@@ -25,17 +25,17 @@ class Codec(Protocol[T]):
     """Turns values into bytes and back."""
 
     def encode(self, value: T) -> bytes:
-        """Return the bytes of a value. Raises: BadRequest if it has none."""
+        """Return the bytes of a value. Raises: BadRequest if it cannot be encoded."""
 
     def decode(self, data: bytes) -> T:
-        """Return the value. Raises: ValueError if these are not its bytes."""
+        """Return the value. Raises: ValueError if the bytes cannot be decoded."""
 
 
 class _Json:
-    """JSON in UTF-8, the shortest form, keys in their order; no NaN, which JSON does not know."""
+    """Compact JSON in UTF-8. Keys keep their order. NaN is refused, because JSON has none."""
 
     def encode(self, value: Any) -> bytes:
-        """Return the bytes of a value. Raises: BadRequest if JSON cannot say it."""
+        """Return the bytes of a value. Raises: BadRequest if it cannot be encoded as JSON."""
         try:
             return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
         except (TypeError, ValueError, RecursionError) as error:
@@ -50,7 +50,7 @@ JSON: Codec[Any] = _Json()
 
 
 class TypedEntry(NamedTuple, Generic[T]):
-    """A key that exists. revision: of its last change, for `cas`."""
+    """A key that exists. revision: the revision of its last change, for `cas`."""
 
     key: bytes
     value: T
@@ -58,7 +58,7 @@ class TypedEntry(NamedTuple, Generic[T]):
 
 
 class TypedEvent(NamedTuple, Generic[T]):
-    """A key was changed. value: what it holds since then, None if it was deleted. event: as the store tells it."""
+    """A change to a key. value: the new value, or None if the key was deleted. event: the undecoded event."""
 
     key: bytes
     value: T | None
@@ -66,7 +66,7 @@ class TypedEvent(NamedTuple, Generic[T]):
 
 
 class TypedStore(Generic[T]):
-    """Made by `typed` of a store; for what it does not offer, ask the store itself. Decoding may raise ValueError."""
+    """A view created by `typed`. Use the store itself for other calls. Decoding may raise ValueError."""
 
     def __init__(self, keys: Store, ranges: RangeCalls, codec: Codec[T]) -> None:
         self._store = keys
@@ -74,7 +74,7 @@ class TypedStore(Generic[T]):
         self._codec = codec
 
     async def get(self, key: Text, *, consistency: Consistency = "linearizable") -> T | None:
-        """Return the value of `key`, None if it does not exist; where a value may be None itself, see `find`."""
+        """Return the value of `key`, or None if it does not exist. Use `find` if None is a possible value."""
         found = await self.find(key, consistency=consistency)
         return None if found is None else found.value
 
@@ -94,7 +94,7 @@ class TypedStore(Generic[T]):
         if_present: bool = False,
         ttl_s: float | None = None,
     ) -> PutResult:
-        """Set `key` to `value`, as `put` of a store does."""
+        """Set `key` to `value`, like the client's `put`."""
         return await self._store.put(
             key,
             self._codec.encode(value),
@@ -108,9 +108,9 @@ class TypedStore(Generic[T]):
     async def cas(
         self, key: Text, value: T, *, absent: bool = False, revision: int | None = None, keep_lease: bool = False
     ) -> CasResult:
-        """Set `key` to `value` if it is absent, or was last changed at `revision`: as `cas` of a store.
+        """Set `key` to `value` if it is absent, or was last changed at `revision`, like the client's `cas`.
 
-        Bytes are not compared: a codec may have several for one value.
+        Values cannot be compared, because a codec may have several encodings for one value.
         """
         content = self._codec.encode(value)
         return await self._store.cas(key, content, absent=absent, revision=revision, keep_lease=keep_lease)
@@ -137,7 +137,7 @@ class TypedStore(Generic[T]):
             await asyncio.sleep(0)
 
     async def scan(self, prefix: Text | None = None) -> AsyncIterator[tuple[bytes, T]]:
-        """Yield all keys that begin with `prefix`, with their values, as they were at one revision."""
+        """Yield all keys that begin with `prefix`, with their values, at one revision."""
         async for page in self._pages(prefix):
             for item in page:
                 yield item
@@ -149,13 +149,13 @@ class TypedStore(Generic[T]):
     async def watch(
         self, prefix: Text | None = None, *, revision: int | None = None, after: Event | None = None
     ) -> AsyncGenerator[TypedEvent[T], None]:
-        """Yield every change of the keys that begin with `prefix`, as `watch` of a store, from the first step on."""
+        """Yield every change to the keys that begin with `prefix`. The watch starts with the first iteration."""
         async with self._store.watch(prefix, revision=revision, after=after) as events:
             async for event in events:
                 yield TypedEvent(event.key, None if event.entry is None else self._decoded(event.entry), event)
 
     def _decoded(self, entry: Entry) -> T:
-        """Return the value of an entry. Raises: the ValueError of the codec if it cannot read it, with the key."""
+        """Decode the value of an entry. Raises: the codec's ValueError, with the key added to its message."""
         try:
             return self._codec.decode(entry.value)
         except ValueError as error:

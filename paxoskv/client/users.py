@@ -15,10 +15,10 @@ from paxoskv.untrusted import shown
 
 
 class Known(NamedTuple):
-    """Everything there is. users: (name, how many passwords it has, roles). roles: name -> (start, end, access).
+    """All users and roles. users: (name, number of passwords, roles). roles: name -> (start, end, access).
 
-    takes_hard: whether all members can check what `make_verifier` makes by itself.
-    copiers: roles that may take backups.
+    takes_hard: whether all members can check the default verifier of `make_verifier`.
+    copiers: the roles that may take backups.
     """
 
     is_enforced: bool
@@ -29,7 +29,7 @@ class Known(NamedTuple):
 
 
 async def govern(kv: Calls, *actions: Action) -> None:
-    """Carry out changes, one after the other. Raises: PermissionDenied, Refused."""
+    """Apply changes in order. Raises: PermissionDenied, Refused."""
     for action in actions:
         try:
             await kv._write(answers.write_answer, commands.govern, action)
@@ -38,7 +38,7 @@ async def govern(kv: Calls, *actions: Action) -> None:
 
 
 async def _why_denied(kv: Calls, action: Action) -> str | None:
-    """Return why not even an administrator may do that, None to whoever is none."""
+    """Return why even an administrator may not do this, or None if the caller is not one."""
     if action[0] == rights.SET_PASSWORD and action[2] and action[3]:
         return (
             f"no role allows that, or {action[1]} already has two passwords: run `paxoskv user password {action[1]}"
@@ -65,10 +65,10 @@ async def _why_denied(kv: Calls, action: Action) -> str | None:
 
 
 async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> bool:
-    """Take back what a role was allowed between exactly these bounds; return whether it may still reach such keys.
+    """Remove a role's permission for exactly these bounds. Return whether another one still covers such keys.
 
-    The log has no word for an entry that is not there, so it is looked for first.
-    Raises: PermissionDenied; Refused, if there is no such entry.
+    The log has no reply for a missing permission, so this looks for it first.
+    Raises: PermissionDenied; Refused if there is no such permission.
     """
     grants = (await known(kv)).roles.get(role)
     if grants is None:

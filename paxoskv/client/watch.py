@@ -1,4 +1,4 @@
-"""Watching keys: every change, once and in order, for as long as the program likes."""
+"""Watches: every change to some keys, once and in order."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Watch:
 
     @property
     def revision(self) -> int:
-        """Everything up to this revision was read: another watch goes on at the next one. 0 before the beginning."""
+        """All changes up to this revision have been read, so a new watch can resume at the next. 0 before the start."""
         return self._told
 
     async def __aenter__(self) -> Self:
@@ -82,9 +82,9 @@ class Watch:
             self._leave()
 
     async def batches(self, *, progress: bool = False) -> AsyncGenerator[Batch, None]:
-        """Yield every revision that has changes, with all of them.
+        """Yield every revision that has changes, as a batch of all of them.
 
-        progress: now and then also one without changes, which says that none happened up to it.
+        progress: also yield an empty batch now and then, which means that nothing changed up to its revision.
         """
         try:
             while True:
@@ -116,7 +116,7 @@ class Watch:
         return event
 
     def close(self) -> None:
-        """End the watch. Nothing can be read from it any more: whoever waits for a change gets a RuntimeError."""
+        """End the watch. It cannot be read any more, and waiting readers get a RuntimeError."""
         if self._stream is not None:
             self._wire.now_s()  # refuses another event loop
             self._dropped.detach()
@@ -132,9 +132,9 @@ class Watch:
         return batch
 
     def _pop(self) -> Batch | None:
-        """Return what `_next_batch` does, if it was told already: most revisions need not be waited for."""
+        """Return the next batch if it has already arrived, as most have."""
         left, self._at = self._batch.events[self._at :], len(self._batch.events)
-        if left:  # for whoever reads next: several tasks may have waited for the same revision
+        if left:  # several tasks may have waited for the same revision
             return Batch(self._batch.revision, left)
         stream = self._stream
         if stream is None:
@@ -148,7 +148,7 @@ class Watch:
         return batch
 
     def _taken(self, stream: WatchStream) -> Batch | None:
-        """Return the next revision of the stream: of the first one only what comes after an event told before."""
+        """Return the stream's next revision. In the first one, skip the events up to and including `after`."""
         batch = stream.pop()
         if self._after is not None and batch is not None:
             batch, self._after = batch.after(self._after), None
@@ -173,7 +173,7 @@ class Watch:
             await stream.news.wait()
 
     async def _begun(self) -> WatchStream:
-        """Return the stream of the watch, begun now if nobody has done so. Raises: RuntimeError if it is closed."""
+        """Return the watch's stream, and start it if necessary. Raises: RuntimeError if the watch is closed."""
         now_s = self._wire.now_s()
         if self._stream is None and not self._is_closed:
             await self._begin(now_s + self._timeout_s)
@@ -182,7 +182,7 @@ class Watch:
         return self._stream
 
     async def _begin(self, deadline_s: float) -> None:
-        """Open the stream, unless the watch was closed, or begun by another task, before the store said where."""
+        """Open the stream, unless the watch was closed or started by another task while the revision was fetched."""
         first = self._first_revision
         if first is None:
             first = (await self._wire.keepalive.sync(deadline_s)).revision + 1
@@ -194,12 +194,12 @@ class Watch:
             self._dropped.atexit = False
 
     def _leave(self) -> None:
-        """A loop over the watch was left: this is its end, unless a `with` block says where that is."""
+        """Close the watch at the end of a loop over it, unless a `with` block is responsible for that."""
         if not self._is_entered:
             self.close()
 
 
 def _drop(loop: asyncio.AbstractEventLoop, keepalive: WatchKeepalive, stream: WatchStream) -> None:
-    """Close the stream of a watch that was collected, on whatever thread."""
+    """Close the stream of a garbage-collected watch. This may run on any thread."""
     with suppress(RuntimeError):  # the loop is closed
         loop.call_soon_threadsafe(keepalive.close_stream, stream)

@@ -1,4 +1,4 @@
-"""All watches of a client, on the connection that it has now: asked for anew when that is lost."""
+"""All watches of a client on its current connection. They are requested again after a reconnection."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ _REFUSALS_BEFORE_LEAVING = 3
 
 
 class WatchStreams:
-    """Asks for every watch on every new connection, from where it stands, and hands it what comes (P29).
+    """Resumes every watch on each new connection, and passes it its events (P29).
 
-    take_number: gives numbers to requests. has_room: whether one more may be sent: a node refuses those beyond a limit.
-    leave: gives up the connection, for a reason.
-    confirmed_s: loop time at which it was last known that the watches are up to date, or at least fed.
-    asking: watches that a node still has to be asked for. unanswered: requests for watches that are under way.
+    take_number: returns a new request number. has_room: whether another request may be sent within the node's limit.
+    leave: drops the connection, with a reason.
+    confirmed_s: the loop time at which the watches were last known to be current, or received events.
+    asking: the watches still to be requested. unanswered: the watch requests in flight.
 
-    Every watch that begins brings news of progress to all others, and there may be ten thousand. So that is noted once
-    for those that are level; `_uneven` are looked at one by one: they stand since a moment ago, or were told a revision
-    in part. `_curious`: those whose readers wait for progress as well.
+    Every new watch causes a progress notice for all others, and there may be ten thousand. Progress is therefore
+    recorded once for all synced watches. `_unsynced` are updated one by one: they were just confirmed, or have a
+    partial revision. `_awaiting_progress` are those whose readers also wait for progress.
     """
 
     def __init__(
@@ -66,22 +66,22 @@ class WatchStreams:
         self._ask(stream)
 
     def close(self, stream: WatchStream) -> None:
-        """End a watch; nothing more comes for it."""
+        """End a watch. It receives nothing more."""
         self._open.pop(stream, None)
         self._curious.pop(stream, None)
         self._cancel(stream)
 
     def refill(self, stream: WatchStream) -> None:
-        """Something was read: go on with a watch that was stopped because too much waited."""
+        """Resume a watch that was paused for a full buffer, if enough has been read."""
         if not stream.number and stream.timer is None and stream.has_room and stream in self._open:
             self._ask(stream)
 
     def tell_progress(self, stream: WatchStream) -> None:
-        """Set `news` of a watch, once, as soon as it has been told everything up to a later revision."""
+        """Set a watch's `news` once, as soon as it has received everything up to a later revision."""
         self._curious[stream] = None
 
     def fail_all(self, error: PaxoskvError) -> None:
-        """No watch can go on: the client is closed, or no node will serve it."""
+        """End every watch with an error, because the client is closed or no node will serve it."""
         for stream in list(self._open):
             stream.fail(copy(error))
         self._open.clear()
@@ -93,7 +93,7 @@ class WatchStreams:
     # For the channel
 
     def adopt(self, connection: Connection) -> None:
-        """Go on with every watch on this connection, after `lose`."""
+        """Resume every watch on this connection, after `lose`."""
         self._connection = connection
         self.asking = {stream: None for stream in self._open if stream.error is None and not stream.is_full}
         self.pump()
@@ -109,7 +109,7 @@ class WatchStreams:
         self._mark = Mark()
 
     def pump(self) -> None:
-        """Ask for what was not asked for yet, as far as the connection takes it."""
+        """Send the pending watch requests, as far as the connection has room."""
         connection = self._connection
         while self.asking and connection is not None and self._has_room(connection):
             stream = next(iter(self.asking))
@@ -118,7 +118,7 @@ class WatchStreams:
                 self._request(stream, connection)
 
     def on_answer(self, connection: Connection, request: int, status: int, answer: tuple[Any, ...]) -> None:
-        """Take what belongs to a watch; what comes for one that has ended finds nobody. Raises: ProtocolError."""
+        """Handle the answer to a watch request. Ignore it if the watch has ended. Raises: ProtocolError."""
         self.unanswered.discard(request)
         stream = self._by_number.get(request)
         if stream is None:
@@ -132,7 +132,7 @@ class WatchStreams:
             self._on_ended(stream, answers.refusal(answer))
 
     def on_events(self, answer: tuple[Any, ...]) -> None:
-        """Take what watches of the same keys are told. Raises: ProtocolError."""
+        """Pass a message with events to the watches that it names. Raises: ProtocolError."""
         told: dict[int, WatchResponse] = {}
         for watch in events.addressees(answer):
             stream = self._by_number.get(watch)
@@ -147,7 +147,7 @@ class WatchStreams:
         self.confirmed_s = self._loop.time()
 
     def on_progress(self, revision: int, is_fresh: bool) -> None:
-        """Every watch that stands has been told all up to a revision. is_fresh: by a node in touch with the others."""
+        """Record that all confirmed watches are complete up to a revision. is_fresh: the node is in contact."""
         if is_fresh:
             self.confirmed_s = self._loop.time()
         uneven, self._uneven = self._uneven, {}
@@ -157,12 +157,12 @@ class WatchStreams:
         if revision > self._mark.revision:
             self._mark.revision = revision
             if self._curious:
-                self._loop.call_soon(self._satisfy)  # once for all marks of this turn
+                self._loop.call_soon(self._satisfy)  # once for all notices of this turn
 
     # Inside
 
     def _tell_one(self, stream: WatchStream, revision: int) -> None:
-        """Tell a watch that stands, and is not level, that it has been told everything up to a revision."""
+        """Record that a confirmed but unsynced watch has received everything up to a revision."""
         if revision >= stream.next_revision:
             stream.take(WatchResponse(revision))
         if stream.is_partial or revision < self._mark.revision:
@@ -171,7 +171,7 @@ class WatchStreams:
             stream.follow(self._mark)
 
     def _satisfy(self) -> None:
-        """Let those who wait for progress look at it."""
+        """Wake the readers that wait for progress."""
         curious, self._curious = self._curious, {}
         for stream in curious:
             stream.news.set()
@@ -188,14 +188,14 @@ class WatchStreams:
         connection.send_frame(frame(protocol.encode(protocol.WATCH, stream.number, *fields)))
 
     def _cancel(self, stream: WatchStream) -> None:
-        """Ask the node to tell no more. Where that cannot be sent, what still comes finds nobody."""
+        """Ask the node to end a watch. If that cannot be sent, further events are ignored."""
         number = stream.number
         stream.interrupt()
         if self._by_number.pop(number, None) is not None and self._connection is not None:
             self._connection.send_frame(frame(protocol.encode(protocol.CANCEL, self._take_number(), number)))
 
     def _on_ended(self, stream: WatchStream, refusal: Refusal) -> None:
-        """A node tells a watch no more: go on with it after a pause, elsewhere if this node cannot, or let it fail."""
+        """Handle a node's end of a watch: retry after a pause, on another node if necessary, or fail the watch."""
         self._by_number.pop(stream.number, None)
         final = _final(refusal, stream.has_stood)
         if final is not None:
@@ -205,7 +205,7 @@ class WatchStreams:
         stream.retries += 1
         pause_s = max(backoff_s(stream.retries, self._random), refusal.retry_after_s)
         stream.timer = self._loop.call_later(pause_s, self._retry, stream)
-        is_busy = refusal.status == protocol.OVERLOADED  # with other requests of ours, and serves them
+        is_busy = refusal.status == protocol.OVERLOADED  # it is serving our other requests
         helpless = not is_busy and stream.retries % _REFUSALS_BEFORE_LEAVING == 0
         if helpless or refusal.status == protocol.SHUTTING_DOWN:
             self._leave(refusal.message)
@@ -216,7 +216,7 @@ class WatchStreams:
 
 
 def _final(refusal: Refusal, has_stood: bool) -> PaxoskvError | None:
-    """Return the error of a watch that no node can go on with, None if another attempt makes sense."""
+    """Return the error for a watch that no node can resume, or None if a retry makes sense."""
     if refusal.status == protocol.COMPACTED:
         return Compacted(refusal.message, refusal.detail)
     if refusal.status == protocol.DENIED:

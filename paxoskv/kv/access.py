@@ -8,7 +8,7 @@ from paxoskv.kv.schema import Command, Compact, Govern, Revoke
 
 
 def may(rights: Rights, leases: Leases, command: Command) -> bool:
-    """Whether the user of a command may do all that it does, while permissions are enforced."""
+    """Whether a command's user may do everything that it does, while permissions are enforced."""
     user = command.user
     if rights.is_admin(user):
         return True
@@ -25,7 +25,7 @@ def may(rights: Rights, leases: Leases, command: Command) -> bool:
 def may_use_lease(rights: Rights, leases: Leases, user: str | None, lease: int) -> bool:
     """Whether a user may attach keys to a lease, renew it and revoke it.
 
-    The owner and administrators may. A shared lease has no owner: every user may who may write all its keys.
+    The owner and administrators may. A shared lease has no owner, and is open to any user who may write all its keys.
     """
     if rights.owns(user, Rights.LEASE, lease) or rights.is_admin(user):
         return True

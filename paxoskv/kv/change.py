@@ -1,4 +1,4 @@
-"""What one command does to the store: all of it, or nothing, at one revision."""
+"""The atomic effect of one command on the store, at one revision."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from paxoskv.kv.store import Store
 Found = tuple[bytes, Record]
 
 _RECORD_BYTES = 48
-"""What a record in a reply costs beside its key and its value."""
+"""The cost of a record in a reply, in addition to its key and value."""
 
 
 class Change:
-    """Writes to the store at once, so that what follows sees it; `commit` makes it a revision, `undo` takes it back.
+    """Writes to the store immediately, so that later operations see it. It ends with `commit` or `undo`.
 
-    A key may be written several times: it has one event, and its version grows by one.
-    keys_left, bytes_left: how much more the command may look at, and return. bulk_left: see BULK_KEYS_MAX.
+    A key that is written several times has one event, and its version grows by one.
+    keys_left, bytes_left: how much more the command may examine and return. bulk_left: see BULK_KEYS_MAX.
     now_ms: log time.
-    index: of the operation of a transaction that runs, the nested ones counted; -1 while compares are decided.
+    index: the running operation of a transaction, counting nested ones. It is -1 while compares are evaluated.
     """
 
     __slots__ = ("_leases", "_priors", "bulk_left", "bytes_left", "index", "keys_left", "limits", "now_ms", "store")
@@ -42,7 +42,7 @@ class Change:
     # Reads
 
     def get(self, key: bytes) -> Record | None:
-        """Return the record of `key` as the change has left it, such that a reply may hold it."""
+        """Return the current record of `key`, in a form that a reply may hold."""
         return self.store.lend(key)
 
     def count(self, start: bytes, end: bytes) -> int:
@@ -61,7 +61,7 @@ class Change:
             raise Refused(TOO_MANY_KEYS)
 
     def has_room(self, key: bytes, record: Record) -> bool:
-        """Whether the reply may hold this record too; if so, it is counted."""
+        """Whether the reply has room for this record. If so, count it."""
         size_bytes = len(key) + len(record[VALUE]) + _RECORD_BYTES
         if size_bytes > self.bytes_left:
             return False
@@ -83,7 +83,7 @@ class Change:
         self.write(put.key, put.value, put.lease)
 
     def write(self, key: bytes, value: bytes, lease: int) -> None:
-        """Set `key` to `value`. lease: that it has already, or a DEADLINE: nothing about it is to be checked."""
+        """Set `key` to `value`. lease: the key's current lease or a DEADLINE, neither of which needs a check."""
         self._priors.setdefault(key, self.store.write(key, value, lease))
 
     def delete(self, key: bytes) -> bool:
@@ -106,14 +106,14 @@ class Change:
         if len(keys) >= keys_max and key not in keys:
             raise Refused(TOO_MANY_LEASE_KEYS)
 
-    # The end
+    # Commit and undo
 
     def commit(self) -> None:
-        """Make what was written one revision; if nothing was, there is none."""
+        """Make the writes one revision. Without writes, there is no new revision."""
         if self._priors:
             self.store.seal(self._priors)
 
     def undo(self) -> None:
-        """Leave the store as it was."""
+        """Restore the store to its state before the change."""
         for key, prior in self._priors.items():
             self.store.replace(key, prior)

@@ -1,13 +1,13 @@
-"""What stands in the log: commands as clients encode them, and the batches that make up a slot's value.
+"""The contents of the log: commands as clients encode them, and the batches that make up a slot's value.
 
 A command is the msgpack array `[op, session, seq, acked, field, ...]`; `paxoskv.kv.schema` describes the fields.
 
-session: as `open_session` answered it. seq: the client's number of the write in its session, from 1, the same on
+session: the id from `open_session`. seq: the client's number of the write in its session, from 1, the same on
 every retry. acked: the client settled all its writes up to this number, so their replies may be forgotten (P25).
 All three are 0 in a command that has no session.
 
 A batch is `[BATCH_FORMAT, elapsed_ms, [command, ...]]`, its commands opaque bytes; b"" is the no-op. One with commands
-that not every version knows is `[NEWER_FORMAT, elapsed_ms, [command, ...], [feature, ...]]`, and names what it takes.
+that not every version knows is `[NEWER_FORMAT, elapsed_ms, [command, ...], [feature, ...]]`, and lists their features.
 """
 
 from __future__ import annotations
@@ -48,14 +48,14 @@ GOVERN: Final = 40
 ON_BEHALF: Final = 41
 
 SHARED = 1
-"""Of GRANT_WITH: the lease has no owner, and holds up to BULK_KEYS_MAX keys."""
+"""For GRANT_WITH: the lease has no owner, and holds up to BULK_KEYS_MAX keys."""
 
 EXPECT_VALUE = 0
 """The key exists and holds exactly the operand, bytes."""
 ABSENT = 1
 """The key does not exist; the operand is nil."""
 REVISION = 2
-"""The key exists and was last modified at the operand, a revision: safe where values may come back (P28)."""
+"""The key exists and was last modified at the operand, a revision. This is safe even if values recur (P28)."""
 
 BATCH_FORMAT = 1
 NEWER_FORMAT = 2
@@ -68,17 +68,17 @@ _read_newer = Decoder(tuple[int, _Number, tuple[bytes, ...], tuple[str, ...]]).d
 
 
 class BadBatch(ValueError):
-    """A chosen value that this version cannot read: a newer one wrote it, or it is damaged. The node has to stop."""
+    """A chosen value is damaged, or was written by a newer version. The node has to stop."""
 
 
 class UnknownCommand(BadBatch):
-    """The same for one command of a batch; to skip it would make this replica another than the rest (P35)."""
+    """The same for one command of a batch. Skipping it would make this replica differ from the others (P35)."""
 
 
 class Batch(NamedTuple):
     """The value of one slot.
 
-    elapsed_ms: how much log time passes before its commands are executed. features: what has to be understood for them.
+    elapsed_ms: the log time that passes before its commands run. features: those that its commands need.
     """
 
     elapsed_ms: int
@@ -87,7 +87,7 @@ class Batch(NamedTuple):
 
 
 NO_COMMANDS = Batch(0, ())
-"""What the no-op, b"", stands for."""
+"""The batch that the no-op, b"", stands for."""
 
 
 # Encoding, for clients
@@ -138,7 +138,7 @@ def grant(session: int, seq: int, acked: int, ttl_ms: int, lease: int = 0, optio
 
 
 def keep_alive(leases: Iterable[int]) -> bytes:
-    """Let every one of these leases live for its whole time again."""
+    """Renew each of these leases for its full TTL."""
     return pack((KEEP_ALIVE, 0, 0, 0, list(leases)))
 
 
@@ -153,15 +153,15 @@ def first_revision() -> bytes:
 
 
 def extend() -> bytes:
-    """Let every lease live for its whole time again: a new leader's first command (P18)."""
+    """Renew every lease for its full TTL. This is a new leader's first command (P18)."""
     return pack((EXTEND, 0, 0, 0))
 
 
 def resume(slot: int, elapsed_ms: int) -> bytes:
-    """Go on where the leader before has ended: a new leader's first command.
+    """Continue log time from where the previous leader stopped. This is a new leader's first command.
 
-    The log had stood still after its last batch, in `slot`, for so many ms, which pass now; not if anything else was
-    put into it since, as time would count twice. Every lease keeps what is left of its time, and enough for its holder
+    The log has been idle for `elapsed_ms` since its last batch, in `slot`. That time passes now, unless another batch
+    has followed, which would count it twice. Every lease keeps its remaining time, and at least enough for its holder
     to find the new leader.
     """
     return pack((RESUME, 0, 0, 0, slot, elapsed_ms))
@@ -194,7 +194,7 @@ def encode_batch(elapsed_ms: int, commands: Sequence[bytes], features: Sequence[
 
 
 def decode_batch(value: bytes) -> Batch:
-    """Return the batch in a chosen value; its commands are not looked into. Raises: BadBatch."""
+    """Return the batch in a chosen value, without decoding its commands. Raises: BadBatch."""
     if not value:
         return NO_COMMANDS
     head = value[:2]

@@ -51,7 +51,7 @@ COUNTER_MIN = -(1 << 63)
 _DIGITS_MAX = len(b"%d" % COUNTER_MIN)
 
 _PLACES = (0, 3, 1, 2, 4, 0)
-"""Where `records.header` tells what a compare is about, by its target; 0: it is no number of the header."""
+"""The index in `records.header` of each compare target, or 0 if the target is not a number in the header."""
 
 _RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (operator.eq, operator.ne, operator.lt, operator.gt)
 
@@ -59,9 +59,9 @@ _RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (operator.eq, operator.ne, 
 def execute(
     store: Store, leases: Leases, limits: KvLimits, now_ms: int, operation: schema.Operation
 ) -> tuple[Any, ...]:
-    """Carry out an operation, which may be a transaction: the whole of it or, if it is refused, nothing.
+    """Carry out an operation or a transaction atomically. A refused one changes nothing.
 
-    now_ms: log time. Returns the code of the reply and what follows revision and slot in it.
+    now_ms: log time. Returns the reply's code, and its fields after revision and slot.
     """
     if isinstance(operation, schema.Txn) and (outcome := _plain_transaction(store, operation)):
         return outcome
@@ -103,11 +103,11 @@ def _plain_transaction(store: Store, txn: schema.Txn) -> tuple[Any, ...] | None:
 
 
 _Decided = tuple[int, list[Any]]
-"""Whether the compares held, and the chosen branch. The transactions in it are decided too."""
+"""Whether the compares held, and the chosen branch. Its nested transactions are also decided."""
 
 
 def _transaction(change: Change, operation: schema.Txn) -> tuple[int, tuple[Any, ...]]:
-    """Decide every compare on the state before the transaction, as etcd does, then carry out what they chose."""
+    """Evaluate every compare on the state before the transaction, as etcd does. Then run the chosen branch."""
     return _carry_out(change, _decide(change, operation))
 
 
@@ -138,7 +138,7 @@ def _carry_out(change: Change, decided: _Decided) -> tuple[int, tuple[Any, ...]]
 
 
 def holds(store: Store, compare: Compare) -> bool:
-    """Whether a compare holds now. Every key of an interval has to pass; an empty one counts as an absent key."""
+    """Whether a compare holds now. Every key of an interval must pass. An empty interval counts as an absent key."""
     target, relation, start, end, operand = compare
     if end is None:
         return _holds_for(store.packed(start), target, relation, operand)
@@ -150,7 +150,7 @@ def holds(store: Store, compare: Compare) -> bool:
 
 
 def _holds_for(packed: bytes | None, target: int, relation: int, operand: Any) -> bool:
-    """Compare a record as the store keeps it."""
+    """Compare a packed record."""
     if place := _PLACES[target]:
         return _RELATIONS[relation](header(packed)[place] if packed is not None else 0, operand)
     if target == ABSENT:
@@ -158,14 +158,14 @@ def _holds_for(packed: bytes | None, target: int, relation: int, operand: Any) -
     return packed is not None and _RELATIONS[relation](value_head(packed, len(operand) + 1), operand)
 
 
-# Values that count and values that grow
+# Counters and appends
 
 
 def incremented(value: bytes | None, delta: int) -> int:
-    """Return the number in `value`, None for an absent key, which counts as 0, plus `delta`.
+    """Return the number in `value` plus `delta`. A value of None, for an absent key, counts as 0.
 
-    A counter is the shortest decimal text of a signed number of 64 bits: b"-12", never b"+7", b"007" or b"1_0".
-    Raises: Refused, NOT_A_NUMBER if the value is no such text, NUMBER_OVERFLOW if the sum has more than 64 bits.
+    A counter is the shortest decimal text of a signed 64-bit number: b"-12", never b"+7", b"007" or b"1_0".
+    Raises: Refused with NOT_A_NUMBER for any other text, or NUMBER_OVERFLOW if the sum exceeds 64 bits.
     """
     number = 0 if value is None else _number(value)
     total = number + delta
@@ -175,9 +175,9 @@ def incremented(value: bytes | None, delta: int) -> int:
 
 
 def appended(value: bytes | None, suffix: bytes, bytes_max: int) -> bytes:
-    """Return `value`, None for an absent key, followed by `suffix`.
+    """Return `value` followed by `suffix`. A value of None, for an absent key, counts as empty.
 
-    Raises: Refused, VALUE_TOO_LARGE if that has more than `bytes_max` bytes.
+    Raises: Refused with VALUE_TOO_LARGE if the result has more than `bytes_max` bytes.
     """
     whole = suffix if value is None else value + suffix
     if len(whole) > bytes_max:
@@ -186,7 +186,7 @@ def appended(value: bytes | None, suffix: bytes, bytes_max: int) -> bytes:
 
 
 def _number(value: bytes) -> int:
-    """Return the number that a value is the text of."""
+    """Parse the value of a counter."""
     try:
         number = int(value) if len(value) <= _DIGITS_MAX else None
     except ValueError:

@@ -1,4 +1,4 @@
-"""With which state a cluster began: all that its log says rests on it, so all members must have begun with it (P50)."""
+"""The initial state of a cluster. The whole log builds on it, so all members must have the same one (P50)."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from paxoskv.untrusted import shown
 
 
 class Founding(NamedTuple):
-    """The state of a cluster before the first command in its log: empty, or that of a backup.
+    """The state of a cluster before the first command in its log. It is empty, or that of a backup.
 
-    slot: the last one that the state covers, 0 for an empty one. digest: of the state, see `Machine.digest`.
-    is_first: False in a cluster of a version that did not keep it. Then this is the oldest state that is known, and the
-    cluster began with an older one.
+    slot: the last slot that the state covers, or 0 if it is empty. digest: see `Machine.digest`.
+    is_first: False if the cluster was created by a version that did not record its initial state. This is then the
+    oldest known state, and the initial one was older.
     """
 
     slot: int
@@ -25,7 +25,7 @@ class Founding(NamedTuple):
     is_first: bool
 
     def contradicts(self, other: Founding) -> bool:
-        """Whether the members that say so cannot have begun with the same state."""
+        """Whether two members that report these cannot have begun with the same state."""
         if self.is_first and other.is_first:
             return self != other
         if self.is_first or other.is_first:
@@ -40,9 +40,9 @@ class Founding(NamedTuple):
 
 
 def founding_of(head: Mapping[str, Any]) -> Founding:
-    """Return with which state the cluster began whose state has this head. Raises: BadSnapshot.
+    """Return the initial state of a cluster, given the head of a snapshot. Raises: BadSnapshot.
 
-    Older versions did not write it there. The state of a backup tells it all the same while no log has changed it.
+    Older versions did not record it there. A restored backup still shows it until the log has changed the state.
     """
     if "founding" not in head:
         return Founding(head["applied_slot"], head["digest"], is_first=head["history"] == head["rules"])
@@ -55,9 +55,10 @@ def founding_of(head: Mapping[str, Any]) -> Founding:
 def founding_head(
     limits: KvLimits, slot: int, now_ms: int, counted: tuple[int, int, int], contents: int, leases: int, rights: Rights
 ) -> dict[str, int | str]:
-    """Return the head, for `compose`, of a state that no log has made: it is what a new cluster begins with.
+    """Return the head, for `compose`, of the initial state of a new cluster.
 
-    counted: revision, number of the newest lease, and of the newest session. contents, leases: digests of them all.
+    counted: the revision, and the numbers of the newest lease and the newest session.
+    contents, leases: the digests of all records and of all leases.
     """
     rules, (revision, granted, opened) = digest_of_rules(limits), counted
     state = digest.of_state(rights.mixed_into(rules), contents, revision, leases, granted, opened, now_ms, slot)
@@ -67,7 +68,7 @@ def founding_head(
 
 
 def digest_of_rules(limits: KvLimits) -> int:
-    """Return a digest of those limits that decide what a command does: replicas must have the same (P26)."""
+    """Return a digest of the limits that affect the results of commands. All replicas need the same ones (P26)."""
     state = 0
     for rule in RULES:
         state = digest.mix(state, getattr(limits, rule))

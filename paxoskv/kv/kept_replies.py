@@ -1,8 +1,8 @@
-"""Replies as sessions keep them for retries: packed, and without a copy of what the store or another reply holds.
+"""The replies that sessions keep for retries. They are packed, and share long values with the store and each other.
 
-Each record of a listing takes 200 bytes as tuples and numbers, a tenth of that when it is packed, and a session may
-keep a thousand listings. Long keys and values are not packed: a thousand replies that tell the same megabyte must not
-fill the memory of every node with it, nor each of its checkpoints (P33).
+A record takes 200 bytes as tuples and numbers, and a tenth of that when packed. A session may keep a thousand listings.
+Long keys and values are not packed, because a thousand replies with the same megabyte would otherwise fill the memory
+and the checkpoints of every node (P33).
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ SHARED_BYTES_MIN = 128
 """Shorter keys and values take less room in the packed reply than a reference to them."""
 
 _SHARED: Final = 1
-"""Type of the msgpack extension that stands for a key or a value: its number among those of the reply."""
+"""The msgpack extension type that refers to a long key or value by its index in the reply."""
 _NUMBER_BYTES: Final = 4
 
 
 class KeptReply:
-    """A reply that tells keys or records.
+    """A reply that contains keys or records.
 
-    packed: all of it but the long keys and values, which are in `shared`, as the reply had them.
-    held_bytes: of all keys and values in it, the short ones included.
+    packed: everything except the long keys and values. shared: references to those.
+    held_bytes: the size of all its keys and values, including the short ones.
     """
 
     __slots__ = ("held_bytes", "packed", "shared")
@@ -40,12 +40,12 @@ class KeptReply:
         self.shared = tuple(shared)
 
     def reply(self) -> Reply:
-        """Return the reply as it was."""
+        """Return the original reply."""
         return opened(self.packed, self.shared)
 
 
 def opened(packed: bytes, shared: tuple[bytes, ...]) -> Reply:
-    """Return the reply of which a `KeptReply` has these parts. Raises: ValueError, TypeError, LookupError."""
+    """Rebuild a reply from the parts of a `KeptReply`. Raises: ValueError, TypeError, LookupError."""
 
     def look_up(kind: int, number: bytes) -> bytes:
         if kind != _SHARED:
@@ -59,15 +59,16 @@ def opened(packed: bytes, shared: tuple[bytes, ...]) -> Reply:
 
 
 def identity(part: Any) -> tuple[type, Any]:
-    """Return what is equal for equal shared parts, and found without reading them.
+    """Return a dict key that identifies a shared part without reading it.
 
-    A view is of a record in the store (`records.lend`), whose bytes may also be a key: somebody may have made it so.
+    A view refers to a record in the store (`records.lend`). The type is included because a client may have created a
+    key with the same bytes as that record.
     """
     return type(part), part.obj if type(part) is memoryview else part
 
 
 def _held_bytes(reply: Reply, shared: list[bytes]) -> int:
-    """Return how many bytes of keys and values a reply holds on to, and add the long ones to `shared`."""
+    """Return the size of a reply's keys and values, and add the long ones to `shared`."""
     size_bytes = 0
     for part in reply:
         kind = type(part)
@@ -81,7 +82,7 @@ def _held_bytes(reply: Reply, shared: list[bytes]) -> int:
 
 
 def _numbered(part: Any, numbers: count[int]) -> Any:
-    """Return a part of a reply with numbers in the places of the long keys and values, in the order of `shared`."""
+    """Return a part of a reply with each long key or value replaced by its index in `shared`."""
     if type(part) is tuple:
         return tuple([_numbered(one, numbers) for one in part])
     if (type(part) is bytes or type(part) is memoryview) and len(part) >= SHARED_BYTES_MIN:

@@ -1,4 +1,4 @@
-"""Leases: keys that live as long as somebody says so, by log time alone (P26)."""
+"""Leases, which keep their keys alive while they are renewed. They expire by log time alone (P26)."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from paxoskv.kv.records import DEADLINE, is_deadline
 from paxoskv.kv.store import Store
 
 REMAINDER_MS_MIN = 2000
-"""What a lease has left at least when a leadership begins, unless its whole time is shorter."""
+"""The minimum time that a lease has left when a leadership begins, unless its TTL is shorter."""
 
 _DUE_SPARE = 1000
 
 
 class LeaseView(NamedTuple):
-    """A lease as readers see it. remaining_ms: by log time, which may lag behind: an upper bound. keys: how many."""
+    """A lease as readers see it. remaining_ms: an upper bound, because log time may lag. keys: their number."""
 
     lease: int
     ttl_ms: int
@@ -30,7 +30,7 @@ class LeaseView(NamedTuple):
 
 
 class _Lease:
-    """ttl_ms: how long it lives after a grant or a renewal. expires_ms: at this log time alive, but not later."""
+    """ttl_ms: how long it lives after a grant or a renewal. expires_ms: the last log time at which it is alive."""
 
     __slots__ = ("expires_ms", "is_shared", "ttl_ms")
 
@@ -41,11 +41,11 @@ class _Lease:
 
 
 class Leases:
-    """The leases that are alive, and the end of those that are not.
+    """The live leases, and their expiry.
 
-    granted: the last id that was chosen here; only a client can choose an id again. contents: digest of all.
+    granted: the last id that was assigned here. An id is reused only if a client chooses it.
+    contents: the digest of all leases. on_end: called for every lease that ends.
     A lease exists until `expire` or `revoke` removes it together with its keys, whatever the time (P18, P26).
-    on_end: hears of every lease that ends.
     """
 
     __slots__ = ("_by_id", "_due", "_limits", "_on_end", "_store", "contents", "granted")
@@ -58,9 +58,9 @@ class Leases:
         self._on_end = on_end
         self._by_id: SortedDict = SortedDict()
         self._due: list[tuple[int, int]] = []
-        """A heap of (log time, lease), one for each lease, never later than its expiry; `_earliest` corrects it.
+        """A heap of (log time, lease). The time is never later than the lease's expiry, and `_earliest` corrects it.
 
-        Some are of leases that were revoked; once most are, it is made anew (P33).
+        Revoked leases stay in the heap. It is rebuilt once they are the majority (P33).
         """
 
     def __len__(self) -> int:
@@ -69,7 +69,7 @@ class Leases:
     def __contains__(self, lease: object) -> bool:
         return lease in self._by_id
 
-    # What commands do
+    # Commands
 
     def grant(self, ttl_ms: int, now_ms: int, lease_id: int = 0, is_shared: int = 0) -> int | None:
         """Return the id of a new lease, None if there is no room for one. lease_id: a free one, or 0 for the next."""
@@ -82,7 +82,7 @@ class Leases:
         return lease_id
 
     def renew(self, lease_id: int, now_ms: int) -> int:
-        """Let a lease live for its whole time from now on; return that time in ms, 0 if there is no such lease."""
+        """Renew a lease for its full TTL. Return that in ms, or 0 if there is no such lease."""
         lease: _Lease | None = self._by_id.get(lease_id)
         if lease is None:
             return 0
@@ -96,13 +96,13 @@ class Leases:
         return len(self._by_id)
 
     def keep_remainders(self, now_ms: int) -> int:
-        """Let every lease live for `REMAINDER_MS_MIN` at least, or its whole time; return how many there are."""
+        """Give every lease at least `REMAINDER_MS_MIN`, or its TTL if that is less. Return the number of leases."""
         for lease_id, lease in self._by_id.items():
             self._move(lease_id, lease, max(lease.expires_ms, now_ms + min(lease.ttl_ms, REMAINDER_MS_MIN)))
         return len(self._by_id)
 
     def _move(self, lease_id: int, lease: _Lease, expires_ms: int) -> None:
-        """Set the end of a lease, which never comes earlier than it was."""
+        """Set the expiry of a lease. It never moves backward."""
         if expires_ms != lease.expires_ms:
             before = _digest(lease_id, lease)
             lease.expires_ms = expires_ms
@@ -123,7 +123,7 @@ class Leases:
             self._store.seal(self._store.remove(keys))
         return len(keys)
 
-    # What time does
+    # Expiry
 
     @property
     def next_expiry_ms(self) -> int | None:
@@ -132,15 +132,15 @@ class Leases:
         return earliest[0] + 1 if earliest else None
 
     def are_due(self, now_ms: int) -> bool:
-        """Whether the time of a lease is over."""
+        """Whether any lease has run out."""
         earliest = self._earliest() if self._due and self._due[0][0] < now_ms else None
         return earliest is not None and earliest[0] < now_ms
 
     def expire(self, now_ms: int) -> None:
-        """End the leases whose time is over, the earliest first.
+        """End the leases that have run out, the earliest first.
 
-        Once they and their keys are `expiry_keys_max`, the others wait for the next slot: late is allowed, early is
-        not, and neither many keys nor many leases without any may hold up a node (P42).
+        After `expiry_keys_max` leases and keys, the rest wait for the next slot. A lease may expire late but never
+        early, and a large number of keys or leases must not stall a node (P42).
         """
         ended = 0
         while ended < self._limits.expiry_keys_max:
@@ -163,13 +163,13 @@ class Leases:
                 return due[0]
         return None
 
-    # The whole of it
+    # Snapshots
 
     def held(self) -> Iterator[tuple[int, ...]]:
-        """Yield id, time to live and expiry of every lease as they are now, whatever happens to them meanwhile."""
+        """Yield the current id, TTL and expiry of every lease, unaffected by later changes."""
         ids = list(self._by_id)
         leases = list(map(self._by_id.get, ids))
-        expiries_ms = [lease.expires_ms for lease in leases]  # all of a lease that changes
+        expiries_ms = [lease.expires_ms for lease in leases]  # the only field that can change
         return (
             (one, lease.ttl_ms, end_ms, 1) if lease.is_shared else (one, lease.ttl_ms, end_ms)
             for one, lease, end_ms in zip(ids, leases, expiries_ms, strict=True)
@@ -182,7 +182,7 @@ class Leases:
             self.contents = (self.contents + _digest(lease_id, lease)) & MASK
             heappush(self._due, (lease.expires_ms, lease_id))
 
-    # What readers ask
+    # Reads
 
     def is_shared(self, lease_id: int) -> bool:
         """Whether a lease exists and was granted without an owner."""
@@ -194,7 +194,7 @@ class Leases:
         return self._store.next_leased(lease_id, start)
 
     def view(self, lease_id: int, now_ms: int) -> LeaseView | None:
-        """Return what there is to know of a lease, None if there is no such lease; a deadline is that of one key."""
+        """Return a view of a lease, or None if it does not exist. A deadline counts as a lease with one key."""
         if is_deadline(lease_id):
             return LeaseView(lease_id, 0, max(0, lease_id - DEADLINE - now_ms), 1)
         lease = self._by_id.get(lease_id)

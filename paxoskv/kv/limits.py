@@ -1,18 +1,21 @@
-"""The bounds of the state machine: how large what enters may be, and how much is kept."""
+"""The limits of the state machine, on the size of commands and on what is kept."""
 
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
 
 ITEMS_MAX = 1024
-"""Items of any array inside a command that a decoder accepts: more never enter any log (H3)."""
+"""The longest array inside a command that a decoder accepts. No log contains a longer one (H3)."""
 DEPTH_MAX = 8
-"""Transactions within one another that a decoder accepts."""
+"""The deepest nesting of transactions that a decoder accepts."""
 BULK_KEYS_MAX = 50_000
-"""Keys that one command sorts, filters or deletes in bulk, and that a shared lease holds. It decides what commands in
-the log do, so it never changes. Deleting so many takes about 0.15 s, well below an election timeout (P42)."""
+"""The most keys that one command sorts, filters or deletes in bulk, and that a shared lease holds.
+
+It affects the results of commands in the log, so it must never change. Deleting this many keys takes about 0.15 s, well
+below an election timeout (P42).
+"""
 SORTED_BYTES_PER_KEY = 512
-"""Sorting by value copies the values: so many bytes count as one more key."""
+"""Sorting by value copies the values, so this many bytes count as one more key."""
 
 _READABLE_MAX = {"txn_operations_max": ITEMS_MAX, "txn_depth_max": DEPTH_MAX, "keep_alive_leases_max": ITEMS_MAX}
 
@@ -33,12 +36,12 @@ RULES = (
 
 @dataclass(frozen=True, slots=True)
 class KvLimits:
-    """The limits at the door and those of the history may differ between nodes and change at any restart.
+    """The admission limits and those of the history may differ between nodes, and may change at any restart.
 
     All others decide what a command does, so they are a part of the cluster's identity: every replica must have the
     same ones from its first slot on (P26). The machine mixes them into its digest.
 
-    At the door, what may enter the log:
+    Admission to the log:
 
     batch_commands_max, batch_bytes_max: of one slot; a single larger command still gets a slot of its own.
     command_bytes_max:        of one command.
@@ -53,7 +56,7 @@ class KvLimits:
     session_replies_max:      replies that one session keeps because its client has not confirmed them; one more for the
                               write that comes next.
     session_reply_bytes_max:  bytes of values in those replies; the one that passes the bound is still kept.
-    session_idle_ms:          log time without a command after which a session is still alive, but no longer.
+    session_idle_ms:          the longest log time that a session stays alive without a command.
 
     Leases, and what one command may do:
 

@@ -1,8 +1,8 @@
-"""Members: who decides in the cluster, and how to reach them, as the log tells it (P17).
+"""The members of the cluster and their addresses, as recorded in the log (P17).
 
-A change that is chosen in slot s rules the slots from s + ALPHA on. It names all members anew, and the change that it
-follows: of two that were made at the same time the second is void, and so is one that comes before the last one rules.
-As long as there was none, the members are those that the cluster was founded with, and no part of this state.
+A change that is chosen in slot s applies from slot s + ALPHA on. It lists all members, and names the change that it
+follows. The second of two concurrent changes is therefore void. So is a change that comes before the previous one is in
+effect. Until the first change, the members are the founders, and are not part of this state.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from msgspec import Meta
 from paxoskv.kv.operations import BadCommand
 
 ALPHA = 64
-"""Fixed for the life of every cluster: a slot that is in somebody's log must not change its members."""
+"""This is fixed for the life of every cluster, because the members of a slot in any log must not change."""
 
 VOTER: Final = 1
-"""Decides: its promises and votes count."""
+"""A member whose promises and votes count."""
 LEARNER: Final = 2
-"""Receives and applies everything, and counts for nothing."""
+"""A member that receives and applies everything, but is not part of any quorum."""
 FORMER: Final = 3
-"""The same, for who has just been removed: it has to hear of that, and to vote in the slots of before."""
+"""A learner that has just been removed. It must still learn of its removal, and vote in the earlier slots."""
 
 MEMBERS_MAX = 64
 NODE_MAX = 1 << 31
@@ -37,7 +37,7 @@ MemberList = Annotated[tuple[tuple[_Node, _Part, _Address, _Incarnation], ...], 
 
 
 class Member(NamedTuple):
-    """A node. part: VOTER, LEARNER or FORMER. address: for peers. incarnation: of its directory, "" if not known."""
+    """A node. part: VOTER, LEARNER or FORMER. address: for peers. incarnation: its directory's, or "" if unknown."""
 
     node: int
     part: int
@@ -46,9 +46,10 @@ class Member(NamedTuple):
 
 
 class Change(NamedTuple):
-    """All members from `first_slot` on, by number. slot: where it was chosen. phase2: votes that choose, 0: a majority.
+    """All members from `first_slot` on, sorted by number. slot: where the change was chosen.
 
-    highest: the highest number that any node ever had; a new one needs a higher one.
+    phase2: the number of votes that choose a value, or 0 for a majority.
+    highest: the highest number that any node ever had. A new node needs a higher one.
     """
 
     slot: int
@@ -59,18 +60,18 @@ class Change(NamedTuple):
 
 
 class Members:
-    """changes: the one that rules the next slot, and the one that will; none, one or both. Never changed, replaced."""
+    """changes: the change in effect for the next slot and the pending one, if any. The tuple is only ever replaced."""
 
     def __init__(self) -> None:
         self.changes: tuple[Change, ...] = ()
 
     @property
     def latest(self) -> int:
-        """The slot of the last change, 0 if there was none: what the next one has to name."""
+        """The slot of the last change, which the next one must name. 0 if there was none."""
         return self.changes[-1].slot if self.changes else 0
 
     def change(self, slot: int, follows: int, phase2: int, members: Iterable[Sequence[Any]]) -> bool:
-        """Carry out the command in `slot`; return whether it counts."""
+        """Carry out the command in `slot`. Return False if it is void."""
         last = self.changes[-1] if self.changes else None
         named = tuple(Member(*member) for member in members)
         highest = named[-1].node

@@ -1,8 +1,9 @@
-"""Digests of slots far back, few of them, so that any two replicas have one in common (P49).
+"""A few digests of old slots, chosen so that any two replicas have one in common (P49).
 
-Every so many-th slot becomes one. Of the older ones those stay whose number is a multiple of a higher power of two, one
-for each doubling of the distance. So two replicas that are n slots apart both know one that is not much more than n
-before the slower one. A replica that was away, or has just started, is compared at once, before it has caught up.
+A digest is recorded at regular intervals. Older ones are thinned out to one for each doubling of the distance, by
+keeping the multiples of higher powers of two. Two replicas that are n slots apart therefore share one that is little
+more than n slots before the slower one. A replica that was away or has just started can be compared before it has
+caught up.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from paxoskv.untrusted import shown
 
 
 def add(milestones: dict[int, str], slot: int, digest: str, every: int) -> None:
-    """Note the digest of `slot`, a multiple of `every`, and forget those that are not far enough apart any more."""
+    """Record the digest of `slot`, a multiple of `every`, and thin out the older ones."""
     milestones[slot] = digest
     for one in list(milestones):
         number, newest = one // every, slot // every
@@ -24,7 +25,7 @@ def add(milestones: dict[int, str], slot: int, digest: str, every: int) -> None:
 
 
 def of(head: Mapping[str, Any]) -> dict[int, str]:
-    """Return those that came with a state, none from an older version. Raises: BadSnapshot."""
+    """Return the milestones in a snapshot's head. Older versions wrote none. Raises: BadSnapshot."""
     found = dict(head.get("milestones", ()))
     if any((type(slot), type(digest)) != (int, str) for slot, digest in found.items()):
         raise BadSnapshot(f"its milestones are {shown(head['milestones'])}")

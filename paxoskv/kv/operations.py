@@ -1,11 +1,11 @@
 """The numbers and options of operations on keys, and functions that build them as tuples for sending.
 
-An operation is `(op, field, ...)`; `paxoskv.kv.schema` describes the fields and the result of each.
+An operation is `(op, field, ...)`. `paxoskv.kv.schema` describes the fields and the result of each.
 
-A compare is `(target, relation, start, end, operand)`: end None compares the key `start`, otherwise all keys of
-start <= key < end (b"": the end of all keys), each of which has to hold; an interval without keys counts as one
-absent key. Of an absent key all numbers are 0, and no compare on a value holds, NOT_EQUAL neither. ABSENT with
-EQUAL: no key exists there; with NOT_EQUAL: one does; its operand is None.
+A compare is `(target, relation, start, end, operand)`. If `end` is None, it compares the key `start`. Otherwise it must
+hold for every key of start <= key < end, where b"" means no upper bound. An empty interval counts as one absent key.
+All numbers of an absent key are 0, and every compare on its value fails, even NOT_EQUAL. The target ABSENT has the
+operand None. With EQUAL it requires that no key exists there, and with NOT_EQUAL that one does.
 """
 
 from __future__ import annotations
@@ -31,41 +31,41 @@ VALUE, VERSION, CREATED, MODIFIED, LEASE, ABSENT = range(6)
 EQUAL, NOT_EQUAL, LESS, GREATER = range(4)
 
 PREVIOUS = 1
-"""Of PUT_WITH and DELETE_RANGE: return what was there."""
+"""For PUT_WITH and DELETE_RANGE: return the old records."""
 KEEP_LEASE = 2
-"""Of PUT_WITH: the key keeps the lease it has."""
+"""For PUT_WITH: the key keeps its lease."""
 IF_ABSENT = 4
 IF_PRESENT = 8
-"""Of PUT_WITH: write only if the key does not, or does exist."""
+"""For PUT_WITH: write only if the key is absent, or only if it is present."""
 EXPIRES = 16
-"""Of PUT_WITH: the key expires by itself; the field of the lease is its time to live in ms."""
+"""For PUT_WITH: the key expires by itself, and the lease field holds its TTL in ms."""
 KEEP_VALUE = 32
-"""Of PUT_WITH, with IF_PRESENT or MUST_EXIST: the key keeps the value it has, and the field is empty."""
+"""For PUT_WITH, with IF_PRESENT or MUST_EXIST: the key keeps its value, and the value field is empty."""
 MUST_EXIST = 64
-"""Of PUT_WITH: if the key is absent, the whole command is refused."""
+"""For PUT_WITH: if the key is absent, the whole command is refused."""
 BULK = 2
-"""Of DELETE_RANGE: it may delete up to BULK_KEYS_MAX keys."""
+"""For DELETE_RANGE: it may delete up to BULK_KEYS_MAX keys."""
 
 DESCENDING = 1
 KEYS_ONLY = 2
 COUNT_ONLY = 4
-"""Of RANGE."""
+"""For RANGE."""
 BY_KEY, BY_VERSION, BY_CREATED, BY_MODIFIED, BY_VALUE = range(5)
 
 NUMBER_MAX = (1 << 63) - 1
 LEASE_MAX = (1 << 64) - 1
 """Leases above NUMBER_MAX need the feature ETCD, and a plain PUT cannot name them."""
 TTL_MS_MAX = 100 * 366 * 86_400_000
-"""Of a key that expires by itself: a century, which leaves log time its room."""
+"""The longest TTL of a key: a century, which leaves enough bits for log time."""
 
 EXPIRING = "expiring keys"
-"""What members have to understand for it."""
+"""The feature for keys with a TTL."""
 ETCD = "the operations of etcd"
 """The feature for sorted ranges, chosen and shared leases, and all else that the etcd API needs in the log."""
 
 
 class BadCommand(ValueError):
-    """A command that must not enter the log: its sender is wrong. The message says what."""
+    """An invalid command, which must not enter the log. The message gives the reason."""
 
 
 class CommandTooLarge(BadCommand):

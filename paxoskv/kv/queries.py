@@ -41,7 +41,7 @@ from paxoskv.kv.store import Store
 T = TypeVar("T")
 
 PAGE_KEYS_MAX = 2_000
-"""Keys that one page looks at, whether it returns them or not: about 2 ms (P42, H17)."""
+"""The most keys that one page scans, whether or not it returns them. That takes about 2 ms (P42, H17)."""
 PAGE_BYTES_MAX = 1 << 20
 
 _SORTED_FIELD = {BY_VERSION: VERSION, BY_CREATED: CREATED, BY_MODIFIED: MODIFIED, BY_VALUE: VALUE}
@@ -57,14 +57,14 @@ class Shape(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """What to read: keys of start <= key < end; end b"" is the end of all keys.
+    """A read of the keys start <= key < end. An end of b"" means no upper bound.
 
-    limit:     of records, 0 for none. A COUNT ignores it.
-    bytes_max: of keys and values in a page; the first record is returned even if it alone exceeds them.
-    revision:  to read at, 0 for the present one.
-    order, descending: what to sort by, and in which direction. Ties are in ascending order of their keys.
-    modified, created: only records whose revision lies within these bounds, both included; an upper bound 0 is none.
-    scan_max:  keys that a page looks at, so that a filter that nothing passes does not hold up the node (H17).
+    limit: the most records, or 0 for no limit. A COUNT ignores it.
+    bytes_max: the size of keys and values in a page. The first record is returned even if it is larger.
+    revision: the revision to read, or 0 for the current one.
+    order, descending: the field and direction to sort by. Ties are in ascending key order.
+    modified, created: inclusive bounds on the records' revisions. An upper bound of 0 means none.
+    scan_max: the most keys that a page scans, so that a filter without matches does not stall the node (H17).
     """
 
     start: bytes
@@ -95,7 +95,7 @@ class Query:
 
     @property
     def scans_all(self) -> bool:
-        """Whether it may have to look at every key of its interval, whatever its limit."""
+        """Whether it may have to scan every key of its interval, regardless of its limit."""
         return self.order != BY_KEY or self.is_filtered
 
     @property
@@ -142,10 +142,10 @@ class Matches:
 class Page:
     """The answer for one part of the interval. It may be empty although more follows.
 
-    revision: the one it was read at; the next page has to be read there too.
-    matches: of a sorted query, the first `limit` of this part, which the reader merges with those of other pages.
-    count: of the keys in this part that pass the filters.
-    resume: None on the last page; else the next `start`, or the next `end` if the query scans backwards.
+    revision: the revision that was read. The next page must be read at the same one.
+    matches: for a sorted query, the first `limit` of this part, which the reader merges with those of other pages.
+    count: the number of keys in this part that pass the filters.
+    resume: None on the last page. Otherwise the next `start`, or the next `end` if the query scans backwards.
     has_values: whether the reader gets the values. It does if it asked for them or sorts by them.
     """
 
@@ -162,7 +162,7 @@ class Page:
 
 
 class Selection(NamedTuple):
-    """A whole answer. total: keys in the interval, whatever limit and filters say. more: the limit left records out."""
+    """A whole answer. total: keys in the interval, ignoring limit and filters. more: the limit left records out."""
 
     revision: int
     total: int
@@ -171,7 +171,7 @@ class Selection(NamedTuple):
 
 
 def select(store: Store, query: Query) -> Iterator[Selection | None]:
-    """Yield None between pages, where the store may change, and at last the whole answer.
+    """Yield None between pages, where the store may change, and finally the whole answer.
 
     Raises: Compacted, FutureRevision.
     """
@@ -259,7 +259,7 @@ def read(store: Store, query: Query) -> Page:
         return Page(revision, Matches([], []), len(found), _resume(following, query))
     found, following = scan(store, query)
     has_values = query.shape is Shape.RECORDS or query.order == BY_VALUE
-    chosen = found if query.order == BY_VALUE else ordered(found, query)  # to sort values copies all of them
+    chosen = found if query.order == BY_VALUE else ordered(found, query)  # sorting by value copies all values
     if _fitting(chosen, has_values, query.bytes_max) < len(chosen):
         count = _fitting(found, has_values, query.bytes_max)
         found, following = found.first(count), found.keys[count]

@@ -1,7 +1,7 @@
-"""What a key holds: a tuple for those who look at it, one bytes object in the store's memory.
+"""A key's record: a tuple for readers, and a single bytes object in the store.
 
-Of a tuple every write would touch half a dozen small objects, spread over all memory: with a million keys that costs
-as much as all else about the write. One object also takes less room, and the garbage collector never looks at it.
+With a tuple, every write would touch half a dozen small objects scattered over the heap. With a million keys, that
+costs as much as the rest of the write. A single object is also smaller, and the garbage collector never scans it.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from typing import Final, cast
 Record = tuple[bytes, int, int, int, int]
 """`(value, created, modified, version, lease)`.
 
-created, modified: revisions of its creation and last change. version: writes since its creation, from 1. lease: that
-the key is attached to, 0 for none; see DEADLINE.
+created, modified: the revisions of its creation and last change. version: the number of writes, from 1.
+lease: the key's lease, or 0 for none. See also DEADLINE.
 """
 
 VALUE: Final = 0
@@ -25,15 +25,15 @@ VERSION: Final = 3
 LEASE: Final = 4
 
 DEADLINE: Final = 1 << 62
-"""A key that expires by itself has this in the place of its lease, plus the log time, in ms, up to which it lives."""
+"""The lease field of a key with a TTL holds this plus the log time, in ms, until which the key lives."""
 HAS_EXPIRED: Final = 1 << 61
-"""Added to it in the record that an expired key has left in the history, so that watches can say why it is gone."""
+"""Added to the deadline in an expired key's last record in the history, so that watches can report the reason."""
 _TIME_BITS = (1 << 48) - 1
 """The part of a deadline that holds log time, 8,900 years. All other numbers are free for leases."""
 _NOT_DEADLINE_BITS = ~(HAS_EXPIRED | _TIME_BITS)
 
 LENT_BYTES_MIN = 1024
-"""Of smaller records a view would take as much room as a copy."""
+"""For a smaller record, a view would take as much memory as a copy."""
 
 _HEADER = Struct("<5Q")
 HEADER_BYTES: Final = _HEADER.size
@@ -47,7 +47,7 @@ numbers_of: Final = itemgetter(slice(8, HEADER_BYTES))
 _pack_header = _HEADER.pack
 
 header: Final = _HEADER.unpack_from
-"""Returns (digest, created, modified, version, lease) of a packed record. A write needs not read the value then."""
+"""Returns (digest, created, modified, version, lease) of a packed record, without reading its value."""
 
 
 def is_deadline(lease: int) -> bool:
@@ -72,10 +72,9 @@ def unpack(packed: bytes) -> Record:
 
 
 def lend(packed: bytes) -> Record:
-    """Return a packed record as a tuple for a reply: a value that is not small is a view of `packed`, not a copy.
+    """Return a packed record as a tuple for a reply. A large value is a view of `packed`, not a copy.
 
-    Replies are kept for retries. A thousand of them that tell the same large value must not fill the memory of every
-    node with it (P33).
+    Replies are kept for retries. A thousand of them with the same large value must not fill every node's memory (P33).
     """
     if len(packed) < LENT_BYTES_MIN:
         return unpack(packed)
@@ -84,12 +83,12 @@ def lend(packed: bytes) -> Record:
 
 
 def expired(packed: bytes) -> bytes:
-    """Return the record of a key that expires now as the history keeps it."""
+    """Return the record that the history keeps for a key that expires now."""
     return _relabelled(packed, HAS_EXPIRED)
 
 
 def as_it_was(packed: bytes) -> bytes:
-    """Return a record out of the history as it was when the key existed."""
+    """Return a record from the history without the mark of its expiry."""
     return _relabelled(packed, -HAS_EXPIRED) if has_expired(header(packed)[4]) else packed
 
 
@@ -101,7 +100,7 @@ def _relabelled(packed: bytes, more: int) -> bytes:
 def value_head(packed: bytes, size_bytes: int) -> bytes:
     """Return the first bytes of the value in a packed record.
 
-    One byte more than an operand has is enough to compare them: a few bytes must not have a megabyte copied (P42).
+    A compare needs only one byte more than its operand has. A short operand must not cause a megabyte copy (P42).
     """
     return packed[HEADER_BYTES : HEADER_BYTES + size_bytes]
 

@@ -1,4 +1,4 @@
-"""What the state machine answers: plain tuples of atoms, which travel as they are.
+"""The replies of the state machine: plain tuples of atoms, which are sent unchanged.
 
 A reply is `(code, revision, slot, ...)`; more fields may follow in later versions.
 
@@ -7,7 +7,7 @@ A reply is `(code, revision, slot, ...)`; more fields may follow in later versio
     (code, revision, slot)                      a refusal: nothing was changed
     (code, revision, slot, index)               a refused transaction; index: of the operation, -1 for the compares
 
-revision: of the store right after the command. slot: where the command was first applied; a retry is told the same.
+revision: the store's, right after the command. slot: where the command was first applied. A retry gets the same values.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ BARE_ITEMS = 3
 
 
 class Refused(Exception):
-    """The state does not allow what a command asks: it changes nothing. code: the reply's, from this module."""
+    """The current state does not allow a command, so it changes nothing. code: a reply code from this module."""
 
     def __init__(self, code: int) -> None:
         super().__init__(f"refused with reply code {code}")
@@ -30,22 +30,22 @@ class Refused(Exception):
 
 APPLIED = 0
 COMPARE_FAILED = 1
-"""The condition of a cas did not hold: nothing changed. An outcome like APPLIED: it is kept for retries."""
+"""The condition of a cas failed, and nothing changed. Like APPLIED, this outcome is kept for retries."""
 SESSION_EXPIRED = 2
-"""The session does not exist: it expired, was closed, or never was. An earlier copy of the write may have run."""
+"""The session expired, was closed, or never existed. An earlier copy of the write may have run."""
 SEQ_ACKNOWLEDGED = 3
-"""The client has confirmed the reply of this number, so this is a late copy."""
+"""The client has already acknowledged the reply to this number, so this is a late copy."""
 TOO_MANY_REPLIES = 4
-"""The session keeps as many replies as it may: the client has to confirm some. A later retry may run."""
+"""The session has reached its limit of replies. A retry may succeed after the client has acknowledged some."""
 TOO_MANY_SESSIONS = 5
 """No room for another session until one is closed or expires."""
 
 LEASE_NOT_FOUND = 6
-"""The lease does not exist: it expired, was revoked, or never was."""
+"""The lease expired, was revoked, or never existed."""
 TOO_MANY_LEASES = 7
 """No room for another lease until one is revoked or expires."""
 TOO_MANY_LEASE_KEYS = 8
-"""The lease holds as many keys as it may."""
+"""The lease has reached its limit of keys."""
 NOT_A_NUMBER = 9
 """The value to be incremented is not the decimal text of a signed number of 64 bits."""
 NUMBER_OVERFLOW = 10
@@ -53,14 +53,14 @@ NUMBER_OVERFLOW = 10
 VALUE_TOO_LARGE = 11
 """The value would grow beyond its limit."""
 TOO_MANY_KEYS = 12
-"""The command would have to look at more keys than one may: ask for less, or in pieces."""
+"""The command would examine too many keys. It has to be narrowed or split."""
 REPLY_TOO_LARGE = 13
-"""The records asked for are more than the reply of a write may hold: read them without writing."""
+"""The requested records do not fit in the reply to a write. They have to be read separately."""
 FUTURE_REVISION = 14
 """The revision to compact up to does not exist yet."""
 
 MEMBERS_CHANGED = 15
-"""The members are not those any more that the change begins with, or the change before does not rule yet."""
+"""The members have changed since this change was made, or the previous change is not yet in effect."""
 LEASE_EXISTS = 16
 """A lease with the chosen number exists."""
 KEY_NOT_FOUND = 17
@@ -68,7 +68,7 @@ KEY_NOT_FOUND = 17
 
 
 DENIED = 30
-"""Whoever asks may not do that: no role of the user allows it, or nobody has logged in."""
+"""No role of the user allows the command, or the client is not logged in."""
 NO_SUCH_USER = 31
 """The user or the role to be changed does not exist."""
 ALREADY_EXISTS = 32

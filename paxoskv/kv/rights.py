@@ -1,10 +1,11 @@
-"""Users, roles, and who may do what: a part of the state, changed by commands in the log alone.
+"""Users, roles and permissions. They are part of the state, and only commands in the log change them.
 
-A user has roles, a role allows to read or to write intervals of keys, and the role ADMIN everything, this included.
-Nothing of it counts until it is switched on; from then on what no role allows is denied. Who switches it on, or changes
-anything afterwards, is an administrator before and after it, so nobody locks out everybody.
+A user has roles. A role allows reading or writing intervals of keys. The role ADMIN allows everything, including
+changes to users and roles. Permissions apply only once they are enforced, and then anything that no role allows is
+denied. To prevent a lockout, the user who enforces them, or changes anything afterwards, must be an administrator both
+before and after the change.
 
-A change is an action, a plain tuple that travels as it is:
+A change is an action, a plain tuple that is sent unchanged:
 
     (SET_USER, user, verifier, secret)        make a user, or change its password; b"": none, a certificate does
     (DROP_USER, user)
@@ -16,9 +17,9 @@ A change is an action, a plain tuple that travels as it is:
     (SET_PASSWORD, user, verifier, kept)      another password; `kept` bytes of the verifier of before count as well
     (ADD_USER, user, verifier, secret), (ADD_ROLE, role)       refused if the name exists; the role allows nothing
 
-verifier: what a node checks a password with, never the password. secret: random bytes; those of the first user sign the
-tokens of all. A user may have two passwords for a while: their verifiers stand one behind the other, the newer one
-first. Everybody who has a password may change it. Sessions and leases belong to the user who began them.
+verifier: the hash against which a node checks a password. secret: random bytes; the first user's secret signs all
+tokens. A user may have two passwords for a while. Their verifiers are concatenated, the newer one first. Any user who
+has a password may change it. Sessions and leases belong to the user who created them.
 """
 
 from __future__ import annotations
@@ -44,13 +45,13 @@ WITH_VERIFIER: Final = (SET_USER, ADD_USER, SET_PASSWORD)
 READ = 1
 WRITE = 2
 ADMIN: Final = "admin"
-"""The one role that is not made of intervals."""
+"""The built-in role that allows everything. It has no intervals."""
 
 NAME_CHARS_MAX = 64
 SECRET_BYTES_MAX = 128
 BOUND_BYTES_MAX = (1 << 16) + 1
 COUNT_MAX = 10_000
-"""Of users, of roles, and of the intervals of one role."""
+"""The limit on users, on roles, and on the intervals of one role."""
 
 _SHAPES: dict[int, tuple[type, ...]] = {
     SET_USER: (str, bytes, bytes),
@@ -71,26 +72,26 @@ TRAIL_MAX = 1_000
 _START: Final = itemgetter(0)
 
 _HEAD, _USER, _GRANT, _OWNER, _COPIER = range(5)
-"""What an item of a snapshot is."""
+"""The kinds of items in a snapshot."""
 
 HARD_VERIFIER: Final = b"\x02"
-"""What a verifier begins with that takes more work than earlier versions know of: see `paxoskv.net.passwords`."""
+"""The first byte of a verifier that is too costly for earlier versions. See `paxoskv.net.passwords`."""
 HARD_PASSWORDS: Final = "hard passwords"
-"""What members have to understand so that they can check one."""
+"""The feature that members need to check such a verifier."""
 
 BACKUP_ROLES: Final = "roles that back up"
-"""What they have to understand before COPY may stand in the log."""
+"""The feature that members need before COPY may enter the log."""
 NEWER_ACTIONS: Final = {COPY: BACKUP_ROLES, SET_PASSWORD: "passwords", ADD_USER: ETCD, ADD_ROLE: ETCD}
-"""Kinds that later versions have brought, and what every member has to understand before one is in the log (P35)."""
+"""The kinds of actions that later versions added, and the feature that every member needs for each (P35)."""
 
 Action = tuple[Any, ...]
 Interval = tuple[bytes, bytes]
 Need = tuple[int, bytes, bytes]
-"""What a command has to be allowed: READ or WRITE, start, end."""
+"""A permission that a command needs: READ or WRITE, start, end."""
 
 
 class User(NamedTuple):
-    """verifier: see SET_USER. epoch: another one for each password, and so for its tokens. roles: in their order."""
+    """verifier: see SET_USER. epoch: changes with the password, which invalidates its tokens. roles: sorted."""
 
     verifier: bytes
     epoch: int
@@ -98,12 +99,12 @@ class User(NamedTuple):
 
 
 def is_name(text: str) -> bool:
-    """Whether a user or a role may be called so."""
+    """Whether this is a valid name for a user or a role."""
     return 0 < len(text) <= NAME_CHARS_MAX
 
 
 def check_action(action: Any) -> None:
-    """Let an action through that has the shape of its kind. Raises: BadCommand."""
+    """Check that an action has the fields of its kind. Raises: BadCommand."""
     kind = action[0] if type(action) is tuple and action else None
     shape = _SHAPES.get(kind) if type(kind) is int else None
     if shape is None or tuple(map(type, action[1:])) != shape:
@@ -130,18 +131,18 @@ def check_action(action: Any) -> None:
 
 
 def features_of(action: Action) -> frozenset[str]:
-    """Return what every member has to understand, or a change would end it, or lock somebody out there."""
+    """Return the features that an action needs. A member without them would stop, or lock a user out."""
     is_hard = action[0] in WITH_VERIFIER and action[2].startswith(HARD_VERIFIER)
     needed = {HARD_PASSWORDS if is_hard else "", NEWER_ACTIONS.get(action[0], "")}
     return frozenset(needed - {""})
 
 
 class Rights:
-    """is_enforced: whether permissions count. changes: how many there were; 0: nobody has ever made a user.
+    """is_enforced: whether permissions apply. changes: the number of changes, which is 0 until a user is created.
 
-    copiers: roles that may copy the whole state. secret: signs tokens.
-    owners: of sessions and leases, by (SESSION or LEASE, id).
-    trail: what was changed since somebody looked, for the log of a node: no part of the state.
+    copiers: the roles that may copy the whole state. secret: signs tokens.
+    owners: the owners of sessions and leases, by (SESSION or LEASE, id).
+    trail: the changes that the node has not logged yet. It is not part of the state.
     """
 
     SESSION, LEASE = 0, 1
@@ -156,14 +157,14 @@ class Rights:
         self.owners: dict[tuple[int, int], str] = {}
         self.trail: deque[tuple[str | None, Action, int]] = deque(maxlen=TRAIL_MAX)
         self._ended: list[tuple[int, int]] = []
-        """Of `owners`, those that do not exist any more."""
+        """The keys of `owners` whose session or lease has ended."""
         self._owned = self._owned_count = 0
-        """Digest of the first so many `owners`; `contents` goes on with the others."""
+        """The digest of the first `_owned_count` owners. `contents` adds the others."""
         self._ruled: int | None = None
-        """Digest of users and roles, None until somebody asks for it."""
+        """The digest of users and roles, or None until it is needed."""
         self._covered: dict[tuple[str, int], list[Interval]] = {}
 
-    # Questions
+    # Queries
 
     def is_admin(self, user: str | None) -> bool:
         """Whether a user may do everything."""
@@ -177,13 +178,13 @@ class Rights:
         return not self.is_enforced or is_copier or self.is_admin(user)
 
     def allows(self, user: str | None, access: int, start: bytes, end: bytes) -> bool:
-        """Whether a user may read or write all keys of start <= key < end, those that do not exist included."""
+        """Whether a user may read or write all keys of start <= key < end, including those that do not exist."""
         if not self.is_enforced or self.is_admin(user):
             return True
         if user not in self.users:
             return False
         covered = self._covered_by(user, access)
-        at = bisect_right(covered, start, key=_START) - 1  # of those that begin before, it reaches furthest
+        at = bisect_right(covered, start, key=_START) - 1  # the last interval that begins at or before `start`
         return at >= 0 and (not covered[at][1] or b"" != end <= covered[at][1])
 
     def writable_end(self, user: str, key: bytes) -> bytes:
@@ -192,37 +193,37 @@ class Rights:
         return covered[bisect_right(covered, key, key=_START) - 1][1]
 
     def allows_all(self, user: str | None, needs: Iterable[Need]) -> bool:
-        """Whether a user may do several things."""
+        """Whether a user has all these permissions."""
         return all(self.allows(user, *need) for need in needs)
 
     def may_change(self, user: str | None, action: Action) -> bool:
-        """Whether a user may carry out an action: administrators all of them, others change the password they have."""
+        """Whether a user may carry out an action. Users who are not administrators may only change their password."""
         if not self.is_enforced or self.is_admin(user):
             return True
         is_own = action[0] == SET_PASSWORD and action[1] == user
         return is_own and user in self.users and bool(self.users[user].verifier)
 
     def owns(self, user: str | None, kind: int, number: int) -> bool:
-        """Whether a session or a lease is the user's, or nobody has to ask."""
+        """Whether a session or a lease belongs to the user, or permissions are not enforced."""
         return not self.is_enforced or (user is not None and self.owners.get((kind, number)) == user)
 
     def may_keep(self, user: str | None, keys: Collection[bytes]) -> bool:
-        """Whether a user may go on with a lease of his that holds these keys: there is one that he may still write."""
+        """Whether a user may keep a lease that holds these keys. The user must be able to write at least one."""
         if not self.is_enforced or self.is_admin(user):
             return True
         return user in self.users and (not keys or any(self.allows(user, WRITE, key, key + b"\0") for key in keys))
 
     def epoch_of(self, user: str | None) -> int:
-        """Return which password of a user counts, 0 for nobody."""
+        """Return the epoch of a user's password, or 0 if there is no such user."""
         known = None if user is None else self.users.get(user)
         return 0 if known is None else known.epoch
 
     def readable_by(self, user: str) -> list[Interval]:
-        """Return the intervals that the roles of a user allow to read."""
+        """Return the intervals that a user may read."""
         return self._covered_by(user, READ) if user in self.users else []
 
     def _covered_by(self, user: str, access: int) -> list[Interval]:
-        """Return the intervals in which a user has an access, those that touch joined."""
+        """Return the intervals in which a user has an access, with adjacent ones merged."""
         if (user, access) not in self._covered:
             granted = [
                 interval
@@ -236,7 +237,7 @@ class Rights:
     # Changes
 
     def own(self, user: str | None, kind: int, number: int) -> None:
-        """A user has begun a session or a lease."""
+        """Record the user who opened a session or was granted a lease."""
         if (kind, number) in self.owners:  # the number of an ended lease is granted again
             del self.owners[kind, number]
             self._ended.remove((kind, number))
@@ -250,12 +251,12 @@ class Rights:
             self._ended, self._owned, self._owned_count = [], 0, 0
 
     def end(self, kind: int, number: int) -> None:
-        """A session or a lease has ended. Its owner is forgotten in time."""
+        """Record that a session or a lease has ended. Its owner is removed later."""
         if (kind, number) in self.owners:
             self._ended.append((kind, number))
 
     def find_ended(self, alive: Mapping[int, Container[int]]) -> None:
-        """Find out the same after `take`. alive: all sessions and all leases, by SESSION and LEASE."""
+        """Find the ended ones after `take`. alive: all sessions and all leases, by SESSION and LEASE."""
         self._ended = [(kind, number) for kind, number in self.owners if number not in alive[kind]]
 
     def change(self, user: str | None, action: Action) -> int:
@@ -280,12 +281,12 @@ class Rights:
         return code
 
     def _settle(self) -> None:
-        """Users or roles are others now."""
+        """Discard what was computed from the previous users and roles."""
         self._covered.clear()
         self._ruled = None
 
     def _can_return(self, user: str | None, before: dict[str, User]) -> bool:
-        """Whether whoever makes a change has a password still, if there was one."""
+        """Whether the user who makes a change still has a password, if there was one before."""
         assert user is not None, "an administrator has a name"
         return bool(self.users[user].verifier) or not before[user].verifier
 
@@ -305,7 +306,7 @@ class Rights:
         return APPLIED
 
     def _set_password(self, user: str, verifier: bytes, kept: int) -> int:
-        """Connections and tokens go on if nobody has lost a password by that. Who has two adds no third one."""
+        """Change a password. Logins stay valid if no password is removed. A user cannot have three."""
         known = self.users.get(user)
         if known is None:
             return NO_SUCH_USER
@@ -358,17 +359,17 @@ class Rights:
         self.copiers = self.copiers | {role} if is_on else self.copiers - {role}
         return APPLIED
 
-    # The whole of it
+    # Snapshots and digests
 
     def held(self, by: bytes = b"") -> Iterator[tuple[Any, ...]]:
-        """Yield it as it is now, whatever follows; nothing if there was never a user. by: see `inherited`."""
+        """Yield the current items, unaffected by later changes. There are none without users. by: see `inherited`."""
         owners, rules = list(self.owners.items()), self._rules()
         if rules and by:
             rules[0] = (*rules[0][:-1], self._secret_for(by))
         return chain(rules, ((_OWNER, *key, owner) for key, owner in owners))
 
     def _rules(self) -> list[tuple[Any, ...]]:
-        """Return what administrators have decided, in an order of its own."""
+        """Return the users, roles and permissions in a canonical order."""
         if not self.changes:
             return []
         return [
@@ -385,7 +386,7 @@ class Rights:
                 yield name, start, end, access
 
     def take(self, held: Iterable[tuple[Any, ...]]) -> None:
-        """Begin with what `held` has returned, in portions. `taken` follows."""
+        """Load a portion of what `held` returned. Call `taken` after the last one."""
         for kind, *item in held:
             if kind == _HEAD:
                 is_enforced, self.changes, self.secret = item
@@ -403,14 +404,14 @@ class Rights:
                 self.owners[session_or_lease, number] = owner
 
     def taken(self) -> None:
-        """All portions are there."""
+        """Finish loading."""
         if self.changes:
             self._settle()
 
     def inherited(self, by: bytes) -> Rights:
-        """Return them for another cluster, or for a file: without sessions, and under a secret that only leads there.
+        """Return a copy for another cluster or for a file. It has no sessions, and a secret derived from ours.
 
-        by: tells whom; what it signs is good nowhere else, and the secret of today cannot be found from it.
+        by: identifies the recipient. Its tokens are valid nowhere else, and its secret does not reveal ours.
         """
         heir = Rights()
         heir.is_enforced, heir.changes = self.is_enforced, self.changes
@@ -439,7 +440,7 @@ class Rights:
         """Digests of users and roles, and of owners; nothing if there never was a user."""
         if not self.changes:
             return ()
-        if self._ruled is None:  # not at every change: there may be thousands in a slot, each with all rules to read
+        if self._ruled is None:  # computed on demand, because a slot may hold thousands of changes
             from hashlib import blake2b
 
             self._ruled = int.from_bytes(blake2b(pack(self._rules()), digest_size=8).digest())
@@ -465,7 +466,7 @@ _ACTIONS: dict[int, Callable[..., int]] = {
 
 
 def check_held(items: Iterable[Any]) -> None:
-    """Let through what `held` may have returned, whoever brings it. Raises: BadCommand, ValueError, TypeError."""
+    """Check untrusted items against the format of `held`. Raises: BadCommand, ValueError, TypeError."""
     for kind, *item in items:
         if kind == _USER:
             user, verifier, epoch, roles = item

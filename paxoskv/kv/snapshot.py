@@ -1,4 +1,4 @@
-"""The whole state at one slot, in pieces: taken while the machine goes on, and made a machine again.
+"""The whole state at one slot, in pieces. A snapshot is taken while the machine runs, and loads into a new one.
 
 Each piece is a msgpack array that begins with its kind; the first one is HEAD, the last one END:
 
@@ -6,7 +6,7 @@ Each piece is a msgpack array that begins with its kind; the first one is HEAD, 
     [LEASES, [lease, ttl_ms, expires_ms], ...]               a shared lease has a fourth item, 1
     [SESSIONS, [session, acked, active_ms, [seq, reply], ...], ...]       the one that was idle for longest first
     [REPLIES, part or [session, seq, packed, number, ...], ...]           those with keys or records: see `sessions`
-    [EVENTS, [revision, [[key, packed, before], ...]], ...]  the newest changes, for who has not heard of them yet
+    [EVENTS, [revision, [[key, packed, before], ...]], ...]  the newest changes, for watches that are behind
     [MEMBERS, [slot, first_slot, phase2, highest, [member, ...]], ...]    only if they have ever changed: see `members`
     [RIGHTS, item, ...]                                      users, roles and owners: as in `rights`
     [RECORDS, key, packed, key, packed, ...]                 packed: as `records` has it
@@ -16,8 +16,8 @@ No item is ever split, so none may be large: a piece of more than `PIECE_BYTES_M
 and never read again. Every item here is a few megabytes at most, at all limits of keys, values, replies and commands.
 Versions before REPLIES refuse a state that has them; `Form.OLD` is one that they can read.
 
-A machine of the same limits that is made from them has the same digest, and answers every later command alike: also the
-retry of a write whose reply it keeps (P16, P25).
+A machine with the same limits that is loaded from the pieces has the same digest. It gives the same reply to every
+later command, including the retry of a write (P16, P25).
 """
 
 from __future__ import annotations
@@ -49,18 +49,18 @@ REPLIES: Final = 21
 
 PIECE_BYTES = 256 << 10
 PIECE_ITEMS = 1_000
-"""Of one piece, about: it is made within a millisecond (P42)."""
+"""The approximate limits of one piece, so that it is made within a millisecond (P42)."""
 
 EVENTS_MAX = 10_000
 EVENT_BYTES_MAX = 8 << 20
-"""Of the history a snapshot has what a watch that fell behind a little may still need, not all of it."""
+"""A snapshot holds only the newest history, enough for a watch that is slightly behind."""
 
 
 class Form(Enum):
-    """WHOLE: all of the state. OLD: the same, for versions that do not know REPLIES (P35).
+    """WHOLE: the entire state. OLD: the same, for versions that do not know REPLIES (P35).
 
-    CONTENTS: without sessions and history, which are of no use in a backup, and without the secret that signs tokens,
-    since those who may take backups may not do everything; every version reads it.
+    CONTENTS: for backups, readable by every version. It omits sessions and history, which a backup does not need. It
+    also omits the secret that signs tokens, because users who may take backups need not be administrators.
     """
 
     WHOLE = 1
@@ -69,12 +69,12 @@ class Form(Enum):
 
 
 class BadSnapshot(ValueError):
-    """Pieces that are no whole state, or that this version cannot read. The message says what is wrong."""
+    """The pieces are not a whole state, or this version cannot read them. The message gives the reason."""
 
 
 @contextmanager
 def translated() -> Iterator[None]:
-    """Take whatever goes wrong with pieces of another shape than ours for what it is."""
+    """Turn any error that malformed pieces cause into BadSnapshot."""
     try:
         yield
     except BadSnapshot:
@@ -84,11 +84,11 @@ def translated() -> Iterator[None]:
 
 
 class Snapshot:
-    """The state at the present slot. Iterated once, with commands applied between the pieces or not.
+    """The state at the current slot. It can be iterated once, and commands may be applied between the pieces.
 
-    What a command changes before the walk has come to it is kept as it was (`Store.begin_walk`), so nothing is copied
-    at once and nobody waits. `close` ends that; an iteration that comes to its end closes by itself.
-    head: what the machine counts.
+    If a command changes a record that the walk has not reached, the old one is kept (`Store.begin_walk`). So nothing is
+    copied in advance, and no command waits. `close` ends this, and so does a complete iteration.
+    head: the machine's counters.
     """
 
     def __init__(
@@ -126,9 +126,9 @@ class Snapshot:
             yield records
 
     def close(self) -> None:
-        """Let the store forget what it keeps for this walk; a second call does nothing.
+        """Let the store discard what it keeps for this walk. A second call does nothing.
 
-        An iteration that was given up ends whenever the interpreter finds it: the next walk may be under way then.
+        An abandoned iteration is closed by the garbage collector, possibly while the next walk is running.
         """
         if self._is_open:
             self._is_open = False
@@ -138,7 +138,7 @@ class Snapshot:
 def compose(
     head: Mapping[str, int | str], small: Iterable[tuple[int, Iterable[Any]]], records: Iterable[Sequence[bytes]]
 ) -> Iterator[bytes]:
-    """Yield the pieces of a state. small: (kind, items) of what stands before the records; those come in portions."""
+    """Yield the pieces of a state. small: the (kind, items) that precede the records. records: in portions."""
     yield pack((HEAD, FORMAT, head))
     for kind, items in small:
         yield from _in_pieces(kind, items)
@@ -150,9 +150,9 @@ def compose(
 
 
 class Reading:
-    """Opens the pieces of a state one after the other, and knows at the end whether it was whole.
+    """Decodes the pieces of a state in order, and checks at the end that it was complete.
 
-    head: what the machine counted; empty before the first piece. records: how many there were so far.
+    head: the machine's counters, empty before the first piece. records: their number so far.
     """
 
     def __init__(self) -> None:
@@ -178,13 +178,13 @@ class Reading:
         return kind, items
 
     def end(self) -> None:
-        """All pieces are there. Raises: BadSnapshot, if they are not a whole state."""
+        """Finish after the last piece. Raises: BadSnapshot if the state is incomplete."""
         if not self._is_whole:
             raise BadSnapshot(f"it is truncated after {self.records} records")
 
 
 class Loading:
-    """Fills the parts of a new machine. Once something raises BadSnapshot, they are of no use."""
+    """Fills the parts of a new machine. After a BadSnapshot, they must be discarded."""
 
     def __init__(self, store: Store, leases: Leases, sessions: Sessions, members: Members, rights: Rights) -> None:
         self._store = store
@@ -215,7 +215,7 @@ class Loading:
                 self._store.take(items)
 
     def end(self) -> Mapping[str, Any]:
-        """All pieces are there: return what the machine counted. Raises: BadSnapshot."""
+        """Finish after the last piece, and return the machine's counters. Raises: BadSnapshot."""
         self._reading.end()
         head, store = self._reading.head, self._store
         store.revision, self._leases.granted, self._sessions.opened = head["revision"], head["granted"], head["opened"]
@@ -228,9 +228,9 @@ class Loading:
 
 
 class Proof:
-    """Reads a state that was just written, and keeps next to nothing of it: whether a machine could be made of it.
+    """Verifies that a state that was just written could be loaded, and keeps almost none of it in memory.
 
-    Cheaper than to make one, and as strict: the digest covers all keys, leases, users and members.
+    This is cheaper than loading it, and as strict, because the digest covers all keys, leases, users and members.
     """
 
     def __init__(self) -> None:
@@ -265,7 +265,7 @@ class Proof:
             opened(packed, (b"",) * len(numbers))
 
     def end(self) -> None:
-        """All pieces are there. Raises: BadSnapshot, if they are not the state that was to be written."""
+        """Finish after the last piece. Raises: BadSnapshot if this is not the state that was to be written."""
         self._reading.end()
         with translated():
             head, mask = self._reading.head, digest.MASK

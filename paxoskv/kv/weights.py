@@ -1,8 +1,8 @@
-"""About how long a command takes to apply, beyond a plain put.
+"""Estimates how much longer than a plain put a command takes to apply.
 
-A slot is applied in one turn of the event loop, and heartbeats wait for it (P42). Whoever fills a slot looks here, so
-that a thousand small commands that each move a megabyte, or visit a hundred keys, do not end up in the same one.
-An estimate from the present state; what a command does never depends on it.
+A slot is applied in one turn of the event loop, and heartbeats wait for it (P42). The leader uses these estimates to
+keep a thousand small commands that each move a megabyte, or visit a hundred keys, out of the same slot. The estimates
+depend on the current state, but the result of a command never depends on them.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ COMPARES_PER_MS = 2_000
 VISITS_PER_MS = 300
 """Keys that one command reads, writes or deletes in a millisecond."""
 BYTES_PER_MS = 500_000
-"""Of a large value that one is moved in a millisecond: copied, counted in the digest, kept for the history."""
+"""Bytes of a large value that are copied, digested and added to the history in a millisecond."""
 
 RENEWALS_PER_MS = 1_000
 """Leases that one command keeps alive in a millisecond."""
 GOVERN_MS = 1.0
-"""Of a change of users and roles, where there are thousands, and of who may do what is found anew after it."""
+"""The time for a change to thousands of users and roles, including the recomputation of permissions."""
 
 
 def weight_ms(store: Store, command: schema.Command) -> float:
-    """Return the time that a command takes because of what it finds; 0 for most."""
+    """Return the time that a command takes because of the data that it touches. It is 0 for most."""
     weigh = _WEIGHTS.get(command.op)
     return weigh(store, command) if weigh else 0.0
 
@@ -69,7 +69,7 @@ def _keep_alive(_: Store, command: schema.KeepAlive) -> float:
 
 
 def _transaction(store: Store, txn: schema.Txn) -> float:
-    """The longer branch counts: which one it will be is not known yet."""
+    """Count the longer branch, because it is not yet known which one will run."""
     compared = 0
     for _, _, start, end, _ in txn.compares:
         if end is not None:
@@ -81,7 +81,7 @@ def _transaction(store: Store, txn: schema.Txn) -> float:
 
 
 def _branch(store: Store, branch: Sequence[schema.Step]) -> float:
-    """Each operation has a key at least; for some that is not all."""
+    """Count one key for each operation, plus the weight of those that cost more."""
     weight = len(branch) / VISITS_PER_MS
     for operation in branch:
         if operation.op in _WEIGHTS:

@@ -1,4 +1,4 @@
-"""What a client may read: keys and leases, now or at a past revision, in the mode it chooses."""
+"""Serves a client's reads of keys and leases, at the current or a past revision, in the requested mode."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ from paxoskv.node.read_gates import ReadGate, RevisionWaits, Scan, Scans, Serve
 from paxoskv.untrusted import shown
 
 KEY_BYTES = PAGE_BYTES_MAX // PAGE_KEYS_MAX
-"""What it takes to tell so many bytes is what it takes to look at a key."""
+"""Sending this many bytes costs about as much as scanning one key."""
 PAST_KEYS = 8
-"""It takes as long to find what one key was in the past as to look at so many now."""
+"""Reading one key at a past revision costs about as much as scanning this many current ones."""
 LEASES_MAX = 1_000
 
 LEASES_ARE_OFF = (
@@ -76,13 +76,13 @@ class Reads:
             waiter.fail(protocol.BAD_REQUEST, f"unknown read mode {shown(mode)}", 0)
 
     def header(self, revision: int | None = None) -> tuple[Any, ...]:
-        """Return what every answer begins with; revision: the one it was read at, if that is not the present one."""
+        """Return the first fields of every answer. revision: the one that was read, if it is not the current one."""
         machine = self._engine.machine
         at = machine.revision if revision is None else revision
         return (protocol.OK, self._engine.replica.ballot, at, machine.applied_slot)
 
     def age(self, mode: int) -> tuple[Any, ...]:
-        """Return what an answer of a node that asked nobody ends with."""
+        """Return the last field of a stale read's answer, and nothing for other modes."""
         return (self._freshness.age_ms(),) if mode in (protocol.STALE, protocol.AT_LEAST) else ()
 
     # One key
@@ -103,7 +103,7 @@ class Reads:
         return partial(self.read, mode, number(least), partial(self.serve_get, key, mode, waiter.user), waiter)
 
     def may_all(self, waiter: Waiter) -> bool:
-        """Whether whoever waits may see and do everything, by the rights as they are now; if not, say so."""
+        """Whether the waiter currently has all permissions. If not, refuse its request."""
         rights = self._engine.machine.rights
         if not rights.is_enforced or rights.is_admin(waiter.user):
             return True
@@ -111,14 +111,14 @@ class Reads:
         return False
 
     def may_copy(self, waiter: Waiter) -> bool:
-        """Whether whoever waits may copy the whole state, by the rights as they are now; if not, say so."""
+        """Whether the waiter may currently copy the whole state. If not, refuse its request."""
         if self._engine.machine.rights.may_copy(waiter.user):
             return True
         waiter.deny()
         return False
 
     def _may_read(self, user: str | None, start: bytes, end: bytes, waiter: Waiter) -> bool:
-        """Whether a user may read an interval, by the rights at the moment of the answer; if not, say so."""
+        """Whether a user may read an interval at the moment of the answer. If not, refuse the request."""
         rights = self._engine.machine.rights
         if not rights.is_enforced or rights.allows(user, READ, start, end):
             return True
@@ -228,9 +228,9 @@ class Reads:
         return view.lease, view.ttl_ms, remaining_ms, view.keys
 
     def _scan(self, mode: Any, least: int, scan: Scan, waiter: Waiter, revision: int = 0) -> None:
-        """Have a read of many keys, or of the past at `revision`, wait for its mode, and then for its turn.
+        """Queue a scan, or a read of the past at `revision`. It waits until its mode allows it, and then for its turn.
 
-        Under a lease it is the other way round: nothing may come between the reading and the look at the lease (P24).
+        A lease read waits in the opposite order, because nothing may come between checking the lease and reading (P24).
         """
         if revision:
             self._scans.submit(lambda waiter: self._prepare(mode, least, scan, waiter, revision), waiter)
@@ -240,7 +240,7 @@ class Reads:
             self.read(mode, least, lambda waiter: self._scans.submit(scan, waiter), waiter)
 
     def _prepare(self, mode: Any, least: int, scan: Scan, waiter: Waiter, revision: int) -> int:
-        """Prepare one piece of the history in this turn, and go on with the read when there is none left."""
+        """Index one piece of the history in this turn. Continue with the read once all of it is indexed."""
         if self._engine.machine.prepare_past(revision):
             self._scan(mode, least, scan, waiter, revision)
             return PAGE_KEYS_MAX
@@ -253,7 +253,7 @@ class Reads:
 
 
 def fail_for_revision(error: Compacted | FutureRevision, waiter: Waiter) -> None:
-    """Tell that a revision cannot be read, and what can."""
+    """Answer that a revision cannot be read, and name the nearest one that can."""
     if isinstance(error, Compacted):
         waiter.fail(protocol.COMPACTED, str(error), 0, error.compacted_revision)
     else:
@@ -261,7 +261,7 @@ def fail_for_revision(error: Compacted | FutureRevision, waiter: Waiter) -> None
 
 
 def _fields(request: Request, least: int, most: int) -> list[Any]:
-    """Return what follows kind and number in a request of `least` to `most` items, 0 for those left out."""
+    """Return the fields after kind and number of a request with `least` to `most` items. Omitted ones are 0."""
     if not least <= len(request) <= most:
         raise ProtocolError(f"a request of kind {request[0]} has {least} to {most} items, not {len(request)}")
     return [*request[2:], *[0] * (most - len(request))]
@@ -275,9 +275,9 @@ def _columns(page: Page) -> Columns:
 
 
 def _looked_at(query: Query, page: Page) -> int:
-    """Return about how many keys a page has looked at, and what it tells, counted in keys of KEY_BYTES.
+    """Estimate the cost of a page in keys. KEY_BYTES of values count as one more key.
 
-    How many a filter or the past left out is not known: as many as it may be.
+    A filter or a past revision skips an unknown number of keys, so such a page counts as the maximum.
     """
     if query.scans_all or query.revision:
         return PAGE_KEYS_MAX

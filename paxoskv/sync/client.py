@@ -1,4 +1,4 @@
-"""The blocking client: what a program calls."""
+"""The blocking client: connecting and closing."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def connect(
 
 
 def node_status(endpoint: str, *, timeout_s: float = 1.0, ssl: SSLContext | None = None) -> dict[str, Any]:
-    """Return what the node at `endpoint` says about itself, as `paxoskv.node_status` does."""
+    """Return the status of the node at `endpoint`, like `paxoskv.node_status`."""
     thread = SHARED.acquire()
     try:
         return thread.call(probe.node_status(endpoint, timeout_s=timeout_s, ssl=ssl))
@@ -58,16 +58,16 @@ class OpenClients:
         self._process = 0
 
     def add(self, client: Client) -> None:
-        """Close a client at the end of this process at the latest."""
-        if self._process != os.getpid():  # a forked child has an end of its own; two threads may be here at once
-            from multiprocessing.util import Finalize  # runs with `atexit`, and where a child skips that
+        """Make sure that a client is closed when this process exits."""
+        if self._process != os.getpid():  # a forked child needs its own handler; two threads may race here
+            from multiprocessing.util import Finalize  # unlike `atexit`, this also runs in its child processes
 
             self._process = os.getpid()
             Finalize(None, self.close, exitpriority=0)
         self._clients.add(client)
 
     def close(self) -> None:
-        """Close all of them at the same time."""
+        """Close all clients concurrently."""
         clients = [client for client in self._clients if client._is_ours()] if self._process == os.getpid() else []
         wait([client._running().submit(client._aio.close()) for client in clients])
         for client in clients:
@@ -86,14 +86,14 @@ def close_all() -> None:
 
 
 def _blocking(method: Callable[Concatenate[aio.Client, P], Awaitable[T]]) -> Callable[Concatenate[Client, P], T]:
-    """Return what `blocking` does, for a method that views do not have: what is behind a `Client` is one, too."""
+    """Wrap a method like `blocking`, for methods that only a `Client` has, and views do not."""
     return cast("Callable[Concatenate[Client, P], T]", blocking(method))
 
 
 class Client(Store):
-    """A connection to a cluster, made by `connect`; any number of threads may call it at the same time.
+    """A connection to a cluster, created by `connect`. Any number of threads may use it concurrently.
 
-    Every call does what the one of the same name of `paxoskv.Client` does, and returns when it is done.
+    Each call is a blocking version of the call with the same name in `paxoskv.Client`.
     """
 
     _aio: aio.Client
@@ -119,7 +119,7 @@ class Client(Store):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Close the client; nothing in a forked child, whose parent still has it."""
+        """Close the client. Do nothing in a forked child, because the parent still uses it."""
         self._running()
         self.close()
 
@@ -150,5 +150,5 @@ class Client(Store):
         return self._thread is not None and not self._thread.is_inherited and self._dropped.alive
 
     def aclose(self) -> None:
-        """Do what `close` does, under the name that `contextlib.aclosing` and users of httpx and redis-py look for."""
+        """Close the client. This alias of `close` is for `contextlib.aclosing`, as in httpx and redis-py."""
         self.close()

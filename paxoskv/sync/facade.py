@@ -23,7 +23,7 @@ _END: Any = object()
 
 
 class Facade(Generic[A_co]):
-    """The face of `aio`, which lives on a loop of another thread.
+    """A blocking wrapper for `aio`, an object that lives on another thread's event loop.
 
     class Client(Facade[asyncio_client.Client]):
         put = blocking(asyncio_client.Client.put)
@@ -43,7 +43,7 @@ class Facade(Generic[A_co]):
 
 
 class Part(Facade[A_co]):
-    """The face of something that belongs to what has a face already: a view, a watch, a lock."""
+    """A wrapper for an object that belongs to another wrapped object, such as a view, a watch or a lock."""
 
     def __init__(self, aio: A_co, whole: Facade[Any]) -> None:
         self._aio = aio
@@ -58,7 +58,7 @@ CallableT = TypeVar("CallableT", bound=Callable[..., Any])
 
 
 def without_asyncio(text: str) -> str:
-    """Return a docstring, or the type that a method returns, in the words of a program without an event loop."""
+    """Reword a docstring or a return type for a program without an event loop."""
     text = re.sub(r"^Coroutine\[Any, Any, (.*)\]$", r"\1", text)
     text = re.sub(r"^AsyncGenerator\[(.*), None\]$", r"Iterator[\1]", text)
     text = re.sub(r"^AsyncIterator\b", "Iterator", text).replace("an `async def` function", "a function")
@@ -66,9 +66,9 @@ def without_asyncio(text: str) -> str:
 
 
 def _named_after(method: Callable[..., Any]) -> Callable[[CallableT], CallableT]:
-    """Give a blocking function name, docstring and signature of `method`, as `functools.wraps` does.
+    """Give a blocking function the name, docstring and signature of `method`, like `functools.wraps`.
 
-    But nothing leads from it to `method`: mocks would take it for a coroutine function, too.
+    It keeps no reference to `method`, because mocks would then treat it as a coroutine function.
     """
 
     def decorate(blocking: CallableT) -> CallableT:
@@ -86,7 +86,7 @@ def _named_after(method: Callable[..., Any]) -> Callable[[CallableT], CallableT]
 def making(
     method: Callable[Concatenate[A, P], T], face: Callable[[T, Facade[A]], F]
 ) -> Callable[Concatenate[Facade[A], P], F]:
-    """Return `method`, which does no I/O and makes a part, as a method that makes the face of that part."""
+    """Wrap `method`, which creates a part without I/O, so that it returns the wrapper of that part."""
 
     @_named_after(method)
     def make(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> F:
@@ -96,7 +96,7 @@ def making(
 
 
 def entering(method: Callable[[A], Awaitable[Any]]) -> Callable[[FacadeT], FacadeT]:
-    """Return `__aenter__` of an asyncio object as `__enter__` of its face; an interrupt leaves it not entered."""
+    """Wrap `__aenter__` as `__enter__`. After an interrupt, the object is not entered."""
 
     def enter(self: FacadeT) -> FacadeT:
         Acquisition(partial(method, self._aio), partial(left, self._aio)).call(self._running())
@@ -108,7 +108,7 @@ def entering(method: Callable[[A], Awaitable[Any]]) -> Callable[[FacadeT], Facad
 def acquiring(
     method: Callable[Concatenate[A, P], Awaitable[T]], give_back: Callable[[A, T], Awaitable[None]]
 ) -> Callable[Concatenate[Facade[A], P], T]:
-    """As `blocking`, for a method that gets something which nobody else has then: see `Acquisition`."""
+    """Wrap a method like `blocking`, for one that acquires something exclusive. See `Acquisition`."""
 
     @_named_after(method)
     def call(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -121,7 +121,7 @@ def acquiring(
 
 
 def blocking(method: Callable[Concatenate[A, P], Awaitable[T]]) -> Callable[Concatenate[Facade[A], P], T]:
-    """Return `method` of an asyncio object as a method of its face, which returns when it has ended."""
+    """Wrap an asynchronous method as one that blocks until it has finished."""
 
     @_named_after(method)
     def call(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -133,9 +133,9 @@ def blocking(method: Callable[Concatenate[A, P], Awaitable[T]]) -> Callable[Conc
 def iterating(
     method: Callable[Concatenate[A, P], AsyncIterator[T]],
 ) -> Callable[Concatenate[Facade[A], P], Iterator[T]]:
-    """Return `method`, which makes an asynchronous iterator, as a method of the face that yields the same items.
+    """Wrap a method that returns an asynchronous iterator as one that returns an ordinary iterator.
 
-    It is called at once, not when the first item is asked for: what it yields may depend on when that was.
+    The method is called immediately, not at the first item, because its items may depend on the time of the call.
     """
 
     @_named_after(method)
@@ -148,9 +148,9 @@ def iterating(
 def iterating_pages(
     method: Callable[Concatenate[A, P], AsyncIterator[T]], pages: Callable[..., AsyncIterator[Sequence[T]]]
 ) -> Callable[Concatenate[Facade[A], P], Iterator[T]]:
-    """As `iterating`, for a method whose items come in pages: `pages`, with the same arguments, yields these.
+    """Wrap a method like `iterating`, but fetch its items from `pages`, which takes the same arguments.
 
-    To change threads takes much longer than to hand out an item.
+    Switching threads takes much longer than yielding an item.
     """
 
     @_named_after(method)
@@ -180,7 +180,7 @@ def items_of(thread: LoopThread, source: AsyncIterator[T]) -> Iterator[T]:
 def awaiting(
     method: Callable[Concatenate[A, P], Awaitable[T]],
 ) -> Callable[Concatenate[Facade[A], P], Coroutine[Any, Any, T]]:
-    """Return `method` as a coroutine function of the face, for use in any event loop: the work stays on the thread."""
+    """Wrap `method` as a coroutine function for any event loop. The work still runs on the wrapper's thread."""
 
     @functools.wraps(method)
     async def call(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -190,7 +190,7 @@ def awaiting(
 
 
 async def _ended(method: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any) -> T:
-    """Call on the loop's thread, where everything of an asyncio object has to happen."""
+    """Call a method on the loop's thread, the only place where an asyncio object may be used."""
     return await method(*args, **kwargs)
 
 
@@ -199,7 +199,7 @@ async def _next(source: AsyncIterator[T]) -> T:
 
 
 def _abandon(thread: LoopThread, source: AsyncIterator[Any]) -> None:
-    """Let a generator that may not have been exhausted end. Nobody waits: the collector may call us on any thread."""
+    """Close a generator that may be unfinished. This does not wait, as the collector may call it on any thread."""
     if isinstance(source, AsyncGenerator):
-        with suppress(RuntimeError):  # the thread was stopped, and has ended its generators with it
+        with suppress(RuntimeError):  # the thread was stopped, which closed its generators
             thread.submit(_ended(source.aclose))

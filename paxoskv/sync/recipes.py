@@ -21,7 +21,7 @@ from paxoskv.sync.thread import left
 H_co = TypeVar("H_co", bound=AioHolding, covariant=True)
 
 Work = Callable[[], object]
-"""What somebody does who holds something."""
+"""The work of a holder."""
 
 
 async def _given_back(holding: AioHolding, was_acquired: bool) -> None:
@@ -31,7 +31,7 @@ async def _given_back(holding: AioHolding, was_acquired: bool) -> None:
 
 
 class Holding(Part[H_co], Generic[H_co]):
-    """Something that is acquired by standing in line, and released."""
+    """The base class of recipes that are acquired in order of arrival, and released."""
 
     __enter__ = entering(AioHolding.__aenter__)
     __exit__ = blocking(AioHolding.__aexit__)
@@ -60,7 +60,7 @@ class Holding(Part[H_co], Generic[H_co]):
 
     @property
     def lost(self) -> Lost:
-        """Set once it is lost, or may be: stop what relies on it."""
+        """Set once it is lost, or may be. Stop any work that relies on it."""
         return Lost(self._aio.lost, self)
 
     @property
@@ -91,7 +91,7 @@ class Lock(Holding[aio.Lock]):
 
 
 class Semaphore(Holding[aio.Semaphore]):
-    """As a lock, with up to `limit` holders: `paxoskv.Semaphore`, blocking."""
+    """A lock that allows up to `limit` holders: `paxoskv.Semaphore`, blocking."""
 
     def __init__(
         self,
@@ -107,7 +107,7 @@ class Semaphore(Holding[aio.Semaphore]):
 
 
 class RWLock(Part[aio.RWLock]):
-    """Many may read at the same time, or one may write: `paxoskv.RWLock`, blocking."""
+    """A lock for many readers or one writer: `paxoskv.RWLock`, blocking."""
 
     def __init__(self, kv: Store, name: Text, *, ttl_s: float = 10.0, timeout_s: float | None = None) -> None:
         super().__init__(aio.RWLock(_asyncio(kv), name, ttl_s=ttl_s, timeout_s=timeout_s), kv)
@@ -117,7 +117,7 @@ class RWLock(Part[aio.RWLock]):
 
 
 class Election(Holding[aio.Election]):
-    """Elects one of many: `paxoskv.Election`, blocking."""
+    """Elects a leader among candidates: `paxoskv.Election`, blocking."""
 
     def __init__(
         self, kv: Store, name: Text, *, value: Text = b"", ttl_s: float = 10.0, timeout_s: float | None = None
@@ -151,7 +151,7 @@ class Election(Holding[aio.Election]):
 
 
 class PeriodicJob(Holding[aio.PeriodicJob]):
-    """Does something once in a period in the whole fleet: `paxoskv.PeriodicJob`, blocking."""
+    """Runs a job once per period, however many hosts try to: `paxoskv.PeriodicJob`, blocking."""
 
     def __init__(
         self,
@@ -172,7 +172,7 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
 
     @property
     def period(self) -> int:
-        """The number of the period in which we are."""
+        """The number of the current period."""
         return self._aio.period
 
     def run(self, work: Work) -> bool:
@@ -193,14 +193,14 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
                 work()
                 self.finish(period)
                 was_done = True
-        except LeaseLost:  # between its end and the release it does not matter
+        except LeaseLost:  # a loss after the work has finished does not matter
             if not was_done:
                 raise
         return True
 
 
 class RateLimiter(Part[aio.RateLimiter]):
-    """Allows so many hits of a key in each period, in the whole fleet together: `paxoskv.RateLimiter`, blocking."""
+    """Allows `limit` hits per key and period, across all hosts: `paxoskv.RateLimiter`, blocking."""
 
     def __init__(self, kv: Store, name: Text, limit: int, period_s: float) -> None:
         super().__init__(aio.RateLimiter(_asyncio(kv), name, limit, period_s), kv)
@@ -223,7 +223,7 @@ class Barrier(Part[aio.Barrier]):
 
 
 class Partitioner(Part[aio.Partitioner[NameT]], Generic[NameT]):
-    """Divides parts of some work evenly among all who have entered: `paxoskv.Partitioner`, blocking."""
+    """Divides parts of a job evenly among all members: `paxoskv.Partitioner`, blocking."""
 
     def __init__(self, kv: Store, name: Text, parts: Iterable[NameT], *, ttl_s: float = 10.0) -> None:
         super().__init__(aio.Partitioner(_asyncio(kv), name, parts, ttl_s=ttl_s), kv)
@@ -234,17 +234,17 @@ class Partitioner(Part[aio.Partitioner[NameT]], Generic[NameT]):
     changed = blocking(aio.Partitioner[NameT].changed)
 
     def guard(self, part: NameT) -> Compare:
-        """Return a compare like the `guard` of a lock: it holds as long as the part is ours. Raises: NotHeld."""
+        """Return a comparison like a lock's `guard`. It is true while this member owns the part. Raises: NotHeld."""
         return self._aio.guard(part)
 
     @property
     def is_lost(self) -> bool:
-        """Whether our share is lost, or may be: others may be at work on it. `share` returns a new one."""
+        """Whether the share may have been lost to other members. `share` then returns a new one."""
         return self._aio.is_lost
 
 
 class Queue(Part[aio.Queue]):
-    """What is put in comes out once, the oldest first: `paxoskv.Queue`, blocking."""
+    """A first-in, first-out queue that delivers each item once: `paxoskv.Queue`, blocking."""
 
     def __init__(self, kv: Store, name: Text, *, ttl_s: float = 10.0) -> None:
         super().__init__(aio.Queue(_asyncio(kv), name, ttl_s=ttl_s), kv)
@@ -255,12 +255,12 @@ class Queue(Part[aio.Queue]):
     _pop = acquiring(aio.Queue._pop, aio.Queue._put_back)
 
     def get(self, timeout_s: float | None = None) -> bytes:
-        """Take the oldest value out that nobody has claimed, and return it: `get` of `paxoskv.Queue`."""
+        """Remove and return the oldest unclaimed value, waiting for one if necessary. See `paxoskv.Queue.get`."""
         return self._pop(timeout_s).value
 
 
 class Claim(Part[aio.Claim]):
-    """An item that is taken out when the block ends well, and else given back."""
+    """A claimed item. It is removed if the block succeeds, and otherwise returned to the queue."""
 
     __enter__ = acquiring(aio.Claim.__aenter__, left)
     __exit__ = blocking(aio.Claim.__aexit__)
@@ -268,12 +268,12 @@ class Claim(Part[aio.Claim]):
 
     @property
     def guard(self) -> Compare:
-        """A compare for transactions, and for `guarded`: it holds as long as the claim is not lost (P27)."""
+        """A comparison for transactions and `guarded`. It is true until the claim is lost (P27)."""
         return self._aio.guard
 
 
 class Counter(Part[aio.Counter]):
-    """A number that many change at the same time: `paxoskv.Counter`, blocking."""
+    """A 64-bit counter for concurrent use: `paxoskv.Counter`, blocking."""
 
     def __init__(self, kv: Store, name: Text) -> None:
         super().__init__(aio.Counter(_asyncio(kv), name), kv)
@@ -300,7 +300,7 @@ class Cache(Part[aio.Cache], EntriesByKey):
 
     @property
     def revision(self) -> int:
-        """The revision that is shown."""
+        """The revision that the cache shows."""
         return self._aio.revision
 
     def __getitem__(self, key: Text) -> aio.Entry:
@@ -325,7 +325,7 @@ class Cache(Part[aio.Cache], EntriesByKey):
 
 
 class Registration(Part[aio.Registration]):
-    """A service that is listed while it lives: `paxoskv.Registration`, blocking."""
+    """Lists a service while the block runs: `paxoskv.Registration`, blocking."""
 
     def __init__(self, kv: Store, name: Text, value: Text, *, ttl_s: float = 10.0) -> None:
         super().__init__(aio.Registration(_asyncio(kv), name, value, ttl_s=ttl_s), kv)
@@ -346,14 +346,14 @@ class Registration(Part[aio.Registration]):
 
 
 def _asyncio(kv: Store) -> aio.Store:
-    """Return the asyncio client behind the one that a recipe is to use. Raises: TypeError."""
+    """Return the asyncio client behind a recipe's blocking client. Raises: TypeError."""
     if not isinstance(kv, Store):
         raise TypeError(f"this recipe needs a client from `paxoskv.sync.connect`, or a view of one, not {type(kv)}")
     return kv._aio
 
 
 async def _copy(cache: aio.Cache) -> dict[bytes, aio.Entry]:
-    """Copy the entries where nothing changes them meanwhile."""
+    """Copy the entries on the loop's thread, where they cannot change during the copy."""
     return dict(cache.items())
 
 

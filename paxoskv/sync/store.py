@@ -19,19 +19,19 @@ from paxoskv.sync.facade import Facade, Part, blocking, entering, iterating, ite
 T = TypeVar("T")
 
 _PART_KEYS = 10_000
-"""So many keys are handed to the loop's thread at a time when any number of them is written."""
+"""`put_all` hands this many keys at a time to the loop's thread."""
 
 
 class Lost(Part[asyncio.Event]):
-    """Set once something held is lost, or may be: stop what relies on it."""
+    """An event that is set once a lease or lock is lost, or may be. Stop any work that relies on it."""
 
     def is_set(self) -> bool:
-        """Return whether it is set. Raises: RuntimeError in a forked child, which would never hear of it."""
+        """Return whether it is set. Raises: RuntimeError in a forked child, where it would never be set."""
         self._running().refuse_fork()
         return self._aio.is_set()
 
     def wait(self, timeout_s: float | None = None) -> bool:
-        """Wait until it is set, or for `timeout_s`; return whether it is."""
+        """Wait for up to `timeout_s` until it is set, and return whether it is."""
         return self._running().call(_wait(self._aio, timeout_s))
 
 
@@ -79,9 +79,9 @@ class Lease(Part[aio.Lease]):
 
 
 class Watch(Part[aio.Watch]):
-    """Every change, once and in order: `paxoskv.Watch`, for `for` and `with`.
+    """A stream of changes: the blocking `paxoskv.Watch`, for `for` and `with`.
 
-    It begins when it is entered, or when a loop over it is begun, not only with the first step of that loop.
+    It starts when it is entered or when its iterator is created, not only at the first iteration.
     """
 
     __enter__ = entering(aio.Watch.__aenter__)
@@ -96,17 +96,17 @@ class Watch(Part[aio.Watch]):
         return self._events()
 
     def batches(self, *, progress: bool = False) -> Iterator[aio.Batch]:
-        """Yield every revision that has changes, with all of them: `batches` of `paxoskv.Watch`."""
+        """Yield every revision that has changes, as a batch of all of them. See `paxoskv.Watch.batches`."""
         self._running().call(_begin(self._aio))
         return self._batches(progress=progress)
 
     def close(self) -> None:
-        """End the watch. Nothing can be read from it any more: a thread that waits for a change gets a RuntimeError."""
+        """End the watch. It cannot be read any more, and waiting threads get a RuntimeError."""
         self._running().call(_close(self._aio))
 
     @property
     def revision(self) -> int:
-        """Everything up to this revision was read: another watch goes on at the next one. 0 before the beginning."""
+        """All changes up to this revision have been read, so a new watch can resume at the next. 0 before the start."""
         return self._aio.revision
 
 
@@ -124,7 +124,7 @@ class TypedStore(Part[aio.TypedStore[T]], Generic[T]):
 
 
 class Transaction(Part[aio.Transaction]):
-    """What the work of `transact` reads and writes with: `paxoskv.Transaction`, blocking."""
+    """The object through which the work of `transact` reads and writes: `paxoskv.Transaction`, blocking."""
 
     get = blocking(aio.Transaction.get)
     _commit = blocking(aio.Transaction._commit)
@@ -138,11 +138,11 @@ class Transaction(Part[aio.Transaction]):
         keep_lease: bool = False,
         ttl_s: float | None = None,
     ) -> None:
-        """Set `key` to `value` at the end, if the work is not begun anew; arguments as of `put` of a store."""
+        """Set `key` to `value` when the transaction commits. The arguments are those of the client's `put`."""
         self._aio.put(key, value, lease=lease, keep_lease=keep_lease, ttl_s=ttl_s)
 
     def delete(self, key: Text) -> None:
-        """Remove `key` at the end, if the work is not begun anew."""
+        """Remove `key` when the transaction commits."""
         self._aio.delete(key)
 
 
@@ -151,7 +151,7 @@ Work = Callable[[Transaction], T]
 
 
 class Store(Facade[aio.Store]):
-    """All that a cluster can be asked: `paxoskv.Store`, blocking."""
+    """All calls on a cluster: `paxoskv.Store`, blocking."""
 
     put = blocking(aio.Store.put)
     attach = blocking(aio.Store.attach)
@@ -211,18 +211,18 @@ class Store(Facade[aio.Store]):
                     raise
 
     def put_all(self, items: Items, *, lease: LeaseLike | None = None, ttl_s: float | None = None) -> int:
-        """Set any number of keys, in as many steps as it takes, several of them at a time; return how many there were.
+        """Set any number of keys in concurrent transactions, and return their number. This is not atomic.
 
-        items: as for `put_many`, or a generator. After an error some are written and others not: it may be repeated.
+        items: as for `put_many`, or a generator. After an error, only some keys are written. It is safe to call again.
         """
         given: Iterable[tuple[Text, Text]] = items.items() if isinstance(items, Mapping) else items
         pairs, count = iter(given), 0
-        while part := list(islice(pairs, _PART_KEYS)):  # here, where a generator of the program may take its time
+        while part := list(islice(pairs, _PART_KEYS)):  # a slow generator must not block the loop's thread
             count += self._running().call(self._aio.put_all(part, lease=lease, ttl_s=ttl_s))
         return count
 
     def whole_key(self, key: Text) -> bytes:
-        """Return `key` of this view as it is called without any view."""
+        """Return the full key, including the prefix of this view."""
         return self._aio.whole_key(key)
 
 
@@ -239,7 +239,7 @@ async def _wait(event: asyncio.Event, timeout_s: float | None) -> bool:
 
 
 async def _begin(watch: aio.Watch) -> None:
-    """Begin a watch, unless it was closed: what it was told before can still be read."""
+    """Start a watch, unless it was closed. The events that it has already received can still be read."""
     if not watch._is_closed:
         await watch._begun()
 

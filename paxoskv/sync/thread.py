@@ -16,7 +16,7 @@ from paxoskv.client.caller import BLOCKED, acting_holder
 from paxoskv.errors import OutcomeUnknown, PaxoskvError
 
 LINGER_S = 2.0
-"""How long what still runs on a loop may take to end by itself when the loop is stopped."""
+"""How long running tasks may take to finish when the loop is stopped."""
 
 NOTICE_S = 0.5
 """Maximum delay in noticing a signal that arrived just before a wait."""
@@ -25,10 +25,10 @@ T = TypeVar("T")
 
 
 class LoopThread:
-    """Runs coroutines for other threads, from its making until `stop`.
+    """Runs coroutines for other threads, from its creation until `stop`.
 
-    what: is closed when the loop is stopped, for messages.
-    A forked child inherits the object without the thread: every call in it fails, and `stop` does nothing.
+    what: the name, in messages, of the object that is closed when the loop stops.
+    A forked child inherits the object without the thread. There, every call fails and `stop` does nothing.
     """
 
     def __init__(self, what: str) -> None:
@@ -36,7 +36,7 @@ class LoopThread:
         self._pid = os.getpid()
         self._loop = asyncio.new_event_loop()
         self._stopped = asyncio.Event()
-        self._submitting = threading.RLock()  # a signal's handler may call while its own thread is in `submit`
+        self._submitting = threading.RLock()  # a signal handler may call while its thread is in `submit`
         self._is_stopped = False
         self._ended: Future[None] = Future()
         self._thread = threading.Thread(target=self._run, name=f"paxoskv {what}", daemon=True)
@@ -59,15 +59,15 @@ class LoopThread:
             raise RuntimeError(f"the {self._what} is closed")
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run `work` on the loop; return its result, or raise its error.
+        """Run `work` on the loop, and return its result or raise its error.
 
-        If a signal's handler raises meanwhile, `work` is cancelled. Raises: RuntimeError as `submit` does,
-        OutcomeUnknown if the loop was stopped before the end of `work`.
+        If a signal handler raises in the meantime, `work` is cancelled.
+        Raises: RuntimeError as `submit` does; OutcomeUnknown if the loop was stopped before `work` ended.
         """
         if threading.current_thread() is self._thread:
             work.close()
             raise RuntimeError("this call would wait for its own thread: make it from another one")
-        outcome: Future[T] = Future()  # made first: from here on an interrupt finds what to cancel
+        outcome: Future[T] = Future()  # created first, so that an interrupt has something to cancel
         try:
             self._begin(work, outcome)
             return _result(outcome)
@@ -92,13 +92,13 @@ class LoopThread:
         return outcome
 
     def stop(self) -> None:
-        """Do what `begin_stop` says, and wait for the thread's end."""
+        """Call `begin_stop`, and wait until the thread has ended."""
         if not self.is_inherited:
             self.begin_stop()
             self._thread.join()
 
     def begin_stop(self) -> Future[None]:
-        """Take no more, let what runs end by itself for LINGER_S, and cancel the rest; the future says when."""
+        """Refuse new work, and cancel what still runs after LINGER_S. The future completes when the loop has ended."""
         with self._submitting:
             if not self._is_stopped:
                 self._is_stopped = True
@@ -106,7 +106,7 @@ class LoopThread:
         return self._ended
 
     def _begin(self, work: Coroutine[Any, Any, T], outcome: Future[T]) -> None:
-        """Hand `work` to the loop. Raises: RuntimeError, which is the outcome then: nothing was begun."""
+        """Hand `work` to the loop. Raises: RuntimeError if it was not started. That is then also the outcome."""
         try:
             self.refuse_fork()  # before the lock, which a thread of the parent may have held
             with self._submitting:
@@ -120,7 +120,7 @@ class LoopThread:
             raise
 
     def _start(self, work: Coroutine[Any, Any, T], outcome: Future[T]) -> None:
-        """On the loop: make a task of `work`, unless nobody waits for it any more."""
+        """Create a task for `work` on the loop, unless its caller has stopped waiting."""
         if outcome.cancelled():
             work.close()
             return
@@ -147,10 +147,10 @@ class LoopThread:
 
 
 def _result(outcome: Future[T]) -> T:
-    """Wait for a result, and look up now and then: a signal that comes right before a wait does not end it.
+    """Wait for a result, and wake up regularly, because a signal just before a wait does not interrupt it.
 
-    The wait itself raises nothing, so that whatever is raised meanwhile is that of a signal's handler: a TimeoutError,
-    too, as programs raise it that limit a call by `signal.alarm`.
+    The wait itself raises nothing. Any exception therefore comes from a signal handler, including a TimeoutError from a
+    program that limits a call with `signal.alarm`.
     """
     running = threading.Lock()
     running.acquire()
@@ -161,7 +161,7 @@ def _result(outcome: Future[T]) -> T:
 
 
 def _report(outcome: Future[T], task: asyncio.Task[T]) -> None:
-    """Hand the end of a task to the thread that waits for it, unless that one was interrupted."""
+    """Pass a task's outcome to the waiting thread, unless that thread was interrupted."""
     error = CancelledError() if task.cancelled() else task.exception()
     if not outcome.set_running_or_notify_cancel():
         return
@@ -172,10 +172,10 @@ def _report(outcome: Future[T], task: asyncio.Task[T]) -> None:
 
 
 class SharedLoop:
-    """The loop of all blocking clients of this process. It runs while anybody has it."""
+    """The loop that all blocking clients of this process share. It runs while any of them uses it."""
 
     def __init__(self) -> None:
-        self._lock = threading.RLock()  # for a signal's handler, as above
+        self._lock = threading.RLock()  # for a signal handler, as above
         self._thread: LoopThread | None = None
         self._users = 0
         self._inherited: list[LoopThread] = []
@@ -190,12 +190,12 @@ class SharedLoop:
             return self._thread
 
     def release(self, thread: LoopThread) -> None:
-        """Give the loop back; the last one to do so stops it. One that was acquired before a fork is left alone."""
+        """Release the loop. The last user stops it. A loop that was acquired before a fork is left alone."""
         if not thread.is_inherited and self._was_last(thread):
             thread.stop()
 
     def abandon(self, thread: LoopThread) -> None:
-        """Do the same for a client that was dropped, without waiting: the collector may call this on any thread."""
+        """Release the loop for a garbage-collected client. This does not wait, as it may run on any thread."""
         if not thread.is_inherited:
             thread.submit(self._give_up(thread))
 
@@ -204,7 +204,7 @@ class SharedLoop:
             thread.begin_stop()
 
     def _was_last(self, thread: LoopThread) -> bool:
-        """Count a user less; return whether nobody has the loop any more."""
+        """Count one user less, and return whether it was the last."""
         with self._lock:
             assert thread is self._thread, "the loop that is given back is the one that was acquired"
             self._users -= 1
@@ -213,8 +213,10 @@ class SharedLoop:
             return not self._users
 
     def _on_forked(self) -> None:
-        """Begin anew, with a lock that no vanished thread holds. The parent's loop is kept and never touched: ending
-        it here would reach into what both processes share."""
+        """Start afresh, with a lock that no vanished thread holds.
+
+        The parent's loop is kept but never used, because closing it would affect resources that both processes share.
+        """
         if self._thread is not None:
             self._inherited.append(self._thread)
         self._lock = threading.RLock()
@@ -226,7 +228,7 @@ SHARED = SharedLoop()
 
 
 CLEAN_UP_S = 1.0
-"""How long an interrupted thread waits at most until what it waited for has ended."""
+"""The longest time that an interrupted thread waits for its cancelled call to end."""
 
 
 class Acquisition(Generic[T]):
@@ -241,13 +243,13 @@ class Acquisition(Generic[T]):
         self._getting: asyncio.Task[Any] | None = None
 
     def call(self, thread: LoopThread) -> T:
-        """Return what `get` returns, which runs on the loop, or raise its error. The calling thread is its holder."""
+        """Run `get` on the loop, and return its result or raise its error. The calling thread becomes the holder."""
         acting_holder(threading.current_thread())
         try:
             return thread.call(self._run())
         except BaseException as error:
             try:
-                with suppress(RuntimeError):  # the thread was stopped, and nothing is kept alive any more
+                with suppress(RuntimeError):  # the thread was stopped, so nothing is kept alive
                     thread.call(self._abandon())
             except PaxoskvError as failure:
                 error.add_note(f"what the call had already acquired may be lost: {failure}")
@@ -258,18 +260,18 @@ class Acquisition(Generic[T]):
         return await self._get()
 
     async def _abandon(self) -> None:
-        """Give back what was got, in a task of its own: another interrupt ends the waiting for it, not the work."""
+        """Release the result in a separate task, so that another interrupt ends only the wait."""
         getting, self._getting = self._getting, None
         if getting is not None:
             await asyncio.shield(asyncio.ensure_future(self._returned(getting)))
 
     async def _returned(self, getting: asyncio.Task[Any]) -> None:
-        """Let `get` end, which was cancelled unless it had ended. It has begun by now, or it never will."""
+        """Wait for the cancelled `get` to end, and release its result. It has started by now, or it never will."""
         await asyncio.wait([getting], timeout=CLEAN_UP_S)
         if getting.done() and not getting.cancelled() and getting.exception() is None:
             await self._give_back(getting.result())
 
 
 async def left(entered: AbstractAsyncContextManager[Any], _: object) -> None:
-    """Leave what was entered for somebody who was interrupted."""
+    """Exit a context manager on behalf of an interrupted caller."""
     await entered.__aexit__(asyncio.CancelledError, asyncio.CancelledError(), None)

@@ -1,4 +1,4 @@
-"""What all calls have in common: a deadline, the keys' prefix, guards, and the way to the wire."""
+"""What all calls share: the deadline, the key prefix, the guards and the connection."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _MODES = {"linearizable": protocol.LINEARIZABLE, "lease": protocol.LEASE_READ, "
 
 
 class HasId(Protocol):
-    """A lease, of the asyncio or the blocking client, or what `grant` and `leases` say of one."""
+    """A lease of either client, or a result of `grant` or `leases`."""
 
     @property
     def id(self) -> int:
@@ -38,8 +38,8 @@ LeaseLike = HasId | int
 class Calls:
     """A view of a cluster through a client.
 
-    prefix: of every key, added on the way in and taken away on the way out. timeout_s: of every call.
-    guards: compares, of whole keys, that have to hold for a write to be applied.
+    prefix: added to every key in a request, and removed from every key in a result. timeout_s: the limit for each call.
+    guards: compares on full keys that must hold for a write to be applied.
     """
 
     def __init__(self, wire: Wire, prefix: bytes, timeout_s: float, guards: tuple[Compare, ...] = ()) -> None:
@@ -49,15 +49,15 @@ class Calls:
         self._guards = guards
 
     def whole_key(self, key: Text) -> bytes:
-        """Return `key` of this view as it is called without any view."""
+        """Return the full key, including the prefix of this view."""
         return self._prefix + to_key(key)
 
     def _deadline_s(self) -> float:
-        """Return the loop time at which a call made now ends."""
+        """Return the deadline, in loop time, of a call that starts now."""
         return self._wire.now_s() + self._timeout_s
 
     def _entry(self, key: bytes, fields: tuple[Any, ...] | None) -> Entry | None:
-        """Return the entry of a whole key, as this view names it."""
+        """Return the entry for a full key, without the prefix of this view."""
         return None if fields is None else Entry(key[len(self._prefix) :], *fields[:5])
 
     def _write(self, parse: Parse, encode: Callable[..., bytes], *args: object) -> Awaitable[WriteAnswer]:
@@ -81,7 +81,7 @@ class Calls:
 
 
 def read_mode(consistency: str, min_revision: int | None = None) -> tuple[int, int]:
-    """Return the mode of a read and the least revision it may see. Raises: BadRequest, TypeError."""
+    """Return the mode of a read and the lowest revision that it may see. Raises: BadRequest, TypeError."""
     try:
         mode = _MODES[consistency]
     except (KeyError, TypeError):
@@ -92,14 +92,14 @@ def read_mode(consistency: str, min_revision: int | None = None) -> tuple[int, i
 
 
 def explained(error: Unavailable, least: int) -> Unavailable:
-    """Return the error of a read that may see no revision before `least`, 0 for any, with what it waited for."""
+    """Add to an error that the read was waiting for revision `least`, unless that is 0."""
     if not least:
         return error
     return type(error)(f"{error} (the read waits until the node has applied revision {least})")
 
 
 def lease_id(lease: LeaseLike) -> int:
-    """Return the id of a lease given as such, or as the number itself. Raises: TypeError, BadRequest."""
+    """Return the number of a lease, given the lease or its number. Raises: TypeError, BadRequest."""
     number = lease if isinstance(lease, int) else getattr(lease, "id", None)
     if isinstance(number, LeaseNumber):
         return int(number)
@@ -123,7 +123,7 @@ def to_ttl_ms(ttl_s: float) -> int:
 
 
 def attachment(lease: LeaseLike | None, ttl_s: float | None) -> tuple[int, int]:
-    """Return under which lease, or for how many ms, a key is put, and the option that says so. Raises: BadRequest."""
+    """Return the lease field of a put (a lease, or a TTL in ms) and the option that marks a TTL. Raises: BadRequest."""
     if ttl_s is None:
         return (0 if lease is None else lease_id(lease)), 0
     if lease is not None:

@@ -15,27 +15,27 @@ from paxoskv.net.checks import NUMBER_MAX
 
 
 class ClusterCalls(Calls):
-    """How far the store is, and how its nodes are."""
+    """The current revision, the status of nodes, and leadership transfer."""
 
     async def sync(self) -> WriteResult:
-        """Return how far the store is: every write that was finished before this call is at or before its revision."""
+        """Return the current revision, which includes every write that finished before this call."""
         deadline_s = self._deadline_s()
         answer = await self._wire.keepalive.sync(deadline_s)
         return WriteResult(answer.revision, answer.slot, answer.ballot)
 
     async def status(self, endpoint: str | None = None) -> dict[str, Any]:
-        """Return what a node says about itself: the one at `endpoint`, or the one this client is connected to."""
+        """Return the status of the node at `endpoint`, or by default of the node that this client is connected to."""
         if endpoint is not None:
             return await node_status(endpoint, timeout_s=self._timeout_s, ssl=self._wire.entrance.context)
         fields: dict[str, Any] = await self._read(answers.status_answer, protocol.STATUS)
         return fields
 
     async def transfer(self, node: int) -> TransferResult:
-        """Let `node` lead, for instance before the machine of the leader is restarted; done if it leads already.
+        """Transfer leadership to `node`, for example before restarting the leader. Do nothing if it already leads.
 
         Clients wait for about as long as a write takes, and no call fails.
-        Raises: BadRequest if the cluster has no such node; Unavailable, with the reason, if it does not take over:
-        then the leader leads on.
+        Raises: BadRequest if the cluster has no such node; Unavailable, with the reason, if the node does not take
+        over. The old leader then continues.
         """
         if not 1 <= to_int("node", node) <= NUMBER_MAX:
             raise BadRequest(f"the node is {node}: nodes count from 1")

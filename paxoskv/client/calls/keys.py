@@ -1,4 +1,4 @@
-"""Calls on one key, or on several that are named."""
+"""Calls on one key, or on a list of keys."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from paxoskv.net.checks import NUMBER_MAX, items as array
 from paxoskv.untrusted import shown
 
 _LARGE_BYTES = 64 << 10
-"""An expected value of less is not what makes a request too large."""
+"""A smaller expected value cannot be the reason that a request is too large."""
 
 _new = tuple.__new__
 """Makes a named tuple from all its fields, in half the time that its constructor takes."""
@@ -61,10 +61,11 @@ class KeyCalls(Calls):
     ) -> PutResult:
         """Set `key` to `value`.
 
-        ttl_s: the key expires by itself after so long, unless it is put again: see `touch`. lease: to which the
-        key is attached: it is deleted when that lease ends. Without either it stays, and is attached to none,
-        unless keep_lease: then it keeps the lease, or the time, that it has. if_absent, if_present: conditions;
-        when they fail nothing changes and the result says so. previous: return the entry before.
+        ttl_s: the key expires after this time, unless it is put again or renewed with `touch`.
+        lease: the key is deleted when this lease ends.
+        keep_lease: the key keeps its current lease or TTL. By default, a put removes both.
+        if_absent, if_present: conditions. If one fails, nothing changes and the result is false.
+        previous: return the old entry.
         Raises: LeaseNotFound, TooManyLeaseKeys.
         """
         name, content = self._prefix + to_key(key), value if type(value) is bytes else to_bytes("value", value)
@@ -78,16 +79,16 @@ class KeyCalls(Calls):
         return await self._put_with(name, content, attached, options)
 
     async def touch(self, key: Text, ttl_s: float | None) -> PutResult:
-        """Let `key` expire `ttl_s` from now, or with None never, and leave its value as it is.
+        """Make `key` expire `ttl_s` from now, or never if that is None. The value does not change.
 
-        That takes it from its lease, if it has one. The result is false if the key does not exist.
+        This detaches the key from its lease. The result is false if the key does not exist.
         """
         ttl_ms, expiry = attachment(None, ttl_s)
         options = expiry | operations.KEEP_VALUE | operations.IF_PRESENT
         return await self._put_with(self.whole_key(key), b"", ttl_ms, options)
 
     async def ttl(self, key: Text) -> float | None:
-        """Return in how many seconds `key` expires by itself, None if it does not, or does not exist."""
+        """Return the seconds until `key` expires, or None if it has no TTL or does not exist."""
         entry = (await self.get(key)).entry
         if entry is None or not entry.expires:
             return None
@@ -102,16 +103,16 @@ class KeyCalls(Calls):
         return PutResult(revision, slot, ballot, code == replies.APPLIED, self._entry(name, found))
 
     async def attach(self, key: Text, lease: LeaseLike | None) -> PutResult:
-        """Attach `key` to another lease, or with None to none, and leave its value as it is.
+        """Attach `key` to another lease, or detach it if `lease` is None. The value does not change.
 
-        The result says that nothing was written if the key does not exist. Raises: LeaseNotFound, TooManyLeaseKeys.
+        The result is false if the key does not exist. Raises: LeaseNotFound, TooManyLeaseKeys.
         """
         return await self._attach(to_key(key), 0 if lease is None else lease_id(lease))
 
     async def put_many(self, items: Items, *, lease: LeaseLike | None = None, ttl_s: float | None = None) -> PutResult:
-        """Set several keys, all or none, at one revision: as many as a transaction may have operations, 128 by default.
+        """Set several keys atomically, at one revision.
 
-        For more of them there is `put_all`.
+        The limit is that of a transaction, 128 operations by default. Use `put_all` for more keys.
         """
         given: Iterable[tuple[Text, Text]] = items.items() if isinstance(items, Mapping) else items
         pairs = to_items("items", "a dict, or a list of keys with their values", given, _is_pair)
@@ -123,16 +124,16 @@ class KeyCalls(Calls):
         return PutResult(reply[1], reply[2], ballot)
 
     async def put_all(self, items: Items, *, lease: LeaseLike | None = None, ttl_s: float | None = None) -> int:
-        """Set any number of keys, in as many steps as it takes, several of them at a time; return how many there were.
+        """Set any number of keys in concurrent transactions, and return their number. This is not atomic.
 
-        items: as for `put_many`, or a generator. After an error some are written and others not: it may be repeated.
+        items: as for `put_many`, or a generator. After an error, only some keys are written. It is safe to call again.
         """
         given: Iterable[tuple[Text, Text]] = items.items() if isinstance(items, Mapping) else items
         pairs = ((to_key(key), to_bytes("value", value)) for key, value in given)
         return await write_all(pairs, partial(self.put_many, lease=lease, ttl_s=ttl_s))
 
     async def delete(self, key: Text, *, previous: bool = False) -> DeleteResult:
-        """Remove `key`, if it exists. previous: return the entry that it was."""
+        """Remove `key`, if it exists. previous: return the old entry."""
         name = self.whole_key(key)
         if previous:
             return await self._take(name)
@@ -153,9 +154,9 @@ class KeyCalls(Calls):
     ) -> CasResult:
         """Set `key` to `value` if it holds `expect`, or is absent, or was last modified at `revision`.
 
-        Exactly one condition; a revision is the safest, since values may come back but revisions never do (P28).
-        keep_lease: leave the key attached to the lease that it has. Without that it is attached to none afterwards, as
-        after a `put`, and outlives whoever held the lease. ttl_s: as for a `put`.
+        Give exactly one condition. A revision is the safest, because a value can recur but a revision cannot (P28).
+        keep_lease: the key keeps its lease. By default it is detached, as by `put`, and outlives the lease.
+        ttl_s: as in `put`.
         """
         condition, operand = _condition(expect, absent, revision)
         name = self.whole_key(key)
@@ -170,7 +171,7 @@ class KeyCalls(Calls):
         return await self._cas_large(key, write, operand)
 
     async def _cas_large(self, key: Text, write: operations.Operation, expect: object) -> CasResult:
-        """Compare here, since two values that are allowed may not fit into one request; the store sees the revision."""
+        """Compare the value here, and let the store compare the revision. Two large values do not fit in a request."""
         while True:
             found = await self.get(key)
             if found.entry is None or found.entry.value != expect:
@@ -191,7 +192,7 @@ class KeyCalls(Calls):
         return CasResult(code == replies.APPLIED, at, slot, ballot, current)
 
     async def incr(self, key: Text, by: int = 1) -> CountResult:
-        """Add `by`, which may be negative, to the number that `key` holds in decimal; an absent key counts as 0.
+        """Add `by`, which may be negative, to the decimal number in `key`. An absent key counts as 0.
 
         Raises: NotANumber, NumberOverflow beyond 64 bits.
         """
@@ -203,7 +204,7 @@ class KeyCalls(Calls):
             raise
 
     async def append(self, key: Text, suffix: Text) -> AppendResult:
-        """Add `suffix` to the end of what `key` holds; an absent key counts as empty."""
+        """Append `suffix` to the value of `key`. An absent key counts as empty."""
         return AppendResult(*await self._number(ops.append(key, suffix)))
 
     async def get(
@@ -214,12 +215,13 @@ class KeyCalls(Calls):
         revision: int | None = None,
         min_revision: int | None = None,
     ) -> GetResult:
-        """Return what `key` holds.
+        """Return the entry of `key`.
 
-        consistency: "linearizable" sees every write that finished before the call; "lease" does so too, and faster, as
-        long as the clocks of the nodes keep to their bound, in a cluster founded with lease_reads (else BadRequest);
-        "stale" is what the node at hand has applied, without asking the others, and the result tells its age.
-        min_revision: as stale, but not before that node has applied so much. revision: what the key held then.
+        consistency: "linearizable" sees every write that finished before the call. "lease" is faster and gives the same
+        guarantee while the nodes' clocks stay within their bound. It needs a cluster created with lease_reads, and
+        raises BadRequest otherwise. "stale" reads only the connected node, and the result has its age.
+        min_revision: a stale read that waits until the node has applied this revision.
+        revision: read the key as it was at this revision.
         Raises: Compacted, FutureRevision.
         """
         name = to_key(key)
@@ -245,7 +247,7 @@ class KeyCalls(Calls):
         return answer
 
     async def get_many(self, keys: Iterable[Text], *, consistency: Consistency = "linearizable") -> GetManyResult:
-        """Return what several keys hold, all at one revision. Raises: Compacted in a store that changes very fast."""
+        """Return the entries of several keys at one revision. Raises: Compacted if the store changes very fast."""
         names = [self.whole_key(key) for key in to_items("keys", "a list of str or bytes", keys, _is_text)]
         mode, _ = read_mode(consistency)
         now: answers.SyncAnswer = await self._read(answers.sync_answer, protocol.SYNC, mode)
@@ -255,13 +257,13 @@ class KeyCalls(Calls):
         return GetManyResult(Entries((entry.key, entry) for entry in entries), now.revision, now.slot, now.ballot)
 
     async def _number(self, operation: ops.Operation[int]) -> tuple[int, int, int, Ballot]:
-        """Carry out an operation that is answered with a number; return that, revision, slot and ballot."""
+        """Run an operation whose result is a number. Return the number, revision, slot and ballot."""
         ballot, reply = await self._write_keys(scoped(operation, self._prefix))
         _, revision, slot, number = reply[:4]
         return number, revision, slot, ballot
 
     async def _cas_by_txn(self, put: operations.Operation, condition: int, operand: bytes | int | None) -> CasResult:
-        """Compare and set in a transaction, as guards need one, and options of the put."""
+        """Compare and set in a transaction, which guards and put options require."""
         name = put[1]
         holds = operations.compare(_TARGETS[condition], operations.EQUAL, name, operand)
         exists = operations.compare(operations.ABSENT, operations.NOT_EQUAL, name, None)
@@ -281,7 +283,7 @@ class KeyCalls(Calls):
         return answer
 
     async def _attach(self, key: bytes, lease: int) -> PutResult:
-        """Write the value again that is there, under a lease, unless somebody changes it meanwhile: then that one."""
+        """Rewrite the current value under a lease. Try again if the key changes in between."""
         name = self.whole_key(key)
         while True:
             found = await self.get(key)
@@ -306,7 +308,7 @@ _TARGETS = {
     commands.ABSENT: operations.ABSENT,
     commands.REVISION: operations.MODIFIED,
 }
-"""Condition of a compare-and-set -> target of the compare that says the same."""
+"""Condition of a compare-and-set -> target of the equivalent compare."""
 
 
 def _is_pair(one: object) -> bool:

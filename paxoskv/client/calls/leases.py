@@ -1,4 +1,4 @@
-"""Calls on leases: what keys live under that live only as long as somebody says so."""
+"""Calls on leases. A key that is attached to a lease exists only while the lease is renewed."""
 
 from __future__ import annotations
 
@@ -19,21 +19,21 @@ _KEYS_PAGE = 1000
 
 
 class LeaseCalls(Calls):
-    """Granting, renewing, revoking and looking at leases."""
+    """Granting, renewing, revoking and reading leases."""
 
     def lease(self, ttl_s: float = 10.0, *, existing: LeaseLike | None = None) -> Lease:
         """Return a lease for use in `async with`, kept alive while the block runs. Does no I/O yet.
 
-        ttl_s: how long it outlives this program, or its connection to the cluster. existing: a lease to take over, by
-        its number, instead of a new one; it keeps its own time to live. Entering raises LeaseNotFound if it has ended.
-        See also `detach`, which leaves a lease alive.
+        ttl_s: how long the lease survives after this program dies or is disconnected.
+        existing: the number of a lease to take over instead of granting one. It keeps its own TTL. Entering raises
+        LeaseNotFound if it has ended. See also `detach`, which leaves a lease alive.
         """
         to_ttl_ms(ttl_s)
         begin = partial(self._granted, ttl_s) if existing is None else partial(self._found, lease_id(existing))
         return Lease(self._wire, begin, self.keep_alive, self._timeout_s)
 
     async def _granted(self, ttl_s: float) -> tuple[int, float]:
-        """Grant a lease; one that is granted while the caller is cancelled is revoked."""
+        """Grant a lease. Revoke it if the caller is cancelled in the meantime."""
         granting = asyncio.ensure_future(self.grant(ttl_s))
         try:
             await asyncio.wait((granting,))
@@ -45,18 +45,18 @@ class LeaseCalls(Calls):
 
     async def _ungranted(self, granting: asyncio.Future[GrantResult]) -> None:
         await asyncio.wait((granting,))
-        with suppress(PaxoskvError, RuntimeError):  # then there is none, or the client was closed
+        with suppress(PaxoskvError, RuntimeError):  # nothing was granted, or the client was closed
             await self._wire.keeper.revoke(int(granting.result().lease))
 
     async def _found(self, lease: int) -> tuple[int, float]:
         return lease, await self.keep_alive(lease)
 
     async def grant(self, ttl_s: float, *, id: int = 0, shared: bool = False) -> GrantResult:
-        """Make a lease that ends after `ttl_s` unless the caller renews it with `keep_alive`.
+        """Create a lease that ends after `ttl_s`, unless the caller renews it with `keep_alive`.
 
-        id: its number, up to 2**64 - 1; with 0 the cluster chooses one. shared: the lease has no owner, and every user
-        may use it who may write all its keys.
-        Raises: LeaseExists, TooManyLeases, BadRequest if the time is too short or too long.
+        id: its number, up to 2**64 - 1. With 0, the cluster chooses one.
+        shared: the lease has no owner. Any user who may write all its keys may use it.
+        Raises: LeaseExists, TooManyLeases, BadRequest if the TTL is too short or too long.
         """
         arguments = to_ttl_ms(ttl_s), lease_id(id), bool(shared) * commands.SHARED
         ballot, reply = await self._write(answers.reply_to(commands.GRANT), commands.grant, *arguments)
@@ -64,7 +64,7 @@ class LeaseCalls(Calls):
         return GrantResult(LeaseNumber(lease), ttl_ms / 1000, revision, slot, ballot)
 
     async def keep_alive(self, lease: LeaseLike) -> float:
-        """Let a lease live for its whole time again; return that, in seconds. Raises: LeaseNotFound."""
+        """Renew a lease for its full TTL, and return that in seconds. Raises: LeaseNotFound."""
         number = lease_id(lease)
         deadline_s = self._deadline_s()
         command = commands.keep_alive([number])
@@ -75,13 +75,13 @@ class LeaseCalls(Calls):
         return ttl_ms / 1000
 
     async def revoke(self, lease: LeaseLike) -> RevokeResult:
-        """End a lease, and delete the keys that it holds. Raises: LeaseNotFound."""
+        """End a lease, and delete its keys. Raises: LeaseNotFound."""
         ballot, reply = await self._write(answers.reply_to(commands.REVOKE), commands.revoke, lease_id(lease))
         _, revision, slot, deleted = reply[:4]
         return RevokeResult(deleted, revision, slot, ballot)
 
     async def time_to_live(self, lease: LeaseLike) -> LeaseInfo:
-        """Return a lease, and the keys that it holds in this view. Raises: LeaseNotFound."""
+        """Return the remaining time of a lease, and its keys in this view. Raises: LeaseNotFound."""
         number = lease_id(lease)
         keys: list[bytes] = []
         after = b""
@@ -99,7 +99,7 @@ class LeaseCalls(Calls):
             after = found.keys[-1]
 
     async def leases(self) -> AsyncIterator[LeaseInfo]:
-        """Yield all leases, without their keys, by number; page by page, each as it is when read."""
+        """Yield all leases in order of their numbers, without their keys. Pages may be read at different revisions."""
         async for page in self._lease_pages():
             for lease in page:
                 yield lease

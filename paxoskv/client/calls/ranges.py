@@ -1,4 +1,4 @@
-"""Calls on all keys of a range: those with a prefix, or between two bounds."""
+"""Calls on a range of keys, given as a prefix or as two bounds."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _ANY: Revisions = (0, 0)
 
 
 class RangeCalls(Calls):
-    """Reading, counting and deleting the keys of a range, and forgetting old revisions."""
+    """Reading, counting and deleting ranges, and compacting the history."""
 
     async def range(
         self,
@@ -48,15 +48,16 @@ class RangeCalls(Calls):
         consistency: Consistency = "linearizable",
         min_revision: int | None = None,
     ) -> RangeResult:
-        """Return one page of the keys that begin with `prefix`, or of the keys `start <= key < end`, in their order.
+        """Return one page of the keys that begin with `prefix`, or of the keys `start <= key < end`, in key order.
 
-        The prefix "config/app" means "config/apple" as well, here and wherever there is a prefix: end it with a "/".
-        after: only what comes after this key, in the order asked for.
-        limit: entries at most, at least 1. A page has 2,000 at most, fewer when they are large or few pass the filters:
-        `more` says whether there are others, and `scan` goes on by itself.
-        continuation: of the page before, all else being equal; the next page is read at the same revision, so that
-        all pages together are what the range held then. descending: the last keys first. revision: what the range
-        held then. created, modified: filters, the first and the last revision. consistency, min_revision: as in `get`.
+        The prefix "config/app" also matches "config/apple", in every call that takes a prefix. End it with a "/".
+
+        after: start after this key, in the requested direction.
+        limit: the maximum number of entries, at least 1. A page has at most 2,000, and fewer if they are large or few
+        pass the filters. Check `more`, or use `scan` to read all pages.
+        continuation: from the previous page, with the other arguments unchanged. All pages are read at one revision.
+        descending: return the last keys first. revision: read the range as it was at this revision.
+        created, modified: filters, each the first and the last revision. consistency, min_revision: as in `get`.
         Raises: Compacted, FutureRevision.
         """
         if not 1 <= to_int("limit", limit) <= NUMBER_MAX:
@@ -87,9 +88,9 @@ class RangeCalls(Calls):
         consistency: Consistency = "linearizable",
         page_size: int = 1000,
     ) -> AsyncIterator[Entry]:
-        """Yield all entries of a range, or the first `limit`, as they were at one revision; `page_size` at a time.
+        """Yield all entries of a range, or the first `limit`, at one revision. Each request reads `page_size` entries.
 
-        Raises: Compacted if that revision is forgotten before the last page is read.
+        Raises: Compacted if that revision is compacted before the last page is read.
         """
         pages = self._pages(
             prefix, start, end, limit, descending, keys_only, revision, created, modified, consistency, page_size
@@ -112,7 +113,7 @@ class RangeCalls(Calls):
         consistency: Consistency = "linearizable",
         page_size: int = 1000,
     ) -> AsyncIterator[Sequence[Entry]]:
-        """Yield what `scan` does, in pages: the blocking client changes threads once for each of them."""
+        """Yield the entries of `scan` in pages, so that the blocking client switches threads only once per page."""
         continuation: Continuation | None = None
         left = NUMBER_MAX if limit is None else to_int("limit", limit)
         page_size = to_int("page size", page_size)
@@ -151,9 +152,9 @@ class RangeCalls(Calls):
         modified: Revisions = _ANY,
         consistency: Consistency = "linearizable",
     ) -> SortedResult:
-        """Return the entries of a range sorted by one of their fields, and how many keys the range has.
+        """Return the entries of a range sorted by one of their fields, and the number of keys in the range.
 
-        Entries that tie are in ascending order of their keys. limit: return only the first ones; 0 for all.
+        Ties are in ascending key order. limit: return only this many entries, or all with 0.
         The other arguments are those of `range`. Raises: Compacted, FutureRevision.
         """
         operation = ops.sorted_range(
@@ -168,7 +169,7 @@ class RangeCalls(Calls):
         wanted = min(limit or total, total) + 1  # one more shows whether the limit cuts anything
         while total and not (by == "key" and len(entries) == wanted):
             page = self._page(await self._ask(protocol.AT_LEAST, where, wanted, options, at, at, modified, created))
-            entries += page.entries  # the first ones of the part of the range that the node has looked at
+            entries += page.entries  # the best matches in the part of the range that the node has scanned
             if len(entries) >= wanted or page.continuation is None:
                 entries = sorted(entries, key=attrgetter(by), reverse=bool(descending))[:wanted]
             if page.continuation is None:
@@ -188,10 +189,10 @@ class RangeCalls(Calls):
         modified: Revisions = _ANY,
         consistency: Consistency = "linearizable",
     ) -> CountOfKeys:
-        """Return how many keys a range has. The arguments are those of `range`. Raises: Compacted, FutureRevision.
+        """Return the number of keys in a range. The arguments are those of `range`. Raises: Compacted, FutureRevision.
 
-        Where several answers are needed, all speak of the revision of the first, and the slot is that of the first:
-        a later one may come from a node that knows the revision and is behind in slots that changed nothing.
+        If the count takes several requests, the revision and the slot are those of the first. A later answer may come
+        from a node that has the revision but lacks slots that changed nothing.
         """
         where = interval(prefix, start, end, self._prefix)
         mode, least = read_mode(consistency)
@@ -214,11 +215,11 @@ class RangeCalls(Calls):
         limit: int = 0,
         previous: bool = False,
     ) -> DeleteRangeResult:
-        """Remove the keys of a range, or the first `limit` of them, all at one revision.
+        """Remove the keys of a range, or the first `limit` of them, at one revision.
 
-        The prefix "config/app" removes "config/apple" as well: for the one key there is `delete`.
-        A prefix or bounds have to be named: the prefix "" means every key. previous: return the entries.
-        Raises: TooLarge, and nothing is removed, if they are too many for one write: set a limit, and repeat.
+        The prefix "config/app" also removes "config/apple". Use `delete` for a single key.
+        A prefix or a bound is required. The prefix "" means every key. previous: return the old entries.
+        Raises: TooLarge, with nothing removed, if there are too many keys for one write. Set a limit and repeat.
         """
         if prefix is None and start is None and end is None:
             raise BadRequest('name what to delete: a prefix, start or end; the prefix "" means every key')
@@ -230,7 +231,7 @@ class RangeCalls(Calls):
         return DeleteRangeResult(deleted, bool(more), gone, revision, slot, ballot)
 
     async def compact(self, revision: int) -> WriteResult:
-        """Forget what keys held before `revision`, and how they came to what they held then.
+        """Discard the history before `revision`. It becomes the oldest revision that can be read.
 
         Raises: FutureRevision.
         """
@@ -263,14 +264,14 @@ class RangeCalls(Calls):
 
 
 def _beyond(where: Interval, key: bytes, descending: bool) -> Interval:
-    """Return the part of an interval on the far side of a key."""
+    """Return the part of an interval that follows a key in the given direction."""
     if descending:
         return Interval(where.start, min(where.end, key) if where.end else key)
     return Interval(max(where.start, key + b"\0"), where.end)
 
 
 def _rest(where: Interval, continuation: Continuation, descending: bool) -> Interval:
-    """Return what is left of an interval after the pages before. Raises: BadRequest if it is not of this range."""
+    """Return the rest of an interval after a continuation. Raises: BadRequest if that belongs to another range."""
     if not isinstance(continuation, Continuation):
         raise TypeError(f"the continuation must come from the previous page, not {shown(continuation)}")
     bound = continuation.bound

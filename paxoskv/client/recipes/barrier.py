@@ -32,13 +32,13 @@ from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, Compacted, LeaseLost
 
 PARTIES_MAX = 120
-"""A round is declared by one transaction that looks at every party."""
+"""One transaction starts a round, and it has a compare for every party."""
 
 _ROUND = b"round"
 
 
 class _Seen:
-    """Where a party stood when it looked for the last time, and the revision of that."""
+    """A party's key when it last read the line, and the revision of that read."""
 
     def __init__(self) -> None:
         self.key = b""
@@ -110,9 +110,9 @@ class Barrier:
             raise TimeoutError(f"{self._what}: fewer than {self._parties} parties arrived within {limit_s:g} s")
 
     async def leave(self, timeout_s: float | None = None) -> None:
-        """Wait until all parties of our round have left. Raises: TimeoutError, LeaseLost; we have left then."""
+        """Leave, and wait until all parties of this round have left. Raises: TimeoutError, LeaseLost, after leaving."""
         patience_s = to_patience_s(timeout_s)
-        self._kv._deadline_s()  # refuses another event loop, and then it is still entered
+        self._kv._deadline_s()  # refuses another event loop before the barrier is left
         place = self._holders.ours(self._holders.places, or_any=True)
         if place is None:
             raise RuntimeError(f"the barrier is not entered: enter {self._what} first")
@@ -128,7 +128,7 @@ class Barrier:
             )
 
     async def _is_in(self, place: Place, seen: _Seen, until_s: float | None) -> bool:
-        """Wait until a round has begun with us, for as long as we may. Raises: LeaseLost if one did without us."""
+        """Wait until a round with this party begins, or the deadline. Raises: LeaseLost if it missed its round."""
         if seen.key not in (b"", place.key) and await self._has_begun_without(seen):
             place.has_left = True
             raise LeaseLost(
@@ -147,16 +147,16 @@ class Barrier:
                 return False
 
     async def _has_withdrawn(self, place: Place, now: Entry | None) -> bool:
-        """Leave the line, unless a round has begun since we looked: perhaps with us, and then we are in.
+        """Leave the line, unless a round has begun since the last read, because that may include this party.
 
-        A round is declared only while all of its members stand there. So nobody goes on with somebody who has given up.
+        A round begins only while all its members are in the line. So no round includes a party that has given up.
         """
         name = self._directory + _ROUND
         unchanged = ops.absent(name) if now is None else ops.created(name, "=", now.created)
         return (await self._kv.txn(compare=[unchanged], then=[ops.delete(place.key)])).succeeded
 
     async def _is_over(self, key: bytes, until_s: float | None) -> bool:
-        """Wait until the round of a party that has left is over, for as long as it may."""
+        """Wait until the round of a party that has left is over, or until the deadline."""
         while True:
             line, now = await self._look()
             if now is None or key not in _members(now, self._directory):
@@ -165,11 +165,11 @@ class Barrier:
                 return False
 
     async def _has_begun_without(self, seen: _Seen) -> bool:
-        """Whether a round was declared, after its last look, with a party that then fell out of the line."""
+        """Whether a round that includes this party began after its last read, before it dropped out of the line."""
         revision = (await self._kv.sync()).revision
         if revision == seen.revision:
             return False
-        with suppress(Compacted):  # then it is not known
+        with suppress(Compacted):  # unknown, so assume that it did
             async with self._kv.watch(key=self._directory + _ROUND, revision=seen.revision + 1) as watch:
                 async for batch in watch.batches(progress=True):
                     rounds = [event.entry for event in batch.events if event.entry is not None]
@@ -180,14 +180,14 @@ class Barrier:
         return True
 
     async def _look(self) -> tuple[Line, Entry | None]:
-        """Return who is there, in the order of arrival, and the round that is under way."""
+        """Return the present parties in order of arrival, and the current round."""
         line = await line_now(self._kv, self._directory, keys_only=False)
         now = [entry for entry in line.entries if entry.key == self._directory + _ROUND]
         present = [entry for entry in line.entries if entry.key != self._directory + _ROUND]
         return Line(present, line.revision), now[0] if now else None
 
     async def _has_declared(self, line: Line) -> bool:
-        """Begin a round with those who came first, if they are enough; whoever of them is fastest does it."""
+        """Start a round with the earliest parties, if there are enough. Any party may do this."""
         if len(line.entries) < self._parties:
             return False
         first = line.entries[: self._parties]
@@ -213,16 +213,16 @@ class Barrier:
         return True
 
     async def _has_changed(self, line: Line, until_s: float | None, place: Place | None = None) -> bool:
-        """Wait until somebody comes or leaves, for as long as we may. Raises: LeaseLost if the place is lost."""
+        """Wait until a party arrives or leaves, or until the deadline. Raises: LeaseLost if the place is lost."""
         if until_s is not None and asyncio.get_running_loop().time() >= until_s:
             return False
         change = next_change(self._kv, self._directory, line.revision)
-        with suppress(TimeoutError):  # then look for the last time
+        with suppress(TimeoutError):  # then read for the last time
             async with asyncio.timeout_at(until_s):
                 await (change if place is None else unless_lost(place.lease, change))
         return True
 
 
 def _members(now: Entry, directory_: bytes) -> set[bytes]:
-    """Return the keys of those who take part in a round."""
+    """Return the keys of a round's members."""
     return {directory_ + name.encode() for name in json.loads(now.value)}

@@ -23,7 +23,7 @@ D = TypeVar("D")
 
 
 class EntriesByKey(Mapping[bytes, Entry]):
-    """A dict of entries whose keys may be asked for as str as well."""
+    """A mapping of entries that accepts keys as str or bytes."""
 
     @overload
     def get(self, key: Text, default: None = None, /) -> Entry | None: ...
@@ -88,7 +88,7 @@ class Cache(EntriesByKey):
 
     @property
     def revision(self) -> int:
-        """The revision that is shown."""
+        """The revision that the cache shows."""
         return self._revision
 
     def __getitem__(self, key: Text) -> Entry:
@@ -129,7 +129,7 @@ class Cache(EntriesByKey):
         return self._changes(None if self._first_revision is None else self._revision + 1)
 
     async def _changes(self, first: int | None) -> AsyncGenerator[Event, None]:
-        """Yield changes from a revision on; None: from the first one that the cache shows, which is no change."""
+        """Yield the changes from revision `first` on. With None, start after the first state that the cache loads."""
         if first is None:
             while self._first_revision is None:
                 await self._move_on()
@@ -170,7 +170,7 @@ class Cache(EntriesByKey):
             self._moved.set()
 
     async def _reload(self) -> None:
-        """Begin anew at the present, as soon as there is a node to ask."""
+        """Load the current state, and retry until a node answers."""
         while True:
             try:
                 return await self._load()
@@ -178,7 +178,7 @@ class Cache(EntriesByKey):
                 await asyncio.sleep(RETRY_S)
 
     def _apply(self, batch: Batch) -> None:
-        """Show a revision, all of it at once: other threads read meanwhile, and look at `_changed` first."""
+        """Apply a revision atomically for readers in other threads, which look at `_changed` first."""
         self._changed = {event.key: event.entry for event in batch.events}
         for key, entry in self._changed.items():
             if entry is None:
@@ -193,11 +193,11 @@ class Cache(EntriesByKey):
         self._moved.set()
 
     def _copy(self) -> dict[bytes, Entry]:
-        """Return the entries as they are now; only in the loop's own thread."""
+        """Return a copy of the entries. Call this only in the loop's thread."""
         return dict(self._shown())
 
     def _shown(self) -> dict[bytes, Entry]:
-        """Return the entries. Raises: RuntimeError outside the block; what ended the cache, if anything did (P38)."""
+        """Return the entries. Raises: RuntimeError outside the block; the error that ended the cache, if any (P38)."""
         if self._task is None:
             raise RuntimeError("the cache is not entered: use `async with Cache(...) as cache`")
         if self._task.done():

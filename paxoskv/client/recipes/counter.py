@@ -11,7 +11,7 @@ from paxoskv.untrusted import shown
 
 
 class Counter:
-    """A number of 64 bits that many change at the same time; no change is lost, none is made twice (P25)."""
+    """A 64-bit counter for concurrent use. No change is lost, and none is applied twice (P25)."""
 
     def __init__(self, kv: Store, name: Text) -> None:
         self._kv = to_store(kv)
@@ -21,11 +21,11 @@ class Counter:
         return f"<Counter {self._key!r}>"
 
     async def add(self, by: int = 1) -> int:
-        """Add `by`, which may be negative; return the sum. Raises: NumberOverflow, NotANumber."""
+        """Add `by`, which may be negative, and return the sum. Raises: NumberOverflow, NotANumber."""
         return (await self._kv.incr(self._key, by)).value
 
     async def value(self) -> int:
-        """Return the number; 0 if nothing was ever added. Raises: NotANumber."""
+        """Return the current value, which starts at 0. Raises: NotANumber."""
         raw = (await self._kv.get(self._key)).value
         if raw is None:
             return 0
@@ -38,5 +38,5 @@ class Counter:
             ) from None
 
     async def set(self, value: int) -> None:
-        """Begin anew at `value`."""
+        """Set the counter to `value`."""
         await self._kv.put(self._key, str(to_signed("value", value)))

@@ -1,4 +1,4 @@
-"""An election: candidates stand in line, the first one leads."""
+"""Leader election. The candidates form a waiting line, and the first one leads."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ class Election(Holding):
         seen: Entry | None = None
         is_first = True
         while True:
-            with suppress(Compacted):  # then look again
+            with suppress(Compacted):  # then read again
                 async with aclosing(self._leaders()) as leaders:
                     async for leader in leaders:
                         if is_first or leader != seen:
@@ -112,7 +112,7 @@ class Election(Holding):
 
 
 async def _uncancelled(work: Work) -> None:
-    """Do the work. Raises: RuntimeError where something in it was cancelled, not we: that must not end the caller."""
+    """Run `work`. Raises: RuntimeError if it awaited something that was cancelled, which must not cancel the caller."""
     try:
         await work()
     except asyncio.CancelledError as error:

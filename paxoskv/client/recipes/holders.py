@@ -11,9 +11,9 @@ from paxoskv.client.recipes.line import Place
 
 
 class Holders:
-    """The places of all who share an object. places: in the order in which they were taken.
+    """The places of all holders that share an object. places: in the order in which they were taken.
 
-    Others may read while the event loop changes them: `places` is always a new tuple.
+    Other threads may read `places` while the event loop changes it, so each change makes a new tuple.
     """
 
     def __init__(self) -> None:
@@ -21,12 +21,12 @@ class Holders:
         self._former: WeakSet[Holder] = WeakSet()
 
     def add(self, place: Place) -> None:
-        """Take note of a place."""
+        """Add a place."""
         place.holder.held += 1
         self.places += (place,)
 
     def remove(self, place: Place) -> Place:
-        """Forget a place, and return it."""
+        """Remove a place, and return it."""
         if place in self.places:
             self.places = tuple(other for other in self.places if other is not place)
             place.holder.held -= 1

@@ -31,7 +31,7 @@ from paxoskv.untrusted import shown
 
 
 def to_store(given: Store) -> Store:
-    """Return the client that a recipe is to use. Raises: TypeError, for a blocking one as well."""
+    """Check and return the client for a recipe. Raises: TypeError, also for a blocking client."""
     if not isinstance(given, Store):
         raise TypeError(
             f"a recipe needs a client from `paxoskv.connect`, or a view of one, not {type(given)}. For a blocking"
@@ -43,7 +43,7 @@ def to_store(given: Store) -> Store:
 def directory(name: Text, kind: str) -> bytes:
     """Return the prefix of all keys of a recipe: `NAME/.KIND/`.
 
-    No such prefix begins another one, since a name has no part that begins with a dot. Raises: BadRequest.
+    No such prefix is a prefix of another, because no part of a name may begin with a dot. Raises: BadRequest.
     """
     prefix = to_key(name)
     if b"/." in prefix or prefix.startswith(b"."):
@@ -54,7 +54,7 @@ def directory(name: Text, kind: str) -> bytes:
 
 
 def described(directory: bytes) -> str:
-    """Return what to call the recipe that keeps its keys there, in messages: `the lock 'jobs'`."""
+    """Return the name of a directory's recipe for messages, such as `the lock 'jobs'`."""
     name, _, kind = directory[:-1].rpartition(b"/.")
     return f"the {kind.decode()} {name.decode(errors='backslashreplace')!r:.80}"
 
@@ -110,11 +110,11 @@ class Place:
 
     @property
     def guard(self) -> Compare:
-        """The key is still there: nobody who came later can have got what we hold."""
+        """A compare that the key still exists, so that no later waiter can have acquired what this place holds."""
         return guard(self._kv.whole_key(self.key), self.created)
 
     async def enter(self) -> None:
-        """Take the last place. Cancelling leaves nothing behind for longer than the lease lives."""
+        """Join the end of the line. If this is cancelled, nothing outlasts the lease."""
         await self.lease.__aenter__()
         self.key = self._directory + f"{self.lease.id:016x}".encode() + self._suffix
         try:
@@ -124,19 +124,19 @@ class Place:
         self._is_in_line = True
 
     async def leave(self, timeout_s: float | None = None) -> bool:
-        """Give the place up; return whether it was ours until now. timeout_s: as in `Lease.end`."""
+        """Give up the place, and return whether it was still held. timeout_s: as in `Lease.end`."""
         self.has_left = True
         return await self.lease.end(timeout_s) if self.lease.is_entered else True
 
     async def wait_for_turn(self, rule: Rule, until_s: float | None) -> Sequence[Entry]:
-        """Wait until nobody blocks us, for as long as it takes or until `until_s`, loop time; return who still does.
+        """Wait until no waiter blocks this one, or until the loop time `until_s`. Return the remaining blockers.
 
         Raises: PaxoskvError, as `persist`.
         """
         return await self.persist(lambda: self._wait(rule, until_s), until_s)
 
     async def persist(self, work: Callable[[], Awaitable[T]], until_s: float | None) -> T:
-        """Return what `work` returns, which needs the place: after an outage stand in line again, and do it anew.
+        """Run `work`, which needs the place, and return its result. After an outage, rejoin the line and run it again.
 
         Raises: as `through_outages`; LeaseLost if `leave` was called meanwhile.
         """
@@ -148,7 +148,7 @@ class Place:
         return await through_outages(self._kv, in_line, until_s, lambda: self.has_left)
 
     def find(self, line: Sequence[Entry]) -> int:
-        """Return how many stand before us in the line as it is now. Raises: LeaseLost if we do not stand there."""
+        """Return the number of waiters ahead of this one. Raises: LeaseLost if it is not in the line."""
         self.lease.check()
         for at, entry in enumerate(line):
             if entry.key == self.key:
@@ -183,7 +183,7 @@ class Place:
             if not blockers or (until_s is not None and asyncio.get_running_loop().time() >= until_s):
                 return blockers
             names = {entry.key for entry in blockers}
-            with suppress(Compacted, TimeoutError):  # then look again, for the last time if time is up
+            with suppress(Compacted, TimeoutError):  # then read again, for the last time after a timeout
                 async with asyncio.timeout_at(until_s):
                     await unless_lost(self.lease, self._left(names, revision))
 
@@ -198,7 +198,7 @@ class Place:
 
 
 class Line(NamedTuple):
-    """Who stood in a line at a revision, in the order of arrival."""
+    """The waiters of a line at a revision, in order of arrival."""
 
     entries: list[Entry]
     revision: int
@@ -226,10 +226,10 @@ async def next_change(kv: Store, directory: bytes, revision: int) -> None:
 async def through_outages(
     kv: Store, work: Callable[[], Awaitable[T]], until_s: float | None, has_left: Callable[[], bool] = lambda: False
 ) -> T:
-    """Return what `work` returns, done anew after each failure that is temporary.
+    """Run `work` and return its result. Run it again after each temporary failure.
 
-    Raises: the error of the last one once it is `until_s`, loop time, or nobody wants the result any more; Unavailable
-    if the client was closed.
+    Raises: the last error after the loop time `until_s`, or once the caller has left; Unavailable if the client was
+    closed.
     """
     loop = asyncio.get_running_loop()
     while True:
@@ -245,7 +245,7 @@ async def through_outages(
 
 
 def until(timeout_s: float | None) -> float | None:
-    """Return the loop time at which somebody has waited for long enough, None for never."""
+    """Return the deadline in loop time for a timeout, or None for none."""
     return None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
 
 
@@ -268,14 +268,14 @@ async def asking(what: str, until_s: float | None) -> AsyncIterator[None]:
         if until_s is not None and loop.time() >= until_s:
             raise NoAnswer(f"{what}: no node answered in time: {error}") from error
         if isinstance(error, OutcomeUnknown) and isinstance(error.__cause__, PaxoskvError):
-            raise error.__cause__ from None  # no node will serve us any more
+            raise error.__cause__ from None  # no node will serve this client any more
         if isinstance(error, OutcomeUnknown):
             raise Unavailable(f"{what} was not acquired: {error}") from error
         raise
 
 
 async def unless_lost(lease: Lease, work: Coroutine[Any, Any, T]) -> T:
-    """Return what `work` returns, but give it up when the lease is lost. Raises: LeaseLost."""
+    """Return the result of `work`, but cancel it if the lease is lost. Raises: LeaseLost."""
     task = asyncio.ensure_future(work)
     lost = asyncio.ensure_future(lease.lost.wait())
     try:
@@ -289,7 +289,7 @@ async def unless_lost(lease: Lease, work: Coroutine[Any, Any, T]) -> T:
 
 
 async def ended(*tasks: asyncio.Future[Any]) -> None:
-    """Cancel tasks and wait until they have ended, whatever with."""
+    """Cancel tasks and wait until they have ended. Their errors are ignored."""
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)

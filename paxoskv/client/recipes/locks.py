@@ -80,7 +80,7 @@ class Holding:
         place = self._holders.ours(self._holders.places, or_any=True)
         if place is None:
             raise self._not_held()
-        self._kv._deadline_s()  # refuses another event loop, and then it is still held
+        self._kv._deadline_s()  # refuses another event loop before anything is released
         if place.is_in_block:
             self._left_early += (place,)
         await self._released(place)
@@ -92,7 +92,7 @@ class Holding:
             await self._acquire(me, self._timeout_s, True)
             place = self._acquired_by(me)
             assert place is not None, "it was just acquired"
-        elif place.lease.is_lost:  # between acquiring it and this: nothing of the block may run
+        elif place.lease.is_lost:  # lost since it was acquired, so the block must not run
             await self._released(place)
         place.is_in_block = True
         return self
@@ -104,7 +104,7 @@ class Holding:
         place = self._holders.ours((*self._left_early, *held))
         if place in self._left_early:
             self._left_early = tuple(other for other in self._left_early if other is not place)
-            place = next((other for other in held if other.holder is place.holder), None)  # acquired once more
+            place = next((other for other in held if other.holder is place.holder), None)  # it was acquired again
         if place is None:
             if error is None:
                 raise self._not_held()
@@ -138,7 +138,7 @@ class Holding:
 
     @property
     def lost(self) -> asyncio.Event:
-        """Set once it is lost, or may be: stop what relies on it."""
+        """Set once it is lost, or may be. Stop any work that relies on it."""
         return self._held().lease.lost
 
     @property
@@ -166,7 +166,7 @@ class Holding:
             raise LeaseLost(f"{self._what} was lost: its {self._ttl_s:g} s lease expired or was revoked")
 
     async def _acquire(self, me: Holder, timeout_s: float | bool | None, blocking: bool) -> bool:
-        if isinstance(timeout_s, bool):  # `threading` and others have `blocking` in this place
+        if isinstance(timeout_s, bool):  # `threading` and others take `blocking` as the first argument
             blocking = timeout_s and blocking
             timeout_s = None
         limit_s = to_limit_s(timeout_s, blocking)
@@ -190,7 +190,7 @@ class Holding:
         return not blockers
 
     def _acquired_by(self, me: Holder) -> Place | None:
-        """Return what somebody has acquired and may enter a block with."""
+        """Return the place that a holder has acquired and can enter a block with."""
         places = self._holders.places
         return next(
             (place for place in places if place.holder is me and place.has_turn and not place.is_in_block), None
@@ -198,11 +198,11 @@ class Holding:
 
     @staticmethod
     def _blockers(before: Sequence[Entry], key: bytes) -> Sequence[Entry]:
-        """Return who has to leave first, as a `Rule`: here the one who came before."""
+        """Return the waiters that must leave first, as a `Rule`. By default, that is the predecessor."""
         return before[-1:]
 
     def _held(self) -> Place:
-        """Return what we hold, or else what others hold with this object: see `Holders.ours`. Raises: NotHeld."""
+        """Return the caller's place, or else another holder's of this object (see `Holders.ours`). Raises: NotHeld."""
         place = self._held_now()
         if place is None:
             raise self._not_held()
@@ -245,7 +245,7 @@ class Lock(Holding):
         super().__init__(kv, directory(name, "lock"), ttl_s, timeout_s, value)
 
     async def holder(self) -> Entry | None:
-        """Return the entry of whoever holds the lock now, with its `value`; None if it is free."""
+        """Return the entry of the current holder, with its `value`, or None if the lock is free."""
         line = await line_now(self._kv, self._directory, keys_only=False)
         return line.entries[0] if line.entries else None
 
@@ -265,7 +265,7 @@ class _Half(Holding):
 
 
 class RWLock:
-    """Many may read at the same time, or one may write; nobody starves, since nobody overtakes a writer.
+    """A lock for many readers or one writer. It is granted in order of arrival, so a writer cannot starve.
 
         async with RWLock(kv, "catalogue").read() as held: ...
 
@@ -310,7 +310,7 @@ class Semaphore(Holding):
 
     @staticmethod
     def _blockers(before: Sequence[Entry], key: bytes) -> Sequence[Entry]:
-        """Return so many who came before us, the strictest one among them, that there is no room until one leaves."""
+        """Return enough earlier waiters, including the strictest, that one of them must leave to make room."""
         limits = [_limit(entry.key) for entry in before]
         # If no key states a limit, one holder is always safe.
         least = min((limit for limit in (_limit(key), *limits) if limit), default=1)
@@ -333,4 +333,4 @@ RULES: Mapping[str, Rule] = {
     "rwlock": _Half._blockers,
     "semaphore": Semaphore._blockers,
 }
-"""Who has to leave before it is somebody's turn, by the kind of the line: for those who look at one from outside."""
+"""The rule for each kind of waiting line, for code that inspects a line without joining it."""

@@ -17,7 +17,7 @@ from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, LeaseLost, NotHeld
 
 PARTS_MAX = 4_000
-"""One lease holds the parts of a member, and its place: nodes allow 4,096 keys by default."""
+"""A member's parts and its own key share one lease, and nodes allow 4,096 keys per lease by default."""
 
 _OPERATIONS_MAX = 60
 
@@ -25,9 +25,9 @@ NameT = TypeVar("NameT", bound=str | bytes)
 
 
 class _Division(NamedTuple):
-    """What a member finds at a revision: what it has, what of that it is to give back, and what is free for it.
+    """A member's view at a revision: the parts that it owns, those that it must release, and those that it may take.
 
-    ours: the creation of its key, by part.
+    ours: the creation revision of each owned part's key.
     """
 
     ours: dict[bytes, int]
@@ -104,13 +104,13 @@ class Partitioner(Generic[NameT]):
                 return True
             if until_s is not None and asyncio.get_running_loop().time() >= until_s:
                 return False
-            with suppress(TimeoutError, LeaseLost):  # then look for the last time
+            with suppress(TimeoutError, LeaseLost):  # then read for the last time
                 async with asyncio.timeout_at(until_s):
                     await unless_lost(place.lease, next_change(self._kv, self._directory, division.revision))
         return True
 
     def guard(self, part: NameT) -> ops.Compare:
-        """Return a compare like the `guard` of a lock: it holds as long as the part is ours. Raises: NotHeld."""
+        """Return a comparison like a lock's `guard`. It is true while this member owns the part. Raises: NotHeld."""
         name = to_key(part)
         self._kv._wire.refuse_fork()
         if name not in self._ours:
@@ -119,11 +119,11 @@ class Partitioner(Generic[NameT]):
 
     @property
     def is_lost(self) -> bool:
-        """Whether our share is lost, or may be: others may be at work on it. `share` returns a new one."""
+        """Whether the share may have been lost to other members. `share` then returns a new one."""
         return self._entered().lease.is_lost
 
     async def _settled(self, place: Place) -> dict[bytes, int]:
-        """Give back what others are to have, take what is free for us, and return what we have then."""
+        """Release the parts meant for others, take the free ones meant for this member, and return its parts."""
         while True:
             division = await self._look(place)
             if not division.surplus and not division.free:
@@ -137,7 +137,7 @@ class Partitioner(Generic[NameT]):
                 await self._kv.txn(compare=nobodys, then=taking)
 
     async def _look(self, place: Place) -> _Division:
-        """Find out who is there, and who has what. Raises: LeaseLost if we are not there."""
+        """Read the members and the owner of each part. Raises: LeaseLost if this member is not among them."""
         entries, revision = await line_now(self._kv, self._directory)
         line = [entry for entry in entries if entry.key.startswith(self._members)]
         place.find(line)
@@ -160,23 +160,23 @@ class Partitioner(Generic[NameT]):
 
 
 def _slices(parts: list[bytes]) -> Iterator[list[bytes]]:
-    """Yield so many parts at a time as a transaction can deal with."""
+    """Yield the parts in groups that fit in a transaction."""
     for first in range(0, len(parts), _OPERATIONS_MAX):
         yield parts[first : first + _OPERATIONS_MAX]
 
 
 def share_of(me: int, parts: Sequence[bytes], members: Sequence[int], owners: Mapping[bytes, int]) -> set[bytes]:
-    """Return which parts one of the members is to have, so that shares are even and few parts move.
+    """Return the parts that member `me` should own, so that shares are even and few parts move.
 
-    members: in the order of arrival. owners: of parts that somebody has, perhaps one who is gone.
-    All who see the same come to the same division, and once everybody has its share, to the same one again.
+    members: in order of arrival. owners: the owner of each taken part, which may no longer be a member.
+    All members compute the same division from the same state. It does not change once each has its share.
     """
     held: dict[int, list[bytes]] = {member: [] for member in members}
     free: list[bytes] = []
     for part in parts:
         held.get(owners.get(part, 0), free).append(part)
     least, rest = divmod(len(parts), len(members))
-    busiest_first = sorted(members, key=lambda member: -len(held[member]))  # so they keep what cannot be divided
+    busiest_first = sorted(members, key=lambda member: -len(held[member]))  # they keep the remainder
     quotas = {member: least + (at < rest) for at, member in enumerate(busiest_first)}
     for member, quota in quotas.items():
         free += held[member][quota:]

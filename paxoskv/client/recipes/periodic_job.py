@@ -53,24 +53,24 @@ class PeriodicJob(Holding):
                 await unless_lost(self._held().lease, work())
                 await self.finish(period)
                 was_done = True
-        except LeaseLost:  # between its end and the release it does not matter
+        except LeaseLost:  # a loss after the work has finished does not matter
             if not was_done:
                 raise
         return True
 
     @property
     def period(self) -> int:
-        """The number of the period in which we are."""
+        """The number of the current period."""
         return period_now(self._period_s).number
 
     async def is_done(self, period: int) -> bool:
-        """Whether the work of a period, or of a later one, was done, perhaps by a host whose clock is ahead of ours."""
+        """Whether the job has run in this period or a later one, possibly on a host whose clock is ahead."""
         done = (await self._kv.get(self._done)).value
         return done is not None and period <= int(done) <= max(period, self.period) + 1
 
     async def finish(self, period: int) -> None:
-        """Note that the work of a period is done, as `run` does at its end: for whoever holds the job in a block.
+        """Record that the job has run in a period, as `run` does. Use this when holding the job in a block.
 
-        An outage is waited out, however long it lasts. Raises: GuardFailed if the job was lost.
+        This waits through any outage. Raises: GuardFailed if the job was lost.
         """
         await self._kv.with_timeout(FOREVER_S).guarded(self.guard).put(self._done, str(period))

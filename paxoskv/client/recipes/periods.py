@@ -1,4 +1,4 @@
-"""Periods of the clock, the same ones on every host: a day begins at midnight UTC, an hour with the hour."""
+"""Clock periods that are the same on every host. A day begins at midnight UTC, and an hour on the hour."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from paxoskv.errors import BadRequest
 
 
 class Period(NamedTuple):
-    """number: of the period, counted from 1970. left_s: until the next one begins."""
+    """number: the period's number, counted from 1970. left_s: the time until the next one begins."""
 
     number: int
     left_s: float
 
 
 LONGEST_S = 180 * 24 * 3600.0
-"""Half of what a lease may live for, which has to outlive the period that comes after its own."""
+"""A lease must outlive its own period and the next, so this is half the TTL that a lease may have."""
 
 
 def to_period_s(period_s: float) -> float:
@@ -28,6 +28,6 @@ def to_period_s(period_s: float) -> float:
 
 
 def period_now(period_s: float) -> Period:
-    """Return the period in which we are, by the clock of this host."""
+    """Return the current period by this host's clock."""
     number, gone_s = divmod(time.time(), period_s)
     return Period(int(number), period_s - gone_s)

@@ -44,7 +44,7 @@ _NOT_BACK = "a value was removed from the queue and could not be put back"
 
 
 class Item(NamedTuple):
-    """Something taken out of a queue. number: grows from item to item. value: what was put in."""
+    """An item from a queue. number: increases with each item. value: the value that was put."""
 
     number: int
     value: bytes
@@ -80,13 +80,13 @@ class Queue:
         return f"<{type(self).__name__}: {self._what}>"
 
     async def put(self, value: Text) -> int:
-        """Put a value in; return its number."""
+        """Add a value, and return its number."""
         number = (await self._kv.incr(self._last)).value
         await self._kv.put(self._stock.item(number), value)
         return number
 
     async def size(self) -> int:
-        """Return how many values are in, claimed ones included."""
+        """Return the number of items, including claimed ones."""
         return (await self._kv.count(self._stock.items)).key_count
 
     async def get(self, timeout_s: float | None = None) -> bytes:
@@ -99,17 +99,17 @@ class Queue:
         return (await self._pop(timeout_s)).value
 
     def claim(self, timeout_s: float | None = None) -> Claim:
-        """Return, for `async with`, the oldest value that nobody else has claimed, once there is one.
+        """Return a claim for `async with`. It waits for the oldest unclaimed item, and removes it when the block ends.
 
-        timeout_s: for waiting. Entering raises TimeoutError. Leaving raises LeaseLost, and the value is not taken
-        out, if the claim was lost meanwhile: somebody else may be at it.
+        timeout_s: limits the wait. Entering then raises TimeoutError.
+        If the claim was lost, leaving raises LeaseLost and does not remove the item. Another consumer may have it.
         """
         return Claim(self, timeout_s)
 
-    # Taking out at once
+    # Removing immediately
 
     async def _pop(self, timeout_s: float | None) -> Entry:
-        """Take the oldest item out that is free: `get`, for whoever may have to put it back."""
+        """Remove the oldest free item like `get`, but return its entry, so that the caller can put it back."""
         until_s = until(to_limit_s(timeout_s))
         async with ItemFinder(self._stock) as finder:
             while True:
@@ -125,13 +125,13 @@ class Queue:
         return TimeoutError(f"{self._what} had no free item within {timeout_s} s")
 
     async def _put_back(self, item: Entry) -> None:
-        """Put an item in again, at its old place. Raises: OutcomeUnknown if its value may be lost."""
+        """Put an item back in its old position. Raises: OutcomeUnknown if its value may be lost."""
         await self._owed(partial(self._restored, item))
 
     async def _owed(self, restore: Callable[[], Coroutine[Any, Any, Exception | None]]) -> None:
-        """Have the client put a value back, and wait for as long as a call may take: it goes on without us.
+        """Put a value back in the background, and wait for up to the client's timeout. The work continues after that.
 
-        restore: returns what has gone wrong. Raises: that.
+        restore: returns its error, if any, which this method raises.
         """
         restoring = self._kv._wire.debts.owe(restore)
         done, _ = await asyncio.wait((restoring,), timeout=self._kv._timeout_s)
@@ -144,20 +144,20 @@ class Queue:
             raise error
 
     async def _restored(self, item: Entry) -> Exception | None:
-        """Put an item in again, for as long as it takes; return an error if its value may be lost."""
+        """Put an item back, however long that takes. Return an error if its value may be lost."""
         try:
             await self._kv.with_timeout(FOREVER_S).put(item.key, item.value)
-        except (PaxoskvError, RuntimeError) as error:  # the latter from a client that is closed
+        except (PaxoskvError, RuntimeError) as error:  # a closed client raises RuntimeError
             log.warning("%s: a value may be lost: %s", self._what, error)
             return OutcomeUnknown(f"{_NOT_BACK}: {error}")
         return None
 
     async def _retracted(self, removing: asyncio.Future[Entry | None]) -> Exception | None:
-        """Let the removal of an item end, and put it in again; return an error if its value may be lost."""
+        """Wait for the removal of an item, and put the item back. Return an error if its value may be lost."""
         await asyncio.wait((removing,))
         try:
             item = removing.result()
-        except (Unavailable, Overloaded):  # then surely nothing was taken out
+        except (Unavailable, Overloaded):  # nothing was removed
             return None
         except (PaxoskvError, RuntimeError) as error:  # as above
             log.warning("%s: a value may be lost: %s", self._what, error)
@@ -165,10 +165,10 @@ class Queue:
         return None if item is None else await self._restored(item)
 
     async def _remove(self, first: int) -> Entry | None:
-        """Take out the first item from the number `first` on, which was free; None if it is not any more.
+        """Remove the first item from the number `first` on. Return None if that is no longer free.
 
-        As long as nothing is claimed from there on, it does not matter who else takes items out meanwhile. Whoever is
-        cancelled meanwhile does not get the item: it is put back.
+        While no item from there on is claimed, concurrent removals do not conflict. If the caller is cancelled, the
+        item is put back.
         """
         removing = asyncio.ensure_future(self._removed(first))
         try:
@@ -188,7 +188,7 @@ class Queue:
                 then=[next_one],
                 otherwise=[ops.txn(compare=[ops.absent(claim)], then=[this_one])],
             )
-        except TooLarge:  # for the reply of a write
+        except TooLarge:  # the value does not fit in the reply to a write
             return await self._removed_large(first)
         for taking in (next_one, this_one):
             if done.has(taking) and done.of(taking).previous:
@@ -196,7 +196,7 @@ class Queue:
         return None
 
     async def _removed_large(self, number: int) -> Entry | None:
-        """Do the same for an item that has to be read before."""
+        """Remove a large item by reading it first and then deleting it."""
         item = (await self._kv.get(self._stock.item(number))).entry
         if item is None:
             return None
@@ -206,7 +206,7 @@ class Queue:
     # Claiming
 
     async def _take(self, number: int, lease: Lease) -> Taken | int:
-        """Claim an item; if somebody was faster, return how many have lost it so since anybody got one.
+        """Claim an item. If another consumer was faster, return the number of failed claims since the last success.
 
         Raises: LeaseNotFound.
         """
@@ -225,7 +225,7 @@ class Queue:
         return Taken(Item(number, value), done.revision)
 
     async def _finish(self, taken: Taken, then: Sequence[ops.Operation[Any]]) -> TxnResult:
-        """Take a claimed value out, and do more in the same step. Raises: LeaseLost if the claim was lost."""
+        """Remove a claimed item, and run `then` in the same transaction. Raises: LeaseLost if the claim was lost."""
         number = taken.item.number
         name, claim = self._stock.item(number), self._stock.claim(number)
         done = await self._kv.txn(
@@ -238,7 +238,7 @@ class Queue:
 
 
 class Claim:
-    """Made by `claim` of a queue: gives an item on entering, takes it out on leaving, unless the block fails."""
+    """Created by a queue's `claim`. Entering returns an item. Leaving removes it, unless the block raised an error."""
 
     def __init__(self, queue: Queue, timeout_s: float | None) -> None:
         self._queue = queue
@@ -273,7 +273,7 @@ class Claim:
 
     @property
     def guard(self) -> Compare:
-        """A compare for transactions, and for `guarded`: it holds as long as the claim is not lost (P27)."""
+        """A comparison for transactions and `guarded`. It is true until the claim is lost (P27)."""
         taken = self._held()
         return ops.guard(self._queue._kv.whole_key(self._queue._stock.claim(taken.item.number)), taken.created)
 
@@ -286,7 +286,7 @@ class Claim:
         try:
             done = await self._queue._finish(self._held(), then)
         except OutcomeUnknown:
-            self._is_finished = True  # or it is given back: to try again would call a claim lost that was finished
+            self._is_finished = True  # a retry would report a finished claim as lost
             raise
         self._is_finished = True
         return done
@@ -297,7 +297,7 @@ class Claim:
         return self._taken
 
     async def _take(self, until_s: float | None) -> Taken | None:
-        """Claim the first item that is free. Only then a lease is needed: who waits for one has nothing to lose."""
+        """Claim the first free item. The lease is granted only then, because a waiting consumer needs none."""
         rank = 1
         async with ItemFinder(self._queue._stock) as finder:
             while True:
@@ -308,7 +308,7 @@ class Claim:
                     self._lease = await self._queue._kv.lease(self._queue._ttl_s).__aenter__()
                 try:
                     taken = await self._queue._take(number, self._lease)
-                except LeaseNotFound:  # this program stood still for too long: begin anew
+                except LeaseNotFound:  # the program paused for too long, so start again
                     await self._give_back()
                     finder.look_again()
                     continue

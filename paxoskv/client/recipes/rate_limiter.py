@@ -1,7 +1,7 @@
 """A fixed-window rate limiter that counts in the store.
 
-Every hit writes the key `NAME/.rate/PERIOD/KEY`, whose version counts them: a write that is retried counts once. The
-keys of a period are under a lease of each client, which ends by itself when the period is over.
+Every hit writes the key `NAME/.rate/PERIOD/KEY`, so the key's version is the count. A retried write counts once. Each
+client attaches the keys of a period to a lease, which expires after the period.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ class Hit(NamedTuple):
 
 
 class Window:
-    """What a client knows of the present period of one length: all of its limiters that have such periods share it.
+    """A client's state for the current period. All its limiters with the same period length share it.
 
-    So a program may make a limiter wherever it needs one. full: keys whose limit is reached, with that limit.
+    A program can therefore create a limiter wherever it needs one. full: the keys at their limit, with that limit.
     """
 
     def __init__(self) -> None:
@@ -50,20 +50,20 @@ class Window:
         self._granting = asyncio.Lock()
 
     def move(self, number: int) -> None:
-        """Begin anew if this is another period."""
+        """Reset the state if a new period has begun."""
         if number != self._number:
             self._number, self._lease = number, 0
             self.full.clear()
 
     async def lease(self, kv: Store, period_s: float) -> int:
-        """Return a lease that outlives this period and the next one, the same to all who ask at the same time."""
+        """Return a lease that outlives this period and the next. Concurrent callers get the same one."""
         async with self._granting:
             if not self._lease:
                 self._lease = (await kv.grant(max(2 * period_s, _LEASE_S_MIN))).lease
             return self._lease
 
     def drop(self, lease: int) -> None:
-        """Use a lease no more that has ended, or is full."""
+        """Stop using a lease that has ended or is full."""
         if self._lease == lease:
             self._lease = 0
 
@@ -92,9 +92,10 @@ class RateLimiter:
         return f"<RateLimiter: {self._limit} in {self._period_s:g} s, {described(self._directory)}>"
 
     async def hit(self, key: Text = b"") -> Hit:
-        """Count a hit if the limit allows one more. key: whose it is, a user or an address; each has the whole limit.
+        """Count a hit if the limit allows one more. key: what to limit, such as a user or an address.
 
-        Raises: Unavailable and the like in an outage: whether to go on then is for the program to decide.
+        Each key has the full limit.
+        Raises: Unavailable or a similar error during an outage. The program decides whether to allow the request then.
         """
         now, name = period_now(self._period_s), to_bytes("key", key)
         counter = self._directory + b"%d/" % now.number + name
@@ -108,14 +109,14 @@ class RateLimiter:
             version = await self._count(counter, lease)
         except (LeaseNotFound, TooManyLeaseKeys):
             window.drop(lease)
-            return await self.hit(key)  # in another period, if we stood still until the lease had ended
+            return await self.hit(key)  # in a new period, if we paused until the lease ended
         if version is None:
             window.full.add(full)
             return Hit(False, 0, now.left_s)
         return Hit(True, self._limit - version, now.left_s)
 
     async def _count(self, counter: bytes, lease: int) -> int | None:
-        """Write a key once more; return how often it was written since it came, None if that is often enough."""
+        """Write the counter's key again, and return its new version, or None if the limit is reached."""
         found = ops.get(counter)
         done = await self._kv.txn(
             compare=[ops.version(counter, "<", self._limit)], then=[ops.put(counter, b"", lease=lease), found]

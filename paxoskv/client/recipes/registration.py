@@ -1,4 +1,4 @@
-"""A service that is listed while it lives."""
+"""Service registration: a key that exists while its service is alive."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class Registration:
         if self._task is not None:
             await ended(self._task)
             if error is None and not self._task.cancelled():
-                self._task.result()  # it has died of a bug, and the service was not listed any more (P38)
+                self._task.result()  # it died of a bug, and the service was no longer listed (P38)
 
     @staticmethod
     async def members(kv: Store, name: Text) -> list[Entry]:
@@ -78,9 +78,10 @@ class Registration:
 async def _stay_listed(
     kv: Store, key: bytes, value: bytes, ttl_s: float, listed: asyncio.Future[None], lease_owner: LeaseOwner
 ) -> None:
-    """List a service under one lease after the other, without referring to its registration: that may be forgotten.
+    """Keep a service listed, under a new lease after each loss.
 
-    Raises: PaxoskvError the first time.
+    This has no reference to the registration, so that it can be garbage-collected.
+    Raises: PaxoskvError from the first attempt.
     """
     while not lease_owner.is_gone():
         try:

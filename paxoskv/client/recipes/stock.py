@@ -27,7 +27,7 @@ _RANDOM = Random()
 
 
 class QueueKeys:
-    """The keys of a queue: `items/N` holds a value, and while there is a `claims/N` as well, somebody is at it."""
+    """The keys of a queue. `items/N` holds a value, and `claims/N` exists while a consumer is processing it."""
 
     def __init__(self, kv: Store, base: bytes) -> None:
         self.kv = kv
@@ -39,14 +39,14 @@ class QueueKeys:
         return self.items + _digits(number)
 
     def claim(self, number: int) -> bytes:
-        """Return the key that says that an item is taken."""
+        """Return the key that marks an item as claimed."""
         return self.claims + _digits(number)
 
     async def free(self, rank: int) -> tuple[int | None, int]:
-        """Return the number of the first free item, of the second with `rank` 2, and so on, and a revision.
+        """Return the number of the free item at `rank` (1 is the first), and a revision.
 
-        Where fewer are free it is the last of them. It is None if there was none at that revision: since whoever asks
-        hears from there on of changes only, everything that leads to this answer is read at one revision.
+        If fewer items are free, return the last of them, or None if none was free at that revision. The caller watches
+        from that revision on, so everything that leads to the answer is read at one revision.
         Raises: Compacted.
         """
         (items, revision), (claims, claimed_revision) = await asyncio.gather(
@@ -65,7 +65,7 @@ class QueueKeys:
         return beyond[-1] if beyond else None, revision
 
     async def _given_back(self, high: int, rank: int, revision: int) -> int:
-        """Return the number of the free item of this rank among claimed ones, up to `high`."""
+        """Return the number of the free item at `rank` that lies between claimed ones, up to `high`."""
         first, _ = await self._numbers(self.items, 1, revision=revision)
         low = first[0]
         while low < high:
@@ -77,7 +77,7 @@ class QueueKeys:
         return low
 
     async def _free_up_to(self, number: int, revision: int) -> int:
-        """Return how many items up to a number were not claimed at a revision, since every claim has its item."""
+        """Return how many items up to a number were free at a revision. This relies on every claim having its item."""
         items, claims = await asyncio.gather(
             self.kv.count(start=self.items, end=self.item(number + 1), revision=revision),
             self.kv.count(start=self.claims, end=self.claim(number + 1), revision=revision),
@@ -119,21 +119,21 @@ class ItemFinder:
         self.look_again()
 
     def look_again(self) -> None:
-        """Forget what is known, and begin with a look at the store."""
+        """Discard what is known, so that the next call reads the store again."""
         watch, self._watch = self._watch, None
         self._free.clear()
         if watch is not None:
             watch.close()
 
     async def next(self, rank: int, until_s: float | None) -> int | None:
-        """Return the number of a free item that was not named yet, its rank as in `QueueKeys.free`.
+        """Return the number of a free item that was not proposed before. rank: as in `QueueKeys.free`.
 
-        until_s: loop time; None is returned if there still is none then.
+        Return None if there is still none at the loop time `until_s`.
         """
         while True:
             try:
                 if self._watch is not None:
-                    with suppress(TimeoutError):  # then look for the last time
+                    with suppress(TimeoutError):  # then read for the last time
                         async with asyncio.timeout_at(until_s):
                             return await self._coming(rank)
                     self.look_again()
@@ -147,13 +147,13 @@ class ItemFinder:
                 self.look_again()
 
     async def _follow(self, revision: int) -> None:
-        """Hear of all that changes after a revision at which nothing was free."""
+        """Watch all changes after a revision at which nothing was free."""
         stock = self._stock
         self._watch = stock.kv.watch(start=stock.claims, end=prefix_end(stock.items), revision=revision + 1)
         await self._watch.__aenter__()
 
     async def _coming(self, rank: int) -> int:
-        """Return an item that has come free, unless others take it while we let them go first."""
+        """Wait for an item that becomes free, and is still free after a random backoff."""
         loop = asyncio.get_running_loop()
         if self._has_asked:
             self._backoff_s = min(max(2 * self._backoff_s, self._answer_s), _BACKOFF_S_MAX)
@@ -172,7 +172,7 @@ class ItemFinder:
             self._backoff_s *= _BACKOFF_DECAY
 
     async def _hear(self, timeout_s: float | None) -> None:
-        """Take in what the next revision has changed. Raises: TimeoutError."""
+        """Apply the changes of the next revision. Raises: TimeoutError."""
         assert self._watch is not None, "followed from the first look on"
         stock = self._stock
         while True:
@@ -188,5 +188,5 @@ class ItemFinder:
 
 
 def _digits(number: int) -> bytes:
-    """Return how a number is written in a key, so that keys are in the order of numbers."""
+    """Encode a number for a key, so that keys sort in numeric order."""
     return b"%016x" % number

@@ -15,16 +15,15 @@ log = logging.getLogger(__name__)
 
 FIRST_S = 1.0
 LONGEST_S = 60.0
-"""Pause after work that has failed, in which somebody else may lead: the first one, and, doubled again and again, the
-longest."""
+"""The first and the longest pause after failed work. It doubles each time, and lets another candidate lead."""
 
 
 Work = Callable[[], Coroutine[Any, Any, object]]
-"""What somebody does who holds something: an `async def` function, cancelled when that is lost."""
+"""The work of a holder: an `async def` function, cancelled when the lock or leadership is lost."""
 
 
 def check_work(work: object, *, is_blocking: bool = False) -> None:
-    """Refuse what would do nothing, and pass for done or fail for ever. Raises: TypeError."""
+    """Refuse work that could never run, and would count as done or fail forever. Raises: TypeError."""
     if not callable(work):
         raise TypeError(f"the work must be a function, not {type(work).__name__}: pass it without calling it")
     if is_blocking and inspect.iscoroutinefunction(work):
@@ -40,9 +39,9 @@ class CanBeLost(Protocol):
 
 
 class Terms:
-    """The terms of one candidate. what: to call the election in the log. is_closed: whether the client was closed.
+    """The terms of one candidate. what: the election's name in the log. is_closed: whether the client was closed.
 
-    is_over: whether there is no further term. pause_s: before the next one.
+    is_over: whether no further term follows. pause_s: the pause before the next one.
     """
 
     def __init__(self, what: str, is_closed: Callable[[], bool]) -> None:
@@ -55,7 +54,7 @@ class Terms:
 
     @contextmanager
     def term(self) -> Iterator[None]:
-        """Stand, lead and leave in the block. Raises: PaxoskvError, if it would be raised again and again."""
+        """Wrap one campaign, leadership and resignation. Raises: a PaxoskvError that a retry cannot fix."""
         self._began_s = 0.0
         self.pause_s = RETRY_S
         try:
@@ -74,18 +73,18 @@ class Terms:
 
     @contextmanager
     def work(self, lead: CanBeLost) -> Iterator[None]:
-        """Do the work of the leader in the block: if it returns, and the lead is not lost, all is done."""
+        """Wrap the leader's work. If it returns while still leading, no further term follows."""
         self._began_s = time.monotonic()
         yield
         self.is_over = not lead.is_lost
 
     def pauses(self) -> Iterator[float]:
-        """Yield for how long to sleep, again and again, before the next term: who closes the client may wait for us."""
+        """Yield short sleeps until the next term, so that closing the client is noticed soon."""
         until_s = time.monotonic() + self.pause_s
         while not self.is_over and not self._is_closed() and (left_s := until_s - time.monotonic()) > 0:
             yield min(left_s, RETRY_S)
 
     def _pause(self, lasted_s: float) -> None:
-        """Give others their turn, for longer each time, unless the work went well for long."""
+        """Set the pause for other candidates. It doubles each time, unless the work ran for a long time."""
         self.pause_s = FIRST_S if lasted_s > LONGEST_S else self._failure_s
         self._failure_s = min(2 * self.pause_s, LONGEST_S)
