@@ -23,12 +23,12 @@ Where to start reading: `client` (connecting) and `store` (the API, with `calls`
 - A request passes through `arguments` (validation), `session` (exactly once) with `places` (the limit on concurrent
   writes), `channel` (sending and deadlines), `request` (retries), `navigator` (choosing a node) and `connection`.
 - Its reply passes through `answers` and `results`.
-- Transactions: `ops`, `steps`, `outcomes`, `guards`, `transaction` (read-modify-write).
+- Transactions: `ops`, `steps`, `outcomes`, `transaction` (read-modify-write).
 - Watches: `watch`, `events`, `watch_streams` (resuming), `observing` (current state plus changes).
-- Leases: `lease`, `keeper` (renewal), `debts` (cleanup that survives cancellation).
-- Shared parts: `wire` (the state of an open client), `background` (tasks), `caller` (the calling thread or task),
-  `login`, `tls`.
-- Administration: `probe` and `survey` (node status), `attendance` and `advice` (diagnosis), `users`, `members`,
+- Leases: `lease`, `keeper` (renewal).
+- Shared parts: `wire` (the state of an open client), `background` (tasks and cleanups), `caller` (the calling thread
+  or task), `login`, `tls`.
+- Administration: `probe` and `survey` (node status), `availability` and `advice` (diagnosis), `users`, `members`,
   `backup`.
 - Built on the API: `typed` (Python values) and `recipes`.
 """

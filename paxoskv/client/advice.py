@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from statistics import median
 
-from paxoskv.client.attendance import (
+from paxoskv.client.availability import (
     BEHIND_SLOTS,
     ERROR,
     WARNING,

@@ -12,11 +12,10 @@ from types import TracebackType
 from typing import Literal, Self
 
 from paxoskv.client.arguments import Endpoint, parse_endpoints, to_int, to_timeout_s
-from paxoskv.client.background import BackgroundTasks
+from paxoskv.client.background import BackgroundTasks, Cleanups
 from paxoskv.client.calls.base import read_mode
 from paxoskv.client.channel import Channel
-from paxoskv.client.debts import Debts
-from paxoskv.client.keeper import Keeper, boot_s
+from paxoskv.client.keeper import LeaseKeeper, boot_s
 from paxoskv.client.login import PLAIN, Entrance, to_login
 from paxoskv.client.navigator import Navigator
 from paxoskv.client.results import BackupResult
@@ -80,8 +79,8 @@ class LoopParts:
         self.channel = Channel(silence_s, max_in_flight, random)
         self.writer = Writer(self.channel, random, boot_s)
         self.keepalive = WatchKeepalive(self.channel, self._background)
-        self.debts = Debts(self._background)
-        self.keeper = Keeper(self.writer, boot_s, self._background, self.debts)
+        self.cleanups = Cleanups(self._background)
+        self.keeper = LeaseKeeper(self.writer, boot_s, self._background, self.cleanups)
         self._navigator = Navigator(self.channel, endpoints, silence_s / 2, timeout_s, random, entrance)
         self._timeout_s = timeout_s
         self._navigating: asyncio.Task[None] | None = None
@@ -130,7 +129,7 @@ class LoopParts:
             self.keeper.give_back()
             if self._navigating is not None and self._navigating.cancelled():  # at the end of the event loop
                 self._navigate()
-            await self.debts.settle(deadline_s)
+            await self.cleanups.wait(deadline_s)
             if self.channel.connection is None:
                 deadline_s = min(deadline_s, loop.time() + GOODBYE_S)
             await self.writer.close(deadline_s)
@@ -194,7 +193,7 @@ class Client(Store):
         expect_buffers(_LARGE_ANSWER_BYTES)
         self._works = works = LoopParts(self._endpoints, self._timeout_s, self._max_in_flight, wire.entrance)
         wire.channel, wire.writer, wire.keepalive = works.channel, works.writer, works.keepalive
-        wire.keeper, wire.debts = works.keeper, works.debts
+        wire.keeper, wire.cleanups = works.keeper, works.cleanups
         await works.enter()
         wire.life = _until_dropped(works)
         works.keeper.client = weakref.ref(wire.life)

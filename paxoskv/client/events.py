@@ -173,7 +173,7 @@ HELD_BYTES_MAX = 16 << 20
 """The memory for events that wait for a slow reader. Beyond it, the watch pauses until half of them are read."""
 
 
-class Mark:
+class SharedProgress:
     """The revision up to which all synced watches have received everything. They share one such object."""
 
     __slots__ = ("revision",)
@@ -194,29 +194,29 @@ class WatchStream:
     __slots__ = (
         "_batches",
         "_held_bytes",
-        "_mark",
         "_next_revision",
         "_part",
+        "_progress",
         "_sizes_bytes",
         "cut",
         "error",
-        "has_stood",
         "interval",
+        "is_confirmed",
         "news",
         "number",
         "options",
         "retries",
-        "stands",
         "timer",
+        "was_confirmed",
     )
 
     def __init__(self, interval: Interval, options: int, next_revision: int, cut: int) -> None:
         self.interval = interval
         self.options = options
         self._next_revision = next_revision
-        self._mark: Mark | None = None
+        self._progress: SharedProgress | None = None
         self.number = 0
-        self.stands = self.has_stood = False
+        self.is_confirmed = self.was_confirmed = False
         self.error: PaxoskvError | None = None
         self.news = asyncio.Event()
         self.retries = 0
@@ -230,8 +230,8 @@ class WatchStream:
     @property
     def next_revision(self) -> int:
         """The first revision not yet received. The watch resumes there on any node."""
-        mark = self._mark
-        return self._next_revision if mark is None else max(self._next_revision, mark.revision + 1)
+        progress = self._progress
+        return self._next_revision if progress is None else max(self._next_revision, progress.revision + 1)
 
     @property
     def is_partial(self) -> bool:
@@ -262,9 +262,9 @@ class WatchStream:
         self._next_revision = max(next_revision, told.last + 1)
         self.news.set()
 
-    def follow(self, mark: Mark) -> None:
+    def follow(self, progress: SharedProgress) -> None:
         """Let the shared progress apply to this synced watch, until it is interrupted."""
-        self._mark = mark
+        self._progress = progress
 
     def pop(self) -> Batch | None:
         """Return the next revision to be read, None if there is none yet."""
@@ -275,9 +275,9 @@ class WatchStream:
 
     def interrupt(self) -> None:
         """Record that no node serves it any more. A partial revision is dropped, and will be sent again."""
-        self._next_revision, self._mark = self.next_revision, None
+        self._next_revision, self._progress = self.next_revision, None
         self.number = 0
-        self.stands = False
+        self.is_confirmed = False
         self._part = None
         if self.timer is not None:
             self.timer.cancel()

@@ -11,8 +11,7 @@ from collections.abc import Callable
 from functools import partial
 
 from paxoskv.client import answers
-from paxoskv.client.background import BackgroundTasks
-from paxoskv.client.debts import FOREVER_S, Debts
+from paxoskv.client.background import FOREVER_S, BackgroundTasks, Cleanups
 from paxoskv.client.session import Writer
 from paxoskv.errors import LeaseNotFound, OutcomeUnknown, PaxoskvError
 from paxoskv.kv import commands
@@ -69,7 +68,7 @@ class LeaseOwner:
             self._told = news
 
 
-class Kept:
+class KeptLease:
     """A lease that is kept alive.
 
     expires_s: the lease is certainly alive until this time of our clock. It counts from just before the last successful
@@ -107,20 +106,22 @@ class Kept:
         self.renew_s = sent_s + self.ttl_s / RENEWALS_PER_TTL
 
 
-class Keeper:
+class LeaseKeeper:
     """Renews all leases of a client, in one task that runs while there are any.
 
     clock: monotonic seconds, including suspended time. is_closed: whether it accepts no more leases.
     client: returns the object whose garbage collection closes the client. The keeper refers to it while it has leases.
     """
 
-    def __init__(self, writer: Writer, clock: Callable[[], float], background: BackgroundTasks, debts: Debts) -> None:
+    def __init__(
+        self, writer: Writer, clock: Callable[[], float], background: BackgroundTasks, cleanups: Cleanups
+    ) -> None:
         self.clock = clock
         self._background = background
-        self._debts = debts
+        self._cleanups = cleanups
         self._writer = writer
         self._loop = asyncio.get_running_loop()
-        self._kept: dict[Kept, None] = {}
+        self._kept: dict[KeptLease, None] = {}
         self._wake = asyncio.Event()
         self._wakes_s = 0.0
         self._task: asyncio.Task[None] | None = None
@@ -128,9 +129,9 @@ class Keeper:
         self.client: Callable[[], object] = lambda: None
         self._client: object = None
 
-    def keep(self, id: int, ttl_s: float, sent_s: float, lease_owner: LeaseOwner) -> Kept:
+    def keep(self, id: int, ttl_s: float, sent_s: float, lease_owner: LeaseOwner) -> KeptLease:
         """Keep a lease alive that was granted by a request sent at `sent_s`."""
-        kept = Kept(id, ttl_s, sent_s, self.clock, lease_owner)
+        kept = KeptLease(id, ttl_s, sent_s, self.clock, lease_owner)
         self._kept[kept] = None
         self._client = self.client()
         if self._task is None:
@@ -139,7 +140,7 @@ class Keeper:
             self._wake.set()
         return kept
 
-    def drop(self, kept: Kept) -> None:
+    def drop(self, kept: KeptLease) -> None:
         """Stop renewing a lease."""
         if kept in self._kept:
             self._remove(kept)
@@ -164,7 +165,7 @@ class Keeper:
 
         The task returns whether the lease still existed, as far as known. If not, others may have taken over.
         """
-        return self._debts.owe(partial(self._revoked, lease))
+        return self._cleanups.begin(partial(self._revoked, lease))
 
     async def _revoked(self, lease: int) -> bool:
         was_tried = False
@@ -205,7 +206,7 @@ class Keeper:
         for first in range(0, len(due), _BATCH_MAX):
             self._background.begin(self._renew(due[first : first + _BATCH_MAX]), "lease renewal")
 
-    async def _renew(self, batch: list[Kept]) -> None:
+    async def _renew(self, batch: list[KeptLease]) -> None:
         """Renew leases with one command. Failed renewals are retried soon, until the lease expires."""
         for kept in batch:
             kept.is_renewing = True
@@ -231,12 +232,12 @@ class Keeper:
                 kept.is_renewing = False
             self._wake.set()
 
-    def _lose(self, kept: Kept) -> None:
+    def _lose(self, kept: KeptLease) -> None:
         if kept in self._kept:
             self._remove(kept)
             kept.lost.set()
 
-    def _remove(self, kept: Kept) -> None:
+    def _remove(self, kept: KeptLease) -> None:
         del self._kept[kept]
         if not self._kept:
             self._client = None

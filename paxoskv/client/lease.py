@@ -9,7 +9,7 @@ from typing import Self
 
 from paxoskv.client.arguments import to_patience_s
 from paxoskv.client.caller import BLOCKED
-from paxoskv.client.keeper import Kept, LeaseOwner
+from paxoskv.client.keeper import KeptLease, LeaseOwner
 from paxoskv.client.results import LeaseNumber
 from paxoskv.client.wire import Wire
 from paxoskv.errors import LeaseLost, LeaseNotFound
@@ -40,7 +40,7 @@ class Lease:
         self._renew = renew
         self._timeout_s = timeout_s
         self._owner: LeaseOwner | None = None  # by default this object; a recipe may set another
-        self._kept: Kept | None = None
+        self._kept: KeptLease | None = None
         self._was_given_up = False
 
     def __repr__(self) -> str:
@@ -141,7 +141,7 @@ class Lease:
         if self.is_lost:
             raise LeaseLost(self._why_lost())
 
-    def _let_go(self, kept: Kept) -> None:
+    def _let_go(self, kept: KeptLease) -> None:
         self._was_given_up = True
         self._wire.keeper.drop(kept)
 
@@ -155,7 +155,7 @@ class Lease:
         problem = self._entered().problem
         return f"{lost} ({problem})" if problem else f"{lost}, or it was revoked"
 
-    def _entered(self) -> Kept:
+    def _entered(self) -> KeptLease:
         if self._kept is None:
             raise RuntimeError("the lease is not entered: use `async with kv.lease(...) as lease`")
         self._wire.refuse_fork()

@@ -31,7 +31,7 @@ async def of_key(kv: Store, key: bytes) -> AsyncGenerator[Entry | None, None]:
                 async for event in events:
                     shown = event.entry
                     yield shown
-        found = await _asked(lambda: kv.get(key))
+        found = await retried(lambda: kv.get(key))
         if found.entry != shown:
             yield found.entry
         shown, revision = found.entry, found.revision
@@ -52,24 +52,29 @@ async def of_range(kv: Store, where: Interval) -> AsyncGenerator[Entries, None]:
                             entries[event.key] = event.entry
                     yield Entries(sorted(entries.items()))
         before = entries
-        entries, revision = await _asked(lambda: _read(kv, where))
+        entries, revision = await retried(lambda: _read(kv, where))
         if entries != before:
             yield Entries(entries)
 
 
 async def _read(kv: Store, where: Interval) -> tuple[dict[bytes, Entry], int]:
-    """Return all entries of a range in their order, and the revision at which they were read."""
-    entries: dict[bytes, Entry] = {}
+    entries, revision = await read_all(kv, where)
+    return {entry.key: entry for entry in entries}, revision
+
+
+async def read_all(kv: Store, where: Interval, keys_only: bool = False) -> tuple[list[Entry], int]:
+    """Return all entries of a range in key order, and the revision at which they were read."""
+    entries: list[Entry] = []
     continuation: Continuation | None = None
     while True:
-        page = await kv.range(start=where.start, end=where.end, continuation=continuation)
-        entries.update((entry.key, entry) for entry in page.entries)
+        page = await kv.range(start=where.start, end=where.end, continuation=continuation, keys_only=keys_only)
+        entries += page.entries
         continuation = page.continuation
         if continuation is None:
             return entries, page.revision
 
 
-async def _asked(ask: Callable[[], Awaitable[T]]) -> T:
+async def retried(ask: Callable[[], Awaitable[T]]) -> T:
     """Retry a read until a node answers, so that an observer continues through outages."""
     while True:
         try:

@@ -141,7 +141,7 @@ def delete_range(
     if prefix is None and start is None and end is None:
         raise BadRequest('name what to delete: a prefix, start or end; the prefix "" means every key')
     where = interval(prefix, start, end)
-    return Operation((operations.DELETE_RANGE, *where, to_limit(limit), bool(previous) * operations.PREVIOUS))
+    return Operation(operations.delete_range(*where, to_limit(limit), bool(previous) * operations.PREVIOUS))
 
 
 def range(

@@ -11,7 +11,7 @@ from typing import Any
 from paxoskv.client import answers, events
 from paxoskv.client.answers import Refusal
 from paxoskv.client.connection import Connection
-from paxoskv.client.events import Mark, WatchResponse, WatchStream
+from paxoskv.client.events import SharedProgress, WatchResponse, WatchStream
 from paxoskv.client.request import backoff_s
 from paxoskv.errors import BadRequest, Compacted, Overloaded, PaxoskvError, PermissionDenied
 from paxoskv.net import protocol
@@ -51,9 +51,9 @@ class WatchStreams:
         self._by_number: dict[int, WatchStream] = {}
         self.asking: dict[WatchStream, None] = {}
         self.unanswered: set[int] = set()
-        self._mark = Mark()
-        self._uneven: dict[WatchStream, None] = {}
-        self._curious: dict[WatchStream, None] = {}
+        self._progress = SharedProgress()
+        self._unsynced: dict[WatchStream, None] = {}
+        self._awaiting_progress: dict[WatchStream, None] = {}
 
     def __len__(self) -> int:
         return len(self._open)
@@ -68,7 +68,7 @@ class WatchStreams:
     def close(self, stream: WatchStream) -> None:
         """End a watch. It receives nothing more."""
         self._open.pop(stream, None)
-        self._curious.pop(stream, None)
+        self._awaiting_progress.pop(stream, None)
         self._cancel(stream)
 
     def refill(self, stream: WatchStream) -> None:
@@ -78,7 +78,7 @@ class WatchStreams:
 
     def tell_progress(self, stream: WatchStream) -> None:
         """Set a watch's `news` once, as soon as it has received everything up to a later revision."""
-        self._curious[stream] = None
+        self._awaiting_progress[stream] = None
 
     def fail_all(self, error: PaxoskvError) -> None:
         """End every watch with an error, because the client is closed or no node will serve it."""
@@ -87,8 +87,8 @@ class WatchStreams:
         self._open.clear()
         self._by_number.clear()
         self.asking.clear()
-        self._uneven.clear()
-        self._curious.clear()
+        self._unsynced.clear()
+        self._awaiting_progress.clear()
 
     # For the channel
 
@@ -103,10 +103,10 @@ class WatchStreams:
         self._connection = None
         self._by_number.clear()
         self.unanswered.clear()
-        self._uneven.clear()
+        self._unsynced.clear()
         for stream in self._open:
             stream.interrupt()
-        self._mark = Mark()
+        self._progress = SharedProgress()
 
     def pump(self) -> None:
         """Send the pending watch requests, as far as the connection has room."""
@@ -125,9 +125,9 @@ class WatchStreams:
             return
         if status == protocol.OK:
             answers.sync_answer(answer)
-            connection.proven = stream.stands = stream.has_stood = True
+            connection.proven = stream.is_confirmed = stream.was_confirmed = True
             stream.retries = 0
-            self._uneven[stream] = None
+            self._unsynced[stream] = None
         else:
             self._on_ended(stream, answers.refusal(answer))
 
@@ -141,7 +141,7 @@ class WatchStreams:
                     told[stream.cut] = events.told(answer, stream.cut)
                 stream.take(told[stream.cut])
                 if stream.is_partial:
-                    self._uneven[stream] = None
+                    self._unsynced[stream] = None
                 if stream.is_full:
                     self._cancel(stream)
         self.confirmed_s = self._loop.time()
@@ -150,14 +150,14 @@ class WatchStreams:
         """Record that all confirmed watches are complete up to a revision. is_fresh: the node is in contact."""
         if is_fresh:
             self.confirmed_s = self._loop.time()
-        uneven, self._uneven = self._uneven, {}
-        for stream in uneven:
-            if stream.stands:
+        unsynced, self._unsynced = self._unsynced, {}
+        for stream in unsynced:
+            if stream.is_confirmed:
                 self._tell_one(stream, revision)
-        if revision > self._mark.revision:
-            self._mark.revision = revision
-            if self._curious:
-                self._loop.call_soon(self._satisfy)  # once for all notices of this turn
+        if revision > self._progress.revision:
+            self._progress.revision = revision
+            if self._awaiting_progress:
+                self._loop.call_soon(self._wake_readers)  # once for all notices of this turn
 
     # Inside
 
@@ -165,15 +165,15 @@ class WatchStreams:
         """Record that a confirmed but unsynced watch has received everything up to a revision."""
         if revision >= stream.next_revision:
             stream.take(WatchResponse(revision))
-        if stream.is_partial or revision < self._mark.revision:
-            self._uneven[stream] = None
+        if stream.is_partial or revision < self._progress.revision:
+            self._unsynced[stream] = None
         else:
-            stream.follow(self._mark)
+            stream.follow(self._progress)
 
-    def _satisfy(self) -> None:
+    def _wake_readers(self) -> None:
         """Wake the readers that wait for progress."""
-        curious, self._curious = self._curious, {}
-        for stream in curious:
+        waiting, self._awaiting_progress = self._awaiting_progress, {}
+        for stream in waiting:
             stream.news.set()
 
     def _ask(self, stream: WatchStream) -> None:
@@ -197,7 +197,7 @@ class WatchStreams:
     def _on_ended(self, stream: WatchStream, refusal: Refusal) -> None:
         """Handle a node's end of a watch: retry after a pause, on another node if necessary, or fail the watch."""
         self._by_number.pop(stream.number, None)
-        final = _final(refusal, stream.has_stood)
+        final = _final(refusal, stream.was_confirmed)
         if final is not None:
             stream.fail(final)
             return
@@ -215,7 +215,7 @@ class WatchStreams:
         self._ask(stream)
 
 
-def _final(refusal: Refusal, has_stood: bool) -> PaxoskvError | None:
+def _final(refusal: Refusal, was_confirmed: bool) -> PaxoskvError | None:
     """Return the error for a watch that no node can resume, or None if a retry makes sense."""
     if refusal.status == protocol.COMPACTED:
         return Compacted(refusal.message, refusal.detail)
@@ -223,6 +223,6 @@ def _final(refusal: Refusal, has_stood: bool) -> PaxoskvError | None:
         return PermissionDenied(refusal.message)
     if refusal.status in (protocol.BAD_REQUEST, protocol.TOO_LARGE):
         return BadRequest(refusal.message)
-    if refusal.status == protocol.TOO_MANY_WATCHES and not has_stood:
+    if refusal.status == protocol.TOO_MANY_WATCHES and not was_confirmed:
         return Overloaded(f"the watch could not start: {refusal.message}", refusal.retry_after_s)
     return None

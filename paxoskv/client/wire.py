@@ -10,11 +10,10 @@ from typing import Any
 
 from paxoskv.client import answers
 from paxoskv.client.answers import SyncAnswer
-from paxoskv.client.background import BackgroundTasks
+from paxoskv.client.background import BackgroundTasks, Cleanups
 from paxoskv.client.channel import Channel
-from paxoskv.client.debts import Debts
 from paxoskv.client.events import WatchStream
-from paxoskv.client.keeper import Keeper
+from paxoskv.client.keeper import LeaseKeeper
 from paxoskv.client.login import PLAIN
 from paxoskv.client.session import Writer
 from paxoskv.errors import PaxoskvError, WrongLoop
@@ -97,18 +96,29 @@ class Wire:
     """The parts of a client that work in its event loop, once it is entered.
 
     channel: sends and retries. writer: exactly once. keepalive: opens and closes watches. keeper: keeps leases alive.
-    debts: gives back what was taken.
+    cleanups: releases leases and queue items.
     entrance: the TLS context and the login.
     life: a generator that closes all of them when it is closed, which also happens when it is garbage collected.
     """
 
-    __slots__ = ("__weakref__", "_pid", "channel", "debts", "entrance", "keepalive", "keeper", "life", "loop", "writer")
+    __slots__ = (
+        "__weakref__",
+        "_pid",
+        "channel",
+        "cleanups",
+        "entrance",
+        "keepalive",
+        "keeper",
+        "life",
+        "loop",
+        "writer",
+    )
 
     channel: Channel
     writer: Writer
     keepalive: WatchKeepalive
-    keeper: Keeper
-    debts: Debts
+    keeper: LeaseKeeper
+    cleanups: Cleanups
 
     def __init__(self) -> None:
         self.loop: asyncio.AbstractEventLoop | None = None

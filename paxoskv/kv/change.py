@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import islice
-
 from paxoskv.kv.leases import Leases
 from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
 from paxoskv.kv.records import VALUE, Record
@@ -44,14 +42,6 @@ class Change:
     def get(self, key: bytes) -> Record | None:
         """Return the current record of `key`, in a form that a reply may hold."""
         return self.store.lend(key)
-
-    def count(self, start: bytes, end: bytes) -> int:
-        """Return how many keys an interval has."""
-        return self.store.count(start, end)
-
-    def first_keys(self, start: bytes, end: bytes, count: int) -> list[bytes]:
-        """Return the first keys of an interval."""
-        return list(islice(self.store.keys_between(start, end), count))
 
     def spend(self, keys: int = 0, bulk: int = 0) -> None:
         """Count keys against the limits of the command. Raises: Refused, TOO_MANY_KEYS."""

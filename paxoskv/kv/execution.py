@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable
+from itertools import islice
 from typing import Any
 
 from paxoskv.kv import schema
@@ -115,7 +116,7 @@ def _decide(change: Change, operation: schema.Txn) -> _Decided:
     succeeded = 1
     for compare in operation.compares:
         if compare[3] is not None and compare[0] != ABSENT:
-            change.spend(change.count(compare[2], compare[3]))
+            change.spend(change.store.count(compare[2], compare[3]))
         if not holds(change.store, compare):
             succeeded = 0
             break
@@ -245,14 +246,14 @@ def _put_with(change: Change, operation: schema.PutWith) -> tuple[int, Record | 
 
 def _delete_range(change: Change, operation: schema.DeleteRange) -> tuple[Any, ...]:
     start, end, limit, options = operation.start, operation.end, operation.limit, operation.options
-    total = change.count(start, end)
+    total = change.store.count(start, end)
     if options & BULK:
         count = min(total, limit or total)
         change.spend(bulk=count)
     else:
         count = min(total, limit, change.keys_left) if limit else total
         change.spend(count)
-    keys = change.first_keys(start, end, count)
+    keys = list(islice(change.store.keys_between(start, end), count))
     previous = tuple([(key, change.give(key, change.get(key))) for key in keys]) if options & PREVIOUS else ()
     change.delete_all(keys)
     return len(keys), int(total > len(keys)), previous
@@ -261,7 +262,7 @@ def _delete_range(change: Change, operation: schema.DeleteRange) -> tuple[Any, .
 def _range(change: Change, operation: schema.Range) -> tuple[int, int, tuple[Found, ...]]:
     query = Query.of(operation, scan_max=change.keys_left)
     if query.shape is Shape.COUNT:
-        return change.count(operation.start, operation.end), 0, ()
+        return change.store.count(operation.start, operation.end), 0, ()
     told: list[Found] = []
     found, following = scan(change.store, query)
     change.spend(len(found))
@@ -274,7 +275,7 @@ def _range(change: Change, operation: schema.Range) -> tuple[int, int, tuple[Fou
 
 
 def _range_with(change: Change, operation: schema.RangeWith) -> tuple[Any, ...]:
-    total = change.count(operation.start, operation.end)
+    total = change.store.count(operation.start, operation.end)
     query = Query.of(operation, scan_max=total)
     if query.shape is Shape.COUNT:
         return total, 0, ()

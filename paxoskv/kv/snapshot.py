@@ -227,7 +227,7 @@ class Loading:
         return head
 
 
-class Proof:
+class Verification:
     """Verifies that a state that was just written could be loaded, and keeps almost none of it in memory.
 
     This is cheaper than loading it, and as strict, because the digest covers all keys, leases, users and members.

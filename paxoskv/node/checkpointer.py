@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 from paxoskv.histogram import Histogram
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.snapshot import BadSnapshot, Form, Proof, Snapshot, translated
+from paxoskv.kv.snapshot import BadSnapshot, Form, Snapshot, Verification, translated
 from paxoskv.node.digests import Digests
 from paxoskv.node.engine import Engine
 from paxoskv.node.peer_events import StatePart
@@ -275,12 +275,12 @@ class Checkpointer:
 
     async def _check(self, pieces: AsyncIterator[bytes]) -> None:
         """Check that these pieces could be loaded at startup, with the same pauses. Raises: BadSnapshot."""
-        proof = Proof()
+        verification = Verification()
         async for piece in pieces:
             began_s = self._clock()
-            proof.take(piece)
+            verification.take(piece)
             await asyncio.sleep(self._rest_share * (self._clock() - began_s))
-        proof.end()
+        verification.end()
 
     # For peers that are far behind
 

@@ -11,7 +11,7 @@ from typing import Any, Self, TypeVar
 
 import pytest
 
-from paxoskv import sync
+from paxoskv import client, sync
 from paxoskv.client import channel
 from tests.client.fake import FakeNode, fake_cluster
 
@@ -82,6 +82,13 @@ async def node() -> AsyncIterator[FakeNode]:
     """One running fake node."""
     async with fake_cluster() as nodes:
         yield nodes[0]
+
+
+@pytest.fixture
+async def kv(node: FakeNode) -> AsyncIterator[client.Client]:
+    """A client."""
+    async with client.connect(node.endpoint) as kv:
+        yield kv
 
 
 @pytest.fixture

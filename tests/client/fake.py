@@ -20,6 +20,7 @@ from paxoskv.kv.schema import KINDS
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
 from tests.client import serving
+from tests.client.serving import BALLOT
 from tests.support import eventually
 
 Request = tuple[Any, ...]
@@ -47,7 +48,6 @@ KINDS = {
     protocol.PART: "part",
     protocol.LOGIN: "login",
 }
-BALLOT = (7, 1)
 EXECUTED = (replies.APPLIED, replies.COMPARE_FAILED)
 LIMITS = KvLimits()
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from paxoskv import client
-from paxoskv.client.keeper import Kept
+from paxoskv.client.keeper import KeptLease
 from paxoskv.errors import (
     BadRequest,
     LeaseLost,
@@ -279,7 +279,7 @@ async def test_a_renewal_counts_from_when_it_was_sent(node: FakeNode, clock: Clo
         assert has_run_out(lease)
 
 
-def kept(lease: client.Lease) -> Kept:
+def kept(lease: client.Lease) -> KeptLease:
     """Return what the keeper knows of a lease."""
     assert lease._kept is not None
     return lease._kept

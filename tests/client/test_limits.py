@@ -144,7 +144,7 @@ async def test_dead_navigator_fails_calls_instead_of_hanging_them(
 @pytest.mark.asyncio_client
 @pytest.mark.parametrize(
     "part",
-    ["keeper.Keeper._next_s", "keeper.Keeper._renew", "wire.WatchKeepalive._keep"],
+    ["keeper.LeaseKeeper._next_s", "keeper.LeaseKeeper._renew", "wire.WatchKeepalive._keep"],
     ids=["keeper", "renewal", "keepalive"],
 )
 async def test_whatever_dies_in_the_background_ends_calls_watches_and_leases(
@@ -157,7 +157,7 @@ async def test_whatever_dies_in_the_background_ends_calls_watches_and_leases(
 
     complaints: list[dict[str, object]] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: complaints.append(context))
-    broken = bug if part != "keeper.Keeper._next_s" else None
+    broken = bug if part != "keeper.LeaseKeeper._next_s" else None
     monkeypatch.setattr(f"paxoskv.client.{part}", broken)
     async with client.connect(node.endpoint) as kv:
         lease = kv.lease(0.6)

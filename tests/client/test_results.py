@@ -25,13 +25,6 @@ is_coroutine_function = (inspect if hasattr(inspect, "markcoroutinefunction") el
 """The one that knows functions that are only marked as such."""
 
 
-@pytest.fixture
-async def kv(node: FakeNode):
-    """A client."""
-    async with client.connect(node.endpoint) as kv:
-        yield kv
-
-
 async def test_what_changed_or_found_nothing_is_false(kv: client.Client) -> None:
     assert not await kv.get("k")
     assert not await kv.put("k", "v", if_present=True)

@@ -399,7 +399,7 @@ async def test_too_many_watches_are_told_at_the_beginning(node: FakeNode) -> Non
 
 async def test_a_watch_that_has_begun_waits_for_room_elsewhere(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
-        await eventually(lambda: watch._stream is not None and watch._stream.stands, PATIENCE_S)
+        await eventually(lambda: watch._stream is not None and watch._stream.is_confirmed, PATIENCE_S)
         node.plan["watch"].append(refuse(protocol.TOO_MANY_WATCHES))
         node.cut()
         await kv.put("k", "v")

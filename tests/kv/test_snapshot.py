@@ -12,7 +12,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query
 from paxoskv.kv.replies import Reply
-from paxoskv.kv.snapshot import END, HEAD, RECORDS, BadSnapshot, Proof
+from paxoskv.kv.snapshot import END, HEAD, RECORDS, BadSnapshot, Verification
 from tests.kv.driver import Driver
 from tests.kv.logs import LIMITS, governed_log, random_log
 
@@ -170,10 +170,10 @@ def test_damaged_pieces_raise_nothing_else(seed: int) -> None:
 
 
 def proven(pieces: list[bytes]) -> None:
-    proof = Proof()
+    verification = Verification()
     for piece in pieces:
-        proof.take(piece)
-    proof.end()
+        verification.take(piece)
+    verification.end()
 
 
 @pytest.mark.parametrize("seed", range(10, 20))

@@ -20,7 +20,7 @@ from paxoskv.kv import commands, operations as ops, rights, sessions, snapshot
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import VOTER, Member
-from paxoskv.kv.snapshot import Form, Proof
+from paxoskv.kv.snapshot import Form, Verification
 from paxoskv.node.checkpointer import read
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage import pieces
@@ -134,10 +134,10 @@ async def slowly(whole: Iterable[bytes], machine: Machine, rest: Iterator[bytes]
 
 
 async def check(state: AsyncIterator[bytes]) -> None:
-    proof = Proof()
+    verification = Verification()
     async for piece in state:
-        proof.take(piece)
-    proof.end()
+        verification.take(piece)
+    verification.end()
 
 
 async def assert_survives(folder: Folder, seed: int, slots: int, form: Form) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from paxoskv import sync
 from paxoskv.sync.thread import LoopThread
 from tests.client.fake import FakeNode
 
@@ -34,3 +35,10 @@ def node(fakes: LoopThread) -> Iterator[FakeNode]:
     fakes.call(node.start())
     yield node
     fakes.call(node.stop())
+
+
+@pytest.fixture
+def kv(node: FakeNode) -> Iterator[sync.Client]:
+    """A client."""
+    with sync.connect(node.endpoint) as kv:
+        yield kv

@@ -23,13 +23,6 @@ T = TypeVar("T")
 
 
 @pytest.fixture
-def kv(node: FakeNode) -> Iterator[sync.Client]:
-    """A client."""
-    with sync.connect(node.endpoint) as kv:
-        yield kv
-
-
-@pytest.fixture
 def aside() -> Iterator[Callable[[Callable[[], T]], Callable[[], T]]]:
     """Begin a call on a thread of its own; what is returned waits for its end."""
     with ThreadPoolExecutor(16) as threads:

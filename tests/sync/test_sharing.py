@@ -22,13 +22,6 @@ SHORT_S = 3.0
 """A lease of such a length is renewed every second. The process of a test may stand still for longer than one."""
 
 
-@pytest.fixture
-def kv(node: FakeNode) -> Iterator[sync.Client]:
-    """A client."""
-    with sync.connect(node.endpoint) as kv:
-        yield kv
-
-
 def in_a_thread(work: Callable[[], object]) -> None:
     """Do something in a thread that ends then."""
     thread = threading.Thread(target=work)

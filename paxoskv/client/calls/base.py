@@ -5,16 +5,17 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Literal, Protocol
 
-from paxoskv.client.answers import WriteAnswer, reply_to
+from paxoskv.client.answers import WriteAnswer, reply_to, result_of
 from paxoskv.client.arguments import to_key, to_revision, to_seconds
-from paxoskv.client.guards import guarded_parse
 from paxoskv.client.request import Parse
 from paxoskv.client.results import Entry, LeaseNumber
 from paxoskv.client.wire import Wire
-from paxoskv.errors import BadRequest, Unavailable
-from paxoskv.kv import commands, operations
+from paxoskv.errors import BadRequest, GuardFailed, Unavailable
+from paxoskv.kv import commands, operations, replies
 from paxoskv.kv.operations import Compare, Operation
+from paxoskv.kv.schema import OPERATIONS
 from paxoskv.net import protocol
+from paxoskv.net.checks import items
 from paxoskv.untrusted import shown
 
 Text = str | bytes
@@ -70,7 +71,7 @@ class Calls:
         """Carry out an operation on keys, if all guards hold. Raises: GuardFailed."""
         deadline_s, parse = self._deadline_s(), parse or reply_to(operation[0])
         if self._guards:
-            parse = guarded_parse(operation[0], parse)
+            parse = _guarded_parse(operation[0], parse)
             operation = operations.txn(self._guards, (operation,))
         return self._wire.writer.write(deadline_s, parse, commands.write, (operation,))
 
@@ -129,3 +130,28 @@ def attachment(lease: LeaseLike | None, ttl_s: float | None) -> tuple[int, int]:
     if lease is not None:
         raise BadRequest("give lease or ttl_s, not both")
     return to_ttl_ms(ttl_s), operations.EXPIRES
+
+
+def _guarded_parse(op: int, parse: Parse) -> Parse:
+    """Return a parser for the answer to `txn(guards, [operation])`, given `parse` for the operation alone.
+
+    The parser returns a GuardFailed, without raising it, if a guard did not hold (P27).
+    """
+
+    def parse_guarded(answer: tuple[Any, ...]) -> Any:
+        _, (code, revision, slot, *more) = reply_to(operations.TXN)(answer)
+        if code != replies.APPLIED:
+            return parse((*answer[:3], (code, revision, slot, *_places_alone(op, more))))
+        if not more[0]:
+            return GuardFailed("nothing was written: the guard does not hold any more")
+        code, *rest = OPERATIONS[op].outcome(result_of(op, items(more[1], 1)[0]))
+        return parse((*answer[:3], (code, revision, slot, *rest)))
+
+    return parse_guarded
+
+
+def _places_alone(op: int, places: list[Any]) -> list[Any]:
+    """Return the index of the refused operation within a guarded transaction, or nothing for other operations."""
+    if op != operations.TXN:
+        return []
+    return [place - 1 if type(place) is int and place > 0 else place for place in places]

@@ -38,7 +38,7 @@ class LeaseCalls(Calls):
         try:
             await asyncio.wait((granting,))
         except asyncio.CancelledError:
-            self._wire.debts.owe(partial(self._ungranted, granting))
+            self._wire.cleanups.begin(partial(self._ungranted, granting))
             raise
         granted = granting.result()
         return int(granted.lease), granted.ttl_s

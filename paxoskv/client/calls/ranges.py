@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from paxoskv.client import answers, ops
 from paxoskv.client.answers import RangeAnswer
-from paxoskv.client.arguments import Interval, Revisions, interval, to_bounds, to_int, to_limit, to_revision
+from paxoskv.client.arguments import Interval, Revisions, interval, to_bounds, to_int, to_revision
 from paxoskv.client.calls.base import Calls, Consistency, Text, explained, read_mode
 from paxoskv.client.results import (
     Continuation,
@@ -221,11 +221,8 @@ class RangeCalls(Calls):
         A prefix or a bound is required. The prefix "" means every key. previous: return the old entries.
         Raises: TooLarge, with nothing removed, if there are too many keys for one write. Set a limit and repeat.
         """
-        if prefix is None and start is None and end is None:
-            raise BadRequest('name what to delete: a prefix, start or end; the prefix "" means every key')
-        where = interval(prefix, start, end, self._prefix)
-        operation = operations.delete_range(*where, to_limit(limit), bool(previous) * operations.PREVIOUS)
-        ballot, reply = await self._write_keys(operation)
+        operation = ops.delete_range(prefix, start=start, end=end, limit=limit, previous=previous)
+        ballot, reply = await self._write_keys(scoped(operation, self._prefix))
         _, revision, slot, deleted, more, records = reply[:6]
         gone = answers.entries(records, self._prefix)
         return DeleteRangeResult(deleted, bool(more), gone, revision, slot, ballot)

@@ -12,7 +12,7 @@ keeps a task, lease or watch after its block ends.
 
 Where to start reading: `line` (waiting under a lease), `holders` (sharing an object), `locks`. The other recipes are
 `election` with `terms`, `barrier`, `counter`, `cache`, `registration`, `partitioner`, `periodic_job` and `rate_limiter`
-with `periods`, and `queue` with `stock`.
+with `periods`, and `queue` with `free_items`.
 """
 
 from __future__ import annotations

@@ -12,7 +12,8 @@ from typing import Self, TypeVar, overload
 from paxoskv.client.arguments import to_bytes
 from paxoskv.client.calls.base import Text
 from paxoskv.client.events import Batch, Event
-from paxoskv.client.recipes.line import RETRY_S, ended, line_now, to_store
+from paxoskv.client.observing import retried
+from paxoskv.client.recipes.line import ended, line_now, to_store
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import Compacted, Overloaded, Unavailable
@@ -159,23 +160,15 @@ class Cache(EntriesByKey):
     async def _follow(self) -> None:
         try:
             if self._first_revision is None:
-                await self._reload()
+                await retried(self._load)
             while True:
                 with suppress(Compacted):
                     async with self._kv.watch(self._prefix, revision=self._revision + 1) as watch:
                         async for batch in watch.batches(progress=True):
                             self._apply(batch)
-                await self._reload()
+                await retried(self._load)
         finally:
             self._moved.set()
-
-    async def _reload(self) -> None:
-        """Load the current state, and retry until a node answers."""
-        while True:
-            try:
-                return await self._load()
-            except _TEMPORARY:
-                await asyncio.sleep(RETRY_S)
 
     def _apply(self, batch: Batch) -> None:
         """Apply a revision atomically for readers in other threads, which look at `_changed` first."""

@@ -7,13 +7,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Seque
 from contextlib import asynccontextmanager, suppress
 from typing import Any, NamedTuple, TypeVar
 
-from paxoskv.client.arguments import to_key
+from paxoskv.client.arguments import interval, to_key
 from paxoskv.client.caller import BLOCKED, Holder
 from paxoskv.client.calls.base import Text
 from paxoskv.client.keeper import LeaseOwner
 from paxoskv.client.lease import GIVE_UP_S, Lease
+from paxoskv.client.observing import read_all
 from paxoskv.client.ops import Compare, guard
-from paxoskv.client.results import Continuation, Entry
+from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import (
     BadRequest,
@@ -206,14 +207,8 @@ class Line(NamedTuple):
 
 async def line_now(kv: Store, directory: bytes, *, keys_only: bool = True) -> Line:
     """Read a line."""
-    entries: list[Entry] = []
-    continuation: Continuation | None = None
-    while True:
-        page = await kv.range(directory, continuation=continuation, keys_only=keys_only)
-        entries += page.entries
-        continuation = page.continuation
-        if continuation is None:
-            return Line(sorted(entries, key=lambda entry: entry.created), page.revision)
+    entries, revision = await read_all(kv, interval(directory, None, None), keys_only)
+    return Line(sorted(entries, key=lambda entry: entry.created), revision)
 
 
 async def next_change(kv: Store, directory: bytes, revision: int) -> None:

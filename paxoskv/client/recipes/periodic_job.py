@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from paxoskv.client.background import FOREVER_S
 from paxoskv.client.calls.base import Text
-from paxoskv.client.debts import FOREVER_S
 from paxoskv.client.recipes.line import directory, unless_lost
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.periods import period_now, to_period_s

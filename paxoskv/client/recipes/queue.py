@@ -4,7 +4,7 @@ Under `NAME/.queue/`, `items/N` holds item N. `claims/N` marks it as taken, unde
 free again when that lease ends, and is finished when both keys are deleted in one transaction.
 
 `get` lets the store remove whichever item is first and free. A claim must name its item, so consumers can collide. One
-wins. The losers are counted, and each tries the item at its own rank next. `stock` finds the free items.
+wins. The losers are counted, and each tries the item at its own rank next. `free_items` finds the free items.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from typing import Any, NamedTuple
 
 from paxoskv.client import ops
 from paxoskv.client.arguments import to_limit_s
+from paxoskv.client.background import FOREVER_S
 from paxoskv.client.calls.base import Text
-from paxoskv.client.debts import FOREVER_S
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.ops import Compare
+from paxoskv.client.recipes.free_items import ItemFinder, QueueKeys
 from paxoskv.client.recipes.line import asking, described, directory, to_store, until
-from paxoskv.client.recipes.stock import ItemFinder, QueueKeys
 from paxoskv.client.results import Entry, TxnResult
 from paxoskv.client.store import Store
 from paxoskv.errors import (
@@ -72,7 +72,7 @@ class Queue:
         self._ttl_s = ttl_s
         base = directory(name, "queue")
         self._what = described(base)
-        self._stock = QueueKeys(self._kv, base)
+        self._keys = QueueKeys(self._kv, base)
         self._last = base + b"last"
         self._losers = base + b"losers"
 
@@ -82,12 +82,12 @@ class Queue:
     async def put(self, value: Text) -> int:
         """Add a value, and return its number."""
         number = (await self._kv.incr(self._last)).value
-        await self._kv.put(self._stock.item(number), value)
+        await self._kv.put(self._keys.item(number), value)
         return number
 
     async def size(self) -> int:
         """Return the number of items, including claimed ones."""
-        return (await self._kv.count(self._stock.items)).key_count
+        return (await self._kv.count(self._keys.items)).key_count
 
     async def get(self, timeout_s: float | None = None) -> bytes:
         """Remove and return the oldest unclaimed value, waiting for one if necessary.
@@ -111,7 +111,7 @@ class Queue:
     async def _pop(self, timeout_s: float | None) -> Entry:
         """Remove the oldest free item like `get`, but return its entry, so that the caller can put it back."""
         until_s = until(to_limit_s(timeout_s))
-        async with ItemFinder(self._stock) as finder:
+        async with ItemFinder(self._keys) as finder:
             while True:
                 async with asking(self._what, until_s):
                     first = await finder.next(1, until_s)
@@ -126,14 +126,14 @@ class Queue:
 
     async def _put_back(self, item: Entry) -> None:
         """Put an item back in its old position. Raises: OutcomeUnknown if its value may be lost."""
-        await self._owed(partial(self._restored, item))
+        await self._restore(partial(self._restored, item))
 
-    async def _owed(self, restore: Callable[[], Coroutine[Any, Any, Exception | None]]) -> None:
+    async def _restore(self, restore: Callable[[], Coroutine[Any, Any, Exception | None]]) -> None:
         """Put a value back in the background, and wait for up to the client's timeout. The work continues after that.
 
         restore: returns its error, if any, which this method raises.
         """
-        restoring = self._kv._wire.debts.owe(restore)
+        restoring = self._kv._wire.cleanups.begin(restore)
         done, _ = await asyncio.wait((restoring,), timeout=self._kv._timeout_s)
         error = (
             restoring.result()
@@ -174,17 +174,17 @@ class Queue:
         try:
             await asyncio.wait((removing,))
         except asyncio.CancelledError:
-            await self._owed(partial(self._retracted, removing))
+            await self._restore(partial(self._retracted, removing))
             raise
         return removing.result()
 
     async def _removed(self, first: int) -> Entry | None:
-        name, claim = self._stock.item(first), self._stock.claim(first)
-        next_one = ops.delete_range(start=name, end=prefix_end(self._stock.items), limit=1, previous=True)
-        this_one = ops.delete_range(start=name, end=self._stock.item(first + 1), previous=True)
+        name, claim = self._keys.item(first), self._keys.claim(first)
+        next_one = ops.delete_range(start=name, end=prefix_end(self._keys.items), limit=1, previous=True)
+        this_one = ops.delete_range(start=name, end=self._keys.item(first + 1), previous=True)
         try:
             done = await self._kv.txn(
-                compare=[ops.absent(ops.keys(start=claim, end=prefix_end(self._stock.claims)))],
+                compare=[ops.absent(ops.keys(start=claim, end=prefix_end(self._keys.claims)))],
                 then=[next_one],
                 otherwise=[ops.txn(compare=[ops.absent(claim)], then=[this_one])],
             )
@@ -197,10 +197,10 @@ class Queue:
 
     async def _removed_large(self, number: int) -> Entry | None:
         """Remove a large item by reading it first and then deleting it."""
-        item = (await self._kv.get(self._stock.item(number))).entry
+        item = (await self._kv.get(self._keys.item(number))).entry
         if item is None:
             return None
-        is_free = [ops.created(item.key, "=", item.created), ops.absent(self._stock.claim(number))]
+        is_free = [ops.created(item.key, "=", item.created), ops.absent(self._keys.claim(number))]
         return item if (await self._kv.txn(compare=is_free, then=[ops.delete(item.key)])).succeeded else None
 
     # Claiming
@@ -210,7 +210,7 @@ class Queue:
 
         Raises: LeaseNotFound.
         """
-        name, claim = self._stock.item(number), self._stock.claim(number)
+        name, claim = self._keys.item(number), self._keys.claim(number)
         losers = ops.incr(self._losers)
         done = await self._kv.txn(
             compare=[ops.present(name), ops.absent(claim)],
@@ -227,7 +227,7 @@ class Queue:
     async def _finish(self, taken: Taken, then: Sequence[ops.Operation[Any]]) -> TxnResult:
         """Remove a claimed item, and run `then` in the same transaction. Raises: LeaseLost if the claim was lost."""
         number = taken.item.number
-        name, claim = self._stock.item(number), self._stock.claim(number)
+        name, claim = self._keys.item(number), self._keys.claim(number)
         done = await self._kv.txn(
             compare=[ops.created(claim, "=", taken.created)],
             then=[ops.delete(name), ops.delete(claim), *then],
@@ -275,7 +275,7 @@ class Claim:
     def guard(self) -> Compare:
         """A comparison for transactions and `guarded`. It is true until the claim is lost (P27)."""
         taken = self._held()
-        return ops.guard(self._queue._kv.whole_key(self._queue._stock.claim(taken.item.number)), taken.created)
+        return ops.guard(self._queue._kv.whole_key(self._queue._keys.claim(taken.item.number)), taken.created)
 
     async def finish(self, then: Sequence[ops.Operation[Any]] = ()) -> TxnResult:
         """Remove the item and run the operations in `then`, in one transaction.
@@ -299,7 +299,7 @@ class Claim:
     async def _take(self, until_s: float | None) -> Taken | None:
         """Claim the first free item. The lease is granted only then, because a waiting consumer needs none."""
         rank = 1
-        async with ItemFinder(self._queue._stock) as finder:
+        async with ItemFinder(self._queue._keys) as finder:
             while True:
                 number = await finder.next(rank, until_s)
                 if number is None:

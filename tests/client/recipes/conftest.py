@@ -23,13 +23,6 @@ def free_node() -> Iterator[FakeNode]:
 
 
 @pytest.fixture
-async def kv(node: FakeNode) -> AsyncIterator[client.Client]:
-    """A client."""
-    async with client.connect(node.endpoint) as kv:
-        yield kv
-
-
-@pytest.fixture
 async def other(node: FakeNode) -> AsyncIterator[client.Client]:
     """Another program."""
     async with client.connect(node.endpoint) as kv:

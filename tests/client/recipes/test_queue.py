@@ -9,7 +9,7 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client import Queue, ops
-from paxoskv.client.recipes import stock
+from paxoskv.client.recipes import free_items
 from paxoskv.errors import GuardFailed, LeaseLost, NoAnswer, OutcomeUnknown
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
@@ -408,9 +408,9 @@ async def test_who_asked_in_vain_lets_others_go_first(
     kv: client.Client, other: client.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """All who wait hear of a value at once: if all asked for it, it would cost an attempt of each."""
-    monkeypatch.setattr(stock, "_BACKOFF_S_MAX", PATIENCE_S)
+    monkeypatch.setattr(free_items, "_BACKOFF_S_MAX", PATIENCE_S)
     queue = Queue(other, "name")
-    async with stock.ItemFinder(Queue(kv, "name")._stock) as finder:
+    async with free_items.ItemFinder(Queue(kv, "name")._keys) as finder:
         first = asyncio.ensure_future(finder.next(1, None))
         await eventually(lambda: finder._watch is not None, PATIENCE_S)
         await queue.put("1")

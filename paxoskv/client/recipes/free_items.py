@@ -102,8 +102,8 @@ class QueueKeys:
 class ItemFinder:
     """Proposes free items to one consumer, waiting for them if necessary, until it gets one."""
 
-    def __init__(self, stock: QueueKeys) -> None:
-        self._stock = stock
+    def __init__(self, keys: QueueKeys) -> None:
+        self._keys = keys
         self._watch: Watch | None = None
         self._free: dict[int, None] = {}
         self._answer_s = 0.0
@@ -138,7 +138,7 @@ class ItemFinder:
                             return await self._coming(rank)
                     self.look_again()
                 asked_s = asyncio.get_running_loop().time()
-                number, revision = await self._stock.free(rank)
+                number, revision = await self._keys.free(rank)
                 self._answer_s = asyncio.get_running_loop().time() - asked_s
                 if number is not None or (until_s is not None and asyncio.get_running_loop().time() >= until_s):
                     return number
@@ -148,8 +148,8 @@ class ItemFinder:
 
     async def _follow(self, revision: int) -> None:
         """Watch all changes after a revision at which nothing was free."""
-        stock = self._stock
-        self._watch = stock.kv.watch(start=stock.claims, end=prefix_end(stock.items), revision=revision + 1)
+        keys = self._keys
+        self._watch = keys.kv.watch(start=keys.claims, end=prefix_end(keys.items), revision=revision + 1)
         await self._watch.__aenter__()
 
     async def _coming(self, rank: int) -> int:
@@ -174,10 +174,10 @@ class ItemFinder:
     async def _hear(self, timeout_s: float | None) -> None:
         """Apply the changes of the next revision. Raises: TimeoutError."""
         assert self._watch is not None, "followed from the first look on"
-        stock = self._stock
+        keys = self._keys
         while True:
             event = await self._watch.next(timeout_s)
-            is_claim = event.key.startswith(stock.claims)
+            is_claim = event.key.startswith(keys.claims)
             number = int(event.key.rpartition(b"/")[2], 16)
             if is_claim == event.is_delete:
                 self._free[number] = None
