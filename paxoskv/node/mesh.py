@@ -253,7 +253,7 @@ class Mesh:
                 self._send_short(one, SETTLED, slot, int(peer is None))
 
     def tell_view(self, seen: Collection[int]) -> None:
-        """Tell all peers with whom this node could form a quorum."""
+        """Send to all peers the members with which this node could form a quorum."""
         self._broadcast(VIEWS_FEATURE, protocol.encode(VIEW, sorted(seen)))
 
     def redial(self, peer: int, reason: str) -> None:

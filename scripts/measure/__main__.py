@@ -378,7 +378,7 @@ def links_command(
 @click.option("--rounds", type=click.IntRange(1, 100), default=3)
 @click.pass_obj
 def restart(parent: Path, keys: tuple[int, ...], rounds: int) -> None:
-    """Kill every node in turn and start it again, with so many keys of 256 bytes; seconds until it serves."""
+    """Kill every node in turn and start it again, with --keys keys of 256 bytes; seconds until it serves."""
     rows = []
     for count in keys:
         with cluster(parent) as made:
