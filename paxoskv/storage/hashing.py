@@ -14,6 +14,9 @@ Hasher = hashlib.blake2b | nacl.hashlib.blake2b
 
 
 def hasher(key: bytes, size_bytes: int) -> Hasher:
-    """Return the faster implementation for about `size_bytes` of input."""
+    """Return the faster implementation for about `size_bytes` of input.
+
+    Feed it only `bytes`. libsodium raises TypeError for a memoryview or a bytearray, so only large input would fail.
+    """
     implementation = hashlib.blake2b if size_bytes < SODIUM_BYTES_MIN else nacl.hashlib.blake2b
     return implementation(digest_size=HASH_BYTES, key=key)
