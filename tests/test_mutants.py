@@ -64,6 +64,16 @@ def test_a_mutant_fits_the_code_and_compiles(sources: Sources, mutant: Mutant) -
     assert mutant.applied_to(sources)
 
 
+def test_no_mutant_uses_an_undefined_name(sources: Sources, tmp_path: Path) -> None:
+    """A NameError kills such a mutant, whether or not a test guards its rule."""
+    for mutant in catalogue():
+        for path, text in mutant.applied_to(sources).items():
+            (tmp_path / f"{mutant.name}__{path.name}").write_text(text)
+    options = ["--isolated", "--no-cache", "--target-version=py311", "--select=F821", "--output-format=concise"]
+    found = subprocess.run([sys.executable, "-m", "ruff", "check", *options, tmp_path], capture_output=True, text=True)
+    assert found.returncode == 0, found.stdout + found.stderr
+
+
 def test_every_mutant_has_a_name_and_tests_of_its_own() -> None:
     assert [name for name, count in Counter(mutant.name for mutant in catalogue()).items() if count > 1] == []
     assert [path for mutant in catalogue() for path in mutant.tests if not (ROOT / path).exists()] == []
