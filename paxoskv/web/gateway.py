@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import msgspec
-from aiohttp import web
+from aiohttp import HttpVersion11, web
 
 from paxoskv.etcd import errors
 from paxoskv.etcd.api import ROUTES, Api
@@ -88,7 +88,7 @@ class Gateway:
     async def _send_large(self, request: web.Request, method: Method[Any, Any], message: bytes) -> web.StreamResponse:
         if self._responses_bytes > RESPONSES_BYTES_MAX:
             raise errors.own(Code.UNAVAILABLE, "the response was dropped: too many large ones wait for their clients")
-        response = web.StreamResponse(headers={"Content-Type": "application/json"})
+        response = _streamed_response(request)
         self._responses_bytes += len(message)
         try:
             with _disconnecting(request):
@@ -160,7 +160,7 @@ async def _stream(
     request: web.Request, method: Method[Any, Any], call: _JsonCall, message: bytes | None, pacer: Pacer
 ) -> web.StreamResponse:
     """Send each response as one line in one chunk: some clients parse chunks, not lines."""
-    response = web.StreamResponse(headers={"Content-Type": "application/json"})
+    response = _streamed_response(request)
 
     async def send(line: bytes) -> None:
         async with asyncio.timeout(STUCK_S):
@@ -176,6 +176,14 @@ async def _stream(
             status = _STATUSES.get(error.code, 500)
             details = {"grpc_code": error.code, "http_code": status, "message": error.message}
             await send(msgspec.json.encode({"error": details}))
+    return response
+
+
+def _streamed_response(request: web.Request) -> web.StreamResponse:
+    """Return a JSON response whose length is not known in advance."""
+    response = web.StreamResponse(headers={"Content-Type": "application/json"})
+    if request.version < HttpVersion11:
+        response.force_close()  # there are no chunks to mark the end, and aiohttp would honour "keep-alive"
     return response
 
 

@@ -1,7 +1,9 @@
 """Large reads neither hold up other calls nor fill the memory (H5, P42)."""
 
 import asyncio
+import json
 import tracemalloc
+from contextlib import closing
 from random import Random
 
 import pytest
@@ -12,6 +14,7 @@ from paxoskv.etcd.methods import COMPACT
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import Query, select
 from paxoskv.kv.store import Store
+from paxoskv.node.settings import parse_address
 from paxoskv.web import gateway
 from tests.etcd.conftest import error_of
 from tests.support import eventually
@@ -90,6 +93,24 @@ async def test_a_large_response_is_not_copied_on_its_way(kv, http, path, request
         tracemalloc.stop()
     assert received_bytes > keys * len(value) * 4 / 3
     assert peak_bytes < (copies + 0.6) * keys * len(value)
+
+
+@pytest.mark.parametrize(
+    ("path", "request_", "field"),
+    [("kv/range", EVERYTHING, "kvs"), ("lease/keepalive", {"ID": 1}, "result")],
+    ids=["large", "stream"],
+)
+async def test_a_response_without_a_length_ends_an_http_1_0_connection(config, kv, path, request_, field):
+    """HTTP/1.0 has no chunks, so only the end of the connection marks the end of the response."""
+    await kv.put("large", bytes(1 << 20))
+    body = json.dumps(request_)
+    head = f"POST /v3/{path} HTTP/1.0\r\nHost: localhost\r\nConnection: keep-alive\r\nContent-Length: {len(body)}"
+    reader, writer = await asyncio.open_connection(*parse_address(config.http_address))
+    with closing(writer):
+        writer.write(f"{head}\r\n\r\n{body}".encode())
+        async with asyncio.timeout(20):
+            answer = await reader.read()
+    assert field in json.loads(answer.partition(b"\r\n\r\n")[2])
 
 
 async def test_json_responses_that_nobody_reads_are_bounded(etcd, http, monkeypatch):
