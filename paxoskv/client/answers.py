@@ -38,7 +38,7 @@ from paxoskv.net import protocol
 from paxoskv.net.checks import number, words
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Columns
-from paxoskv.untrusted import shown
+from paxoskv.untrusted import prose, shown
 
 WriteAnswer = tuple[Ballot, replies.Reply]
 """The reply is the state machine's (code, revision, slot, ...). The first three fields are checked."""
@@ -163,8 +163,8 @@ class _Status(Struct):
 def _checked(raw: Any, shape: type[T]) -> T:
     try:
         return convert(raw, shape, builtin_types=(bytes,))  # without this, text would be read as base64
-    except ValidationError as error:
-        raise ProtocolError(f"invalid answer: {error}") from None
+    except ValidationError as error:  # it may quote the name of a field that the node sent
+        raise ProtocolError(f"invalid answer: {prose(str(error))}") from None
 
 
 def _array_of(*types: Any) -> type[Struct]:

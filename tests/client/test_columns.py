@@ -68,6 +68,8 @@ async def test_columns_are_read_whatever_follows_them(node, appended, age_s):
         ({"keys": ["text", b"b"]}, r"got `str` - at `\$\[5\].keys\[0\]`"),
         ({"values": [b"a", None]}, "got `null`"),
         ({"more": 1}, "unknown field `more`"),
+        ({"\x1b[2J\n": 1}, r"unknown field `\\x1b\[2J\\x0a`"),
+        ({"n" * 100_000: 1}, r"unknown field `n{1,1000}\.\.\. \(\d+ characters\)$"),
     ],
 )
 def test_malformed_columns_are_refused_with_the_reason(change, complaint):
