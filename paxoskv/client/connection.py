@@ -71,6 +71,7 @@ class Connection(FrameStream):
     owing_s: when the owner last gave up waiting for an answer. The node counts as silent until it sends more.
     greeting_s: how long connecting and the handshake took.
     is_writable: whether the transport has room for more requests.
+    gone: done once the connection has closed.
     """
 
     hello_s = ANSWER_S_MAX
@@ -92,7 +93,7 @@ class Connection(FrameStream):
         self.is_writable = True
         self._mismatch: ProtocolMismatch | None = None
         self._decided = self._loop.create_future()
-        self._gone = self._loop.create_future()
+        self.gone = self._loop.create_future()
         self._welcomed = False
         self._login_answer: asyncio.Future[tuple[Any, ...] | None] | None = None
 
@@ -130,12 +131,12 @@ class Connection(FrameStream):
     @property
     def is_gone(self) -> bool:
         """Whether nothing of the connection is left in the event loop."""
-        return self._gone.done()
+        return self.gone.done()
 
     async def wait_gone(self) -> None:
         """Wait for `is_gone`, after `abort`."""
         if self._transport is not None:
-            await asyncio.shield(self._gone)  # a cancelled waiter must not cancel the future
+            await asyncio.shield(self.gone)  # a cancelled waiter must not cancel the future
 
     # FrameStream
 
@@ -181,7 +182,7 @@ class Connection(FrameStream):
         self._look = (self.heard_s if untaken_bytes else 0.0, taken_bytes)
 
     def on_closed(self, reason: str) -> None:
-        self._gone.set_result(None)
+        self.gone.set_result(None)
         if self._login_answer is not None and not self._login_answer.done():
             self._login_answer.set_result(None)
         self._decide()

@@ -182,7 +182,7 @@ class Navigator:
         """
         self._channel.is_failing = False
         endpoint = next((one for one in self._candidates() if one != failing.endpoint), None)
-        if endpoint is None or (other := await self._dial(endpoint, self._dial_timeout_s)) is None:
+        if endpoint is None or (other := await self._dial_beside(failing, endpoint)) is None:
             return
         if other.leader and failing.node not in (other.node, other.leader):
             self._note(failing.endpoint, Unavailable(f"{failing.endpoint}: requests keep failing"))
@@ -190,6 +190,20 @@ class Navigator:
         else:
             other.abort("the client stays with its node")
             self._note(endpoint, Unavailable(f"{endpoint}: knows no other leader"))  # the next check asks another one
+
+    async def _dial_beside(self, present: Connection, endpoint: Endpoint) -> Connection | None:
+        """Dial another node, but stop if the present connection is lost: a slow node must not delay a failover."""
+        dialling = asyncio.create_task(self._dial(endpoint, self._dial_timeout_s))
+        self._trying[dialling] = endpoint
+        try:
+            await asyncio.wait([dialling, present.gone], return_when=asyncio.FIRST_COMPLETED)
+            if dialling.done():
+                del self._trying[dialling]
+                return dialling.result()
+            self._note(endpoint, Unavailable(f"{endpoint}: no answer yet"))  # the other nodes are tried first
+            return None
+        finally:
+            await self._give_up()
 
     async def _go_to_leader(self) -> bool:
         """Move to the leader, if the present node names another. Return False if the move has to be tried again."""

@@ -17,7 +17,7 @@ from paxoskv.client.connection import Connection, dial
 from paxoskv.errors import Overloaded, ProtocolMismatch, Unavailable
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, frame
-from tests.client.fake import Action, FakeNode, drop, fake_cluster, hold, refuse
+from tests.client.fake import Action, FakeNode, drop, fake_cluster, hold, raw, refuse
 from tests.support import eventually
 
 pytestmark = pytest.mark.usefixtures("each_client")
@@ -284,6 +284,25 @@ async def test_overloaded_leader_keeps_its_client(trio: list[FakeNode]) -> None:
         await eventually(lambda: not any(node.connections for node in followers))
     assert leader.accepted == accepted
     assert not any(node.payloads for node in followers)
+
+
+@pytest.mark.asyncio_client
+@pytest.mark.usefixtures("short_silence")
+async def test_a_stalled_check_does_not_delay_a_failover(trio: list[FakeNode], monkeypatch: pytest.MonkeyPatch) -> None:
+    """The leader dies while the client waits for a node that never answers its login."""
+    monkeypatch.setattr("paxoskv.client.connection.LOGIN_TIMEOUT_S", 2 * PATIENCE_S)
+    leader, stalled, successor = trio
+    for node in trio:
+        node.always["login"] = raw(protocol.OK, "token")
+    async with client.connect(endpoints(trio), user="ann", password="secret", timeout_s=PATIENCE_S) as kv:
+        stalled.always["login"] = hold
+        leader.always["put"] = refuse(protocol.OVERLOADED)
+        put = asyncio.create_task(kv.put("k", "v"))
+        await eventually(lambda: stalled.held, PATIENCE_S)
+        successor.point_to(successor)
+        await leader.stop()
+        await put
+    assert successor.received("put")
 
 
 async def test_node_that_shuts_down_is_left_at_once(trio: list[FakeNode]) -> None:
