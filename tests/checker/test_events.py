@@ -167,7 +167,7 @@ def test_bytes_that_are_not_text_are_base64() -> None:
         (line(f="delete"), "the value of a delete at invoke must be null"),
         (line(f="cas"), r"the value of a cas at invoke must be \[expected, new\]"),
         (line(f="cas", value=["a"]), "value is an array of 1"),
-        (line(f="cas", value=["a", None]), "new is a text"),
+        (line(f="cas", value=["a", None]), "new is a string"),
         (line(f="cas", value=[1, "b"]), "value holds 1"),
         (line(f="append", value=None), "the value of a append at invoke"),
     ],

@@ -66,14 +66,17 @@ def test_empty_lines_are_skipped_and_lines_counted() -> None:
         ([put(INVOKE, 0, 10), put(OK, 0, 9)], r"line 2: time goes back, from 10 to 9 ns"),
         (
             [put(INVOKE, 0, 10), put(INFO, 0, 20), put(INVOKE, 0, 30)],
-            r"line 3: process 0 goes on after an unknown outcome",
+            r"line 3: process 0 continues after an unknown outcome",
         ),
         (
             [put(INVOKE, 0, 10), get(OK, 0, 20, b"1")],
             r"line 2: process 0 completes get of b'k', but what it invoked of line 1",
         ),
         ([put(INVOKE, 0, 10), put(OK, 0, 20)._replace(key=b"j")], r"line 2: process 0 completes put of b'j'"),
-        ([put(INVOKE, 0, 10), put(OK, 0, 20, b"2")], r"line 2: .* completes with another value than invoked"),
+        (
+            [put(INVOKE, 0, 10), put(OK, 0, 20, b"2")],
+            r"line 2: .* completes with a value that differs from its invocation",
+        ),
     ],
 )
 def test_events_that_contradict_those_before_are_refused(events: list[Event], reason: str) -> None:
@@ -161,7 +164,7 @@ def test_the_recorder_refuses_what_no_history_may_hold() -> None:
     with pytest.raises(BadOrder, match="time goes back"):
         writer.invoke(1, GET, K, time_ns=4)
     writer.info(0, time_ns=7)
-    with pytest.raises(BadOrder, match="goes on after an unknown outcome"):
+    with pytest.raises(BadOrder, match="continues after an unknown outcome"):
         writer.invoke(0, GET, K, time_ns=8)
     assert len(writer.operations()) == 1
 

@@ -40,7 +40,7 @@ def test_the_contradiction_is_marked_and_in_words() -> None:
     text = page(drawn(STALE))
     shown = text_in(text)
     assert "Process 1 read '1' (line 7), which had been replaced before by put '2' of process 0 (line 3)." in shown
-    assert "A right answer would have been '2' or '3'." in shown
+    assert "A correct answer would have been '2' or '3'." in shown
     found = bars(text)
     assert found["get → '1'"][0] == "red strong"
     assert found["put '1'"][0] == found["put '2'"][0] == "blue"

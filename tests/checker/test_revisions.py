@@ -92,7 +92,7 @@ def test_a_read_that_does_not_agree_with_its_revision() -> None:
     found = report("[put 1]  [put 2]  [get 1]", (1, 1), (2, 2), (2, 2))
     assert found.status == VIOLATED
     assert found.disorders[0].kind == "wrong reply"
-    assert found.disorders[0].why.endswith("carries revision 2, but there the key 'k' held '2'.")
+    assert found.disorders[0].why.endswith("carries revision 2, but at that revision the key 'k' held '2'.")
 
 
 def test_a_stale_read_that_admits_its_age_breaks_real_time() -> None:

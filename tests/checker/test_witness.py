@@ -20,10 +20,10 @@ PICTURE = """
         ("put 1, put 2, get 2, get 2'", None),
         ("put 1, put 2, get 2', get 2", "invoked only after the completion"),
         ("put 1, put 2, get 2, get 2', put 3", None),
-        ("put 1, put 2, get 2, put 3, get 2'", "what is held is b'3'"),
+        ("put 1, put 2, get 2, put 3, get 2'", "the stored value is b'3'"),
         ("put 2, put 1, get 2, get 2'", "invoked only after"),
-        ("put 1, get 2, put 2, get 2'", "what is held is b'1'"),
-        ("put 1, put 2, get 2", "does not stand in the order"),
+        ("put 1, get 2, put 2, get 2'", "the stored value is b'1'"),
+        ("put 1, put 2, get 2", "is missing from the order"),
         ("put 1, put 2, get 2, get 2, get 2'", "twice"),
     ],
 )

@@ -64,7 +64,7 @@ async def test_a_journal_that_does_not_sync_its_commits_is_found_out(
     monkeypatch.setattr(syncs, "AGREE_TIMEOUT_S", 5.0)
     monkeypatch.setattr(syncs, "Loss", [Loss.LOST])
     tally = await run_at(tmp_path, lambda count: [count - 2])
-    assert any("was acknowledged and is gone" in what for what in tally.violations), tally
+    assert any("was acknowledged but is gone" in what for what in tally.violations), tally
 
 
 async def test_a_script_that_cannot_be_followed_is_no_proof(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,7 +72,7 @@ async def test_a_script_that_cannot_be_followed_is_no_proof(tmp_path: Path, monk
     monkeypatch.setattr(syncs, "WRITE_TIMEOUT_S", 0.05)
     build = (str(shutil.which("false")),)
     monkeypatch.setattr("paxoskv.proof.testbed.cluster.PipedProcess", lambda *given: PipedProcess(*given[:2], build))
-    with pytest.raises(CannotRun, match="came to no end"):
+    with pytest.raises(CannotRun, match="did not finish"):
         await run_at(tmp_path, lambda count: [1])
 
 
@@ -97,12 +97,12 @@ def test_the_ledger_knows_what_was_promised() -> None:
     ledger.acknowledged = {"a": "1", "b": "2"}
     ledger.open = {"c": "3", "d": "4"}
     assert list(ledger.contradictions({"a": "1", "b": "2", "c": "3"})) == []
-    assert list(ledger.contradictions({"a": "1"})) == ["b was acknowledged and is gone"]
+    assert list(ledger.contradictions({"a": "1"})) == ["b was acknowledged but is gone"]
     assert list(ledger.contradictions({"a": "1", "b": "9"})) == [
-        "b was acknowledged and is changed",
-        "b holds what was never written there",
+        "b was acknowledged but is changed",
+        "b holds a value that was never written to it",
     ]
-    assert list(ledger.contradictions({"a": "1", "b": "2", "e": "5"})) == ["e holds what was never written there"]
+    assert list(ledger.contradictions({"a": "1", "b": "2", "e": "5"})) == ["e holds a value that was never written to it"]
 
 
 @pytest.mark.long

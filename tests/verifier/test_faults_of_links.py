@@ -116,7 +116,7 @@ async def test_quorum_loss(live_five: Live) -> None:
     """P20a: every node sees one follower alone; that one leads in the end, and writes go on while the fault stands."""
     await eventually(lambda: live_five.stage.observer.leader, within_s=30)
     async with FAULTS["quorum-loss"].inject(live_five.stage, Random(1)) as hit:
-        hub = int(hit.removeprefix("all see node ").removesuffix(" alone"))
+        hub = int(hit.removeprefix("all nodes reach only node "))
         await eventually(lambda: live_five.stage.observer.leader == hub, within_s=60, what="the hub leads")
         await live_five.progresses()
     await live_five.is_sound()

@@ -126,7 +126,7 @@ def test_the_page_of_a_failure_shows_the_contradiction() -> None:
     seen = bad_evidence()
     page = page_of(seen, judge_run(seen), figures_of(seen), "again")
     assert body(page).find("header").get("class") == "red"
-    for text in ("✗ 1 times a node did what it never should", "node 2 said <b>boo</b>", "get → '0.1'"):
+    for text in ("✗ 1 cases of unexpected behaviour", "node 2 said <b>boo</b>", "get → '0.1'"):
         assert text in text_in(page)
 
 

@@ -35,9 +35,7 @@ def test_a_write_lost_between_recording_and_judging_is_found_twice() -> None:
     history.get(KEY, b"0.1")
     verdict = verdict_on(history, finals={KEY: Final(b"0.1", 1)})
     assert verdict.linearizable is False
-    assert verdict.lost_writes == (
-        "key-0001: put of b'1.2' at revision 2; in the end its last change is of revision 1",
-    )
+    assert verdict.lost_writes == ("key-0001: put of b'1.2' at revision 2, but the key's final revision is 1",)
     assert not verdict.passed
 
 
@@ -68,7 +66,7 @@ def test_an_unknown_write_may_have_replaced_an_acknowledged_one() -> None:
 def test_a_key_that_could_not_be_read_in_the_end_is_lost() -> None:
     history = History()
     history.put(KEY, b"0.1")
-    assert verdict_on(history, finals={}).lost_writes == ("key-0001: could not be read in the end",)
+    assert verdict_on(history, finals={}).lost_writes == ("key-0001: could not be read at the end of the run",)
 
 
 def test_a_value_that_nobody_wrote_is_a_phantom() -> None:
@@ -76,7 +74,7 @@ def test_a_value_that_nobody_wrote_is_a_phantom() -> None:
     history.put(KEY, b"0.1")
     history.get(KEY, b"9.9")
     verdict = verdict_on(history, finals={KEY: Final(b"0.1", 1)})
-    assert verdict.phantoms == ("key-0001: b'9.9' was read, which nobody had written",)
+    assert verdict.phantoms == ("key-0001: b'9.9' was read, which had not been written",)
     assert verdict.linearizable is False
 
 
@@ -129,10 +127,10 @@ def test_counters_stand_where_the_additions_allow(
     [
         (
             {"states": {1: (12, "abcd"), 2: (12, "abcd"), 3: (12, "dead")}},
-            "nodes at the same slot do not hold the same",
+            "nodes at the same slot have different states",
         ),
-        ({"disagreements": ["slot 4: a on node 1, b on node 2"]}, "nodes at the same slot do not hold the same"),
-        ({"states": None}, "the nodes did not come to the same slot"),
+        ({"disagreements": ["slot 4: a on node 1, b on node 2"]}, "nodes at the same slot have different states"),
+        ({"states": None}, "the nodes did not reach the same slot"),
         ({"surprises": ["node 2 ended by itself"]}, "surprise: node 2 ended by itself"),
         ({"injections": []}, "no fault was injected"),
     ],
@@ -144,11 +142,11 @@ def test_whatever_else_is_wrong_condemns_the_run(changes: dict[str, Any], compla
 
 
 UNSEEN = [
-    ([], "revision 1 was never told"),
-    ([WatchEvent(1, b"0.2")], "of revision 1 was told b'0.2', not b'0.1'"),
-    ([WatchEvent(1, None)], "of revision 1 was told None, not b'0.1'"),
-    ([WatchEvent(1, b"0.1"), WatchEvent(1, b"0.1")], "revision 1 was told after 1"),
-    ([WatchEvent(2, b"?"), WatchEvent(1, b"0.1")], "revision 1 was told after 2"),
+    ([], "revision 1 was not delivered"),
+    ([WatchEvent(1, b"0.2")], "revision 1 delivered b'0.2', not b'0.1'"),
+    ([WatchEvent(1, None)], "revision 1 delivered None, not b'0.1'"),
+    ([WatchEvent(1, b"0.1"), WatchEvent(1, b"0.1")], "revision 1 was delivered after 1"),
+    ([WatchEvent(2, b"?"), WatchEvent(1, b"0.1")], "revision 1 was delivered after 2"),
 ]
 
 

@@ -32,7 +32,7 @@ def cause_of(contradiction: Sequence[Operation], accused: Operation, operations:
     case = _Case(contradiction, accused, tuple(operations))
     has_rules = accused.f in (GET, CAS) and not adds_up(case.operations)
     causes = (rule(case) for rule in _RULES) if has_rules else ()
-    showed = f"No order explains these operations together; it showed at {operation_text(accused)}."
+    showed = f"No order explains these operations together. The contradiction appeared at {operation_text(accused)}."
     return next((cause for cause in causes if cause is not None), Cause("contradiction", showed))
 
 
@@ -65,7 +65,9 @@ def _failed_compare(case: _Case) -> Cause | None:
     """A cas failed although the key held the expected value."""
     if not (case.accused.f == CAS and case.accused.outcome == FAIL):
         return None
-    return Cause("wrong compare", f"{case.text}, but the key {held_text(case.seen)} all the time that it was open.")
+    return Cause(
+        "wrong compare", f"{case.text}, but the key {held_text(case.seen)} for the whole duration of the call."
+    )
 
 
 def _never_written(case: _Case) -> Cause | None:
@@ -100,7 +102,7 @@ def _double_compare(case: _Case) -> Cause | None:
         return None
     both = f"{operation_text(rivals[0])}, and {operation_text(case.accused)}"
     found = "the key absent" if case.seen is None else value_text(case.seen)
-    return Cause("lost update", f"Two cas found {found} and replaced it, but it was not there twice: {both}.")
+    return Cause("lost update", f"Two cas found {found} and replaced it, but only one of them could have: {both}.")
 
 
 def _overwritten(case: _Case) -> Cause | None:
@@ -143,7 +145,7 @@ def _appended(case: _Case) -> Cause | None:
             return Cause("duplicated append", f"{why}: {operation_text(op)}.")
     for op in case.earlier():
         if op.f == APPEND and pieces.counts(product(op) or b"").most == 0:
-            return Cause("lost append", f"{case.text}, without what had been appended before: {operation_text(op)}.")
+            return Cause("lost append", f"{case.text}, which lacks an earlier append: {operation_text(op)}.")
     if not any(op.f == APPEND for op in case.contradiction):
         return None
     return Cause("reordered appends", f"{case.text}: the appends cannot have happened in this order.")
@@ -163,7 +165,7 @@ def _impossible(case: _Case) -> Cause | None:
     others = [op for op in case.contradiction if op is not case.accused]
     if any(op.f != CAS or product(op) != case.seen for op in others):
         return None
-    return Cause("impossible value", f"{case.text}, but what could have left it so cannot have happened before.")
+    return Cause("impossible value", f"{case.text}, but no write of that value can have happened before it.")
 
 
 _RULES = (_failed_compare, _never_written, _double_compare, _overwritten, _appended, _going_back, _impossible)

@@ -200,7 +200,7 @@ def _bytes_field(fields: dict[str, Any], name: str) -> Value:
         return _blob(name, raw, coded is not None)
     new = _blob(name, raw[-1], coded is not None) if len(raw) == 2 else None
     if new is None:
-        raise ValueError(f"{name} is an array of {len(raw)}: the one of a cas is [expected, new], and new is a text")
+        raise ValueError(f"{name} is an array of {len(raw)}: a cas needs [expected, new], where new is a string")
     return _blob(name, raw[0], coded is not None), new
 
 

@@ -85,12 +85,12 @@ class Pairing:
         if already is not None:
             raise BadOrder(
                 f"process {event.process} invokes {event.f} while its {already.event.f}{_at(already.line)} is open: "
-                "a process has one operation at a time",
+                "a process runs one operation at a time",
                 line,
             )
         if event.process in self._ended:
             raise BadOrder(
-                f"process {event.process} goes on after an unknown outcome: give the client a new number then, "
+                f"process {event.process} continues after an unknown outcome: give the client a new process number, "
                 "since the old operation may still be under way",
                 line,
             )
@@ -109,7 +109,10 @@ class Pairing:
             )
         tells = event.f == GET or (event.type == OK and event.f in (INCR, TXN))
         if not tells and event.value not in (None, begun.value):
-            raise BadOrder(f"the {event.f} of process {event.process} completes with another value than invoked", line)
+            raise BadOrder(
+                f"the {event.f} of process {event.process} completes with a value that differs from its invocation",
+                line,
+            )
         del self._open[event.process]
         if event.type == INFO:
             self._ended.add(event.process)

@@ -101,7 +101,7 @@ def _judge_key(key: bytes, operations: Sequence[Operation], budget: int, claimed
     found = wgl.search(history, max(1, budget // DEPTH_FIRST_SHARE))
     if found.linearizable:
         wrong = flaw(operations, found.order)
-        assert wrong is None, f"the depth-first search found an order that is none: {wrong}"
+        assert wrong is None, f"the depth-first search found an invalid order: {wrong}"
         return _Judged(KeyVerdict(key, len(operations), True, found.steps), None)
     if found.linearizable is None and claimed and flaw(operations, claimed) is None:
         return _Judged(KeyVerdict(key, len(operations), True, found.steps), None)

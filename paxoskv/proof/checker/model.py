@@ -16,7 +16,7 @@ class Mark(Enum):
     """Special values that a model returns instead of a state."""
 
     REFUSED = "the operation cannot have answered as it did"
-    HIDDEN = "some value that nobody has seen"
+    HIDDEN = "a value that was never read"
 
 
 REFUSED: Final = Mark.REFUSED

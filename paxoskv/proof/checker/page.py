@@ -52,7 +52,7 @@ def counterexample_section(found: Counterexample) -> Section:
     keys = ", ".join(value_text(key) for key in dict.fromkeys(op.key for op in found.operations))
     blocks: list[Block] = [Text(found.why, "strong")]
     if found.right_answers:
-        blocks.append(Text(f"A right answer would have been {answers_text(found.right_answers)}."))
+        blocks.append(Text(f"A correct answer would have been {answers_text(found.right_answers)}."))
     blocks += [
         Text(_count(found)),
         Legend(LEGEND),
@@ -77,7 +77,7 @@ def _sample(verdict: Verdict, operations: Sequence[Operation]) -> Section:
 def _count(found: Counterexample) -> str:
     if len(found.operations) == 1:
         return "This operation is wrong whatever the others did."
-    needed = "; without any one of them there would be one" if found.is_minimal else ""
+    needed = "; each of them is needed for the contradiction" if found.is_minimal else ""
     return f"{len(found.operations)} operations that no order explains{needed}."
 
 

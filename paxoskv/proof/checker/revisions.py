@@ -94,7 +94,7 @@ def _wrong_reply(mismatch: Mismatch) -> Disorder:
     op = mismatch.operation
     held = " or ".join(sorted(map(held_text, mismatch.possible)))
     what = "its keys" if op.txn is not None else f"the key {value_text(op.key)}"
-    why = f"The {operation_text(op)} carries revision {op.revision}, but there {what} {held}."
+    why = f"The {operation_text(op)} carries revision {op.revision}, but at that revision {what} {held}."
     return Disorder("wrong reply", why, (op,))
 
 

@@ -145,5 +145,5 @@ def _step(raw: Any, text: Text) -> Step:
 def _key(raw: Any, text: Text) -> bytes:
     key = text(raw)
     if key is None:
-        raise ValueError("a key is a text, not null")
+        raise ValueError("a key must be a string, not null")
     return key

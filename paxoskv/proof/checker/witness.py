@@ -15,12 +15,12 @@ def flaw(operations: Iterable[Operation], order: Sequence[Operation]) -> str | N
     places = [op.began for op in order]
     placed = set(places)
     if len(placed) != len(places):
-        return "an operation stands in the order twice"
+        return "an operation appears twice in the order"
     if not placed <= counting.keys():
-        return "an operation stands in the order, but not in the history"
+        return "an operation appears in the order, but not in the history"
     missing = [op for began, op in counting.items() if op.ended is not None and began not in placed]
     if missing:
-        return f"an operation does not stand in the order: {missing[0]}"
+        return f"an operation is missing from the order: {missing[0]}"
     return _replay([counting[place] for place in places], list(counting.values()))
 
 
@@ -31,7 +31,7 @@ def _replay(order: Sequence[Operation], operations: Sequence[Operation]) -> str 
     for operation in order:
         after = model.step(operation, held)
         if after is REFUSED:
-            return f"what is held is {held!r}, which does not agree with {operation}"
+            return f"the stored value is {held!r}, which does not agree with {operation}"
         held = after
         if operation.ended is not None and operation.ended < latest:
             return f"a later operation of the order was invoked only after the completion of {operation}"

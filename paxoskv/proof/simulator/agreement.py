@@ -47,7 +47,7 @@ class Agreement:
                 user = (node, self.lives[node])
                 first = self._candidates.get(ballot, user)
                 if first != user and ballot in self._prepares_heard:
-                    self._fail("P2", f"ballot {ballot} of node and life {first} is used again by {user}")
+                    self._fail("P2", f"ballot {ballot} of (node, incarnation) {first} is reused by {user}")
                 self._candidates[ballot] = user
             case Promise(ballot=ballot):
                 self.promised[node] = max(self.promised[node], ballot)
@@ -83,7 +83,7 @@ class Agreement:
         leader = (node, self.lives[node])
         first = self._leaders.setdefault(ballot, leader)
         if first != leader:
-            self._fail("I12", f"ballot {ballot} is led by node and life {first} and {leader}")
+            self._fail("I12", f"ballot {ballot} has two leaders: (node, incarnation) {first} and {leader}")
 
     def check_chosen(self, slot: Slot, value: Value, who: str) -> None:
         """Check a claim that a value is chosen. who: the beginning of the error message."""
@@ -91,7 +91,7 @@ class Agreement:
         if chosen is None:
             self._fail("I3", f"{who} {value!r:.80} in slot {slot}, which no quorum has voted for")
         elif chosen != value:
-            self._fail("I3", f"{who} {value!r:.80} in slot {slot}, chosen is {chosen!r:.80}")
+            self._fail("I3", f"{who} {value!r:.80} in slot {slot}, but the chosen value is {chosen!r:.80}")
 
     def _on_quorum(self, ballot: Ballot, slot: Slot) -> None:
         proposed = self.proposed[slot]

@@ -13,7 +13,7 @@ def excesses(node: SimulatedNode) -> Iterator[str]:
     if server is None or node.replica is None:
         return
     if (problem := server.parts.checkpointer.problem) is not None:
-        yield f"a journal without end: {problem}"
+        yield f"the journal grows without limit: {problem}"
     leader = node.replica._leader
     if leader is not None and len(leader._in_flight) > config.window:
         yield f"{len(leader._in_flight)} slots in flight, the window is {config.window}"

@@ -121,6 +121,6 @@ class Reign:
         if out.role_changed and replica.role is Role.LEADER and replica.ballot != self._ballot:
             if SETTLED_S < self._world.now < self._until_s:
                 self._world.fail(
-                    "P46", f"the leadership {self._ballot} is lost for load alone: {replica.ballot} follows"
+                    "P46", f"the leadership {self._ballot} was lost only because of load: next is {replica.ballot}"
                 )
             self._ballot = replica.ballot

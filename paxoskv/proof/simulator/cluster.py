@@ -196,7 +196,9 @@ class Cluster:
             node.retired = node.exit_reason
             return
         if not node.disk.ruined:
-            self.world.fail("quarantine", f"node {node.node} gives up for no reason: {node.exit_reason}")
+            self.world.fail(
+                "quarantine", f"node {node.node} is quarantined although its disk is intact: {node.exit_reason}"
+            )
         found_out = "emptied" if "another incarnation" in node.exit_reason else "rolled back"
         announced = "announced" in node.exit_reason or found_out == "emptied"
         self._marks.hit(f"{found_out} node found out" if announced else "quarantine")

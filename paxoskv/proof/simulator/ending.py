@@ -48,7 +48,7 @@ class Ending:
         core = self._choose_core()
         self._heal(core)
         if not core:
-            self._world.tell("no quorum of sound disks is left: nothing is demanded")
+            self._world.tell("no quorum of intact disks is left, so progress is not required")
             self._world.run_until(self._world.now + SAFE_HALT_S)
             return
         self._world.tell(f"nodes {[node.node for node in core]} are healed, the others stay broken")
@@ -79,7 +79,7 @@ class Ending:
 
         if not self._wait(PROGRESS_S, are_all_led):
             self._world.fail(
-                "I11", f"{PROGRESS_S} s after programs got on, nodes {lost} follow nobody, and hear a leader"
+                "I11", f"{PROGRESS_S} s after clients made progress, nodes {lost} hear a leader but follow none"
             )
 
     def _demand_quiet(self, core: list[SimulatedNode]) -> None:
@@ -132,7 +132,7 @@ class Ending:
         """Every watch has received all its events (P29)."""
         sights = [one.sight for program in self._scene.programs for one in program.onlookers]
         if not self._wait(TOLD_S, lambda: all(sight.is_complete for sight in sights)):
-            late = [f"{sight.wish} is told up to {sight.told}" for sight in sights if not sight.is_complete]
+            late = [f"{sight.wish} has events up to {sight.told}" for sight in sights if not sight.is_complete]
             newest = self._scene.judge.model.revision
             self._world.fail("P29", f"{TOLD_S} s after everything was healed, at revision {newest}: {late}")
 
@@ -140,7 +140,7 @@ class Ending:
         """Leases that are not kept alive end, even in an idle cluster (P26)."""
         leases = self._scene.judge.model.leases
         if not self._wait(EXPIRY_S, lambda: not leases.alive):
-            self._world.fail("I8", f"{EXPIRY_S} s after anybody cared for leases there still are {leases.alive}")
+            self._world.fail("I8", f"{EXPIRY_S} s after the last renewal these leases still exist: {leases.alive}")
 
     def _wait(self, seconds: float, done: Callable[[], bool]) -> bool:
         """Let time pass until `done` holds, checking it at intervals. Raises: Violation."""

@@ -140,15 +140,13 @@ class Judge:
     # Without an answer
 
     def fail(self, op: Open, error: str) -> None:
-        """An operation surely did not happen."""
+        """An operation was certainly not applied."""
         self.failed += 1
         self._look_for_marks(error)
-        self._tell(op, f"surely did not happen: {error}")
+        self._tell(op, f"was not applied: {error}")
         if op.value:
             if op.value in self.model.written:
-                self._fail(
-                    "I6", f"the write of {op.value!r} was executed, its client was told that it was not: {error}"
-                )
+                self._fail("I6", f"the write of {op.value!r} was executed, but was reported as not applied: {error}")
             self._refused[op.value] = None
         if op.process >= 0:
             self._history.fail(op.process, time_ns=self._time_ns(), error=error)
@@ -157,7 +155,7 @@ class Judge:
         """An operation may have happened. Return whether its process has to continue under a new number."""
         self.unknown += 1
         self._look_for_marks(error)
-        self._tell(op, f"may have happened: {error}")
+        self._tell(op, f"may have been applied: {error}")
         if op.f == "incr":
             self._ledger.add(op.key, op.deed[2], is_sure=False)
         elif op.f == "append":
@@ -204,7 +202,7 @@ class Judge:
             fitting[0].is_claimed = True
             return
         stands = [(one.slot, one.reply, one.is_claimed) for one in self.model.done.get(op.deed, ())]
-        self._fail("I4", f"{op.f} {op.deed!r:.200} was answered {told!r:.200}, executed was {stands!r:.300}")
+        self._fail("I4", f"{op.f} {op.deed!r:.200} was answered {told!r:.200}, but the log has {stands!r:.300}")
 
     # Reads
 
@@ -214,7 +212,7 @@ class Judge:
             expected = self.model.record_at(op.key, slot)
             if record != expected or revision != self.model.revision_at(slot):
                 told = f"{record!r:.200} at revision {revision}"
-                self._fail("I4", f"get of {op.key!r} was answered {told}, at slot {slot} it was {expected!r:.200}")
+                self._fail("I4", f"get of {op.key!r} was answered {told}, but at slot {slot} it was {expected!r:.200}")
         if op.process >= 0:
             value = None if record is None else record[0]
             self._history.ok(op.process, value, time_ns=self._time_ns(), revision=revision, slot=slot)
@@ -225,7 +223,7 @@ class Judge:
             expected = self.model.past.record_in(op.key, asked)
             if record != expected:
                 told = f"{record!r:.200} for revision {asked}"
-                self._fail("I4", f"get of {op.key!r} was answered {told}, it was {expected!r:.200}")
+                self._fail("I4", f"get of {op.key!r} was answered {told}, expected {expected!r:.200}")
 
     def read_many(self, op: Open, revision: int, slot: int, keys: Sequence[bytes], found: dict[bytes, Entry]) -> None:
         """Several keys were read at one revision."""
@@ -263,7 +261,7 @@ class Judge:
         is_idle = question.is_plain and more and (is_complete or not entries)
         if entries != expected[: len(entries)] or leaves_out or is_idle or len(entries) > question.limit:
             told = f"{entries!r:.300}{', more follow' if more else ''}"
-            self._fail("I4", f"{question} at revision {revision} was answered {told}, it was {expected!r:.300}")
+            self._fail("I4", f"{question} at revision {revision} was answered {told}, expected {expected!r:.300}")
 
     def counted(self, op: Open, question: Question, revision: int, slot: int, keys: int) -> None:
         """The keys of a range were counted."""
@@ -271,21 +269,21 @@ class Judge:
             return
         expected = len(question.answer(self.model.past, revision))
         if keys != expected or not self.model.revision_at(op.floor) <= revision <= self.model.revision_at(slot):
-            self._fail("I4", f"{question} at revision {revision} has {expected} keys, told were {keys}")
+            self._fail("I4", f"{question} at revision {revision} has {expected} keys, but the answer was {keys}")
 
     def cannot_read(self, op: Open, asked: int | None, oldest: int | None) -> None:
         """A revision could not be read. oldest: the oldest readable one; None if the revision does not exist yet."""
         self.done += 1
         if asked is None:
-            self._fail("P29", "the present is said not to be readable")
+            self._fail("P29", "a read of the current revision was refused")
             return
         if oldest is None:
             if op.strict and asked <= self.model.revision_at(op.floor):
-                self._fail("P29", f"revision {asked} is said to be in the future, it was complete in slot {op.floor}")
+                self._fail("P29", f"revision {asked} was refused as a future one, but existed in slot {op.floor}")
             return
         self.marks.hit("read of a compacted revision")
         if asked >= oldest or oldest not in self.model.forgotten:
-            self._fail("P29", f"revision {asked} is said to be compacted up to {oldest}, which no node ever did")
+            self._fail("P29", f"revision {asked} was refused as compacted, but no compaction to {oldest} explains it")
 
     def _check_readable(self, op: Open, asked: int | None, slot: int) -> bool:
         """A revision that was compacted by then is not readable on any node."""
@@ -305,7 +303,7 @@ class Judge:
         if ttl_ms and leases.ended.get(lease, op.floor + 1) <= op.floor:
             self._fail("I8", f"lease {lease} was kept alive after its end in slot {leases.ended[lease]}")
         if not ttl_ms and lease in leases.alive and leases.granted[lease] <= op.floor:
-            self._fail("I8", f"lease {lease} is said to be gone, it lives")
+            self._fail("I8", f"lease {lease} was reported as gone, but still exists")
 
     def looked_up(self, op: Open, lease: int, keys: tuple[bytes, ...]) -> None:
         """A lease was looked up, and the keys that it holds."""
@@ -313,12 +311,12 @@ class Judge:
         slots = range(op.floor, self.model.applied_slot + 1)
         held = (self.model.held_at(lease, slot) for slot in slots if self.model.leases.was_alive(lease, slot))
         if not any(list(keys) == some for some in held):
-            self._fail("I8", f"lease {lease} was said to hold {keys}, in slots {slots} it did not")
+            self._fail("I8", f"lease {lease} was reported with the keys {keys}, which it did not have in slots {slots}")
 
     def holds(self, lease: int) -> None:
         """A program is sure that its lease lives, by its own clock (P24, P26)."""
         if not self._world.clocks_differ and lease not in self.model.leases.alive:
-            self._fail("I8", f"lease {lease} is gone, its owner could not know")
+            self._fail("I8", f"lease {lease} is gone, but its owner still considered it valid")
 
     # The end
 
@@ -347,14 +345,12 @@ class Judge:
         self.done += 1
         self._tell(op, f"is done, slot {slot}")
         if slot > self.model.applied_slot:
-            self._fail("I4", f"{op.f} of {op.key!r} was answered from slot {slot}, nobody has applied it")
+            self._fail("I4", f"{op.f} of {op.key!r} was answered from slot {slot}, which no node has applied")
             return False
         if not op.strict:
             return True
         if slot < op.floor + op.is_write:
-            self._fail(
-                "I4", f"{op.f} of {op.key!r} stands in slot {slot}, slot {op.floor} was complete before it began"
-            )
+            self._fail("I4", f"{op.f} of {op.key!r} is in slot {slot}, but began after slot {op.floor} was complete")
         self._floor = max(self._floor, slot)
         return True
 

@@ -38,7 +38,7 @@ class Ledger:
             extra = (0 if record is None else int(record[0])) - self._added[key]
             perhaps = self._perhaps_added[key]
             if not sum(d for d in perhaps if d < 0) <= extra <= sum(d for d in perhaps if d > 0):
-                yield f"counter {key!r} is {extra} off {self._added[key]} acknowledged, perhaps added {perhaps}"
+                yield f"counter {key!r} is off by {extra}: acknowledged {self._added[key]}, uncertain {perhaps}"
         for key in {**self._appended, **self._perhaps_appended}:
             yield from self._text_errors(key, model)
 
@@ -47,7 +47,7 @@ class Ledger:
         text = b"" if record is None else record[0]
         order = [text.find(piece) for _, piece in sorted(self._appended[key])]
         if order != sorted(order) or -1 in order:
-            yield f"text {key!r} is {text!r:.300}, appended were {sorted(self._appended[key])!r:.300}"
+            yield f"text {key!r} is {text!r:.300}, but the appends were {sorted(self._appended[key])!r:.300}"
         pieces = [piece for _, piece in self._appended[key]]
         for piece in (*pieces, *self._perhaps_appended[key]):
             if text.count(piece) > 1:

@@ -66,7 +66,7 @@ def explain(message: Message) -> Lesson:
             return Lesson(f"accept {slot}", PHASE_2, text, ("P46",))
         case Accepted(ballot, slot):
             text = (
-                f"Phase 2b. A vote in slot {slot}, ballot {ballot}, on the disk before it is told. "
+                f"Phase 2b. A vote in slot {slot}, ballot {ballot}, written to disk before it is sent. "
                 "With the votes of a quorum the value is chosen."
             )
             return Lesson(f"accepted {slot}", PHASE_2, text, ("P1", "P11"))
@@ -75,19 +75,21 @@ def explain(message: Message) -> Lesson:
             return Lesson("rejected", TROUBLE, text, ("P1a", "P19"))
         case Ask() | Grant():
             asks = isinstance(message, Ask)
-            text = "May I stand for leader?" if asks else "Yes: I hear no leader either."
-            text += " Consent comes before a new ballot, so that rivals do not outbid one another; it binds nobody."
+            text = "May I start an election?" if asks else "Yes: I hear no leader either."
+            text += " Consent comes before a new ballot, so that rivals do not outbid one another. It is not binding."
             return Lesson("may I?" if asks else "yes", OTHER, text, ("P19", "P20"))
         case Heartbeat(commit_slot=commit_slot):
             text = f"A heartbeat of the leader. It brings news: every slot up to {commit_slot} is chosen."
             return Lesson("heartbeat", OTHER, text, ("P14",))
         case CatchUp() | Learn():
-            text = "A node that was away learns what was chosen meanwhile. No vote is needed for it: " + in_words(
+            text = "A node that fell behind learns what was chosen meanwhile. No vote is needed for it: " + in_words(
                 message
             )
             return Lesson("catch up" if isinstance(message, CatchUp) else "learn", OTHER, text, ("P15", "P22"))
         case TakeOver(successor=successor):
-            return Lesson("take over", OTHER, f"The leader wants node {successor} to lead, and asks it to stand.")
+            return Lesson(
+                "take over", OTHER, f"The leader wants node {successor} to lead, and asks it to start an election."
+            )
         case Full():
             text = "My disk is full: I keep my promises, and vote for nothing new."
             return Lesson("disk full", TROUBLE, text, ("P9",))
@@ -104,11 +106,11 @@ def explain_sign(sign: Turn | Trouble) -> Lesson:
             text = f"{who} has the promises of a quorum: it leads with ballot {sign.ballot}, in all later slots."
             return Lesson(f"leads {sign.ballot}", PHASE_2, text, ("P11", "P12"))
         case Role.CANDIDATE:
-            text = f"{who} hears no leader, has the consent of a quorum, and stands: it asks for promises."
+            text = f"{who} hears no leader and has the consent of a quorum, so it asks for promises."
             return Lesson("stands", "", text, ("P19", "P20"))
         case Role.FOLLOWER:
-            return Lesson("follows", "", f"{who} gives way: it goes on as acceptor and learner.", ("P19",))
+            return Lesson("follows", "", f"{who} steps down. It continues as acceptor and learner.", ("P19",))
     if sign.is_up:
         text = f"{sign.text}. It reads its promises and votes from its disk, and stays bound by them."
         return Lesson("starts", "", text, ("P1", "I2"))
-    return Lesson("down", TROUBLE, f"{sign.text}. What is on its disk stays.", ("P1",))
+    return Lesson("down", TROUBLE, f"{sign.text}. The data on its disk is kept.", ("P1",))

@@ -90,7 +90,7 @@ class Loop:
                 if not handle.is_cancelled:
                     self._run(handle)
                 left -= 1
-                assert left, "callbacks of one turn call each other for ever"
+                assert left, "callbacks schedule each other endlessly within one turn"
         finally:
             sys.set_asyncgen_hooks(*hooks)
             events._set_running_loop(None)

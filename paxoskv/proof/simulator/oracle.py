@@ -65,14 +65,14 @@ class Oracle(Agreement):
         if self.disks[node].ruined:
             return
         if recovered.promised < promised:
-            self._fail("I2", f"node {node} restarts with promise {recovered.promised}, it has promised {promised}")
+            self._fail("I2", f"node {node} restarts with promise {recovered.promised}, but had promised {promised}")
         for slot, ballot in self._votes_heard[node].items():
             vote = recovered.open_votes.get(slot)
             if slot > recovered.commit_slot and not self._counts_for(slot, ballot, vote):
-                self._fail("I2", f"node {node} restarts with {vote!r:.100} in slot {slot}, it has voted in {ballot}")
+                self._fail("I2", f"node {node} restarts with {vote!r:.100} in slot {slot}, but had voted in {ballot}")
 
         for slot, value in self.disks[node].voted(recovered.compacted_slot + 1, recovered.known_slot):
-            self.check_chosen(slot, value, f"node {node} restarts, and takes for chosen")
+            self.check_chosen(slot, value, f"node {node} restarts and treats as chosen")
 
     def _counts_for(self, slot: Slot, ballot: Ballot, vote: Vote | None) -> bool:
         """Whether a vote on a disk is as good as one of `ballot`: not below it, or for the chosen value."""
@@ -103,7 +103,7 @@ class Oracle(Agreement):
         for envelope in out.send_synced:
             self.on_said(node, envelope.message)
         for slot, value in out.chosen:
-            self.check_chosen(slot, value, f"node {node} takes for chosen")
+            self.check_chosen(slot, value, f"node {node} treats as chosen")
         if out.role_changed and replica.role is Role.LEADER:
             self.on_leader(node, replica.ballot)
 
@@ -145,7 +145,7 @@ class Oracle(Agreement):
         self.model.forgotten.add(machine.compacted_revision)
         if not self._is_still_wrong(node, slot, digest) and digest != self._replies[slot][1]:
             self._fail(
-                "P16", f"node {node} begins with digest {digest} at slot {slot}, it was {self._replies[slot][1]}"
+                "P16", f"node {node} begins with digest {digest} at slot {slot}, expected {self._replies[slot][1]}"
             )
 
     def _compare(self, node: NodeId, slot: Slot, machine: Machine) -> None:
@@ -153,17 +153,17 @@ class Oracle(Agreement):
         past = self.model.past
         first, last = past.revision_at(slot - 1) + 1, past.revision_at(slot)
         if machine.revision != last or machine.compacted_revision < self.model.compacted_at(slot):
-            found = f"revision {machine.revision} and has forgotten what was before {machine.compacted_revision}"
+            found = f"revision {machine.revision} (compacted to {machine.compacted_revision})"
             self._fail("I5", f"node {node} is at {found} in slot {slot}, it should be {last}")
         if slot == self.model.applied_slot and machine.leases != len(self.model.leases.alive):
-            self._fail("I8", f"node {node} has {machine.leases} leases, there are {self.model.leases.alive}")
+            self._fail("I8", f"node {node} has {machine.leases} leases, expected {self.model.leases.alive}")
         first = max(first, machine.compacted_revision + 1)
         if first > last:
             return
         told = list(machine.events(first, last))
         expected = [(revision, past.events_of(revision, EVERYTHING)) for revision in range(first, last + 1)]
         if told != [(revision, events) for revision, events in expected if events]:
-            self._fail("P29", f"node {node} tells of slot {slot} {told!r:.300}, it was {expected!r:.300}")
+            self._fail("P29", f"node {node} reports {told!r:.300} for slot {slot}, expected {expected!r:.300}")
 
     # Rules
 
@@ -174,8 +174,8 @@ class Oracle(Agreement):
         for lease, ttl_ms, renewed_slot, led_slot, due_slot in new:
             led, ended = self._proposers(led_slot), self._authors(due_slot)
             if not led & ended:
-                who = f"{ended}, who has never given it time: last was {led}, slot {led_slot}"
-                self._fail("P18", f"lease {lease} is due in slot {due_slot} by the time of {who}")
+                who = f"{ended}, which never set its deadline: it was last set by {led} in slot {led_slot}"
+                self._fail("P18", f"lease {lease} is due in slot {due_slot} by the clock of {who}")
             lived_s = self._world.now - self._origins[renewed_slot][self.chosen[renewed_slot]].time
             if lived_s < ttl_ms / 1000 - _TICK_S and not self._world.clocks_differ:
                 self._fail("I8", f"lease {lease} of {ttl_ms} ms ended after {lived_s:.3f} s, in slot {slot}")
@@ -201,7 +201,7 @@ class Oracle(Agreement):
     def _hear_promise(self, sender: NodeId, ballot: Ballot) -> None:
         disk = self.disks[sender]
         if not disk.ruined and not disk.foreign and disk.promised() < ballot:
-            self._fail("I2", f"node {sender} speaks of promise {ballot}, on its disk is {disk.promised()}")
+            self._fail("I2", f"node {sender} reports promise {ballot}, but its disk has {disk.promised()}")
         self._promise_heard[sender] = max(self._promise_heard[sender], ballot)
 
     def _hear_vote(self, voter: NodeId, ballot: Ballot, slot: Slot) -> None:
@@ -212,4 +212,4 @@ class Oracle(Agreement):
             return
         vote = disk.vote(slot)
         if slot > disk.compacted_slot() and not self._counts_for(slot, ballot, vote):
-            self._fail("I2", f"node {voter} speaks of a vote of {ballot} in slot {slot}, on its disk is {vote!r:.100}")
+            self._fail("I2", f"node {voter} reports a vote of {ballot} in slot {slot}, but its disk has {vote!r:.100}")

@@ -73,7 +73,7 @@ class LeaseWatch:
             if other is None or other._leader is None or not self._has_lease(other):
                 continue
             if other.log.commit_slot < self._known_slot:
-                lacking = f"slot {self._known_slot} is known to be chosen, and not to node {other.node}"
+                lacking = f"slot {self._known_slot} is known to be chosen, but not to node {other.node}"
                 self._world.fail("P24", f"{lacking}, which leads and has a lease")
             if replica._leader is not None and replica.ballot > other.ballot:
                 self._look_at_rival(replica, other)

@@ -72,9 +72,9 @@ def in_words(message: Message) -> str:
         case Learn(commit_slot=commit_slot, votes=votes):
             return f"Learn {_votes(votes)}, commit {commit_slot}"
         case TakeOver(ballot, _, commit_slot, successor):
-            return f"TakeOver: {ballot} gives way to node {successor}, commit {commit_slot}"
+            return f"TakeOver: {ballot} hands over to node {successor}, commit {commit_slot}"
         case Full(ballot):
-            return f"Full: no votes for {ballot}, for want of space"
+            return f"Full: no votes for {ballot}, because the disk is full"
         case ReadAnswer(_, ballot, read_slot, commit_slot):
             return f"ReadAnswer {ballot}: read at slot {read_slot}, commit {commit_slot}"
 
@@ -87,7 +87,7 @@ def value_in_words(value: Value) -> str:
         batch = commands.decode_batch(value)
         told = [_command(command) for command in batch.commands[:_COMMANDS_SHOWN]]
     except commands.BadBatch:
-        return f"{len(value)} bytes that are no batch"
+        return f"{len(value)} bytes that are not a batch"
     more = len(batch.commands) - len(told)
     if not told:
         return f"{batch.elapsed_ms} ms pass"
@@ -98,7 +98,7 @@ def _command(command: bytes) -> str:
     try:
         op, session, seq, _, *arguments = as_tuple(decode_command(command))
     except commands.BadCommand:
-        return f"{len(command)} bytes that are no command"
+        return f"{len(command)} bytes that are not a command"
     name = KINDS[op].name
     words = " ".join(part.decode(errors="replace") for part in arguments[:2] if isinstance(part, bytes))
     return f"{name} {words} ({session}/{seq})" if words else f"{name} ({session}/{seq})"

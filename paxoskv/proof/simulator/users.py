@@ -126,7 +126,7 @@ class Users:
         except PermissionDenied:
             self._marks.hit("denied")
         else:
-            self._world.fail("rights", f"a guest may not see or change {key!r}, and is told {found!r:.200}")
+            self._world.fail("rights", f"a guest may not see or change {key!r}, but received {found!r:.200}")
         await asyncio.sleep(self._rng.uniform(0.001, 0.1))
         self._puts += 1
         await client.put(OWN_KEY, b"guest.%d" % self._puts)  # the judge knows writes by their values

@@ -63,22 +63,22 @@ class WatchCheck:
     def begin(self, told: int, floor: int) -> None:
         """A watch without a revision begins. It must not begin before `floor`, the slot of the last completed call."""
         if not self._model.revision_at(floor) <= told <= self._model.revision:
-            self._fail(f"begins after revision {told}, complete was {self._model.revision_at(floor)}")
+            self._fail(f"begins after revision {told}, but {self._model.revision_at(floor)} was already complete")
         self.told = told
 
     def take(self, revision: int, events: Sequence[tuple[bytes, Entry | None, Entry | None]], node: int) -> None:
         """A watch has received all events of a revision. Without events, nothing has happened up to that revision."""
         if revision > self._model.revision:
-            self._fail(f"is told revision {revision}, which nobody has applied")
+            self._fail(f"received revision {revision}, which no node has applied")
             return
         if revision <= self.told:
-            self._fail(f"is told revision {revision} after {self.told}")
+            self._fail(f"received revision {revision} after {self.told}")
         for between in range(self.told + 1, revision):
             if self._events(between):
-                self._fail(f"is told revision {revision} after {self.told}, not {self._events(between)!r:.200}")
+                self._fail(f"received revision {revision} after {self.told}, and missed {self._events(between)!r:.200}")
         found = tuple((key, _record(entry), _record(previous)) for key, entry, previous in events)
         if found != self._events(revision):
-            self._fail(f"is told {found!r:.200} of revision {revision}, it was {self._events(revision)!r:.200}")
+            self._fail(f"received {found!r:.200} for revision {revision}, expected {self._events(revision)!r:.200}")
         if self.node not in (0, node):
             self._marks.hit("watch goes on at another node")
         self.told, self.node = revision, node
@@ -87,9 +87,9 @@ class WatchCheck:
         """A watch has ended because the history begins at this revision. The next watch begins there."""
         self._marks.hit("watcher told Compacted")
         if revision not in self._model.forgotten:
-            self._fail(f"is told that revision {revision} is the oldest one, it is so nowhere")
+            self._fail(f"ended as compacted to revision {revision}, but no node compacted to it")
         if self.told >= revision:
-            self._fail(f"is told that {revision} is the oldest revision, though it has all up to {self.told}")
+            self._fail(f"ended as compacted to revision {revision}, although it had all events up to {self.told}")
         self.told = max(self.told, revision)
 
     def _events(self, revision: int) -> tuple[Event, ...]:

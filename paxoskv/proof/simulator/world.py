@@ -25,7 +25,7 @@ class EventsExhausted(Violation):
     """A run has not ended within any sensible number of events, so it is in an endless loop."""
 
     def __init__(self, events: int, now: float) -> None:
-        super().__init__("endless", f"{events} events were not enough, simulated time is {now:.3f} s")
+        super().__init__("endless", f"{events} events did not finish the run; the simulated time is {now:.3f} s")
 
 
 class World:

@@ -17,7 +17,7 @@ async def add(cluster: Cluster, within_s: float, old: int = 0) -> int:
     """
     planned = cluster.next_address()
     if planned is None:
-        raise ValueError(f"{LATER_MAX} nodes have come to this cluster, which is all it has room for: make a new one")
+        raise ValueError(f"{LATER_MAX} nodes have joined this cluster, which is the limit: create a new cluster")
     node, addresses = planned
     async with connect(cluster.endpoints, timeout_s=within_s) as kv:
         await members.change(kv, ADD, node, f"{LOOPBACK}:{addresses.peer}", old)

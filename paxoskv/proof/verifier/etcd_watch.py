@@ -43,7 +43,7 @@ class EtcdWatch:
                     await self._watch(channel)
             except (OSError, RpcError) as error:
                 if is_surprising(error):
-                    self._errors.append(f"a watch of etcd's API was told: {error}")
+                    self._errors.append(f"a watch through etcd's API received: {error}")
             await asyncio.sleep(_PAUSE_S)
 
     async def _watch(self, channel: Channel) -> None:

@@ -56,7 +56,7 @@ class EtcdWorkload:
                     await _Connection(self, channel, random).work(islice(marks, STEPS_PER_CONNECTION), stop)
             except (OSError, RpcError) as error:
                 if is_surprising(error):
-                    self.surprises.append(f"a client of etcd's API was told: {error}")
+                    self.surprises.append(f"a client of etcd's API received: {error}")
                 await asyncio.sleep(PAUSE_AFTER_ERROR_S)
 
 

@@ -56,16 +56,16 @@ class Verdict:
             found.append(
                 "the history is not linearizable" if self.linearizable is False else "the history is undecided"
             )
-        found += [f"out of nowhere: {line}" for line in self.phantoms]
+        found += [f"phantom value: {line}" for line in self.phantoms]
         found += [f"counter: {line}" for line in self.wrong_counters]
         found += [f"watch: {line}" for line in self.unseen]
         found += [f"torn: {line}" for line in self.unbalanced]
         if not self.digests_equal:
-            found.append("nodes at the same slot do not hold the same")
+            found.append("nodes at the same slot have different states")
         if not self.agreed:
-            found.append("the nodes did not come to the same slot after everything was healed")
+            found.append("the nodes did not reach the same slot after everything was healed")
         if not self.faults:
-            found.append("no fault was injected, so nothing was shown: give it more time, or other faults")
+            found.append("no fault was injected, so the run proves nothing: run it longer, or choose other faults")
         return found + [f"surprise: {line}" for line in self.surprises]
 
 
@@ -95,7 +95,7 @@ def _lost(by_key: Mapping[bytes, Sequence[Operation]], finals: Mapping[bytes, Fi
     for key, operations in by_key.items():
         final = finals.get(key)
         if final is None:
-            yield f"{key.decode()}: could not be read in the end"
+            yield f"{key.decode()}: could not be read at the end of the run"
             continue
         if final.value is None and any(op.f == "delete" and op.outcome != "fail" for op in operations):
             continue  # only the checker can tell which write the delete removed
@@ -103,7 +103,7 @@ def _lost(by_key: Mapping[bytes, Sequence[Operation]], finals: Mapping[bytes, Fi
             lasts = op.f in LASTING and op.surely_changes
             if lasts and op.outcome == "ok" and op.revision is not None and op.revision > final.modified:
                 written = f"{op.f} of {_new(op) or op.txn!r} at revision {op.revision}"
-                yield f"{key.decode()}: {written}; in the end its last change is of revision {final.modified}"
+                yield f"{key.decode()}: {written}, but the key's final revision is {final.modified}"
 
 
 def _phantoms(by_key: Mapping[bytes, Sequence[Operation]]) -> Iterator[str]:
@@ -119,7 +119,7 @@ def _phantoms(by_key: Mapping[bytes, Sequence[Operation]]) -> Iterator[str]:
         for op in operations:
             if op.result is None or op.ended is None or begun.get(op.result, op.ended) < op.ended:
                 continue
-            why = "whose write was reported as failed" if op.result in failed else "which nobody had written"
+            why = "whose write was reported as failed" if op.result in failed else "which had not been written"
             yield f"{key.decode()}: {op.result!r} was read, {why}"
 
 
@@ -128,7 +128,7 @@ def _wrong_counters(counters: Mapping[bytes, Counter], finals: Mapping[bytes, Fi
     for key, counter in counters.items():
         if key in finals and not 0 <= counter_number(finals[key].value) - counter.added <= counter.perhaps_added:
             yield (
-                f"{key.decode()} stands at {counter_number(finals[key].value)} after {counter.added} acknowledged "
+                f"{key.decode()} is {counter_number(finals[key].value)} after {counter.added} acknowledged "
                 f"additions and {counter.perhaps_added} of unknown outcome"
             )
 

@@ -56,7 +56,7 @@ class WatchRecorder:
         deadline_s = loop.time() + SETTLE_TIMEOUT_S
         while late := [key for key, revision in finals.items() if self._reached.get(key, 0) < revision]:
             if loop.time() > deadline_s:
-                self.troubles += [f"{key.decode()} is watched up to {self._reached.get(key, 0)} only" for key in late]
+                self.troubles += [f"{key.decode()} was watched only up to {self._reached.get(key, 0)}" for key in late]
                 return
             await asyncio.sleep(_POLL_S)
 
@@ -75,15 +75,15 @@ def unseen(operations: Sequence[Operation], news: Mapping[bytes, Sequence[WatchE
     for key, items in news.items():
         for before, after in pairwise(items):
             if after.revision <= before.revision:
-                yield f"{key.decode()}: revision {after.revision} was told after {before.revision}"
+                yield f"{key.decode()}: revision {after.revision} was delivered after {before.revision}"
     for operation in operations:
         if operation.outcome == "ok" and operation.revision is not None and operation.surely_changes:
             for key, value, is_end in _written(operation):
                 found = told.get(key, {}).get(operation.revision, b"")
                 if operation.revision not in told.get(key, {}):
-                    yield f"{key.decode()}: revision {operation.revision} was never told: {operation.f} of {value!r}"
+                    yield f"{key.decode()}: revision {operation.revision} was not delivered: {operation.f} of {value!r}"
                 elif found is None or not (found.endswith(value) if is_end else found == value):
-                    yield f"{key.decode()}: of revision {operation.revision} was told {found!r}, not {value!r}"
+                    yield f"{key.decode()}: revision {operation.revision} delivered {found!r}, not {value!r}"
 
 
 def _written(operation: Operation) -> Iterator[tuple[bytes, bytes, bool]]:

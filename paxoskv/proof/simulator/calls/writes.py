@@ -42,7 +42,7 @@ async def transfer(desk: Desk) -> None:
     if results is not None:
         total = sum(int(record[0]) for _, record in results[1][-1][2])
         if total and not results[1][-1][1]:
-            desk.judge.complain(f"the accounts hold {total} together: {results}")
+            desk.judge.complain(f"the accounts add up to {total}: {results}")
 
 
 async def txn(desk: Desk) -> None:

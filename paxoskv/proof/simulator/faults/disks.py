@@ -29,7 +29,7 @@ def hung_sync(scene: Scene, rng: Random) -> None:
     scene.later(rng.choice((0.1, 0.6, 2.0, 10.0)), disk.resume)
 
 
-@fault("disk full", "S17", "no room for writes, freed later")
+@fault("disk full", "S17", "a disk is full; space is freed later")
 def disk_full(scene: Scene, rng: Random) -> None:
     """Nothing is lost, and the node continues when there is room (P9)."""
     disk = scene.disk(rng)
@@ -37,7 +37,7 @@ def disk_full(scene: Scene, rng: Random) -> None:
     scene.later(rng.choice((0.2, 1.0, 4.0)), lambda: setattr(disk, "full", False))
 
 
-@fault("little room", "S17", "a disk takes writes, and is nearly full; freed later")
+@fault("little room", "S17", "a disk is nearly full but accepts writes; space is freed later")
 def little_room(scene: Scene, rng: Random) -> None:
     """The node stops voting, and so leading, while there is still room for a checkpoint (P9)."""
     disk = scene.disk(rng)
@@ -138,7 +138,7 @@ def lost_record(scene: Scene, rng: Random) -> None:
             node.disk.ruined = f"the record of slot {slot} has vanished"
 
 
-@fault("lying disk", "S13", "writes are acknowledged and not kept; the next crash shows it", per_minute=6)
+@fault("lying disk", "S13", "a disk acknowledges writes, but loses them in the next crash", per_minute=6)
 def lying_disk(scene: Scene, rng: Random) -> None:
     """If power is lost while the disk lies, the node comes back with an older journal (P4)."""
     node = scene.victim(rng)
@@ -173,7 +173,12 @@ def emptied(scene: Scene, rng: Random) -> None:
     scene.cluster.start_again(node)
 
 
-@fault("swapped directories", "S27", "two nodes are started on each other's directories, then put right", per_minute=4)
+@fault(
+    "swapped directories",
+    "S27",
+    "two nodes are started on each other's directories, then on their own again",
+    per_minute=4,
+)
 def swapped(scene: Scene, rng: Random) -> None:
     """Each must refuse the other's."""
     a, b = rng.sample(list(scene.cluster.nodes.values()), 2)

@@ -82,7 +82,7 @@ def narrow(scene: Scene, rng: Random) -> None:
     _for_a_while(scene, rng, bytes_per_s=rng.choice((300.0, 2_000.0, 20_000.0)))
 
 
-@fault("clog", "S7", "links hold everything back, then let it go at once")
+@fault("clog", "S7", "links hold all frames, then deliver them at once")
 def clog(scene: Scene, rng: Random) -> None:
     """Connections stay up, nothing moves."""
     links = scene.some_links(rng)

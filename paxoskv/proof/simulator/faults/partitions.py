@@ -37,7 +37,7 @@ def isolate(scene: Scene, rng: Random) -> None:
     _cut_for_a_while(scene, rng, links)
 
 
-@fault("split", "S5", "the nodes fall into two groups")
+@fault("split", "S5", "the nodes are split into two groups")
 def split(scene: Scene, rng: Random) -> None:
     """Clients can reach both groups."""
     ids = list(scene.ids)

@@ -126,7 +126,7 @@ def _make_zombie(scene: Scene, rng: Random, node: SimulatedNode) -> None:
     scene.later(seconds * rng.uniform(0.8, 1.2), process.release_timers)
 
 
-@fault("pause a client", "S19", "a program stands still, or is killed and started again", per_minute=10)
+@fault("pause a client", "S19", "a client is paused, or is killed and started again", per_minute=10)
 def pause_client(scene: Scene, rng: Random) -> None:
     """What it had open has an unknown outcome."""
     program = rng.choice(scene.programs)
@@ -145,7 +145,7 @@ def clock_rate(scene: Scene, rng: Random) -> None:
     scene.later(rng.choice((1.0, 5.0)), lambda: _set_rate(node, 1.0))
 
 
-@fault("clock drift", "P24", "a monotonic clock runs fast or slow, within the bound that leases trust", per_minute=20)
+@fault("clock drift", "P24", "a monotonic clock runs fast or slow, within the drift that leases allow", per_minute=20)
 def clock_drift(scene: Scene, rng: Random) -> None:
     """The clock drifts as far as the bound allows, until the next such fault."""
     node = scene.victim(rng)

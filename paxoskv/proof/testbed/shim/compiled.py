@@ -111,7 +111,7 @@ def _probe(library: Path, directory: Path) -> str | None:
         page.path.unlink()
         shutil.rmtree(files_of_probe)
     if done.returncode:
-        return f"a process with the library under it fails: {done.stderr.decode(errors='replace').strip()[-200:]}"
+        return f"a process fails with the library preloaded: {done.stderr.decode(errors='replace').strip()[-200:]}"
     if not syncs:
         return "SQLite's syncs cannot be intercepted here (it may be linked statically)"
     if abs(float(done.stdout) - time.time() - _PROBE_STEP_S) > _PROBE_STEP_S / 2:

@@ -181,7 +181,7 @@ class FlipRun:
         wanted = "quarantined" if expected in (Outcome.REFUSED, Outcome.DISOWNED) else "serves"
         if outcome != wanted:
             words = victim.last_words()
-            self._violate(f"{flip}: {expected.value} when opened, but in reality {outcome}: {words}")
+            self._violate(f"{flip}: {expected.value} when opened, but a real node's outcome is '{outcome}': {words}")
         for node in cluster.nodes:
             await cluster.kill(node)
 
@@ -194,14 +194,14 @@ class FlipRun:
         """Return `serves` if all nodes reach the same state and it has the written data, or else the problem."""
         states = await agree(self._cluster, AGREE_TIMEOUT_S)
         if states is None or len(set(states.values())) > 1:
-            return f"does not come to hold the same: {states}"
+            return f"does not reach the same state: {states}"
         try:
             async with connect(self._cluster.endpoints, timeout_s=READ_TIMEOUT_S) as kv:
                 found = {entry.key.decode(): entry.value.decode() async for entry in kv.scan()}
         except PaxoskvError as error:
             return f"does not serve: {error}"
         wanted = {f"key-{place}": f"value {place}" for place in range(WRITES)}
-        return "serves" if found == wanted else f"serves what was not written: {found}"
+        return "serves" if found == wanted else f"serves data that was never written: {found}"
 
 
 def sample_of(found: Sequence[tuple[Flip, Outcome]]) -> Iterator[tuple[Flip, Outcome]]:

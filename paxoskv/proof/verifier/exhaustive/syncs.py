@@ -80,10 +80,10 @@ class Ledger:
         """Yield a message for each key that was found in a wrong state."""
         for key, value in self.acknowledged.items():
             if found.get(key) != value:
-                yield f"{key} was acknowledged and is {'gone' if key not in found else 'changed'}"
+                yield f"{key} was acknowledged but is {'gone' if key not in found else 'changed'}"
         for key, value in found.items():
             if self.acknowledged.get(key, self.open.get(key)) != value:
-                yield f"{key} holds what was never written there"
+                yield f"{key} holds a value that was never written to it"
 
 
 class SyncRun:
@@ -136,7 +136,7 @@ class SyncRun:
         missing = SMALL_WRITES + LARGE_WRITES + LAST_WRITES - len(ledger.acknowledged)
         if missing:
             raise CannotRun(
-                f"the script came to no end, {missing} writes were not acknowledged: is the machine too busy?"
+                f"the workload did not finish, {missing} writes were not acknowledged: is the machine too busy?"
             )
         self.tally.syncs = self._page.counters.syncs
 
@@ -151,7 +151,7 @@ class SyncRun:
         remains = remains_of(self._cluster.member(VICTIM).directory, self._durable)
         partner = read_files(self._cluster.member(PARTNER).directory)
         for loss in Loss:
-            self._where = f"sync {number}, what was not synced {loss.value}"
+            self._where = f"sync {number}, unsynced data {loss.value}"
             await self._go_on(ledger, remains.after(loss, Random(f"{number} {loss.value}")), partner)
             self.tally.restarts += 1
             self.tally.acknowledged += len(ledger.acknowledged)
@@ -230,9 +230,9 @@ class SyncRun:
             await self._cluster.start(PARTNER)
             states = await agree(self._cluster, AGREE_TIMEOUT_S)
             if states is None or len(set(states.values())) > 1:
-                self._violate(f"the three do not come to hold the same: {states}")
+                self._violate(f"the three nodes do not reach the same state: {states}")
         except PaxoskvError as error:
-            self._violate(f"victim and newcomer do not serve: {error}")
+            self._violate(f"the crashed node and the new node do not serve: {error}")
         for node in self._cluster.nodes:
             await self._cluster.kill(node)
 

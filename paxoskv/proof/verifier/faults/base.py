@@ -27,7 +27,7 @@ class Lane(Enum):
 class Need(Enum):
     """A requirement of a fault. The value describes it."""
 
-    SHIM = "the library under the nodes"
+    SHIM = "the fault injection library"
     FIVE_NODES = "5 nodes: with 3 the leader cannot lose its quorum while another node keeps one"
 
 

@@ -123,5 +123,5 @@ async def _fail_until_it_ends(stage: Stage, node: int, order: Callable[[Page], N
         page.heal()
     after = page.counters
     if not ended and (before.syncs_failed, before.writes_failed) != (after.syncs_failed, after.writes_failed):
-        stage.surprise(f"node {node} goes on although {why}: it has to end with exit code {JOURNAL_FAILED}")
+        stage.surprise(f"node {node} keeps running although {why}: it must exit with code {JOURNAL_FAILED}")
     await stage.cluster.kill(node)

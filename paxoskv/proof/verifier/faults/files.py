@@ -62,7 +62,7 @@ async def _copy_chunk(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 @fault(
     "emptied-directory",
-    "start a node on an empty directory, also as a new one",
+    "start a node on an empty directory, with and without bootstrapping",
     "R14 S15 P3",
     Lane.NODES,
     hold_s=(0, 0),
@@ -124,7 +124,7 @@ async def _stale_backup(stage: Stage, random: Random) -> AsyncIterator[str]:
     await stage.bring_back(node)
 
 
-@fault("late-at-boot", "start a node whose disk, or whose certificate, comes later", "R34", Lane.NODES, hold_s=(0, 0))
+@fault("late-at-boot", "start a node before its disk or its certificate is available", "R34", Lane.NODES, hold_s=(0, 0))
 async def _late_at_boot(stage: Stage, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     what = random.choice(("disk", "certificate"))
@@ -269,7 +269,7 @@ async def _must_be_refused(stage: Stage, node: int, why: str, *arguments: str, c
     """Start a node that has to refuse its directory."""
     process = await stage.cluster.start(node, *arguments, may_end=True)
     if not await stage.ends(node, process, code, why):
-        stage.surprise(f"node {node} serves although {why}: it has to end with exit code {code}")
+        stage.surprise(f"node {node} serves although {why}: it must exit with code {code}")
         stage.cluster.expect_life(process)
 
 

@@ -16,7 +16,11 @@ NEWCOMERS = 3
 
 
 @fault(
-    "members", "add two nodes, replace a dead one, remove two, kill others between", "S33 P17", Lane.NODES, is_long=True
+    "members",
+    "add two nodes, replace a dead one, remove two, kill others in between",
+    "S33 P17",
+    Lane.NODES,
+    is_long=True,
 )
 async def _members(stage: Stage, random: Random) -> AsyncIterator[str]:
     if stage.cluster.room < NEWCOMERS:  # numbers are not reused, and this run has used them up

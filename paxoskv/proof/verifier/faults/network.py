@@ -65,7 +65,7 @@ async def large_writes(endpoints: Sequence[str], value_bytes: int) -> AsyncItera
 
 @fault(
     "partition-one",
-    "cut one node off from all others, in silence or by resets",
+    "cut one node off from all others, silently or with connection resets",
     "R16 S5",
     Lane.LINKS,
     hold_s=RECOVERY_S,
@@ -116,7 +116,7 @@ async def _quorum_loss(stage: Stage, random: Random) -> AsyncIterator[str]:
     hub = random.choice(stage.others(stage.leader_or_any(random)))
     rest = stage.others(hub)
     async with disturbed(stage, stage.between(rest, rest), random.choice(CUTS)):
-        yield f"all see node {hub} alone"
+        yield f"all nodes reach only node {hub}"
 
 
 @fault(
@@ -134,10 +134,16 @@ async def _constrained(stage: Stage, random: Random) -> AsyncIterator[str]:
     async with disturbed(stage, stage.between([leader], [hub]), wish):  # until here, the hub falls behind
         await asyncio.sleep(LAG_S)
         async with disturbed(stage, stage.between([leader], rest) + stage.between(rest, rest), wish):
-            yield f"leader {leader} alone, the others see node {hub}"
+            yield f"leader {leader} is cut off, the others reach only node {hub}"
 
 
-@fault("chained", "the leader and one other are cut, both see the rest", "R19 S7 P20c", Lane.LINKS, hold_s=RECOVERY_S)
+@fault(
+    "chained",
+    "the link between the leader and one node is cut; both reach the rest",
+    "R19 S7 P20c",
+    Lane.LINKS,
+    hold_s=RECOVERY_S,
+)
 async def _chained(stage: Stage, random: Random) -> AsyncIterator[str]:
     leader = stage.leader_or_any(random)
     other = random.choice(stage.others(leader))

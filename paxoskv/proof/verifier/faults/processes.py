@@ -37,7 +37,7 @@ async def _kill_all(stage: Stage, random: Random) -> AsyncIterator[str]:
     await stage.bring_back_all(nodes)
 
 
-@fault("restart-loop", "kill one node again and again, some times while it starts", "R4 S9", Lane.NODES, hold_s=(2, 4))
+@fault("restart-loop", "kill one node again and again, sometimes while it starts", "R4 S9", Lane.NODES, hold_s=(2, 4))
 async def _restart_loop(stage: Stage, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
 
@@ -52,7 +52,7 @@ async def _restart_loop(stage: Stage, random: Random) -> AsyncIterator[str]:
     await stage.bring_back(node)
 
 
-@fault("pause", "SIGSTOP one node, let it go on later: its connections stay open and silent", "R6 S19", Lane.NODES)
+@fault("pause", "SIGSTOP one node, resume it later: its connections stay open and silent", "R6 S19", Lane.NODES)
 async def _pause(stage: Stage, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     stage.cluster.pause(node)
@@ -131,7 +131,7 @@ async def _second_process(stage: Stage, random: Random) -> AsyncIterator[str]:
     yield f"node {member.number}"
 
 
-@fault("blocked-log-pipe", "nobody reads what a node logs, and the pipe is full", "R25 P36", Lane.NODES, hold_s=(1, 3))
+@fault("blocked-log-pipe", "a node's log is not read, so its pipe fills up", "R25 P36", Lane.NODES, hold_s=(1, 3))
 async def _blocked_log_pipe(stage: Stage, random: Random) -> AsyncIterator[str]:
     node = stage.victim(random)
     member = stage.cluster.member(node)
@@ -142,7 +142,7 @@ async def _blocked_log_pipe(stage: Stage, random: Random) -> AsyncIterator[str]:
         await throw_garbage(port, os.urandom(64))
     yield f"node {node}"
     if process.runs and not await stage.cluster.wait_until_it_answers(node, ANSWER_TIMEOUT_S):
-        stage.surprise(f"node {node} does not answer while nobody reads its log")
+        stage.surprise(f"node {node} does not answer while its log is not read")
     process.read_output()
 
 

@@ -64,4 +64,4 @@ async def _wait_for_news(stage: Stage) -> None:
             while not await _uses_news(stage):
                 pass
     except TimeoutError:
-        stage.surprise(f"{ANSWER_TIMEOUT_S:g} s after the last node was upgraded, what is new is still refused")
+        stage.surprise(f"{ANSWER_TIMEOUT_S:g} s after the last node was upgraded, the new feature is still refused")
