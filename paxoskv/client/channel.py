@@ -109,7 +109,7 @@ class Channel:
         if self.closed_because:
             raise RuntimeError(self.closed_because)
         if request.deadline_s <= self._loop.time():
-            raise request.give_up(self._why_overdue())
+            raise request.give_up(self._why_overdue(request))
         self._open[request.number] = request
         self._send_or_wait(request)
         if self._timer is None or request.deadline_s < self._timer_s:
@@ -119,6 +119,7 @@ class Channel:
     def repeat(self, request: Request) -> asyncio.Future[Any]:
         """Perform a request again that has finished."""
         request.outcome = self._loop.create_future()
+        request.last_loss = ""
         return self.perform(request)
 
     def close(self, reason: str) -> None:
@@ -226,6 +227,8 @@ class Channel:
             return
         self.connection = None
         self.trouble = f"{connection.endpoint}: {reason}"
+        for request in self._open.values():
+            request.last_loss = self.trouble
         self._take_back()
         self.streams.lose()
         self.attention.set()
@@ -374,11 +377,14 @@ class Channel:
                 self._in_flight -= 1
                 connection.owing_s = now_s
                 self._note_failure()
-            self._finish(request, request.give_up(self._why_overdue()))
+            self._finish(request, request.give_up(self._why_overdue(request)))
         self._waiting = deque(request for request in self._waiting if not request.outcome.done())
         self._pump()
         self._set_timer()
 
-    def _why_overdue(self) -> str:
-        connection = self.connection
-        return self.trouble if connection is None else f"{connection.endpoint} did not answer in time"
+    def _why_overdue(self, request: Request) -> str:
+        """Explain a timeout. A lost connection is named too, because it may have used up most of the time."""
+        if self.connection is None:
+            return self.trouble
+        late = f"{self.connection.endpoint} did not answer in time"
+        return f"{late}, after a connection was lost ({request.last_loss})" if request.last_loss else late

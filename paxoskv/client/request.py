@@ -72,6 +72,7 @@ class Request(Struct, eq=False):
     watched: the same future, once the channel has a callback on it.
     in_flight: sent on the present connection, unanswered. uncertain: an earlier attempt may have been applied.
     retries: attempts that a node turned down. last_refusal: its words. timer: ends the pause before the next attempt.
+    last_loss: why a connection was last lost while the request was open, or "".
     """
 
     number: int
@@ -87,6 +88,7 @@ class Request(Struct, eq=False):
     retries: int = 0
     last_refusal: Refusal | None = None
     timer: asyncio.TimerHandle | None = None
+    last_loss: str = ""
 
     def lose_attempt(self) -> None:
         """The attempt in flight, if any, will never be answered."""

@@ -410,6 +410,27 @@ async def test_an_answer_nested_without_end_costs_the_connection(node: FakeNode)
     assert node.accepted == 2
 
 
+async def test_a_timeout_names_a_connection_lost_while_the_request_was_open(node: FakeNode) -> None:
+    node.plan["status"].append(lambda connection, _: connection.transport.write(frame(NESTED)))
+    node.always["status"] = hold
+    now_s, endpoint = asyncio.get_running_loop().time, parse_endpoints(node.endpoint)[0]
+    channel = Channel(PATIENCE_S, 2, Random(1))
+    channel.adopt(await dial(endpoint, channel, PATIENCE_S))
+    before, after = (channel.request(tuple, now_s() + PATIENCE_S, False, protocol.STATUS) for _ in range(2))
+    channel.perform(before)
+    await eventually(lambda: channel.connection is None)
+    channel.perform(after)
+    connection = await dial(endpoint, channel, PATIENCE_S)
+    before.deadline_s = after.deadline_s = now_s()  # so that both end during the attempt on the new connection
+    channel.adopt(connection)
+    with pytest.raises(Unavailable, match=r"in time, after a connection was lost \(.*arrays are nested"):
+        await before.outcome
+    with pytest.raises(Unavailable, match=r"did not answer in time$"):
+        await after.outcome
+    channel.leave("done")
+    await connection.wait_gone()
+
+
 async def test_an_unforeseen_error_while_an_answer_is_read_costs_the_connection_and_is_loud(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
