@@ -43,7 +43,7 @@ def show(survey: Survey, as_json: bool) -> int:
 def text_of(survey: Survey) -> str:
     """Return a survey as a table."""
     heading = ["NODE", "ENDPOINT", "ROLE", "BALLOT", "COMMIT", "APPLIED", "REVISION", "VERSION", "STATE"]
-    lonely = {seat.node for seat in survey.seats if not survey.reaches(seat)}
+    lonely = {member.node for member in survey.members if not survey.reaches(member)}
     rows = [heading, *(_cells(row, row["node"] in lonely) for row in survey.rows)]
     if any(row.get("part") not in (None, VOTER) for row in survey.rows):
         parts = ["PART", *(str(row.get("part") or "-") for row in survey.rows)]

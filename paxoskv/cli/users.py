@@ -158,7 +158,7 @@ async def _set(kv: Client, name: str, password: str | None) -> bool:
 
 
 async def _token(kv: Client) -> str:
-    login = kv._wire.entrance.login
+    login = kv._wire.security.login
     assert login is not None, "a client that has logged in knows how"
     return login.token
 

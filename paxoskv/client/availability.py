@@ -54,7 +54,7 @@ def build_of(row: Row) -> str:
 
 def headcount(survey: Survey) -> str:
     """Return how many of the members answer, in words."""
-    members = {seat.node for seat in survey.seats}
+    members = {member.node for member in survey.members}
     there = sum(1 for row in survey.rows if answers(row) and (not members or row["node"] in members))
     return f"{there} of {len(members) or len(survey.rows)} nodes answer"
 
@@ -74,9 +74,9 @@ def no_service(survey: Survey) -> Iterator[Problem]:
     if survey.serves:
         return
     there, members = sum(map(answers, survey.rows)), len(survey.voters) or len(survey.rows)
-    if survey.seats:
+    if survey.members:
         heard = {row["node"] for row in survey.rows if answers(row)}
-        there = sum(1 for seat in survey.voters if survey.reaches(seat) or seat.node in heard)
+        there = sum(1 for member in survey.voters if survey.reaches(member) or member.node in heard)
     if is_unknown(survey) and any(row.get("unreachable") == MISMATCH for row in survey.rows):
         what = f"Only {there} of {members} members accept our connection; others are running but the handshake fails"
         yield Problem(ERROR, what, "The cluster may be healthy. Fix the connection problems below, and try again.")
@@ -99,7 +99,7 @@ def no_service(survey: Survey) -> Iterator[Problem]:
 
 def is_unknown(survey: Survey) -> bool:
     """Whether the cluster's state may be unknown only because of our connection or our list of endpoints."""
-    if survey.seats or survey.serves:
+    if survey.members or survey.serves:
         return False
     there = sum(map(answers, survey.rows))
     shut = sum(1 for row in survey.rows if row.get("unreachable") == MISMATCH)
@@ -110,7 +110,7 @@ def is_unknown(survey: Survey) -> bool:
 def absences(survey: Survey) -> Iterator[Problem]:
     """Yield the problems of missing, unhealthy and lagging members."""
     silent = [row for row in survey.rows if not answers(row)]
-    if survey.seats:
+    if survey.members:
         yield from _absent(survey, silent)
     else:
         yield from (_silent(survey, row) for row in silent)
@@ -121,46 +121,46 @@ def absences(survey: Survey) -> Iterator[Problem]:
 def _absent(survey: Survey, silent: list[Row]) -> Iterator[Problem]:
     """Yield the members that the others report as missing, and the endpoints that belong to no member."""
     rows = {row["node"]: row for row in survey.rows if row["node"]}
-    found = [problem for seat in survey.seats if (problem := _about(survey, seat, rows.get(seat.node)))]
+    found = [problem for member in survey.members if (problem := _about(survey, member, rows.get(member.node)))]
     yield from found
     yield from _former(survey)
     yield from _nowhere(survey, [row for row in silent if not row["node"]])
     yield from _gaps(survey, {node for problem in found for node in problem.nodes})
 
 
-def _about(survey: Survey, seat: MemberView, row: Row | None) -> Problem | None:
+def _about(survey: Survey, member: MemberView, row: Row | None) -> Problem | None:
     """Return a member's problem, or None if it has none beyond those in its own status."""
-    row = row or {"node": seat.node, "endpoint": seat.endpoint, "role": None, "error": "it was not queried"}
-    severity = WARNING if survey.serves or seat.part != VOTER else ERROR
+    row = row or {"node": member.node, "endpoint": member.endpoint, "role": None, "error": "it was not queried"}
+    severity = WARNING if survey.serves or member.part != VOTER else ERROR
     if not answers(row):
-        if not survey.reaches(seat) or row.get("process") in ("down", "paused"):
-            return _silent(survey, row, seat)
-        what = f"Node {seat.node} is working, but does not answer us"
+        if not survey.reaches(member) or row.get("process") in ("down", "paused"):
+            return _silent(survey, row, member)
+        what = f"Node {member.node} is working, but does not answer us"
         remedy = "The other members can reach it. Check the network from here, and the address that it advertises."
-        return Problem(WARNING, what, f"{remedy} ({row['error']})", (seat.node,))
-    if not survey.reaches(seat):
-        what = f"Node {seat.node} is running, but the other members cannot reach it"
+        return Problem(WARNING, what, f"{remedy} ({row['error']})", (member.node,))
+    if not survey.reaches(member):
+        what = f"Node {member.node} is running, but the other members cannot reach it"
         remedy = (
-            f"They connect to {seat.address}. Check that node {seat.node} listens for peers there, and that no"
-            f" firewall blocks it. If it has moved, run `paxoskv member move {seat.node}=HOST:PORT`."
+            f"They connect to {member.address}. Check that node {member.node} listens for peers there, and that no"
+            f" firewall blocks it. If it has moved, run `paxoskv member move {member.node}=HOST:PORT`."
         )
-        return Problem(severity, what, remedy + _rest(survey, seat), (seat.node,))
+        return Problem(severity, what, remedy + _rest(survey, member), (member.node,))
     return None
 
 
-def _silent(survey: Survey, row: Row, seat: MemberView | None = None) -> Problem:
+def _silent(survey: Survey, row: Row, member: MemberView | None = None) -> Problem:
     """Return the problem of a node that does not answer."""
-    severity = WARNING if survey.serves or (seat is not None and seat.part != VOTER) else ERROR
+    severity = WARNING if survey.serves or (member is not None and member.part != VOTER) else ERROR
     what = "is in quarantine" if row.get("quarantined") else "does not answer"
-    remedy = f"{_revival(row)}{_rest(survey, seat)} ({row['error']})"
+    remedy = f"{_revival(row)}{_rest(survey, member)} ({row['error']})"
     return Problem(severity, f"{name_of(row)} {what}", remedy, numbers(row))
 
 
-def _rest(survey: Survey, seat: MemberView | None) -> str:
+def _rest(survey: Survey, member: MemberView | None) -> str:
     """Return in words how many other members may fail in addition to this missing one."""
     if not survey.serves:
         return ""
-    if seat is not None and seat.part != VOTER:
+    if member is not None and member.part != VOTER:
         return " It is not a voter, so writes continue without it."
     spare = survey.failure_tolerance
     if spare is None:  # older nodes do not report it
@@ -190,7 +190,7 @@ def _command(verb: str, row: Row) -> str:
 
 
 def _unwell(survey: Survey) -> Iterator[Problem]:
-    seats = {seat.node: seat for seat in survey.seats}
+    members = {member.node: member for member in survey.members}
     for row in survey.rows:
         if answers(row) and not row["healthy"]:
             remedy = (
@@ -201,21 +201,21 @@ def _unwell(survey: Survey) -> Iterator[Problem]:
                     "The matching members continue without it. See “Mismatched initial states” in `paxoskv docs"
                     " operations`."
                 )
-            remedy += _rest(survey, seats.get(row["node"]))
+            remedy += _rest(survey, members.get(row["node"]))
             yield Problem(WARNING, f"{name_of(row)}: {row['error']}", remedy, numbers(row))
 
 
 def _behind(survey: Survey) -> Iterator[Problem]:
     """Yield the members that lag, by their own status (which may be slightly older) or by the others' reports."""
-    seats = {seat.node: seat for seat in survey.seats}
+    members = {member.node: member for member in survey.members}
     there = [row for row in survey.rows if is_counted(row)]
     newest_slot = max((row["commit_slot"] for row in there), default=0)
     for row in there:
-        seat = seats.get(row["node"])
-        told = 0 if seat is None or seat.behind is None else seat.behind
+        member = members.get(row["node"])
+        told = 0 if member is None or member.behind is None else member.behind
         if (missing := max(newest_slot - row["applied_slot"], told)) > BEHIND_SLOTS or told > LEVEL_SLOTS:
             remedy = (
-                f"It catches up by itself. If the gap grows, its disk or its link is too slow.{_rest(survey, seat)}"
+                f"It catches up by itself. If the gap grows, its disk or its link is too slow.{_rest(survey, member)}"
             )
             yield Problem(WARNING, f"{name_of(row)} is {missing:,} slots behind", remedy, numbers(row))
 
@@ -228,7 +228,7 @@ def is_counted(row: Row) -> bool:
 def _former(survey: Survey) -> Iterator[Problem]:
     """Yield the nodes that are still running although they were removed."""
     assert survey.witness is not None, "somebody tells who the members are"
-    members = {seat.node for seat in survey.seats}
+    members = {member.node for member in survey.members}
     for row in survey.rows:
         if answers(row) and row["node"] not in members and row.get("cluster") == survey.witness.get("cluster"):
             remedy = "It has not learned of its removal yet. Stop it, and remove its endpoint from the list."
@@ -238,8 +238,8 @@ def _former(survey: Survey) -> Iterator[Problem]:
 def _nowhere(survey: Survey, lost: list[Row]) -> Iterator[Problem]:
     """Yield the endpoints that have no known member. A member whose endpoint is unknown may be at one of them."""
     there = {row["node"] for row in survey.rows if answers(row)}
-    away = [seat for seat in survey.seats if not survey.reaches(seat) and seat.node not in there]
-    if len(lost) <= sum(1 for seat in away if not seat.endpoint):
+    away = [member for member in survey.members if not survey.reaches(member) and member.node not in there]
+    if len(lost) <= sum(1 for member in away if not member.endpoint):
         return
     for row in lost:
         what = f"No member serves clients at {row['endpoint']}"
@@ -254,7 +254,7 @@ def _gaps(survey: Survey, told: set[int]) -> Iterator[Problem]:
     """Yield the pairs of otherwise healthy members that cannot reach each other."""
     assert survey.witness is not None, "somebody tells who the members are"
     unwell = told | {row["node"] for row in survey.rows if answers(row) and not row["healthy"]}
-    unwell |= {seat.node for seat in survey.seats if (seat.behind or 0) > LEVEL_SLOTS}
+    unwell |= {member.node for member in survey.members if (member.behind or 0) > LEVEL_SLOTS}
     pairs = survey.witness.get("gaps")
     apart = [pair for pair in pairs if unwell.isdisjoint(pair)] if isinstance(pairs, (tuple, list)) else []
     for one, other in apart:

@@ -13,7 +13,7 @@ from paxoskv.backup.reader import Backup
 from paxoskv.client import answers
 from paxoskv.client.arguments import Endpoint
 from paxoskv.client.connection import Connection, LoginDoubted, check_cluster
-from paxoskv.client.login import Entrance
+from paxoskv.client.login import Security
 from paxoskv.client.probe import Probe, probing
 from paxoskv.client.results import BackupResult
 from paxoskv.errors import BadRequest, LoginFailed, PaxoskvError, PermissionDenied, Unavailable
@@ -66,14 +66,14 @@ class _Drafting:
 class Source(NamedTuple):
     """The nodes to ask. leader: asked last, because it is the busiest. cluster: the one that they must belong to.
 
-    silence_s: how long a node may be silent. entrance: the credentials.
+    silence_s: how long a node may be silent. security: the credentials.
     """
 
     endpoints: Sequence[Endpoint]
     leader: Endpoint | None
     cluster: str
     silence_s: float
-    entrance: Entrance
+    security: Security
 
 
 async def fetch(source: Source, mode: int, path: Path, overwrite: bool, progress: Progress) -> BackupResult:
@@ -85,7 +85,7 @@ async def fetch(source: Source, mode: int, path: Path, overwrite: bool, progress
     for endpoint in sorted(source.endpoints, key=lambda one: one == source.leader):
         try:
             async with _Drafting(path, overwrite) as draft:
-                async with probing(endpoint, source.silence_s, source.entrance) as probe:
+                async with probing(endpoint, source.silence_s, source.security) as probe:
                     check_cluster(probe.connection, source.cluster)
                     await _copy(probe, source.silence_s, mode, draft, progress)
                 backup = await draft.finish(probe.connection)

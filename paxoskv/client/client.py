@@ -16,7 +16,7 @@ from paxoskv.client.background import BackgroundTasks, Cleanups
 from paxoskv.client.calls.base import read_mode
 from paxoskv.client.channel import Channel
 from paxoskv.client.keeper import LeaseKeeper, boot_s
-from paxoskv.client.login import PLAIN, Entrance, to_login
+from paxoskv.client.login import PLAIN, Security, to_login
 from paxoskv.client.navigator import Navigator
 from paxoskv.client.results import BackupResult
 from paxoskv.client.session import Writer
@@ -63,7 +63,7 @@ def connect(
     if to_int("max_in_flight", max_in_flight) < 1:
         raise BadRequest(f"max_in_flight is {max_in_flight}: it must be at least 1")
     return Client(
-        endpoints, to_timeout_s(timeout_s), max_in_flight, Entrance(to_context(ssl), to_login(user, password))
+        endpoints, to_timeout_s(timeout_s), max_in_flight, Security(to_context(ssl), to_login(user, password))
     )
 
 
@@ -71,7 +71,7 @@ class LoopParts:
     """The parts of a client that live in its event loop. They do not refer to the client: see `_until_dropped`."""
 
     def __init__(
-        self, endpoints: tuple[Endpoint, ...], timeout_s: float, max_in_flight: int, entrance: Entrance
+        self, endpoints: tuple[Endpoint, ...], timeout_s: float, max_in_flight: int, security: Security
     ) -> None:
         silence_s = min(SILENCE_S_MAX, timeout_s / 3)
         random = Random()
@@ -81,7 +81,7 @@ class LoopParts:
         self.keepalive = WatchKeepalive(self.channel, self._background)
         self.cleanups = Cleanups(self._background)
         self.keeper = LeaseKeeper(self.writer, boot_s, self._background, self.cleanups)
-        self._navigator = Navigator(self.channel, endpoints, silence_s / 2, timeout_s, random, entrance)
+        self._navigator = Navigator(self.channel, endpoints, silence_s / 2, timeout_s, random, security)
         self._timeout_s = timeout_s
         self._navigating: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None
@@ -177,12 +177,12 @@ class Client(Store):
     """
 
     def __init__(
-        self, endpoints: str | Sequence[str], timeout_s: float, max_in_flight: int, entrance: Entrance = PLAIN
+        self, endpoints: str | Sequence[str], timeout_s: float, max_in_flight: int, entrance: Security = PLAIN
     ) -> None:
         super().__init__(Wire(), b"", timeout_s)
         self._endpoints = parse_endpoints(endpoints)
         self._max_in_flight = max_in_flight
-        self._wire.entrance = entrance
+        self._wire.security = entrance
         self._works: LoopParts | None = None
 
     async def __aenter__(self) -> Self:
@@ -191,7 +191,7 @@ class Client(Store):
             raise RuntimeError("a client can only be entered once: call connect again")
         wire.enter(asyncio.get_running_loop())
         expect_buffers(_LARGE_ANSWER_BYTES)
-        self._works = works = LoopParts(self._endpoints, self._timeout_s, self._max_in_flight, wire.entrance)
+        self._works = works = LoopParts(self._endpoints, self._timeout_s, self._max_in_flight, wire.security)
         wire.channel, wire.writer, wire.keepalive = works.channel, works.writer, works.keepalive
         wire.keeper, wire.cleanups = works.keeper, works.cleanups
         await works.enter()
@@ -249,7 +249,7 @@ class Client(Store):
         assert works is not None, "a client that was entered has its works"
         if mode == protocol.LEASE_READ:
             raise BadRequest("the consistency of a backup must be linearizable or stale")
-        source = Source(self._endpoints, works.leader_endpoint, works.cluster, self._timeout_s, self._wire.entrance)
+        source = Source(self._endpoints, works.leader_endpoint, works.cluster, self._timeout_s, self._wire.security)
         return await fetch(source, mode, Path(path), overwrite, progress or (lambda come, size: None))
 
     async def close(self) -> None:

@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 from paxoskv.client import answers
 from paxoskv.client.arguments import Endpoint, parse_endpoint
-from paxoskv.client.login import PLAIN, Entrance, Login
+from paxoskv.client.login import PLAIN, Login, Security
 from paxoskv.client.request import Parse
 from paxoskv.client.tls import to_tls_error
 from paxoskv.errors import BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
@@ -287,13 +287,13 @@ async def dial(
     endpoint: Endpoint,
     listener: Listener,
     timeout_s: float,
-    entrance: Entrance = PLAIN,
+    security: Security = PLAIN,
     dialler: Dialler | None = None,
     cluster: str | None = None,
 ) -> Connection:
     """Connect to `endpoint` and exchange greetings, within `timeout_s` for both.
 
-    entrance: the TLS context and the login. The login may take longer than `timeout_s`, since checking a password is
+    security: the TLS context and the login. The login may take longer than `timeout_s`, since checking a password is
     slow.
     dialler: this endpoint's dialler, which has adapted to earlier attempts.
     cluster: the cluster that the node must belong to, or None for any.
@@ -301,7 +301,7 @@ async def dial(
     Raises: Unavailable, if the connection or the hello is refused; its subclass Silence; ProtocolMismatch; LoginFailed.
     """
     connection, loop = Connection(endpoint, listener), asyncio.get_running_loop()
-    dialler = dialler or Dialler(endpoint.host, endpoint.port, entrance.context)
+    dialler = dialler or Dialler(endpoint.host, endpoint.port, security.context)
     begun_s = loop.time()
     try:
         async with Patience(timeout_s):
@@ -311,8 +311,8 @@ async def dial(
         connection.greeting_s = loop.time() - begun_s
         if cluster is not None:
             check_cluster(connection, cluster)
-        if entrance.login is not None:
-            await connection.log_in(entrance.login)
+        if security.login is not None:
+            await connection.log_in(security.login)
     except TimeoutError:
         connection.abort("no welcome in time")
         raise Silence(f"{endpoint}: no welcome within {loop.time() - begun_s:.2g} s") from None

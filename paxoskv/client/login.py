@@ -24,14 +24,14 @@ class Login:
         yield self._password
 
 
-class Entrance(NamedTuple):
+class Security(NamedTuple):
     """context: for TLS, or None for plain text. login: None if a certificate suffices or no login is required."""
 
     context: SSLContext | None = None
     login: Login | None = None
 
 
-PLAIN = Entrance()
+PLAIN = Security()
 
 
 def to_login(user: str | None, password: str | None) -> Login | None:

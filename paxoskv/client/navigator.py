@@ -9,7 +9,7 @@ from random import Random
 from paxoskv.client.arguments import Endpoint
 from paxoskv.client.channel import Channel
 from paxoskv.client.connection import AnotherCluster, Connection, LoginDoubted, Silence, check_cluster, dial
-from paxoskv.client.login import PLAIN, Entrance
+from paxoskv.client.login import PLAIN, Security
 from paxoskv.client.request import backoff_s
 from paxoskv.errors import LoginFailed, PaxoskvError, ProtocolMismatch, Unavailable
 from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Dialler
@@ -34,7 +34,7 @@ class Navigator:
     """Keeps the channel connected while it is busy, and moves it to the leader.
 
     dial_timeout_s: the initial timeout of one attempt to connect, including the handshake. It grows up to
-    dial_timeout_s_max if all attempts fail because the network or the event loop is slow. entrance: TLS and login.
+    dial_timeout_s_max if all attempts fail because the network or the event loop is slow. security: TLS and login.
     cluster: fixed by the first welcome. A node of another one is refused, since its sessions mean nothing here (P34).
     """
 
@@ -45,7 +45,7 @@ class Navigator:
         dial_timeout_s: float,
         dial_timeout_s_max: float,
         random: Random,
-        entrance: Entrance = PLAIN,
+        security: Security = PLAIN,
     ) -> None:
         self._channel = channel
         self._endpoints = endpoints
@@ -53,7 +53,7 @@ class Navigator:
         self._dial_timeout_s_max = min(dial_timeout_s_max, PATIENCE_S_MAX)
         self._answer_s = min(dial_timeout_s_max, ANSWER_S_MAX)
         self._random = random
-        self._entrance = entrance
+        self._security = security
         self.cluster: str | None = None
         self._last: Connection | None = None
         self._problems: dict[Endpoint, PaxoskvError] = {}
@@ -131,7 +131,7 @@ class Navigator:
         during the next round: a crowded node answers in order of arrival, so a new attempt would wait even longer.
         """
         waiting = self._candidates()
-        login_s = LOGIN_S if self._entrance.login else 0.0
+        login_s = LOGIN_S if self._security.login else 0.0
         self._refusals.clear()
         try:
             while waiting or self._trying:
@@ -226,9 +226,9 @@ class Navigator:
     async def _dial(self, endpoint: Endpoint, timeout_s: float) -> Connection | None:
         """Make a connection; note what was wrong if that fails."""
         try:
-            new = Dialler(endpoint.host, endpoint.port, self._entrance.context)
+            new = Dialler(endpoint.host, endpoint.port, self._security.context)
             dialler = self._diallers.setdefault(endpoint, new)
-            connection = await dial(endpoint, self._channel, timeout_s, self._entrance, dialler, self.cluster)
+            connection = await dial(endpoint, self._channel, timeout_s, self._security, dialler, self.cluster)
         except PaxoskvError as problem:
             self._note(endpoint, problem)
             if isinstance(problem, LoginFailed) and not isinstance(problem, LoginDoubted):

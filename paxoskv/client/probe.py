@@ -11,7 +11,7 @@ from typing import Any
 from paxoskv.client import answers
 from paxoskv.client.arguments import Endpoint, parse_endpoint, to_timeout_s
 from paxoskv.client.connection import Connection, dial
-from paxoskv.client.login import Entrance
+from paxoskv.client.login import Security
 from paxoskv.client.request import Parse
 from paxoskv.client.tls import to_context
 from paxoskv.errors import BadRequest, DiskFull, Overloaded, PaxoskvError, PermissionDenied, Unavailable
@@ -99,10 +99,10 @@ def _error(connection: Connection, answer: tuple[Any, ...]) -> PaxoskvError:
 
 
 @asynccontextmanager
-async def probing(where: Endpoint, timeout_s: float, entrance: Entrance) -> AsyncIterator[Probe]:
+async def probing(where: Endpoint, timeout_s: float, security: Security) -> AsyncIterator[Probe]:
     """Connect to a node for a block of code. Raises: Unavailable, ProtocolMismatch, LoginFailed."""
     probe = Probe()
-    probe.connection = await dial(where, probe, timeout_s, entrance)
+    probe.connection = await dial(where, probe, timeout_s, security)
     try:
         yield probe
     finally:
@@ -119,7 +119,7 @@ async def node_status(endpoint: str, *, timeout_s: float = 1.0, ssl: SSLContext 
     """
     where, timeout_s = parse_endpoint(endpoint), to_timeout_s(timeout_s)
     try:
-        async with asyncio.timeout(timeout_s), probing(where, timeout_s, Entrance(to_context(ssl))) as probe:
+        async with asyncio.timeout(timeout_s), probing(where, timeout_s, Security(to_context(ssl))) as probe:
             status: dict[str, Any] = await probe.ask(timeout_s, answers.status_answer, protocol.STATUS)
             return status
     except TimeoutError:

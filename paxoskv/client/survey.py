@@ -62,22 +62,22 @@ class Survey:
     @cached_property
     def witness(self) -> Mapping[str, Any] | None:
         """The row of the node that is best informed about the members. That is the leader, if it answers."""
-        telling = [row for row in self.rows if _seats(row)]
+        telling = [row for row in self.rows if _members(row)]
         return max(telling, key=_knowledge, default=None)
 
     @cached_property
-    def seats(self) -> tuple[MemberView, ...]:
+    def members(self) -> tuple[MemberView, ...]:
         """All members, or none if no node reports them."""
-        return () if self.witness is None else _seats(self.witness)
+        return () if self.witness is None else _members(self.witness)
 
     @property
     def voters(self) -> list[MemberView]:
         """The members that vote."""
-        return [seat for seat in self.seats if seat.part == VOTER]
+        return [member for member in self.members if member.part == VOTER]
 
-    def reaches(self, seat: MemberView) -> bool:
+    def reaches(self, member: MemberView) -> bool:
         """Whether the witness is in touch with a member, or is that member."""
-        return seat.behind is not None
+        return member.behind is not None
 
     @property
     def leader(self) -> int | None:
@@ -86,7 +86,7 @@ class Survey:
         Only current voters count, because former members may consider one of themselves the leader. A follower's
         opinion counts while it reaches that leader, and in older versions only if every queried node has answered.
         """
-        voters = {seat.node: seat for seat in self.voters}
+        voters = {member.node: member for member in self.voters}
         leading = [row for row in self.rows if row["healthy"] and row["role"] == "leader"]
         leading = [row for row in leading if not voters or row["node"] in voters]
         if leading:
@@ -108,10 +108,10 @@ class Survey:
     @property
     def able(self) -> int:
         """How many nodes can vote."""
-        if not self.seats:
+        if not self.members:
             return sum(1 for row in self.rows if row["healthy"])
         unwell = {row["node"] for row in self.rows if row["role"] is not None and not row["healthy"]}
-        return sum(1 for seat in self.voters if self.reaches(seat) and seat.node not in unwell)
+        return sum(1 for member in self.voters if self.reaches(member) and member.node not in unwell)
 
     @property
     def needed(self) -> int:
@@ -144,15 +144,17 @@ class Survey:
         }
 
 
-def _seats(row: Mapping[str, Any]) -> tuple[MemberView, ...]:
+def _members(row: Mapping[str, Any]) -> tuple[MemberView, ...]:
     """Return the members that a node reports. Its status may contain anything."""
     told = row.get("members")
     if row["role"] is None or not isinstance(told, (tuple, list)):
         return ()
-    seats = [MemberView._make(one.get(name) for name in MemberView._fields) for one in told if isinstance(one, Mapping)]
+    members = [
+        MemberView._make(one.get(name) for name in MemberView._fields) for one in told if isinstance(one, Mapping)
+    ]
     kinds = ((int,), (str,), (str,), (str,), (int, NoneType))
-    is_sound = all(type(field) in kind for seat in seats for field, kind in zip(seat, kinds, strict=True))
-    return tuple(seats) if is_sound else ()
+    is_sound = all(type(field) in kind for member in members for field, kind in zip(member, kinds, strict=True))
+    return tuple(members) if is_sound else ()
 
 
 def _knowledge(row: Mapping[str, Any]) -> tuple[Any, ...]:
@@ -171,24 +173,24 @@ async def look(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | 
     A silent node gets its number if the members know its endpoint, or if only one member is unaccounted for.
     """
     asked = await ask(endpoints, timeout_s, ssl=ssl)
-    at = {seat.endpoint: seat.node for seat in asked.seats if seat.endpoint}
+    at = {member.endpoint: member.node for member in asked.members if member.endpoint}
     rows = [{**row, "node": row["node"] or at.get(row["endpoint"])} for row in asked.rows]
     nameless = [row for row in rows if row["node"] is None]
-    homeless = [seat.node for seat in asked.seats if not seat.endpoint]
+    homeless = [member.node for member in asked.members if not member.endpoint]
     if len(nameless) == len(homeless) == 1:
         nameless[0]["node"] = homeless[0]
     seen = {row["node"] for row in rows}
-    left_out = [seat for seat in asked.seats if seat.node not in seen]
-    told = await asyncio.gather(*(_ask_member(seat, timeout_s, ssl) for seat in left_out))
-    parts = {seat.node: seat.part for seat in asked.seats}
-    rows += [{**row, "node": seat.node} for seat, row in zip(left_out, told, strict=True)]
+    left_out = [member for member in asked.members if member.node not in seen]
+    told = await asyncio.gather(*(_ask_member(member, timeout_s, ssl) for member in left_out))
+    parts = {member.node: member.part for member in asked.members}
+    rows += [{**row, "node": member.node} for member, row in zip(left_out, told, strict=True)]
     return Survey(tuple({**row, "part": parts.get(row["node"])} for row in rows))
 
 
-async def _ask_member(seat: MemberView, timeout_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
-    if not seat.endpoint:
+async def _ask_member(member: MemberView, timeout_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
+    if not member.endpoint:
         return silent(None, "no contact yet, so its client address is unknown")
-    return await ask_one(seat.endpoint, timeout_s, ssl)
+    return await ask_one(member.endpoint, timeout_s, ssl)
 
 
 async def ask(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None) -> Survey:

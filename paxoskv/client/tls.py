@@ -15,7 +15,7 @@ from paxoskv.errors import (
     UnknownAuthority,
     WrongHostName,
 )
-from paxoskv.net.tls import BadCertificates, Files, LiveClient, Renewed, explain, is_plain_text
+from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain, is_plain_text
 
 _NOT_YET_VALID, _EXPIRED = 9, 10
 _OTHER_HOST, _OTHER_ADDRESS = 62, 64
@@ -44,7 +44,7 @@ def tls_context(
         raise BadRequest("give both a certificate and its key, or neither")
     files = Files(Path(ca), None if cert is None else Path(cert), None if key is None else Path(key))
     try:
-        return LiveClient(Renewed(files))
+        return LiveClient(ReloadingContext(files))
     except BadCertificates as error:
         raise BadRequest(str(error)) from None
 

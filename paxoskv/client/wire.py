@@ -97,7 +97,7 @@ class Wire:
 
     channel: sends and retries. writer: exactly once. keepalive: opens and closes watches. keeper: keeps leases alive.
     cleanups: releases leases and queue items.
-    entrance: the TLS context and the login.
+    security: the TLS context and the login.
     life: a generator that closes all of them when it is closed, which also happens when it is garbage collected.
     """
 
@@ -106,11 +106,11 @@ class Wire:
         "_pid",
         "channel",
         "cleanups",
-        "entrance",
         "keepalive",
         "keeper",
         "life",
         "loop",
+        "security",
         "writer",
     )
 
@@ -122,7 +122,7 @@ class Wire:
 
     def __init__(self) -> None:
         self.loop: asyncio.AbstractEventLoop | None = None
-        self.entrance = PLAIN
+        self.security = PLAIN
         self.life: AsyncGenerator[None, None] | None = None
         self._pid = 0
 

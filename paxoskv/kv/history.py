@@ -136,16 +136,16 @@ class History:
     dropped_bytes: the total size of the segments dropped so far.
 
     Every event refers to its key's previous record, which the store already had, so nothing is copied. A key's record
-    at a past revision is the one that its next change replaced. `_graves`: absent keys, and when they were deleted.
+    at a past revision is the one that its next change replaced. `_tombstones`: absent keys, and when they were deleted.
     """
 
     __slots__ = (
         "_bytes_max",
         "_events_max",
         "_fresh",
-        "_graves",
         "_older",
         "_tail",
+        "_tombstones",
         "bytes",
         "compacted_revision",
         "dropped_bytes",
@@ -162,7 +162,7 @@ class History:
         self._older: deque[Segment] = deque()
         self._fresh: list[Any] = []
         self._tail = Segment(1, self._fresh)
-        self._graves: SortedDict = SortedDict()
+        self._tombstones: SortedDict = SortedDict()
 
     # Recording changes
 
@@ -174,17 +174,17 @@ class History:
         else:
             self._fresh += (key, packed, None)
             self._tail.bytes += len(key)
-            if self._graves:
-                self._graves.pop(key, None)
+            if self._tombstones:
+                self._tombstones.pop(key, None)
 
     def add_each(self, events: list[Any]) -> None:
         """Like `add`, for many revisions. events: the three arguments of `add` for each, in one flat list."""
         keys = events[::3]
         self._fresh += events
         self._tail.bytes += sum(map(len, keys)) + sum(map(len, filter(None, events[2::3])))
-        if self._graves:
-            for key in filter(self._graves.__contains__, keys):
-                self._graves.pop(key)
+        if self._tombstones:
+            for key in filter(self._tombstones.__contains__, keys):
+                self._tombstones.pop(key)
 
     def add_together(self, events: list[Any]) -> None:
         """Remember that the next revision wrote these keys. events: as in `add_each`, at least one, ordered by key."""
@@ -194,7 +194,7 @@ class History:
         for key, _, before in kept:
             if before is None:
                 size_bytes += len(key)
-                self._graves.pop(key, None)
+                self._tombstones.pop(key, None)
             else:
                 size_bytes += len(key) + len(before)
         self._fresh += events if len(kept) == 1 else (kept, None, None)
@@ -221,9 +221,9 @@ class History:
             elif packed is not None:
                 size_bytes += len(key)
                 kept.append((key, packed, None))
-                self._graves.pop(key, None)
+                self._tombstones.pop(key, None)
         if deleted:
-            self._graves.update(deleted)
+            self._tombstones.update(deleted)
             self._tail.deleted += deleted
         self._fresh += kept[0] if len(kept) == 1 else (tuple(kept), None, None)
         self._tail.events += max(0, len(kept) - 1)
@@ -266,8 +266,8 @@ class History:
         self.dropped_bytes += oldest.bytes
         self.compacted_revision = max(self.compacted_revision, oldest.last)
         for key, revision in oldest.deleted:
-            if self._graves.get(key) == revision:
-                del self._graves[key]
+            if self._tombstones.get(key) == revision:
+                del self._tombstones[key]
 
     # The newest part, for snapshots
 
@@ -317,7 +317,7 @@ class History:
 
     def packed_at(self, key: bytes, present: bytes | None, revision: int) -> bytes | None:
         """Return the record of `key` at a revision that passed `check`. present: its current record."""
-        changed = header(present)[2] if present is not None else self._graves.get(key, 0)
+        changed = header(present)[2] if present is not None else self._tombstones.get(key, 0)
         if changed <= revision:
             return present
         changes = (segment.change_after(key, revision) for segment in self._segments_after(revision))
@@ -367,7 +367,7 @@ class History:
 
     def deleted_keys(self, start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
         """Yield the keys of an interval that are absent now, and were deleted within the window."""
-        keys: Iterator[bytes] = self._graves.irange(start, end or None, (True, False), reverse=descending)
+        keys: Iterator[bytes] = self._tombstones.irange(start, end or None, (True, False), reverse=descending)
         return keys
 
     def walk(self, first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:

@@ -8,5 +8,6 @@ Where to start reading: `frames` (message boundaries), then `protocol` (client m
 - Validation: `checks`, `shapes` (a fast path for common messages).
 - Connections: `stream` (either side), `link` (outgoing, to one peer), `dialling`, `addresses`, `patience` (timeouts),
   `flow` (flow control for large values).
-- Security: `tls`, `handshakes`, `node_names` (names in certificates), `certified` (certificate expiry), `passwords`.
+- Security: `tls`, `handshakes`, `node_names` (names in certificates), `tls_connections` (certificate expiry),
+  `passwords`.
 """

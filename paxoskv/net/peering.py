@@ -79,7 +79,7 @@ class Roll(NamedTuple):
     members: tuple[tuple[int, int, str, str], ...]
 
 
-class Began(NamedTuple):
+class InitialState(NamedTuple):
     """The state that a node's log continues: see `paxoskv.kv.founding`."""
 
     slot: int
@@ -120,7 +120,7 @@ class Hello:
     seq: int
     features: frozenset[str] = frozenset()
     roll: Roll | None = None
-    founding: Began | None = None
+    founding: InitialState | None = None
     etcd_url: str = ""
 
     @property
@@ -222,9 +222,9 @@ def _name(raw: Any, chars_max: int = NAME_CHARS_MAX) -> str:
     return name
 
 
-def _founding(raw: Any) -> Began:
+def _founding(raw: Any) -> InitialState:
     slot, digest, is_first = items(raw, 3)
-    return Began(number(slot), _name(digest), bool(number(is_first)))
+    return InitialState(number(slot), _name(digest), bool(number(is_first)))
 
 
 def _life(raw: Any) -> Life:

@@ -220,7 +220,7 @@ class _ServerSide(ssl.SSLContext):
     sslobject_class = _Handshake
 
 
-def open_second_door(
+def add_sni_context(
     context: ssl.SSLContext, name: str, other: ssl.SSLContext, is_welcome: Callable[[Mapping[str, Any]], bool]
 ) -> None:
     """Verify clients that ask for the host `name` with the context `other`, and admit those that `is_welcome` accepts.
@@ -274,7 +274,7 @@ class LiveServer(ssl.SSLContext):
 class LiveClient(ssl.SSLContext):
     """A client context that uses the result of `present` for each new connection.
 
-    host: the server name to request instead of the real one. See `open_second_door`.
+    host: the server name to request instead of the real one. See `add_sni_context`.
     """
 
     def __new__(cls, *_: object) -> Self:
@@ -308,7 +308,7 @@ class LiveClient(ssl.SSLContext):
         return self._context().wrap_socket(*arguments, **named)
 
 
-class Renewed:
+class ReloadingContext:
     """Returns the `client_side` context of the files, rebuilt when they change. Broken files leave it unchanged."""
 
     def __init__(self, files: Files) -> None:

@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, cast
 
-from paxoskv.net.certified import Certified
 from paxoskv.net.dialling import ANSWER_S_MAX
 from paxoskv.net.handshakes import TlsServer
 from paxoskv.net.node_names import PeerNames, cluster_of, names_a_node
@@ -22,12 +21,13 @@ from paxoskv.net.tls import (
     Files,
     LiveClient,
     LiveServer,
+    add_sni_context,
     certificate_of,
     certificates_in,
     client_side,
-    open_second_door,
     server_side,
 )
+from paxoskv.net.tls_connections import TlsConnections
 from paxoskv.node.host import SPARE, SPARE_OF_PEERS, has_files_left
 
 log = logging.getLogger(__name__)
@@ -95,11 +95,11 @@ class Credentials:
         self._stamp = self._stamps()
         self._loaded = _load(terms)
         self._reminded_s = 0.0
-        self._certified = Certified(self._loaded.contexts)
+        self._tls_connections = TlsConnections(self._loaded.contexts)
         self.peers = PeerNames(
             LiveClient(lambda: self._loaded.dialling),
             self._loaded.cluster,
-            partial(self._certified.add, has_end=False),  # a forgotten renewal must not stop the whole cluster
+            partial(self._tls_connections.add, has_end=False),  # a forgotten renewal must not stop the whole cluster
         )
         self.asking = self.peers.dialling
         if terms.clients_ca != terms.files:
@@ -149,7 +149,7 @@ class Credentials:
         )
         has_room = partial(has_files_left, SPARE_OF_PEERS if whom == "peers" else SPARE)
         # A peer's connection is tracked only after the peer has identified itself.
-        on_connected = self._certified.add if whom != "peers" else lambda transport: None
+        on_connected = self._tls_connections.add if whom != "peers" else lambda transport: None
         timeout_s = ANSWER_S_MAX if whom == "peers" else HANDSHAKE_TIMEOUT_S
         return TlsServer(sock, make, context, backlog, has_room, on_connected, timeout_s)
 
@@ -173,7 +173,7 @@ class Credentials:
                         "renewed certificate refused: keeping the old one", extra={"reason": problem, "old": left}
                     )
             seen = stamp
-            self._certified.look()
+            self._tls_connections.look()
             self._remind()
 
     async def _renew(self) -> str:
@@ -185,7 +185,7 @@ class Credentials:
         except BadCertificates as error:
             return str(error)
         withdrawn = _withdrawn(self._loaded, loaded)
-        self._certified.renew(loaded.contexts, withdraws=bool(withdrawn))
+        self._tls_connections.renew(loaded.contexts, withdraws=bool(withdrawn))
         if withdrawn:
             log.warning("a CA was removed: closing all connections", extra={"count": len(withdrawn)})
         self._loaded, self._reminded_s = loaded, 0.0
@@ -223,7 +223,7 @@ def _load(terms: TlsSettings) -> _Loaded:
         problem = f"{terms.files.cert} cannot be the certificate of node {terms.node}: {error}"
         raise BadCertificates(problem, error.may_pass) from None
     if terms.clients_ca != terms.files:
-        open_second_door(for_clients, MEMBERS_HOST, for_peers, partial(names_a_node, cluster=cluster))
+        add_sni_context(for_clients, MEMBERS_HOST, for_peers, partial(names_a_node, cluster=cluster))
     _check_host(terms, server_side(terms.files, ssl.CERT_NONE))
     for_probes = server_side(terms.clients_ca, ssl.CERT_OPTIONAL)
     # gRPC clients offer only h2. Browsers and curl offer both, and get the first.

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Set
 from paxoskv.kv import gate
 from paxoskv.kv.founding import Founding
 from paxoskv.kv.members import VOTER
-from paxoskv.net.peering import Began, Hello, Life, Refused
+from paxoskv.net.peering import Hello, InitialState, Life, Refused
 from paxoskv.net.protocol import BUNDLES
 from paxoskv.node import checkpointer, digests, disk_room, log_time, logins, membership, tolerance, transfers
 from paxoskv.node.exits import NodeFailure, Quarantined
@@ -107,7 +107,7 @@ class Handshake:
             self.seq(),
             self._features[me.node],
             self.roster.latest,
-            None if founding is None else Began(*founding),
+            None if founding is None else InitialState(*founding),
             self.etcd_urls[me.node],
         )
 

@@ -26,12 +26,12 @@ from paxoskv.net.node_names import names_a_node
 from paxoskv.net.peering import JOIN, PEER_MAGIC, REJOIN, Refused, Roll, decode_hello, decode_roll
 from paxoskv.net.protocol import ProtocolError, decode, encode
 from paxoskv.net.stream import FrameStream
-from paxoskv.net.tls import BadCertificates, Files, LiveClient, Renewed, explain
+from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
 from paxoskv.node.service_manager import ServiceManager
 from paxoskv.node.settings import ConfigError, Setting, parse_address
 from paxoskv.storage.directory import FILE_MODE, sync, usable
 from paxoskv.storage.lockfile import DirectoryLock
-from paxoskv.storage.precheck import is_born
+from paxoskv.storage.precheck import has_journal
 
 FILE_NAME = "joined.json"
 ANSWER_BYTES_MAX = 1 << 18
@@ -114,7 +114,7 @@ def _wanted(values: Mapping[str, Any]) -> JoinRequest | None:
         if "listen_peer" not in values:
             raise ConfigError("listen_peer is not set: with --join, give --listen-peer the address that was added")
         return JoinRequest(values["listen_peer"], through, values.get("node", 0))
-    if values.get("bootstrap") or is_born(values["directory"]):
+    if values.get("bootstrap") or has_journal(values["directory"]):
         return None
     founders, address = dict(values.get("cluster", {})), values.get("listen_peer", "")
     founded_at = founders.pop(values.get("node", 0), "")
@@ -209,7 +209,7 @@ async def _wait_for_answer(
 
 def _has_come(wanted: JoinRequest, values: Mapping[str, Any]) -> bool:
     """Return whether a directory that seemed lost has reappeared, as on a disk that was mounted late."""
-    return wanted.has_lost and is_born(values["directory"])
+    return wanted.has_lost and has_journal(values["directory"])
 
 
 async def _dialling(values: Mapping[str, Any], tell: Callable[[str], None]) -> ssl.SSLContext | None:
@@ -220,7 +220,7 @@ async def _dialling(values: Mapping[str, Any], tell: Callable[[str], None]) -> s
     problem = ""
     while True:
         try:
-            renewed = Renewed(Files(ca, cert, key))
+            renewed = ReloadingContext(Files(ca, cert, key))
             break
         except BadCertificates as error:
             if not error.may_pass:

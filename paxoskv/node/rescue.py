@@ -27,7 +27,7 @@ from paxoskv.storage.errors import StorageError
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.lockfile import holder
 from paxoskv.storage.precheck import JOURNAL_NAME, WAL_NAME
-from paxoskv.storage.salvage import Remains
+from paxoskv.storage.salvage import SalvagedJournal
 
 _ELSEWHERE = "Recover from another survivor, or restore a backup"
 
@@ -77,7 +77,7 @@ async def rescue(directory: Path, configuration: Callable[[int], NodeConfig | No
         rescued = Rescued(Machine(config.kv_limits), identity, left_out=flaws)
         await _load_newest(checkpoints, found, rescued, config.kv_limits)
         if (copy / JOURNAL_NAME).exists():
-            with Remains(copy, identity.cluster) as journal:
+            with SalvagedJournal(copy, identity.cluster) as journal:
                 _go_on(rescued, journal, max((one.slot for one in found), default=0))
         if not rescued.machine.applied_slot:
             reasons = "; ".join([*rescued.left_out, rescued.missing]) or "it is empty"
@@ -126,7 +126,7 @@ async def _load_newest(
             rescued.machine, rescued.promised = machine, (await checkpoints.head(one.file)).promised
 
 
-def _go_on(rescued: Rescued, journal: Remains, checkpoint_slot: Slot) -> None:
+def _go_on(rescued: Rescued, journal: SalvagedJournal, checkpoint_slot: Slot) -> None:
     """Apply the votes that follow the state, up to the first one that is missing.
 
     checkpoint_slot: the slot of the newest checkpoint, intact or not. The journal is trimmed no further than that.
@@ -155,7 +155,7 @@ def _go_on(rescued: Rescued, journal: Remains, checkpoint_slot: Slot) -> None:
         rescued.missing = f"perhaps the latest slots, since {journal.lacks_latest}"
 
 
-def _apply(rescued: Rescued, journal: Remains, known_slot: Slot) -> str:
+def _apply(rescued: Rescued, journal: SalvagedJournal, known_slot: Slot) -> str:
     """Apply votes in order. Return why that stopped before the last vote, or "" if it did not.
 
     A slot in which this node has not voted, and which is not known to be chosen, is a no-op, as after an election.

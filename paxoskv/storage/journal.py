@@ -26,7 +26,7 @@ from paxoskv.storage.precheck import (
     PAGE_BYTES,
     check_files,
     check_sqlite,
-    is_born,
+    has_journal,
     mark_open,
     unmark_open,
 )
@@ -126,7 +126,7 @@ class Journal:
         """
         check_sqlite()
         make_directory(directory)
-        if not is_born(directory):
+        if not has_journal(directory):
             await asyncio.to_thread(create_journal, directory, Identity.new(cluster, node))
         return await cls.open(directory, cluster, node, ballast_bytes)
 

@@ -48,7 +48,7 @@ def check_sqlite() -> None:
         )
 
 
-def is_born(directory: Path) -> bool:
+def has_journal(directory: Path) -> bool:
     """Whether the directory has a journal. A directory that has lost its journal must not get another (P3).
 
     Raises: JournalCorrupt, if only the log or the marker is left; DirectoryUnfinished; DirectoryUnusable.
@@ -78,7 +78,7 @@ def check_files(directory: Path) -> bool:
     Raises: NotBootstrapped, JournalCorrupt, JournalFailed, DirectoryUnfinished, DirectoryUnusable.
     """
     journal, wal = directory / JOURNAL_NAME, directory / WAL_NAME
-    if not is_born(directory):
+    if not has_journal(directory):
         raise NotBootstrapped(
             f"there is no journal in {directory}. If this node is new, start it once with --bootstrap, or restore it"
             " from the same backup as the other founding members. If it has run before, check that its disk is"

@@ -62,7 +62,7 @@ def rows_after(connection: sqlite3.Connection, after: Slot) -> Iterator[tuple[Sl
         yield after, row
 
 
-class Remains:
+class SalvagedJournal:
     """The intact rows of a copied journal in `directory`. Use it as a context manager.
 
     cluster: the journal's cluster. flaws: a message for each unreadable row of `meta`.

@@ -9,14 +9,14 @@ from pathlib import Path
 from paxoskv import Client, connect, sync
 from paxoskv.sync.facade import Facade, awaiting, blocking
 from paxoskv.sync.thread import LoopThread
+from paxoskv.testing.context import EngineContext
 from paxoskv.testing.engine import ClusterEngine
-from paxoskv.testing.entrance import Entrance
 from paxoskv.testing.single import NodeEngine
 
 
 def cluster(
     nodes: int = 3, *, settings: Mapping[str, object] | None = None, directory: Path | None = None
-) -> Entrance[Cluster, AsyncCluster]:
+) -> EngineContext[Cluster, AsyncCluster]:
     """Return a cluster of real nodes, to be entered by `with` or `async with`.
 
     settings: those of every node, by their names in a configuration file. directory: an empty directory for journals
@@ -25,16 +25,16 @@ def cluster(
     test did not kill. Raises: ValueError.
     """
     engine = ClusterEngine(nodes, settings or {}, directory)
-    return Entrance("cluster", engine, partial(Cluster, engine), partial(AsyncCluster, engine))
+    return EngineContext("cluster", engine, partial(Cluster, engine), partial(AsyncCluster, engine))
 
 
-def node(*, settings: Mapping[str, object] | None = None) -> Entrance[Node, AsyncNode]:
+def node(*, settings: Mapping[str, object] | None = None) -> EngineContext[Node, AsyncNode]:
     """Return one node inside this process, to be entered by `with` or `async with`.
 
     settings: by their names in a configuration file. Entering raises ConfigError for wrong ones.
     """
     engine = NodeEngine(settings or {})
-    return Entrance("node", engine, partial(Node, engine), partial(AsyncNode, engine))
+    return EngineContext("node", engine, partial(Node, engine), partial(AsyncNode, engine))
 
 
 class _Cluster(Facade[ClusterEngine]):

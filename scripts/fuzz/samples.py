@@ -214,7 +214,7 @@ def answers(rng: Random, number: int = 1) -> list[Tree]:
 def hellos(to_node: int = NODE, seq: int = SEQ, cluster: str = CLUSTER) -> list[Tree]:
     """Return the hello of node 2, which is at transaction `seq`, and a refusal, as arrays."""
     incarnation = INCARNATIONS[PEER].incarnation
-    founding = peering.Began(1, "0" * 16, is_first=False)
+    founding = peering.InitialState(1, "0" * 16, is_first=False)
     hello = peering.Hello(cluster, PEER, incarnation, "127.0.0.1:7302", to_node, INCARNATIONS, seq, founding=founding)
     return [protocol.decode(hello.encode()), protocol.decode(peering.encode_refusal("who are you", hello.life))]
 

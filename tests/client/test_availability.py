@@ -234,6 +234,6 @@ def test_what_a_member_says_of_others_may_be_anything() -> None:
     row = World({1: WELL, 2: WELL, 3: WELL}).answer(endpoint(1))
     for members in ("many", [1, 2], [{"node": "1"}], {"node": 1}, None, [{}]):
         picture = Survey(({**row, "members": members, "gaps": members, "failure_tolerance": "all"},))
-        assert picture.seats == ()
+        assert picture.members == ()
         problems(picture)
         heading(picture, [])

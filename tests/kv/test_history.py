@@ -259,10 +259,10 @@ def test_what_is_forgotten_leaves_nothing_behind() -> None:
         d.put(b"k-%d" % number, b"v")
         d.delete(b"k-%d" % number)
     history = d.machine._store.history
-    assert len(history._graves) <= 32
+    assert len(history._tombstones) <= 32
     for _ in range(40):
         d.put(b"last", b"v")
-    assert len(history._graves) == 0
+    assert len(history._tombstones) == 0
 
 
 def test_windows_of_other_sizes_change_no_outcome() -> None:

@@ -11,7 +11,7 @@ from paxoskv.kv.founding import Founding
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot
-from paxoskv.net.peering import Began, Life, Refused, Roll, decode_hello
+from paxoskv.net.peering import InitialState, Life, Refused, Roll, decode_hello
 from paxoskv.node.founders import Founders
 from tests.node.test_handshake import TWO, Desk
 
@@ -105,7 +105,7 @@ async def test_an_odd_founder_ends_nobody_and_changes_nothing() -> None:
     desk.handshake.founders.own = lambda: MONDAY
     roll = Roll(9_000, 9, ((2, 1, "b:2", ""), (9, 1, "b:9", "")))
     known = {1: Life("a former life", 99), 3: Life("life-3b", 99)}
-    odd = replace(TWO, founding=Began(*LATER), known=known, roll=roll)
+    odd = replace(TWO, founding=InitialState(*LATER), known=known, roll=roll)
     for expected in (None, 2):
         refused = await desk.refusal(odd, expected)
         assert "node 2 began with a backup of slot 802" in str(refused)
@@ -114,7 +114,7 @@ async def test_an_odd_founder_ends_nobody_and_changes_nothing() -> None:
     assert desk.failures == []
     assert desk.saved == []
     assert desk.handshake.roster.latest.slot == 0
-    await desk.handshake.admit(replace(TWO, incarnation="life-2b", founding=Began(*MONDAY)))
+    await desk.handshake.admit(replace(TWO, incarnation="life-2b", founding=InitialState(*MONDAY)))
 
 
 async def test_a_hello_tells_the_founding_state() -> None:

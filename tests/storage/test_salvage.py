@@ -12,7 +12,7 @@ from paxoskv.storage import precheck, sectors
 from paxoskv.storage.connection import Connection
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed
 from paxoskv.storage.precheck import JOURNAL_NAME, PAGE_BYTES, WAL_NAME
-from paxoskv.storage.salvage import Remains
+from paxoskv.storage.salvage import SalvagedJournal
 from paxoskv.storage.sectors import READ_BYTES, SECTOR_BYTES, copy_readable
 from tests.storage.journals import CLUSTER, opened, vote, written
 
@@ -106,7 +106,7 @@ async def test_a_sector_that_goes_bad_in_use_ends_the_node_until_its_next_start(
 async def test_a_lost_page_costs_the_rows_on_it_alone(tmp_path: Path) -> None:
     """One in the middle of the table: its slots cannot be read, and those before and after it can."""
     await with_a_lost_page(tmp_path, 50)
-    with Remains(tmp_path, CLUSTER) as journal:
+    with SalvagedJournal(tmp_path, CLUSTER) as journal:
         found = dict(journal.votes(0))
     lost = [slot for slot, record in found.items() if record is None]
     assert list(found) == list(range(1, 101))
@@ -127,7 +127,7 @@ async def test_what_follows_a_damaged_frame_of_the_log_is_read(tmp_path: Path) -
     log = bytearray((copy / WAL_NAME).read_bytes())
     log[log.index(b"%0999d" % 5) + 500] ^= 1
     (copy / WAL_NAME).write_bytes(log)
-    with Remains(copy, CLUSTER) as remains:
+    with SalvagedJournal(copy, CLUSTER) as remains:
         found = dict(remains.votes(0))
         assert remains.lacks_latest == "journal.db-wal is damaged"
     assert len([record for record in found.values() if record is not None]) >= 29

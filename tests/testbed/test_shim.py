@@ -18,7 +18,7 @@ import pytest
 from paxoskv.proof.testbed.shim import compiled
 from paxoskv.proof.testbed.shim.compiled import Shim, prepare
 from paxoskv.proof.testbed.shim.page import Page
-from paxoskv.proof.verifier.exhaustive.crash import Loss, remains_of
+from paxoskv.proof.verifier.exhaustive.crash import Loss, read_crash_state
 from tests.support import wait_for
 
 WRITER = """
@@ -184,9 +184,9 @@ def test_the_durable_image_holds_what_was_synced_and_nothing_else(shim: Shim, pa
     durable.mkdir()
     environment = {**os.environ, **shim.environment(page.path, data, durable)}
     subprocess.run([sys.executable, "-c", DURABLE, str(data)], env=environment, check=True, timeout=60)
-    remains = remains_of(data, durable)
-    assert remains.after(Loss.KEPT, _never()) == {"renamed": b"synced and not", "nameless": b"synced"}
-    assert remains.after(Loss.LOST, _never()) == {"kept": b"synced"}
+    crashed = read_crash_state(data, durable)
+    assert crashed.after(Loss.KEPT, _never()) == {"renamed": b"synced and not", "nameless": b"synced"}
+    assert crashed.after(Loss.LOST, _never()) == {"kept": b"synced"}
 
 
 def test_where_no_compiler_is_the_trouble_is_told(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

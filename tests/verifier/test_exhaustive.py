@@ -102,7 +102,9 @@ def test_the_ledger_knows_what_was_promised() -> None:
         "b was acknowledged but is changed",
         "b holds a value that was never written to it",
     ]
-    assert list(ledger.contradictions({"a": "1", "b": "2", "e": "5"})) == ["e holds a value that was never written to it"]
+    assert list(ledger.contradictions({"a": "1", "b": "2", "e": "5"})) == [
+        "e holds a value that was never written to it"
+    ]
 
 
 @pytest.mark.long

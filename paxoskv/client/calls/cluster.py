@@ -26,7 +26,7 @@ class ClusterCalls(Calls):
     async def status(self, endpoint: str | None = None) -> dict[str, Any]:
         """Return the status of the node at `endpoint`, or by default of the node that this client is connected to."""
         if endpoint is not None:
-            return await node_status(endpoint, timeout_s=self._timeout_s, ssl=self._wire.entrance.context)
+            return await node_status(endpoint, timeout_s=self._timeout_s, ssl=self._wire.security.context)
         fields: dict[str, Any] = await self._read(answers.status_answer, protocol.STATUS)
         return fields
 

@@ -33,7 +33,7 @@ class Loss(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Remains:
+class CrashState:
     """A directory at the moment of a crash: names (name -> inode) and contents (by inode), latest and synced ones."""
 
     names: Mapping[str, int]
@@ -62,11 +62,11 @@ def torn(old: bytes, new: bytes, random: Random) -> bytes:
     return b"".join(random.choice(padded)[at : min(at + SECTOR_BYTES, size)] for at in range(0, size, SECTOR_BYTES))
 
 
-def remains_of(directory: Path, durable: Path) -> Remains:
+def read_crash_state(directory: Path, durable: Path) -> CrashState:
     """Read `directory` and its durable image."""
     files = {path.name: path for path in directory.iterdir() if path.is_file()}
     names = {name: path.stat().st_ino for name, path in files.items()}
-    return Remains(
+    return CrashState(
         names,
         {names[name]: path.read_bytes() for name, path in files.items()},
         _synced_names(durable),

@@ -20,7 +20,7 @@ from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.links.disturbance import HEALTHY, Disturbance
 from paxoskv.proof.testbed.shim.compiled import prepare
 from paxoskv.proof.testbed.shim.page import Page
-from paxoskv.proof.verifier.exhaustive.crash import Files, Loss, read_files, remains_of, write_files
+from paxoskv.proof.verifier.exhaustive.crash import Files, Loss, read_crash_state, read_files, write_files
 from paxoskv.proof.verifier.run import CannotRun, agree
 
 VICTIM, PARTNER, NEWCOMER = 1, 2, 3
@@ -148,11 +148,11 @@ class SyncRun:
             self.tally.unreached += 1
             return
         self.tally.points += 1
-        remains = remains_of(self._cluster.member(VICTIM).directory, self._durable)
+        crashed = read_crash_state(self._cluster.member(VICTIM).directory, self._durable)
         partner = read_files(self._cluster.member(PARTNER).directory)
         for loss in Loss:
             self._where = f"sync {number}, unsynced data {loss.value}"
-            await self._go_on(ledger, remains.after(loss, Random(f"{number} {loss.value}")), partner)
+            await self._go_on(ledger, crashed.after(loss, Random(f"{number} {loss.value}")), partner)
             self.tally.restarts += 1
             self.tally.acknowledged += len(ledger.acknowledged)
 

@@ -23,7 +23,7 @@ class Engine(Protocol):
         """Stop everything, then raise any error that should fail the test."""
 
 
-class Entrance(Generic[B, C]):
+class EngineContext(Generic[B, C]):
     """Opens an engine on entry. It can be entered only once.
 
     The engine has its own event loop, so neither the test's loop nor the scope of asyncio fixtures affects it.

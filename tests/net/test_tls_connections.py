@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 import uvloop
 
-from paxoskv.net.certified import CLOSED_AT_ONCE_MIN, Certified
 from paxoskv.net.handshakes import TlsServer
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import Files, LiveServer, client_side, explain, server_side
+from paxoskv.net.tls_connections import CLOSED_AT_ONCE_MIN, TlsConnections
 from tests.certificates import Certificates
 from tests.support import LOOPBACK, eventually
 
@@ -48,35 +48,35 @@ def test_a_connection_ends_with_its_certificate_or_with_the_authority(
     async def story() -> None:
         context, later = server_side(own), server_side(own)
         now_s = time.time()
-        certified = Certified([context], lambda: now_s)
+        tracked = TlsConnections([context], lambda: now_s)
         sock = socket.create_server((LOOPBACK, 0))
         live = LiveServer(lambda: context, b"", lambda reason: None)
-        server = TlsServer(sock, lambda: Ear(1000), live, 100, on_connected=certified.add)
+        server = TlsServer(sock, lambda: Ear(1000), live, 100, on_connected=tracked.add)
 
         writers: list[asyncio.StreamWriter] = []
 
         async def connect() -> asyncio.StreamReader:
-            before = len(certified)
+            before = len(tracked)
             reader, writer = await asyncio.open_connection(*sock.getsockname(), ssl=client)
             writers.append(writer)  # newer Pythons close the connection of an unreferenced writer
-            await eventually(lambda: len(certified) > before, what="a connection that is looked after")
+            await eventually(lambda: len(tracked) > before, what="a connection that is looked after")
             return reader
 
         first = await connect()
-        certified.look()
-        assert len(certified) == 1
+        tracked.look()
+        assert len(tracked) == 1
 
         now_s += 11 * DAY_S
-        certified.look()
+        tracked.look()
         assert b"its certificate has expired" in await first.read()
 
         now_s -= 11 * DAY_S
         second = await connect()
-        certified.renew([later], withdraws=False)
-        certified.look()
-        assert len(certified) == 1
-        certified.renew([later], withdraws=True)
-        certified.look()
+        tracked.renew([later], withdraws=False)
+        tracked.look()
+        assert len(tracked) == 1
+        tracked.renew([later], withdraws=True)
+        tracked.look()
         assert b"the trusted authorities have changed" in await second.read()
         for writer in writers:
             writer.close()
@@ -103,12 +103,12 @@ def test_a_crowd_goes_little_by_little() -> None:
         def close(self) -> None:
             self.is_open = False
 
-    certified, crowd = Certified([]), [Standing() for _ in range(250)]
+    tracked, crowd = TlsConnections([]), [Standing() for _ in range(250)]
     for one in crowd:
-        certified.add(one)
+        tracked.add(one)
     left = []
     for _ in range(3):
-        certified.look()
+        tracked.look()
         left.append(sum(one.is_open for one in crowd))
     assert left == [250 - CLOSED_AT_ONCE_MIN, 250 - 2 * CLOSED_AT_ONCE_MIN, 0]
 

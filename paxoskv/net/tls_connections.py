@@ -21,7 +21,7 @@ CLOSED_AT_ONCE_SHARE = 30
 """One connection in this many is closed at a time, because the clients reconnect and handshakes take time."""
 
 
-class Certified:
+class TlsConnections:
     """The TLS connections of a node.
 
     contexts: the valid TLS contexts. Connections made with a context that `renew` has withdrawn are closed.
