@@ -17,7 +17,6 @@ import multiprocessing
 import os
 import random
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
@@ -40,6 +39,7 @@ from paxoskv.grpc.client import Channel, ClientCall, connect
 from paxoskv.grpc.hpack import Headers
 from paxoskv.grpc.protobuf import delimited
 from paxoskv.grpc.status import RpcError
+from paxoskv.launcher.ports import Ports
 
 HOST = "127.0.0.1"
 START_S = 30.0
@@ -171,10 +171,12 @@ def etcd_cluster(
     nodes: int, directory: Path, ports: list[int] | None = None
 ) -> Iterator[tuple[list[subprocess.Popen[bytes]], list[int]]]:
     """Run `nodes` etcds with their data and logs below `directory`; give the processes and their client ports."""
-    ports = ports or free_ports(2 * nodes)
-    clients, peers = ports[:nodes], ports[nodes:]
-    members = ",".join(f"n{index}=http://{HOST}:{port}" for index, port in enumerate(peers))
     with ExitStack() as stack:
+        reserved = Ports()
+        stack.callback(reserved.release)
+        ports = ports or [reserved.take() for _ in range(2 * nodes)]
+        clients, peers = ports[:nodes], ports[nodes:]
+        members = ",".join(f"n{index}=http://{HOST}:{port}" for index, port in enumerate(peers))
         processes = []
         for index in range(nodes):
             client_url, peer_url = f"http://{HOST}:{clients[index]}", f"http://{HOST}:{peers[index]}"
@@ -197,13 +199,6 @@ def stop(process: subprocess.Popen[bytes]) -> None:
     except subprocess.TimeoutExpired:
         process.kill()
         process.wait()
-
-
-def free_ports(count: int) -> list[int]:
-    """Return ports that were free a moment ago."""
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server((HOST, 0))) for _ in range(count)]
-        return [int(each.getsockname()[1]) for each in sockets]
 
 
 async def find_leader(ports: list[int], directory: Path) -> int:

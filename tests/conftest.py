@@ -15,7 +15,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from paxoskv.garbage import collect_seldom
-from tests.support import POLL_S, PortLease, processes_with
+from tests.support import POLL_S, RESERVED_PORTS, PortLease, processes_with
 
 SESSION_VARIABLE = "PYTEST_SESSION_MARK"
 """Inherited by every process that a test starts, also by those that detach; so the leftovers can be found."""
@@ -51,6 +51,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         for item in items:
             if item.get_closest_marker("long"):
                 item.add_marker(pytest.mark.skip(reason="takes long: PAXOSKV_LONG_TESTS=1 runs it"))
+
+
+def pytest_runtest_logfinish() -> None:
+    """Release the ports of the test's fake servers."""
+    RESERVED_PORTS.release()
 
 
 @pytest.fixture

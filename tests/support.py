@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from paxoskv.launcher.detached import state_of
-from paxoskv.launcher.ports import why_taken
+from paxoskv.launcher.ports import Ports, why_taken
 
 T = TypeVar("T")
 
@@ -29,6 +29,9 @@ EAGER_S = 0.2
 """After this time a condition is polled slowly: many conditions connect to nodes, which costs processor time."""
 LOOK_S_MAX = 1.0
 """What one look at a condition costs of the patience at most: a machine may stand still in between."""
+
+RESERVED_PORTS = Ports()
+"""For fake servers that stop and start again: no other process gets their ports until the test ends."""
 
 
 async def eventually(

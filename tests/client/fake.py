@@ -21,7 +21,7 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
 from tests.client import serving
 from tests.client.serving import BALLOT
-from tests.support import eventually
+from tests.support import RESERVED_PORTS, eventually
 
 Request = tuple[Any, ...]
 Action = Callable[["FakeConnection", Request], None]
@@ -146,7 +146,7 @@ class FakeNode:
         self.accepted = 0
         self.told_revision: int | None = None
         self.told_keys = 0
-        self.port = 0
+        self.port = RESERVED_PORTS.take()
         self._server: asyncio.Server | None = None
         self.store.on_applied.append(self.feed)
 
@@ -155,10 +155,9 @@ class FakeNode:
         return f"127.0.0.1:{self.port}"
 
     async def start(self) -> None:
-        """Listen, on the same port as before if there was one."""
+        """Listen, always on the same port."""
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(lambda: FakeConnection(self), "127.0.0.1", self.port)
-        self.port = self._server.sockets[0].getsockname()[1]
 
     async def stop(self) -> None:
         """Stop listening and cut every connection."""

@@ -185,10 +185,9 @@ async def test_what_cannot_be_a_name_is_an_ordinary_failure(port: int) -> None:
             await reach(Dialler(name, port))
 
 
-async def test_nobody_is_connected_to_itself(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_nobody_is_connected_to_itself(ports: PortLease, monkeypatch: pytest.MonkeyPatch) -> None:
     """With no listener, the system may pick the dialled port as our own, and connect the socket to itself."""
-    with socket.create_server((LOOPBACK, 0)) as server:
-        free = server.getsockname()[1]
+    (free,) = ports.take(1)
 
     class Unlucky(socket.socket):
         def setblocking(self, flag: bool) -> None:
@@ -201,19 +200,15 @@ async def test_nobody_is_connected_to_itself(port: int, monkeypatch: pytest.Monk
         await reach(Dialler(LOOPBACK, free))
 
 
-async def test_where_a_node_listens_is_looked_up_beside_the_event_loop(names: NameServer) -> None:
+async def test_where_a_node_listens_is_looked_up_beside_the_event_loop(names: NameServer, ports: PortLease) -> None:
     """Else it would hear SIGTERM only when the name server has answered."""
     names.addresses["n1.test"], names.is_slow = [LOOPBACK], True
-    lease = PortLease()
-    try:
-        binding = asyncio.create_task(bind(f"n1.test:{lease.take(1)[0]}", "peers"))
-        await eventually(lambda: names.asked)
-        assert not binding.done()
-        names.is_slow = False
-        with await binding as sock:
-            assert sock.getsockname()[0] == LOOPBACK
-    finally:
-        lease.release()
+    binding = asyncio.create_task(bind(f"n1.test:{ports.take(1)[0]}", "peers"))
+    await eventually(lambda: names.asked)
+    assert not binding.done()
+    names.is_slow = False
+    with await binding as sock:
+        assert sock.getsockname()[0] == LOOPBACK
 
 
 async def test_an_answer_may_take_longer_than_a_connection(monkeypatch: pytest.MonkeyPatch) -> None:
