@@ -71,9 +71,12 @@ def test_nodes_side_by_side_are_strangers() -> None:
 
 
 def test_it_leaves_the_memory_of_the_test_alone() -> None:
+    """The node freezes no object and thaws none. The count of frozen objects may fall, because they can be freed."""
+    ours: list[object] = []
     before = gc.get_freeze_count()
     with testing.node():
-        assert gc.get_freeze_count() == before
+        assert any(one is ours for one in gc.get_objects()), "frozen objects are not listed"
+        assert 0 < gc.get_freeze_count() <= before
 
 
 def test_settings_reach_the_node() -> None:
