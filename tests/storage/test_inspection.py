@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -164,9 +165,16 @@ async def test_the_lock_of_sqlite_outlives_looking_again(tmp_path: Path) -> None
 
 
 def write_locks(path: Path) -> list[str]:
-    """The kernel's list of locks for writing on a file."""
-    locks = Path("/proc/locks")
-    if not locks.exists():
-        pytest.skip("this system has no /proc/locks")
+    """Return this process's locks for writing on a file, as the kernel lists them.
+
+    /proc/locks is read page by page, and loses lines if other processes release their locks meanwhile.
+    """
+    descriptors = Path("/proc/self/fdinfo")
+    if not descriptors.exists():
+        pytest.skip("this system has no /proc/self/fdinfo")
+    lines: list[str] = []
+    for descriptor in descriptors.iterdir():
+        with suppress(FileNotFoundError):  # it was closed meanwhile
+            lines += descriptor.read_text().splitlines()
     inode = path.stat().st_ino
-    return [line for line in locks.read_text().splitlines() if f":{inode} " in line and "WRITE" in line]
+    return [line for line in lines if line.startswith("lock:") and f":{inode} " in line and "WRITE" in line]
