@@ -110,8 +110,9 @@ async def logged_in(visitor: Visitor, user: str = "ana") -> dict[str, str]:
         assert response.status == 200
         [cookie] = response.headers.getall("Set-Cookie")
     assert {"HttpOnly", "SameSite=Strict"} <= set(cookie.split("; "))
-    assert "Path" not in cookie, "a proxy may have it below a path of its own"
-    return {"Cookie": cookie.partition(";")[0]}
+    value, _, attributes = cookie.partition(";")
+    assert "Path" not in attributes, "a proxy may have it below a path of its own"
+    return {"Cookie": value}
 
 
 async def test_logging_out_ends_a_login_for_all_who_have_a_copy(town: tuple[Visitor, paxoskv.Client, str]) -> None:
