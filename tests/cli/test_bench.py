@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 
 import pytest
 from hypothesis import given, strategies as st
 
 from paxoskv.cli.bench import _merge, _shares
-from paxoskv.cli.load import Job
+from paxoskv.cli.load import Job, Tally, _loop
 from paxoskv.histogram import Histogram
 from paxoskv.kv import commands
 from paxoskv.net import protocol
@@ -132,6 +133,12 @@ async def test_nothing_but_failures_is_still_one_document(shell: Shell) -> None:
     assert "no operation succeeded" in outcome.err
 
 
+async def test_a_client_that_starts_after_the_end_makes_one_operation() -> None:
+    tally = Tally()
+    await _loop(lambda: asyncio.sleep(0), 0, 1, tally)
+    assert tally.histogram.count == 1
+
+
 async def test_a_transaction_sets_three_keys(shell: Shell) -> None:
     outcome = await shell("bench", "--op", "txn", "--clients", "2", *SHORT)
     assert (outcome.document["op"], outcome.document["errors"]) == ("txn", 0)
@@ -155,7 +162,7 @@ async def test_puts_are_measured_under_live_leases_which_end_afterwards(shell: S
 
 
 async def test_watchers_of_everything_are_what_is_measured(shell: Shell) -> None:
-    outcome = await shell("bench", "--op", "watch", "--watchers", "3", "--clients", "1", *SHORT)
+    outcome = await shell("bench", "--op", "watch", "--watchers", "3", "--clients", "1", *SHORT, "--seconds", "1.5")
     document = outcome.document
     assert document.keys() >= FIELDS
     assert (document["op"], document["watchers"], document["errors"]) == ("watch", 3, 0)
