@@ -8,22 +8,29 @@ import signal
 import sys
 import time
 import uuid
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Generator, Iterator
+from contextlib import nullcontext, suppress
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from paxoskv.garbage import collect_seldom
+from tests.clocks import steady_loops
 from tests.support import POLL_S, RESERVED_PORTS, PortLease, processes_with
 
 SESSION_VARIABLE = "PYTEST_SESSION_MARK"
 """Inherited by every process that a test starts, also by those that detach; so the leftovers can be found."""
 GRACE_S = 2.0
 """A process that was killed takes a moment to vanish."""
+STEADY_TESTS = ("tests/client/", "tests/net/", "tests/sync/")
+"""These have short timeouts, and their code takes the time for timeouts from the event loop."""
+RUNS_LONG_TESTS = os.environ.get("PAXOSKV_LONG_TESTS") == "1"
 
 # On a machine that is busy with other things nothing is too slow: how fast an example is made or run says nothing.
-settings.register_profile("patient", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+# `make test` tries the same examples each time. Long runs look for new ones.
+settings.register_profile(
+    "patient", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=not RUNS_LONG_TESTS
+)
 settings.load_profile("patient")
 
 for number, usual in (
@@ -47,10 +54,17 @@ def pytest_collection_finish() -> None:
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Leave out what takes long, and say so, unless it is asked for."""
-    if os.environ.get("PAXOSKV_LONG_TESTS") != "1":
+    if not RUNS_LONG_TESTS:
         for item in items:
             if item.get_closest_marker("long"):
                 item.add_marker(pytest.mark.skip(reason="takes long: PAXOSKV_LONG_TESTS=1 runs it"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    """Run the tests with short timeouts, and their fixtures, on a steady clock."""
+    with steady_loops() if item.nodeid.startswith(STEADY_TESTS) else nullcontext():
+        return (yield)
 
 
 def pytest_runtest_logfinish() -> None:

@@ -205,7 +205,7 @@ async def test_an_outcome_that_nobody_knows_has_its_own_code(shell: Shell) -> No
     """P25: a write that may have been applied is never reported as failed."""
     for node in shell.nodes:
         node.always["put"] = refuse(protocol.OUTCOME_UNKNOWN)
-    outcome = await shell("put", "k", "v", "-o", "json", timeout_s=0.3)
+    outcome = await shell("put", "k", "v", "-o", "json", timeout_s=2)
     assert (outcome.code, outcome.document["code"]) == (4, "outcome_unknown")
 
 

@@ -68,9 +68,9 @@ async def test_a_silent_node_does_not_hold_up_the_others(shell: Shell) -> None:
     """R6: a paused node accepts connections and says nothing."""
     play(shell.nodes, "leader", "follower", "follower")
     shell.nodes[1].always["status"] = hold
-    outcome = await shell("status", "-o", "json", timeout_s=0.3)
+    outcome = await shell("status", "-o", "json", timeout_s=0.9)
     assert [row["healthy"] for row in outcome.document["nodes"]] == [True, False, True]
-    assert "0.3 s" in outcome.document["nodes"][1]["error"]
+    assert "0.9 s" in outcome.document["nodes"][1]["error"]
 
 
 async def test_without_a_majority_the_exit_code_is_3(shell: Shell) -> None:

@@ -1,7 +1,5 @@
 """The KV service answers as etcd does."""
 
-import asyncio
-
 from paxoskv.etcd import messages as m, responses
 from paxoskv.etcd.methods import COMPACT, DELETE_RANGE, PUT, RANGE, TXN
 from paxoskv.grpc.protobuf import encode
@@ -129,7 +127,8 @@ async def test_the_compacted_revision_can_still_be_read_and_watched(etcd):
 
 async def test_a_large_tree_is_read_and_deleted_at_one_revision(etcd):
     keys = [b"%05d" % number for number in range(12_000)]
-    await asyncio.gather(*(etcd(TXN, [], [put(key, bytes(150)) for key in keys[at::100]]) for at in range(100)))
+    for at in range(100):  # all at once could exceed the timeout of a write on a busy machine
+        await etcd(TXN, [], [put(key, bytes(150)) for key in keys[at::100]])
     before = await etcd(RANGE, b"0", b"9")
     deleted = await etcd(DELETE_RANGE, b"0", b"9", prev_kv=True)
     assert [one.key for one in before.kvs] == keys

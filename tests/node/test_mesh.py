@@ -596,12 +596,16 @@ async def test_marks_are_answered_and_their_answers_make_room(node: Node, peer: 
     wire.send(MARK, 77)
     await eventually(lambda: peer.got == [(MARKED, 77)])
     node.mesh.send(2, large(1))
-    await eventually(lambda: MARK in [items[0] for items in peer.got])
-    position = next(items[1] for items in peer.got if items[0] == MARK)
-    before = len(kinds(peer))
-    wire.send(MARKED, position)
-    await eventually(lambda: ("room",) in node.heard)
-    await eventually(lambda: len(kinds(peer)) > before)
+    answered: set[int] = set()
+
+    def has_arrived() -> bool:
+        for position in sorted({items[1] for items in peer.got if items[0] == MARK} - answered):
+            answered.add(position)
+            wire.send(MARKED, position)
+        return kinds(peer).count(PIECE) == len(cut(codec.encode(large(1))))
+
+    await eventually(has_arrived)
+    assert ("room",) in node.heard
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 from collections.abc import Iterator
 
@@ -10,6 +11,11 @@ import pytest
 from paxoskv import sync
 from paxoskv.sync.thread import LoopThread
 from tests.client.fake import FakeNode
+
+
+def complaints(stderr: str) -> str:
+    """Return the errors of a program under `-X dev`. Reports of slow callbacks only show that the machine is busy."""
+    return re.sub(r"(?m)^Executing <.* took [\d.]+ seconds\n", "", stderr)
 
 
 @pytest.fixture(autouse=True)

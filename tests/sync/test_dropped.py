@@ -13,6 +13,7 @@ import pytest
 from paxoskv import sync
 from paxoskv.sync.client import OpenClients
 from tests.client.fake import FakeNode
+from tests.sync.conftest import complaints
 from tests.sync.interrupts import await_true
 
 BLOCKING = """
@@ -48,7 +49,7 @@ UNENDED = ["-W", "ignore:coroutine method 'aclose':RuntimeWarning"]
 def test_the_end_of_the_program_is_quiet(node: FakeNode, program: str, flags: list[str]) -> None:
     command = [sys.executable, *flags, "-c", program, node.endpoint]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    assert (done.returncode, done.stdout, complaints(done.stderr)) == (0, "", "")
     assert node.received("put")
 
 

@@ -8,6 +8,7 @@ import sys
 import pytest
 
 from tests.client.fake import FakeNode
+from tests.sync.conftest import complaints
 
 PROGRAM = """
 import os, sys, warnings
@@ -65,6 +66,6 @@ def test_a_child_uses_clients_of_its_own_and_its_parent_goes_on(node: FakeNode, 
     """Both leave the `with` block of the parent's client, and both end in order: nothing is reported at their end."""
     command = [sys.executable, *flags, "-W", "ignore::ResourceWarning", "-c", PROGRAM, node.endpoint]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, complaints(done.stderr)) == (0, "")
     assert done.stdout.splitlines()[0] == "child"
     assert len(node.received("close")) == 2, "the parent's client and the child's own, each once"

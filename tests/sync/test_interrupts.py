@@ -54,11 +54,14 @@ def test_an_alarm_ends_a_call_whatever_its_handler_raises(node: FakeNode, raised
     def handler(number: int, frame: object) -> None:
         raise raised("from the handler")
 
+    def hold_and_set_alarm(*request: Any) -> None:
+        hold(*request)
+        signal.setitimer(signal.ITIMER_REAL, 0.05)
+
     before = signal.signal(signal.SIGALRM, handler)
     try:
         with sync.connect(node.endpoint, timeout_s=60) as kv:
-            node.plan["get"].append(hold)
-            signal.setitimer(signal.ITIMER_REAL, 0.05)
+            node.plan["get"].append(hold_and_set_alarm)
             with pytest.raises(raised, match="from the handler"):
                 kv.get("k")
             assert kv.get("k").entry is None, "the client stays usable"
