@@ -32,7 +32,7 @@ class SteadyClock:
 
 @contextmanager
 def steady_loops() -> Iterator[None]:
-    """Give all asyncio loops one `SteadyClock`, which a thread reads every TICK_S.
+    """Give all asyncio loops and the leases of new clients one `SteadyClock`, which a thread reads every TICK_S.
 
     Tests use timeouts of a few tenths of a second. A busy machine or a garbage collection can stop the process for
     longer, and such a timeout would then expire before the fake server has run. A loop that a test blocks with
@@ -47,7 +47,7 @@ def steady_loops() -> Iterator[None]:
     ticker = threading.Thread(target=tick, name="steady clock")
     ticker.start()
     try:
-        with patch.object(asyncio.BaseEventLoop, "time", clock):
+        with patch.object(asyncio.BaseEventLoop, "time", clock), patch("paxoskv.client.client.boot_s", clock):
             yield
     finally:
         stopping.set()

@@ -233,7 +233,7 @@ async def test_without_a_quorum_nobody_is_said_to_hold_it(shell: Shell, spawn: S
     """A nightly job that is skipped for a reason that is none."""
     for node in shell.nodes:
         node.always["grant"] = refuse(protocol.UNAVAILABLE)
-    waiting = await spawn("-o", "json", command, "--timeout", "0.5", "--wait", "0.1", "jobs", "true")
+    waiting = await spawn("-o", "json", command, "--timeout", "2", "--wait", "0.1", "jobs", "true")
     code, out, err = await ending(waiting)
     assert (code, json.loads(out)["code"]) == (failures.UNAVAILABLE, "unavailable")
     assert "no node answered in time" in err

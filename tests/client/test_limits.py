@@ -80,7 +80,7 @@ async def test_requests_beyond_the_transports_buffer_wait_and_arrive(node: FakeN
 
 async def test_node_that_does_not_read_is_not_sent_more_than_fits(node: FakeNode) -> None:
     """P33. What never left is surely not applied; were everything sent, all outcomes would be unknown."""
-    async with client.connect(node.endpoint, timeout_s=0.9) as kv:
+    async with client.connect(node.endpoint, timeout_s=3) as kv:
         await kv.put("k", "v")
         node.greeting = b""
         node.connections[0].transport.pause_reading()

@@ -262,7 +262,7 @@ async def test_a_client_that_cannot_connect_tries_again() -> None:
     failures = iter([Unavailable("nobody"), Unavailable("nobody")])
     store = Store(lambda when: next(failures, None) if when == "connect" else None)
     await work(store, clients=1, operations=10)
-    assert store.clients == 3
+    assert store.clients >= 3, "two failures and a success; a connection is also renewed after some operations"
 
 
 async def test_a_store_that_forgets_is_found_out() -> None:

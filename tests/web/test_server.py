@@ -81,12 +81,17 @@ async def test_a_node_that_loads_its_state_lives_and_is_not_ready(tmp_path: Path
 async def test_the_status_is_what_the_command_prints(tmp_path: Path, ports: PortLease) -> None:
     config = config_in(tmp_path, ports)
     async with running(config) as visitor:
-        document = json.loads((await visitor.get("/status"))[1])
-        printed = (await ask([config.listen_client], 5)).document()
-        for told in (document, printed):
-            for field in LEFT_OUT:
-                del told["nodes"][0][field]
-        assert document == json.loads(json.dumps(printed))
+
+        async def common_status() -> dict[str, object] | None:
+            """A node that has just started may change between the two requests."""
+            served = json.loads((await visitor.get("/status"))[1])
+            printed = json.loads(json.dumps((await ask([config.listen_client], 5)).document()))
+            for told in (served, printed):
+                for field in LEFT_OUT:
+                    del told["nodes"][0][field]
+            return served if served == printed else None
+
+        document = await eventually(common_status)
         assert document["nodes"][0]["http"] == f"http://{config.http_address}/"
 
 
