@@ -22,6 +22,7 @@ from paxoskv.cli.failures import Failure
 from paxoskv.cli.runner import take_signals_for_interrupt
 from paxoskv.cli.signals import stop_signals
 from paxoskv.client.recipes.locks import Holding
+from paxoskv.errors import LeaseLost
 
 NOT_EXECUTABLE = 126
 NOT_FOUND = 127
@@ -43,7 +44,7 @@ async def run_child(command: Sequence[str], variables: Mapping[str, str], holdin
     variables: added to its environment. If `holding` is lost, the command and its descendants get SIGTERM, and SIGKILL
     10 s later. The same happens if this process gets SIGTERM or SIGHUP, or dies. The command handles Ctrl-C itself: it
     gets SIGINT from the terminal, or from this process if there is no terminal.
-    Raises: Failure if it cannot be started.
+    Raises: Failure if it cannot be started; LeaseLost if the supervisor has stopped it for lack of a renewal.
     """
     ours, theirs = socket.socketpair()
     with ours:
@@ -64,7 +65,7 @@ async def run_child(command: Sequence[str], variables: Mapping[str, str], holdin
                 order(signal.SIGTERM)
                 await process.wait()
         assert process.returncode is not None, "it was waited for"
-        return _exit_code(process.returncode, ours, command[0])
+        return _exit_code(process.returncode, ours, command[0], holding)
 
 
 async def _start(
@@ -99,13 +100,14 @@ async def _ended(process: asyncio.subprocess.Process, holding: Holding, order: C
         lost.cancel()
 
 
-def _exit_code(code: int, channel: socket.socket, command: str) -> int:
+def _exit_code(code: int, channel: socket.socket, command: str, holding: Holding) -> int:
     """Return the exit code of the command. Kill the command if its supervisor was killed.
 
-    Raises: Failure if it could not be started.
+    Raises: as `run_child`.
     """
     try:
-        error, pid = supervise.REPORT.unpack(channel.recv(supervise.REPORT.size))
+        report = channel.recv(supervise.REPORT.size + len(supervise.OVERDUE))
+        error, pid = supervise.REPORT.unpack_from(report)
     except (BlockingIOError, struct.error):  # the supervisor was killed before it could start anything
         return 128 - code
     if error == errno.ENOENT:
@@ -116,6 +118,9 @@ def _exit_code(code: int, channel: socket.socket, command: str) -> int:
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(pid, signal.SIGKILL)
         return 128 - code
+    if report[supervise.REPORT.size :] == supervise.OVERDUE:
+        holding.check()  # its error names the lock and the TTL
+        raise LeaseLost(f"{command!r} was stopped: the lock counted as lost while this process paused. Raise --ttl")
     return code
 
 

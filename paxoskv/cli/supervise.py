@@ -33,6 +33,8 @@ ORDER = struct.Struct("=Bd")
 """To the supervisor: a signal for the command or 0, and the time (`now_s`) until which the lock is held."""
 REPORT = struct.Struct("=ii")
 """From the supervisor, once: the errno of starting the command or 0, and its process ID."""
+OVERDUE = b"!"
+"""Follows the report if the command is stopped because the time has passed. The keeper may know of a later renewal."""
 
 _POLL_S = 0.02
 _PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
@@ -97,8 +99,8 @@ class _Supervision:
         while self._process.returncode is None or (self._is_ending and (self._send(0) or self._orphans())):
             self._wait()
             self._reap()
-            if now_s() >= self._expires_s:
-                self._end()
+            if now_s() >= self._expires_s and not self._is_ending:
+                self._end_overdue()
             if self._is_ending:
                 self._end_orphans()
             if now_s() >= self._kill_s:
@@ -141,6 +143,13 @@ class _Supervision:
         if not self._is_ending:
             self._kill_s = now_s() + GRACE_S
             self._send(signal.SIGTERM)
+
+    def _end_overdue(self) -> None:
+        """Stop the command, and tell the keeper that its exit code does not mean that it has finished."""
+        if self._process.returncode is None:
+            with suppress(ConnectionError):
+                os.write(self._channel, OVERDUE)
+        self._end()
 
     def _end_orphans(self) -> None:
         """Stop the descendants that signals to the command do not reach."""

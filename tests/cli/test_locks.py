@@ -136,6 +136,21 @@ async def test_a_command_ends_when_its_keeper_stands_still(spawn: Spawn) -> None
     assert (await ending(locked))[0] == failures.OUTCOME_UNKNOWN
 
 
+async def test_a_job_that_was_stopped_is_not_done_although_its_lease_lives(shell: Shell, spawn: Spawn) -> None:
+    """The keeper is paused after a renewal that the supervisor has not heard of. The job exits with 0 on SIGTERM."""
+    options = ("--ttl", "3", "--once-per", "15000000", "jobs")
+    locked = await spawn("lock", *options, "sh", "-c", "trap 'exit 0' TERM; echo $$; sleep 100 & wait")
+    job = int(await line(locked))
+    await eventually(lambda: shell.nodes[0].received("keep_alive"), PATIENCE_S)
+    await asyncio.sleep(0.05)  # for the answer. If this is too short or too long, the lease is lost in the usual way.
+    locked.send_signal(signal.SIGSTOP)
+    await eventually(lambda: not is_alive(job), PATIENCE_S)
+    locked.send_signal(signal.SIGCONT)
+    code, _, err = await ending(locked)
+    assert (code, "lost" in err) == (failures.OUTCOME_UNKNOWN, True)
+    assert await ending(await spawn("lock", *options[2:], "echo", "again")) == (0, b"again\n", "")
+
+
 async def test_a_command_ends_with_its_supervisor(shell: Shell, spawn: Spawn) -> None:
     """`pkill -f paxoskv` finds both."""
     locked = await spawn("lock", "jobs", *python(WORKING))
