@@ -235,11 +235,10 @@ async def run_client(job: Job, number: int, kv: Client, start_s: float, tally: T
 async def _loop(operation: Callable[[], Awaitable[Any]], start_ns: int, end_ns: int, tally: Tally) -> None:
     """Repeat `operation` until `end_ns`. The latency of a failed one counts in the maximum alone.
 
-    It runs at least once. Otherwise a process that starts late would report that the cluster served nothing.
+    A process measures at least one. After a pause it would otherwise report that the cluster served nothing.
     """
     began_ns = time.monotonic_ns()
-    end_ns = max(end_ns, began_ns + 1)
-    while began_ns < end_ns:
+    while began_ns < end_ns or not tally.ended_s:
         error = None
         try:
             await operation()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 
 import pytest
 from hypothesis import given, strategies as st
@@ -133,9 +134,9 @@ async def test_nothing_but_failures_is_still_one_document(shell: Shell) -> None:
     assert "no operation succeeded" in outcome.err
 
 
-async def test_a_client_that_starts_after_the_end_makes_one_operation() -> None:
-    tally = Tally()
-    await _loop(lambda: asyncio.sleep(0), 0, 1, tally)
+async def test_one_operation_is_measured_although_the_warm_up_lasts_beyond_the_end() -> None:
+    tally, start_ns = Tally(), time.monotonic_ns() + 10_000_000
+    await _loop(lambda: asyncio.sleep(0.05), start_ns, start_ns + 1, tally)
     assert tally.histogram.count == 1
 
 
