@@ -36,6 +36,8 @@ REPORT = struct.Struct("=ii")
 OVERDUE = b"!"
 """Follows the report if the command is stopped because the time has passed. The keeper may know of a later renewal."""
 
+_ORDERS_MAX = 4096
+"""Read at once. This is more than a socket holds by default."""
 _POLL_S = 0.02
 _PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
 
@@ -97,10 +99,10 @@ class _Supervision:
     def run(self) -> int:
         """Return the exit code of the command. If it was stopped, first wait for its descendants."""
         while self._process.returncode is None or (self._is_ending and (self._send(0) or self._orphans())):
+            heard_s = now_s()  # all orders up to this time are read next, even if this process pauses
             self._wait()
-            self._reap()
-            if now_s() >= self._expires_s and not self._is_ending:
-                self._end_overdue()
+            if heard_s >= self._expires_s:
+                self._end()
             if self._is_ending:
                 self._end_orphans()
             if now_s() >= self._kill_s:
@@ -113,43 +115,46 @@ class _Supervision:
         return self._kill_s != float("inf")
 
     def _wait(self) -> None:
-        """Wait for a signal, an order or the deadline. Poll while the command is being stopped."""
+        """Wait for a signal, an order or the deadline, and catch up. Poll while the command is being stopped."""
         left_s = _POLL_S if self._is_ending else self._expires_s - now_s()
         sources = [self._wakes, self._channel] if self._has_keeper else [self._wakes]
         ready, _, _ = select.select(sources, [], [], None if left_s == float("inf") else max(left_s, 0.0))
         if self._wakes in ready:
             os.read(self._wakes, 4096)
+        self._reap()
         if self._channel in ready:
             self._hear()
 
     def _hear(self) -> None:
-        """Run the keeper's next order. End of input means that the keeper has died."""
-        order = b""
+        """Run all waiting orders. Only the last one's time counts. End of input means that the keeper has died."""
+        data = b""
         with suppress(ConnectionError):
-            order = os.read(self._channel, ORDER.size)
-        if len(order) < ORDER.size:
+            data = os.read(self._channel, ORDER.size * _ORDERS_MAX)
+        if not data or len(data) % ORDER.size:
             self._has_keeper = False
             self._end()
             self._kill_s = min(self._kill_s, self._expires_s)
             return
-        number, self._expires_s = ORDER.unpack(order)
-        if number == signal.SIGTERM:
-            self._end()
-        elif number:
-            self._send(number)
+        orders = list(ORDER.iter_unpack(data))
+        _, self._expires_s = orders[-1]
+        for number, _ in orders:
+            if number == signal.SIGTERM:
+                self._end()
+            elif number:
+                self._send(number)
 
     def _end(self) -> None:
-        """Send SIGTERM to the command, and schedule SIGKILL after `GRACE_S`."""
-        if not self._is_ending:
-            self._kill_s = now_s() + GRACE_S
-            self._send(signal.SIGTERM)
+        """Send SIGTERM to the command, and schedule SIGKILL after `GRACE_S`.
 
-    def _end_overdue(self) -> None:
-        """Stop the command, and tell the keeper that its exit code does not mean that it has finished."""
-        if self._process.returncode is None:
+        If the time has passed, tell the keeper that the command's exit code does not mean that it has finished.
+        """
+        if self._is_ending:
+            return
+        if self._process.returncode is None and now_s() >= self._expires_s:
             with suppress(ConnectionError):
                 os.write(self._channel, OVERDUE)
-        self._end()
+        self._kill_s = now_s() + GRACE_S
+        self._send(signal.SIGTERM)
 
     def _end_orphans(self) -> None:
         """Stop the descendants that signals to the command do not reach."""

@@ -8,12 +8,13 @@ import os
 import re
 import shlex
 import signal
+import socket
 import subprocess
 import sys
 
 import pytest
 
-from paxoskv.cli import failures
+from paxoskv.cli import failures, supervise
 from paxoskv.cli.child import NOT_EXECUTABLE, NOT_FOUND
 from paxoskv.cli.signals import stop_signals
 from paxoskv.net import protocol
@@ -149,6 +150,31 @@ async def test_a_job_that_was_stopped_is_not_done_although_its_lease_lives(shell
     code, _, err = await ending(locked)
     assert (code, "lost" in err) == (failures.OUTCOME_UNKNOWN, True)
     assert await ending(await spawn("lock", *options[2:], "echo", "again")) == (0, b"again\n", "")
+
+
+def supervised(orders: list[tuple[int, float]], *command: str) -> tuple[int, bytes]:
+    """Run a supervisor that finds orders waiting: (signal, seconds left). Return its code and last words."""
+    ours, theirs = socket.socketpair()
+    with ours:
+        for number, left_s in orders:
+            ours.send(supervise.ORDER.pack(number, supervise.now_s() + left_s))
+        with theirs:
+            arguments = [sys.executable, "-I", supervise.__file__, str(theirs.fileno()), "session", *command]
+            code = subprocess.call(arguments, pass_fds=[theirs.fileno()], timeout=PATIENCE_S)
+        return code, ours.recv(100)[supervise.REPORT.size :]
+
+
+def test_a_supervisor_that_was_paused_goes_by_the_latest_renewal() -> None:
+    assert supervised([(0, -2), (0, -1), (0, 3600)], "sleep", "0.2") == (0, b"")
+
+
+@pytest.mark.parametrize("earlier", [[], [(0, -1.0)]])
+def test_a_command_that_is_told_to_end_without_the_lock_has_not_finished(earlier: list[tuple[int, float]]) -> None:
+    assert supervised([*earlier, (signal.SIGTERM, 0)], "sleep", "1000") == (128 + signal.SIGTERM, supervise.OVERDUE)
+
+
+def test_a_signal_that_has_waited_for_the_supervisor_is_no_loss_of_the_lock() -> None:
+    assert supervised([(signal.SIGTERM, -1), (0, 3600)], "sleep", "1000") == (128 + signal.SIGTERM, b"")
 
 
 async def test_a_command_ends_with_its_supervisor(shell: Shell, spawn: Spawn) -> None:
