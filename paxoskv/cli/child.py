@@ -108,8 +108,8 @@ def _exit_code(code: int, channel: socket.socket, command: str, holding: Holding
     try:
         report = channel.recv(supervise.REPORT.size + len(supervise.OVERDUE))
         error, pid = supervise.REPORT.unpack_from(report)
-    except (BlockingIOError, struct.error):  # the supervisor was killed before it could start anything
-        return 128 - code
+    except (BlockingIOError, ConnectionResetError, struct.error):  # the supervisor ended before it could start anything
+        return 128 - code if code < 0 else code
     if error == errno.ENOENT:
         raise _not_found(command)
     if error:

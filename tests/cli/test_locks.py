@@ -11,11 +11,12 @@ import signal
 import socket
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
 from paxoskv.cli import failures, supervise
-from paxoskv.cli.child import NOT_EXECUTABLE, NOT_FOUND
+from paxoskv.cli.child import NOT_EXECUTABLE, NOT_FOUND, _exit_code
 from paxoskv.cli.signals import stop_signals
 from paxoskv.net import protocol
 from tests.cli.conftest import PATIENCE_S, Process, Shell, Spawn, ending, line
@@ -185,6 +186,15 @@ async def test_a_command_ends_with_its_supervisor(shell: Shell, spawn: Spawn) ->
     assert (await ending(locked))[0] == 128 + signal.SIGKILL
     await eventually(lambda: not is_alive(worker), PATIENCE_S)
     assert is_free(shell)
+
+
+def test_a_supervisor_that_is_interrupted_while_it_starts_is_no_bug() -> None:
+    """It leaves the first order unread, which resets the connection on Linux."""
+    ours, theirs = socket.socketpair()
+    with ours:
+        with theirs:
+            ours.send(supervise.ORDER.pack(0, 0))
+        assert _exit_code(-signal.SIGINT, ours, "true", Mock()) == 128 + signal.SIGINT
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
