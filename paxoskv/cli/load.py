@@ -235,7 +235,8 @@ async def run_client(job: Job, number: int, kv: Client, start_s: float, tally: T
 async def _loop(operation: Callable[[], Awaitable[Any]], start_ns: int, end_ns: int, tally: Tally) -> None:
     """Repeat `operation` until `end_ns`. The latency of a failed one counts in the maximum alone.
 
-    A process measures at least one. After a pause it would otherwise report that the cluster served nothing.
+    A process measures at least one. After a pause it would otherwise report that the cluster served nothing. That
+    may be one from the warm-up that outlasts the measured time, because a later one would hide the gap.
     """
     began_ns = time.monotonic_ns()
     while began_ns < end_ns or not tally.ended_s:
@@ -245,7 +246,7 @@ async def _loop(operation: Callable[[], Awaitable[Any]], start_ns: int, end_ns: 
         except PaxoskvError as caught:
             error = type(caught).__name__
         now_ns = time.monotonic_ns()
-        if began_ns >= start_ns:
+        if began_ns >= start_ns or (now_ns >= end_ns and not tally.ended_s):
             if error is None:
                 tally.histogram.record(now_ns - began_ns)
             else:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, strategies as st
@@ -132,6 +133,19 @@ async def test_nothing_but_failures_is_still_one_document(shell: Shell) -> None:
     assert (outcome.code, outcome.document["ops"]) == (3, 0)
     assert outcome.document["errors"] > 0
     assert "no operation succeeded" in outcome.err
+
+
+async def test_a_gap_that_covers_the_whole_measured_time_is_shown(monkeypatch: pytest.MonkeyPatch) -> None:
+    now_ns, latencies_ns = 0, iter([4_000_000, 1_000])
+
+    async def operation() -> None:
+        nonlocal now_ns
+        now_ns += next(latencies_ns)
+
+    monkeypatch.setattr("paxoskv.cli.load.time", SimpleNamespace(monotonic_ns=lambda: now_ns))
+    tally = Tally()
+    await _loop(operation, 1_000_000, 2_000_000, tally)
+    assert (tally.histogram.count, tally.histogram.max_ns) == (1, 4_000_000)
 
 
 async def test_one_operation_is_measured_although_the_warm_up_lasts_beyond_the_end() -> None:
