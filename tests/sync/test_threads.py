@@ -67,21 +67,18 @@ def loop_thread() -> LoopThread:
 
 
 def test_what_runs_when_the_loop_is_stopped_may_end_by_itself(loop_thread: LoopThread) -> None:
-    began, may_end = threading.Event(), asyncio.Event()
+    began = threading.Event()
 
     async def work() -> str:
         began.set()
-        await may_end.wait()
-        await asyncio.sleep(0)
+        await loop_thread._stopped.wait()
+        for _ in range(100):  # more turns than the loop needs to end
+            await asyncio.sleep(0)
         return "done"
-
-    async def let_it_end() -> None:
-        may_end.set()
 
     with ThreadPoolExecutor(2) as threads:
         result = threads.submit(loop_thread.call, work())
         began.wait()
-        loop_thread.submit(let_it_end())
         loop_thread.stop()
         assert result.result() == "done"
 
