@@ -81,6 +81,7 @@ async def test_leadership_goes_round_under_load(tmp_path: Path, ports: PortLease
             await more(30)
             await move(operator, successor)
         await more(30)
-        assert await cluster[1].stop() == 0
-        assert "handing over" in cluster[1].said().partition("shutting down")[2]
+        leader = await cluster.leader()  # node 1, unless a pause of the machine has caused another election
+        assert await leader.stop() == 0
+        assert "handing over" in leader.said().partition("shutting down")[2]
         await more(30)
