@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
-import time
 from types import SimpleNamespace
 
 import pytest
@@ -135,8 +133,9 @@ async def test_nothing_but_failures_is_still_one_document(shell: Shell) -> None:
     assert "no operation succeeded" in outcome.err
 
 
-async def test_a_gap_that_covers_the_whole_measured_time_is_shown(monkeypatch: pytest.MonkeyPatch) -> None:
-    now_ns, latencies_ns = 0, iter([4_000_000, 1_000])
+@pytest.mark.parametrize("now_ns", [0, 3_000_000], ids=["from the warm-up", "after the end"])
+async def test_an_operation_is_measured_after_a_long_pause(monkeypatch: pytest.MonkeyPatch, now_ns: int) -> None:
+    latencies_ns = iter([4_000_000, 1_000])
 
     async def operation() -> None:
         nonlocal now_ns
@@ -146,12 +145,6 @@ async def test_a_gap_that_covers_the_whole_measured_time_is_shown(monkeypatch: p
     tally = Tally()
     await _loop(operation, 1_000_000, 2_000_000, tally)
     assert (tally.histogram.count, tally.histogram.max_ns) == (1, 4_000_000)
-
-
-async def test_one_operation_is_measured_although_the_warm_up_lasts_beyond_the_end() -> None:
-    tally, start_ns = Tally(), time.monotonic_ns() + 10_000_000
-    await _loop(lambda: asyncio.sleep(0.05), start_ns, start_ns + 1, tally)
-    assert tally.histogram.count == 1
 
 
 async def test_a_transaction_sets_three_keys(shell: Shell) -> None:
