@@ -7,9 +7,10 @@ import sys
 import pytest
 
 from paxoskv.etcd import methods
+from paxoskv.grpc.status import Code, RpcError
 from tests.cluster.clusters import Cluster
 from tests.etcd.conftest import Etcd, dial, error_of
-from tests.support import LOOPBACK
+from tests.support import LOOPBACK, eventually
 
 pytestmark = pytest.mark.cluster
 
@@ -79,6 +80,17 @@ async def test_clients_on_followers_notice_nothing_when_the_leader_is_killed(clu
     assert [one.returncode for one in programs] == [0, 0]
 
 
+async def moves_leader(etcd, successor):
+    """Try once. On a busy machine, another node may be elected before the successor."""
+    try:
+        await etcd(methods.MOVE_LEADER, successor)
+    except RpcError as error:
+        if error.code != Code.UNAVAILABLE:
+            raise
+        return False
+    return (await etcd(methods.STATUS)).leader == successor
+
+
 async def test_a_follower_with_and_without_a_quorum(cluster):
     follower, other = await cluster.followers()
     async with await dial(address(follower)) as channel, await dial(address(other)) as elsewhere:
@@ -92,7 +104,7 @@ async def test_a_follower_with_and_without_a_quorum(cluster):
         members = (await etcd(methods.MEMBER_LIST)).members
         assert [one.clientURLs for one in members] == [[f"http://{address(node)}"] for node in cluster]
         term = (await etcd(methods.STATUS)).raftTerm
-        await etcd(methods.MOVE_LEADER, other.number)
+        await eventually(lambda: moves_leader(etcd, other.number), 60.0)
         assert (await etcd(methods.RANGE, b"k")).header.raft_term > term
 
         channel.metadata[b"hasleader"] = b"true"
