@@ -43,6 +43,8 @@ class Election:
         self._losses = 0
         self._deferred = False
         self._standing: tuple[NodeId, float] = (node, _NEVER_S)
+        self._yielded: tuple[NodeId, float] = (node, _NEVER_S)
+        """The last candidate that got our promise, and when its time to win ends."""
 
     def on_members(self, quorums: Quorums) -> None:
         """Switch to new members. The consent of the former members, and the ballot of their leader, no longer count."""
@@ -86,11 +88,17 @@ class Election:
         return True
 
     def on_gone(self, peer: NodeId, now: float) -> bool:
-        """`peer` has died or stepped down. Return whether it was the leader; if so, its timeout is not awaited."""
+        """`peer` has died or stepped down. Return whether it was the leader; if so, its timeout is not awaited.
+
+        Another candidate that has our promise keeps its time to win: its Prepare may be why the leader has gone (P19).
+        """
         if peer != self.leader:
             return False
         self.leader, self._outdated, self._heard_s = None, NO_BALLOT, _NEVER_S
         self._not_before_s = now + self._rng.uniform(0, self._timing.heartbeat_s)
+        candidate, until_s = self._yielded
+        if candidate != peer:
+            self._not_before_s = max(self._not_before_s, until_s)
         return True
 
     def may_ask(self, now: float) -> bool:
@@ -127,15 +135,17 @@ class Election:
         self._not_before_s = now + self._timing.election_jitter_s
         return True
 
-    def yield_to(self, now: float) -> None:
+    def yield_to(self, candidate: NodeId, now: float) -> None:
         """Another candidate has our promise. Give it time to win, and do not outbid it (P19)."""
         self.attempt = 0
-        self._not_before_s = max(self._not_before_s, now + self._timing.election_timeout_s)
+        until_s = now + self._timing.election_timeout_s
+        self._yielded = candidate, until_s
+        self._not_before_s = max(self._not_before_s, until_s)
 
     def wait_for(self, candidate: NodeId, now: float) -> None:
         """The candidate that has our promise makes progress. Keep waiting, and refuse consent to others (P46)."""
         self._standing = candidate, now
-        self.yield_to(now)
+        self.yield_to(candidate, now)
 
     def awaits_other(self, sender: NodeId, now: float) -> bool:
         """Whether a node other than `sender` was heard campaigning within the election timeout."""

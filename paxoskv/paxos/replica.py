@@ -361,7 +361,7 @@ class Replica(Roles):
         if self._acceptor.on_prepare(sender, msg, out):
             if self.role is not Role.FOLLOWER:
                 self._become_follower(now, out)
-            self._election.yield_to(now)
+            self._election.yield_to(sender, now)
 
     def _on_standing(self, sender: NodeId, msg: Standing, now: float, out: Effects) -> None:
         self._plausibility.check_owner(sender, msg.ballot)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.election import Election
 from paxoskv.paxos.quorum import Quorums
@@ -162,11 +164,21 @@ def test_whoever_promised_another_candidate_leaves_it_the_time_to_win() -> None:
     """P19."""
     one = election()
     attempt = one.ask(T0)
-    one.yield_to(T0)
+    one.yield_to(3, T0)
     one.on_grant(2, attempt)
     assert not one.is_granted()
     assert not one.may_ask(T0 + TIMING.election_timeout_s - 0.001)
     assert one.may_ask(T0 + TIMING.election_timeout_s)
+
+
+@pytest.mark.parametrize(("candidate", "waits"), [(3, True), (2, False)])
+def test_the_end_of_a_leader_ends_only_the_wait_for_that_node(candidate: int, waits: bool) -> None:
+    """P19: a leader that dies just after its election must not delay the next one."""
+    one = election()
+    one.hear_leader(2, B1, T0)
+    one.yield_to(candidate, T0)
+    one.on_gone(2, T0)
+    assert one.may_ask(T0 + TIMING.heartbeat_s) is not waits
 
 
 def test_a_candidate_that_makes_progress_is_awaited_until_it_is_silent_or_gone() -> None:

@@ -42,6 +42,27 @@ def test_the_successor_leads_before_any_time_has_passed(successor: int, lease: L
     assert c.replica(1).leader == successor
 
 
+@pytest.mark.parametrize("exits", [False, True], ids=["the leader stays", "the leader exits"])
+def test_a_successor_that_is_slow_is_not_outbid(exits: bool) -> None:
+    """P19. A node that has promised the successor keeps waiting for it when the former leader steps down."""
+    c = led(5)
+    hand_over(c, 2)
+    c.deliver(TakeOver)
+    c.deliver(Prepare)
+    promises = c.take(Promise)
+    if exits:
+        c.crash(1)
+        for node in (2, 3, 4, 5):
+            c.carry_out(c.nodes[node], c.replica(node).on_peer_down(1, c.local_s(node)))
+    c.pause(2)
+    c.tick(TIMING.repeat_s)
+    assert c.leaders() == []
+    c.resume(2)
+    c.put(promises)
+    c.settle()
+    assert c.leaders() == [2]
+
+
 def test_nobody_goes_on_believing_in_a_leader_before_the_last() -> None:
     """Node 2 was led by node 1, leads, and hands over to node 3: until that is heard, it knows of no leader."""
     c = led()
