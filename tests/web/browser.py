@@ -140,11 +140,11 @@ class Tab:
             f".find((one) => one.innerText.includes({json.dumps(text)}))"
         )
         await self.until(f"({find}.scrollIntoView({{ block: 'nearest' }}), true)")
-        place = f"(({{ x, y, width, height }}) => [x + width / 2, y + height / 2])({find}.getBoundingClientRect())"
+        middle = f"(({{ x, y, width, height }}) => [x + width / 2, y + height / 2])({find}.getBoundingClientRect())"
+        place = f"((at) => {find}.contains(document.elementFromPoint(...at)) && at)({middle})"
         before, at = None, await self.until(place)
         while at != before:
             before, at = at, await self.until(place)
-        await self.until(f"{find}.contains(document.elementFromPoint({at[0]}, {at[1]}))")
         for count in range(1, times + 1):
             for kind in ("mousePressed", "mouseReleased"):
                 await self.call(
