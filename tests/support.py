@@ -66,6 +66,20 @@ async def only_threads(before: set[threading.Thread]) -> None:
     await eventually(lambda: set(threading.enumerate()) <= before, 60.0, "the end of all new threads")
 
 
+async def stop_listening(server: asyncio.Server) -> None:
+    """Close a server, and return once every connection that it has accepted has reached its handler.
+
+    asyncio takes three turns of the loop from accepting a connection to its handler. `close` in the first of them
+    leaks the socket, and a server that cuts its connections before the last of them misses that one.
+    """
+    for sock in server.sockets:
+        asyncio.get_running_loop().remove_reader(sock.fileno())
+    await asyncio.sleep(0)
+    server.close()
+    for _ in range(2):
+        await asyncio.sleep(0)
+
+
 def pause(pid: int) -> None:
     """Send SIGSTOP and wait until it has taken effect. On a busy machine, other threads keep running until then."""
     os.kill(pid, signal.SIGSTOP)

@@ -21,7 +21,7 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
 from tests.client import serving
 from tests.client.serving import BALLOT
-from tests.support import RESERVED_PORTS, eventually
+from tests.support import RESERVED_PORTS, eventually, stop_listening
 
 Request = tuple[Any, ...]
 Action = Callable[["FakeConnection", Request], None]
@@ -161,9 +161,10 @@ class FakeNode:
 
     async def stop(self) -> None:
         """Stop listening and cut every connection."""
-        if self._server is not None:
-            self._server.close()
-            self._server = None
+        self.cut()  # at once, so that no request is answered while the server closes
+        server, self._server = self._server, None
+        if server is not None:
+            await stop_listening(server)
         self.cut()
         await eventually(lambda: not self.connections)
 

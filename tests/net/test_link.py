@@ -12,7 +12,7 @@ from paxoskv.net import dialling, protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
 from paxoskv.net.link import PeerLink
 from paxoskv.net.peering import Hello, Life, Refused, decode_hello, encode_refusal
-from tests.support import LOOPBACK, PortLease, can_bind, eventually
+from tests.support import LOOPBACK, PortLease, can_bind, eventually, stop_listening
 
 QUEUE_BYTES_MAX = 8 << 20
 HELLO = Hello("c1", 1, "life-1", "127.0.0.1:7301", to_node=2, known={}, seq=5)
@@ -64,7 +64,7 @@ class Peer:
     async def stop(self) -> None:
         """Stop listening and cut every connection."""
         assert self._server is not None
-        self._server.close()
+        await stop_listening(self._server)
         self.cut()
 
     def cut(self) -> None:

@@ -14,7 +14,7 @@ from paxoskv.net.frames import HELLO_FRAME_BYTES_MAX, frame
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act, FrameStream
 from tests.cluster.wire import Wire
-from tests.support import LOOPBACK, eventually
+from tests.support import LOOPBACK, eventually, stop_listening
 
 WRITE_BYTES_MAX = 1 << 20
 
@@ -100,7 +100,7 @@ async def house() -> AsyncIterator[House]:
     server = await asyncio.get_running_loop().create_server(house.open_door, LOOPBACK, 0)
     house.port = server.sockets[0].getsockname()[1]
     yield house
-    server.close()
+    await stop_listening(server)
     for wire in house.wires:
         await wire.close()
     await eventually(lambda: all(listener.ended for listener in house.streams))

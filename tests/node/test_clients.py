@@ -22,7 +22,7 @@ from paxoskv.node.clients import PAUSE_BYTES, Clients, ClientStream
 from paxoskv.node.service import Bounds
 from tests.cluster.wire import PlainClient, Wire, plain_client, wire
 from tests.node.lab import OPEN, Event, Lab, serve
-from tests.support import LOOPBACK, eventually
+from tests.support import LOOPBACK, eventually, stop_listening
 
 LIMITS = KvLimits(key_bytes_max=64, value_bytes_max=1 << 17)
 REQUESTS_MAX = 8
@@ -87,7 +87,7 @@ async def port() -> AsyncIterator[Port]:
     port = Port()
     server = await port.listen()
     yield port
-    server.close()
+    await stop_listening(server)
     port.clients.close("the test is over")
     await eventually(lambda: not len(port.clients))
 

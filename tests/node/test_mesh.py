@@ -54,7 +54,7 @@ from paxoskv.paxos.quorum import Quorums
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.records import PeerRecord
 from tests.cluster.wire import Wire
-from tests.support import LOOPBACK, eventually
+from tests.support import LOOPBACK, eventually, stop_listening
 
 ME = Identity("c1", 1, "life-1")
 BALLOT = Ballot(4, 1)
@@ -211,7 +211,7 @@ async def node() -> AsyncIterator[Node]:
     server = await asyncio.get_running_loop().create_server(lambda: Inbound(node.mesh), LOOPBACK, 0)
     node.port = server.sockets[0].getsockname()[1]
     yield node
-    server.close()
+    await stop_listening(server)
     for wire in node.wires:
         await wire.close()
     await node.supervisor.cancel()
@@ -226,7 +226,7 @@ async def peer(node: Node) -> AsyncIterator[Peer]:
     node.mesh.start({2: (LOOPBACK, peer.port)}, 1 << 20)
     await eventually(lambda: node.mesh.connected == [2])
     yield peer
-    server.close()
+    await stop_listening(server)
     await node.supervisor.cancel()
     peer.cut()
     await eventually(lambda: peer.is_alone)
@@ -446,7 +446,7 @@ async def test_who_does_not_know_a_message_is_not_sent_it(
     node.mesh.send(2, Ask(1))
     await eventually(lambda: peer.got and peer.got[-1] == protocol.decode(codec.encode(Ask(1))))
     assert [told(items) for items in peer.got] == [*words, Ask(1)]
-    server.close()
+    await stop_listening(server)
     await node.supervisor.cancel()
     peer.cut()
     await eventually(lambda: peer.is_alone)

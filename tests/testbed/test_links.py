@@ -12,7 +12,7 @@ from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.net.frames import FrameError, FrameReader, frame
 from paxoskv.proof.testbed.links.disturbance import HEALTHY, Direction, Disturbance
 from paxoskv.proof.testbed.links.link import Link
-from tests.support import eventually
+from tests.support import eventually, stop_listening
 
 FRAME_BYTES_MAX = 1 << 22
 
@@ -34,7 +34,7 @@ class Listener:
 
     async def stop(self) -> None:
         if self._server is not None:
-            self._server.close()
+            await stop_listening(self._server)
             self._server = None
         for writer in self._writers:
             writer.transport.abort()

@@ -13,7 +13,7 @@ from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.net.frames import frame
 from paxoskv.proof.testbed.links.disturbance import CLIENTS, Disturbance
 from paxoskv.proof.testbed.links.network import Addresses, Network
-from tests.support import can_bind, eventually
+from tests.support import can_bind, eventually, stop_listening
 
 
 @pytest.fixture
@@ -26,7 +26,7 @@ async def network() -> AsyncIterator[Network]:
     yield opened
     await opened.close()
     for server in servers:
-        server.close()
+        await stop_listening(server)
     ports.release()
 
 
