@@ -31,6 +31,7 @@ async def test_work_of_all_visitors_takes_little_of_the_time(monkeypatch: pytest
         return result
 
     monkeypatch.setattr(slices, "thread_time", lambda: worked_s)
+    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: worked_s + rested_s)
     monkeypatch.setattr(asyncio, "sleep", rest)
     visitors = Slices()
     assert await asyncio.gather(*(visitors.run(work(number)) for number in range(3))) == [0, 1, 2]
