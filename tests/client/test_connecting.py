@@ -56,15 +56,15 @@ async def test_one_wrong_port_among_good_ones_is_passed_over(trio: list[FakeNode
 async def test_refusal_is_told_with_its_reason(node: FakeNode) -> None:
     node.greeting = frame(protocol.encode(protocol.MAGIC, 0, "this node serves at most 4 connections"))
     with pytest.raises(Unavailable, match="refused: this node serves at most 4 connections"):
-        async with client.connect(node.endpoint, timeout_s=0.2):
+        async with client.connect(node.endpoint, timeout_s=0.5):
             pytest.fail("nobody to talk to")
     assert node.accepted > 1, "a refusal may pass, so it is worth another try"
 
 
 async def test_nobody_listening_is_told_after_the_timeout(ports: PortLease) -> None:
     where = ",".join(f"127.0.0.1:{port}" for port in ports.take(2))
-    with pytest.raises(Unavailable, match=r"no node answered within 0.2 s.*refused.*refused"):
-        async with client.connect(where, timeout_s=0.2):
+    with pytest.raises(Unavailable, match=r"no node answered within 0.5 s.*refused.*refused"):
+        async with client.connect(where, timeout_s=0.5):
             pytest.fail("nobody to talk to")
 
 

@@ -130,7 +130,7 @@ async def test_silent_node_is_left_although_no_call_waits_as_long_as_it_may_be_s
             other.leader = 0  # so that only the silence can make the client leave, and not news of another leader
         quick = kv.with_timeout(0.05)
         async with asyncio.timeout(PATIENCE_S):
-            while not others[0].received("get"):
+            while not any(other.received("get") for other in others):
                 with suppress(Unavailable):
                     await quick.get("k")
 

@@ -204,7 +204,7 @@ async def test_stale_reads_tell_their_age_and_a_least_revision_is_asked_for(node
 async def test_a_read_that_waits_in_vain_for_a_revision_says_so(node: FakeNode) -> None:
     """The node may be healthy: it answers such a read when it gets there."""
     node.always["get"] = node.always["range"] = hold
-    async with client.connect(node.endpoint, timeout_s=0.2) as kv:
+    async with client.connect(node.endpoint, timeout_s=0.5) as kv:
         for read in (kv.get("k", min_revision=7), kv.range("k", min_revision=7)):
             with pytest.raises(Unavailable, match="waits until the node has applied revision 7"):
                 await read

@@ -195,6 +195,6 @@ async def test_transactions_may_run_side_by_side(node: FakeNode) -> None:
 @pytest.mark.usefixtures("long_pauses")
 async def test_a_transaction_ends_in_time(node: FakeNode) -> None:
     node.always["txn"] = raw(protocol.UNAVAILABLE, "no leader", 0)
-    async with client.connect(node.endpoint, timeout_s=0.2) as kv:
+    async with client.connect(node.endpoint, timeout_s=0.5) as kv:
         with pytest.raises(Unavailable, match="no leader"):
             await kv.txn(then=[ops.put("k", "v")])

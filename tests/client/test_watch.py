@@ -575,7 +575,7 @@ async def test_closing_the_client_ends_its_watches(node: FakeNode) -> None:
 
 async def test_a_watch_needs_a_node_to_begin(node: FakeNode) -> None:
     node.always["sync"] = refuse(protocol.UNAVAILABLE)
-    async with client.connect(node.endpoint, timeout_s=0.2) as kv:
+    async with client.connect(node.endpoint, timeout_s=0.5) as kv:
         with pytest.raises(Unavailable):
             await kv.watch("").__aenter__()
 

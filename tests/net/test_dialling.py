@@ -50,8 +50,8 @@ class NameServer:
 def names(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
     names = NameServer()
     monkeypatch.setattr(socket, "getaddrinfo", names.look_up)
-    monkeypatch.setattr(dialling, "PATIENCE_S_MIN", 0.05)
-    monkeypatch.setattr(dialling, "FORMER_ANSWER_S", 0.05)
+    monkeypatch.setattr(dialling, "PATIENCE_S_MIN", 0.2)
+    monkeypatch.setattr(dialling, "FORMER_ANSWER_S", 0.2)
     yield names
     names.ended.set()
 

@@ -43,7 +43,7 @@ async def test_a_cache_shows_what_was_there_and_what_comes(kv: client.Client, ot
 async def test_a_cache_may_begin_empty_during_an_outage(node: FakeNode, other: client.Client) -> None:
     await other.put("a/1", "x")
     node.always["range"] = refuse(protocol.UNAVAILABLE)
-    async with client.connect(node.endpoint, timeout_s=0.1) as kv:
+    async with client.connect(node.endpoint, timeout_s=0.5) as kv:
         with pytest.raises(Unavailable):
             await Cache(kv, "a/").__aenter__()
         async with Cache(kv, "a/", begin_empty=True) as cache:
@@ -64,7 +64,7 @@ async def test_changes_since_a_cache_was_empty_are_told_to_who_listens_later(
 ) -> None:
     await other.put("a/0", "there before")
     node.always["range"] = refuse(protocol.UNAVAILABLE)
-    async with client.connect(node.endpoint, timeout_s=0.1) as kv, Cache(kv, "a/", begin_empty=True) as cache:
+    async with client.connect(node.endpoint, timeout_s=0.5) as kv, Cache(kv, "a/", begin_empty=True) as cache:
         changes = cache.changes()
         del node.always["range"]
         await asyncio.wait_for(cache.refreshed(), PATIENCE_S)

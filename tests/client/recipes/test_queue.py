@@ -409,6 +409,7 @@ async def test_who_asked_in_vain_lets_others_go_first(
 ) -> None:
     """All who wait hear of a value at once: if all asked for it, it would cost an attempt of each."""
     monkeypatch.setattr(free_items, "_BACKOFF_S_MAX", PATIENCE_S)
+    monkeypatch.setattr(free_items._RANDOM, "random", lambda: 1.0)
     queue = Queue(other, "name")
     async with free_items.ItemFinder(Queue(kv, "name")._keys) as finder:
         first = asyncio.ensure_future(finder.next(1, None))

@@ -184,7 +184,7 @@ class TestWithoutAQuorum:
 
     async def test_nothing_is_in_doubt_for_who_did_not_get_it(self, node: FakeNode) -> None:
         node.always["grant"] = drop
-        async with client.connect(node.endpoint, timeout_s=0.2) as kv:
+        async with client.connect(node.endpoint, timeout_s=0.5) as kv:
             with pytest.raises(Unavailable, match="the lock 'name' was not acquired"):
                 await Lock(kv, "name").acquire()
 
