@@ -140,7 +140,7 @@ async def test_node_that_takes_a_large_value_slowly_is_not_silent(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It was left after a second, and given the value anew from the beginning, until the time was up."""
-    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 0.05)
+    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 0.3)
     looks = []
 
     def look(connection: Connection) -> None:

@@ -46,6 +46,21 @@ PHONE = (320, 640)
 
 GONE = -32000
 
+CANCEL_A_MISS = """(wanted) => {
+    window.hasMissed = false;
+    window.clickGuard?.abort();
+    window.clickGuard = new AbortController();
+    const check = (event) => {
+        window.hasMissed = wanted.isConnected && !wanted.contains(event.target);
+        if (!window.hasMissed) return;
+        event.preventDefault();
+        event.stopImmediatePropagation();
+    };
+    addEventListener("click", check, { capture: true, once: true, signal: window.clickGuard.signal });
+    return wanted;
+}"""
+"""Guards the next click. An element that the page replaces under the mouse is a fault of the page, not a miss."""
+
 
 class Gone(Exception):
     """The page has gone to another address meanwhile."""
@@ -133,23 +148,32 @@ class Tab:
     async def click(self, selector: str, text: str = "", times: int = 1) -> None:
         """Click with the mouse on the first such element that has a text, once it stands still and is not covered.
 
-        A question covers the page until the page is drawn once more after the answer.
+        A question covers the page until the page is drawn once more after the answer. A notice can move the element
+        just before the click arrives. Such a click is cancelled and repeated.
         """
         find = (
             f"[...document.querySelectorAll({json.dumps(selector)})]"
             f".find((one) => one.innerText.includes({json.dumps(text)}))"
         )
+        await eventually(lambda: self._hits(find, times), UNTIL_S, f"a click on {selector} {text}")
+
+    async def _hits(self, find: str, times: int) -> bool:
+        """Click, and return whether the element was still in its place."""
         await self.until(f"({find}.scrollIntoView({{ block: 'nearest' }}), true)")
         middle = f"(({{ x, y, width, height }}) => [x + width / 2, y + height / 2])({find}.getBoundingClientRect())"
         place = f"((at) => {find}.contains(document.elementFromPoint(...at)) && at)({middle})"
         before, at = None, await self.until(place)
         while at != before:
             before, at = at, await self.until(place)
+        await self.until(f"({CANCEL_A_MISS})({find})")
         for count in range(1, times + 1):
             for kind in ("mousePressed", "mouseReleased"):
                 await self.call(
                     "Input.dispatchMouseEvent", type=kind, x=at[0], y=at[1], button="left", clickCount=count
                 )
+        with suppress(Gone):  # the click has loaded another page
+            return not await self.run("window.hasMissed")
+        return True
 
     async def press(self, *keys: str) -> None:
         """Press keys of the keyboard, one after the other."""

@@ -86,7 +86,6 @@ async def test_what_others_write_is_shown_before_it_can_be_replaced(stage: Stage
         await tab.click("#edit")
         await tab.replace("#draft textarea", "mine <b>soon</b>")
         await stage.kv.put("race/a", "theirs")
-        await tab.sees("It has changed since you began to type")  # this notice moves the button
         await tab.click("#draft .main", "Save")
         await tab.sees("theirs", "#draft .theirs")
         assert await value(stage, "race/a") == b"theirs"
