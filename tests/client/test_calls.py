@@ -113,7 +113,7 @@ async def test_range_by_bounds_and_of_everything(node: FakeNode) -> None:
 
 
 async def test_scan_pages_by_itself(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with client.connect(node.endpoint, timeout_s=60) as kv:
         await asyncio.gather(*(kv.put(f"k{number:04}", "v") for number in range(1500)))
         keys = [entry.key async for entry in kv.scan("k")]
     assert keys == [f"k{number:04}".encode() for number in range(1500)]

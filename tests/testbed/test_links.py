@@ -335,6 +335,8 @@ async def test_a_dead_target_looks_dead_and_lives_again(path: Path) -> None:
             _, writer = await path.dial()
         except ConnectionRefusedError:
             return True
+        except ConnectionResetError:  # the proxy closed its port with this connection in the queue
+            return False
         writer.close()
         return False
 
