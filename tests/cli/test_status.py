@@ -111,6 +111,25 @@ async def test_the_table_names_the_leader(shell: Shell) -> None:
     assert lines[-1] == "node 1 leads"
 
 
+async def test_the_text_fits_80_columns_unless_it_is_asked_to_be_wide(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    error = "the disk is full, " * 8 + "so free some space"
+    large = {"commit_slot": 10**10, "applied_slot": 10**10, "revision": 10**10, "version": "0.2.0"}
+    shell.nodes[0].always["status"] = tells(role="leader", leader=1, **large)
+    shell.nodes[1].always["status"] = tells(role="follower", leader=1, healthy=False, error=error)
+    await shell.nodes[2].stop()
+    text = (await shell("status")).out.decode()
+    assert max(map(len, text.splitlines())) <= 80
+    assert f"node 2: {error}" in " ".join(text.split())
+    assert "REVISION" in text
+    assert text.splitlines()[3].endswith("unreachable")
+    wide = (await shell("status", "--wide")).out.decode().splitlines()
+    assert " ".join(wide[0].split()) == "NODE ENDPOINT ROLE BALLOT COMMIT APPLIED REVISION VERSION STATE"
+    assert wide[2].endswith(error)
+
+
 async def test_the_same_endpoint_twice_is_one_row(shell: Shell) -> None:
     endpoint = shell.nodes[0].endpoint
     outcome = await shell("status", "--endpoints", f"{endpoint},{endpoint}", "-o", "json")
