@@ -7,9 +7,11 @@ import json
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar, runtime_checkable
 
+from paxoskv.client.arguments import to_bytes
 from paxoskv.client.calls.base import Consistency, LeaseLike, Text
 from paxoskv.client.calls.ranges import RangeCalls
 from paxoskv.client.events import Event
+from paxoskv.client.recipe_keys import etcd_lock_name, is_recipe_key
 from paxoskv.client.results import CasResult, DeleteResult, Entry, PutResult
 from paxoskv.errors import BadRequest
 from paxoskv.untrusted import shown
@@ -137,22 +139,33 @@ class TypedStore(Generic[T]):
             await asyncio.sleep(0)
 
     async def scan(self, prefix: Text | None = None) -> AsyncIterator[tuple[bytes, T]]:
-        """Yield all keys that begin with `prefix`, with their values, at one revision."""
+        """Yield all keys that begin with `prefix`, with their values, at one revision.
+
+        The keys of locks and other recipes are skipped, unless `prefix` names their directory `NAME/.KIND/`.
+        """
         async for page in self._pages(prefix):
             for item in page:
                 yield item
 
     async def _pages(self, prefix: Text | None = None) -> AsyncIterator[Sequence[tuple[bytes, T]]]:
         async for page in self._ranges._pages(prefix):
-            yield [(entry.key, self._decoded(entry)) for entry in page]
+            yield [(entry.key, self._decoded(entry)) for entry in page if self._is_data(entry.key, entry, prefix)]
 
     async def watch(
         self, prefix: Text | None = None, *, revision: int | None = None, after: Event | None = None
     ) -> AsyncGenerator[TypedEvent[T], None]:
-        """Yield every change to the keys that begin with `prefix`. The watch starts with the first iteration."""
+        """Yield every change to the keys that `scan` would yield. The watch starts with the first iteration."""
         async with self._store.watch(prefix, revision=revision, after=after) as events:
             async for event in events:
-                yield TypedEvent(event.key, None if event.entry is None else self._decoded(event.entry), event)
+                if self._is_data(event.key, event.entry, prefix):
+                    yield TypedEvent(event.key, None if event.entry is None else self._decoded(event.entry), event)
+
+    def _is_data(self, key: bytes, entry: Entry | None, prefix: Text | None) -> bool:
+        """Whether a key under `prefix` belongs to the program, and not to a recipe or a lock of etcd's clients."""
+        scope = self._store._prefix
+        if entry is not None and not entry.value and etcd_lock_name(scope + key, entry.lease):
+            return False
+        return not is_recipe_key(scope + key, scope + to_bytes("prefix", prefix or b""))
 
     def _decoded(self, entry: Entry) -> T:
         """Decode the value of an entry. Raises: the codec's ValueError, with the key added to its message."""
