@@ -48,6 +48,7 @@ def connect(
     ssl: SSLContext | None = None,
     user: str | None = None,
     password: str | None = None,
+    wait: bool = True,
 ) -> Client:
     """Return a client for the cluster at `endpoints`, for use in `async with`. Does no I/O yet.
 
@@ -58,13 +59,14 @@ def connect(
     ssl: the result of `paxoskv.tls_context`, for nodes with TLS.
     user, password: the login, if permissions are enforced and no certificate identifies the user. The client exchanges
     the password for a token, and renews it automatically.
+    wait: whether opening the client waits for a node. With False it returns at once, and the client connects in the
+    background. Until then, calls fail within their timeout, as in any outage.
     Raises: BadRequest, TypeError.
     """
     if to_int("max_in_flight", max_in_flight) < 1:
         raise BadRequest(f"max_in_flight is {max_in_flight}: it must be at least 1")
-    return Client(
-        endpoints, to_timeout_s(timeout_s), max_in_flight, Security(to_context(ssl), to_login(user, password))
-    )
+    security = Security(to_context(ssl), to_login(user, password))
+    return Client(endpoints, to_timeout_s(timeout_s), max_in_flight, security, wait=wait)
 
 
 class LoopParts:
@@ -97,10 +99,11 @@ class LoopParts:
         connection = self.channel.connection
         return None if connection is None else connection.leader_endpoint
 
-    async def enter(self) -> None:
-        """Make the first connection. Raises: Unavailable, ProtocolMismatch, after cleaning up."""
+    async def enter(self, wait: bool) -> None:
+        """Make the first connection, now or in the background. Raises: Unavailable, ProtocolMismatch, after cleanup."""
         try:
-            await self._navigator.enter(self._timeout_s)
+            if wait:
+                await self._navigator.enter(self._timeout_s)
         except BaseException:
             await self._disconnect()
             raise
@@ -172,16 +175,23 @@ class Client(Store):
     """A connection to a cluster, created by `connect`. Any number of tasks may use it concurrently.
 
     Entering it, or calling `open`, connects. That raises Unavailable or ProtocolMismatch if it fails within the
-    timeout. An unclosed client closes itself when nothing refers to it or its objects, or when its event loop ends. The
-    calls are inherited from `Store`.
+    timeout, unless the client was created with `wait=False`. An unclosed client closes itself when nothing refers to it
+    or its objects, or when its event loop ends. The calls are inherited from `Store`.
     """
 
     def __init__(
-        self, endpoints: str | Sequence[str], timeout_s: float, max_in_flight: int, entrance: Security = PLAIN
+        self,
+        endpoints: str | Sequence[str],
+        timeout_s: float,
+        max_in_flight: int,
+        entrance: Security = PLAIN,
+        *,
+        wait: bool = True,
     ) -> None:
         super().__init__(Wire(), b"", timeout_s)
         self._endpoints = parse_endpoints(endpoints)
         self._max_in_flight = max_in_flight
+        self._waits = wait
         self._wire.security = entrance
         self._works: LoopParts | None = None
 
@@ -194,7 +204,7 @@ class Client(Store):
         self._works = works = LoopParts(self._endpoints, self._timeout_s, self._max_in_flight, wire.security)
         wire.channel, wire.writer, wire.keepalive = works.channel, works.writer, works.keepalive
         wire.keeper, wire.cleanups = works.keeper, works.cleanups
-        await works.enter()
+        await works.enter(self._waits)
         wire.life = _until_dropped(works)
         works.keeper.client = weakref.ref(wire.life)
         await anext(wire.life)
@@ -249,6 +259,8 @@ class Client(Store):
         assert works is not None, "a client that was entered has its works"
         if mode == protocol.LEASE_READ:
             raise BadRequest("the consistency of a backup must be linearizable or stale")
+        if not works.cluster:  # no node has answered yet, and the first that does decides the cluster
+            await self.status()
         source = Source(self._endpoints, works.leader_endpoint, works.cluster, self._timeout_s, self._wire.security)
         return await fetch(source, mode, Path(path), overwrite, progress or (lambda come, size: None))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from contextlib import suppress
 from random import Random
 
@@ -14,6 +15,11 @@ from paxoskv.client.request import backoff_s
 from paxoskv.errors import LoginFailed, PaxoskvError, ProtocolMismatch, Unavailable
 from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Dialler
 from paxoskv.net.patience import Patience
+
+log = logging.getLogger(__name__)
+
+_IDLE_PAUSE_S = 1.0
+"""The pause between attempts at the first connection while no call waits for it."""
 
 _LEADER_PAUSE_S = 1.0
 _LEADER_PAUSE_S_MAX = 30.0
@@ -82,7 +88,9 @@ class Navigator:
         await self._go_to_leader()
 
     async def run(self) -> None:
-        """Serve the channel's calls for attention until cancelled."""
+        """Serve the channel's calls for attention until cancelled. Without `enter`, make the first connection."""
+        if self._last is None:
+            await self._connect_first()
         attention = self._channel.attention
         pause_s = _LEADER_PAUSE_S
         while True:
@@ -105,6 +113,23 @@ class Navigator:
         await self._give_up()
         for connection in list(self._connections):
             await connection.wait_gone()
+
+    async def _connect_first(self) -> None:
+        """Try until a node answers, or until it is clear that none will accept this client. Calls then say why."""
+        channel, failures = self._channel, 0
+        while not await self._connect_to_any():
+            if (final := self._final()) is not None:
+                log.warning("the client cannot connect: %s", final)
+                channel.refuse(final)
+                return
+            failures += 1
+            if channel.is_busy:
+                await asyncio.sleep(backoff_s(failures, self._random))
+                continue
+            channel.attention.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_IDLE_PAUSE_S):
+                    await channel.attention.wait()
 
     async def _reconnect(self) -> None:
         """Connect to any node, while a request or watch is open. If the last node worked, the first try has no pause.

@@ -28,13 +28,22 @@ def connect(
     ssl: SSLContext | None = None,
     user: str | None = None,
     password: str | None = None,
+    wait: bool = True,
 ) -> Client:
     """Return a blocking client for the cluster at `endpoints`, for use in `with`. Does no I/O yet.
 
     The arguments are those of `paxoskv.connect`. Raises: BadRequest.
     """
     return Client(
-        aio.connect(endpoints, timeout_s=timeout_s, max_in_flight=max_in_flight, ssl=ssl, user=user, password=password)
+        aio.connect(
+            endpoints,
+            timeout_s=timeout_s,
+            max_in_flight=max_in_flight,
+            ssl=ssl,
+            user=user,
+            password=password,
+            wait=wait,
+        )
     )
 
 

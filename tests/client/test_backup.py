@@ -99,3 +99,9 @@ async def test_a_node_of_another_cluster_is_refused(tmp_path: Path) -> None:
         leader.always["backup"] = refuse(protocol.UNAVAILABLE)
         with pytest.raises(paxoskv.Unavailable, match="belongs to cluster c2, not c1"):
             await kv.backup(tmp_path / "backup")
+
+
+async def test_a_backup_can_be_the_first_call_of_a_client_that_did_not_wait(node: FakeNode, tmp_path: Path) -> None:
+    give(node)
+    async with client.connect(node.endpoint, timeout_s=30, wait=False) as kv:
+        assert (await kv.backup(tmp_path / "backup")).node == node.number
