@@ -13,6 +13,7 @@ import click
 from paxoskv.cli.failures import DONE, NOT_MET
 from paxoskv.cli.options import (
     ClientOptions,
+    LeaseId,
     base64_option,
     check_raw,
     client_options,
@@ -45,7 +46,7 @@ _ttl = click.option(
 @click.command("put")
 @click.argument("key")
 @click.argument("value")
-@click.option("--lease", type=click.IntRange(min=1), metavar="ID", help="Delete KEY when this lease ends.")
+@click.option("--lease", type=LeaseId(), metavar="ID", help="Delete KEY when this lease ends.")
 @_ttl
 @click.option("--keep-lease", is_flag=True, help="Keep KEY's current lease or TTL.")
 @click.option("--if-absent", is_flag=True, help="Write only if KEY does not exist, else exit with code 1.")

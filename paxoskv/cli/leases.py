@@ -10,7 +10,7 @@ import click
 
 from paxoskv.cli.failures import DONE, NOT_MET
 from paxoskv.cli.hints import HelpfulGroup
-from paxoskv.cli.options import ClientOptions, Seconds, base64_option, client_options, shown, to_bytes
+from paxoskv.cli.options import ClientOptions, LeaseId, Seconds, base64_option, client_options, shown, to_bytes
 from paxoskv.cli.output import blob_field, place, print_document, print_message, print_result, table
 from paxoskv.cli.runner import perform
 from paxoskv.client import Client, LeaseInfo
@@ -19,12 +19,14 @@ TTL_S_MAX = 366 * 86_400
 RENEWALS_PER_TTL = 3
 """Two renewals in a row may then fail."""
 
-_id_argument = click.argument("lease", type=click.IntRange(min=1), metavar="ID")
+_id_argument = click.argument("lease", type=LeaseId(), metavar="ID")
 
 
 @click.group("lease", cls=HelpfulGroup, short_help="Manage leases, which make keys expire.")
 def lease_command() -> None:
     """Manage leases. A lease expires unless it is renewed, and its keys are then deleted.
+
+    An ID is decimal, or hexadecimal as etcdctl prints it. Put 0x before a hexadecimal ID that could be decimal.
 
     \b
       lease=$(paxoskv lease grant 30)
@@ -35,7 +37,7 @@ def lease_command() -> None:
 
 @lease_command.command("grant", short_help="Create a lease and print its ID.")
 @click.argument("ttl_s", type=Seconds(0.001, TTL_S_MAX), metavar="TTL_S")
-@click.option("--id", "lease", type=click.IntRange(min=1), metavar="ID", help="Use this ID; it must be free.")
+@click.option("--id", "lease", type=LeaseId(), metavar="ID", help="Use this ID; it must be free.")
 @click.option("--shared", is_flag=True, help="Let every user use it who may write all its keys.")
 @client_options()
 def grant_command(client: ClientOptions, ttl_s: float, lease: int | None, shared: bool) -> int:

@@ -6,6 +6,7 @@ import base64
 import functools
 import math
 import os
+import re
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -39,6 +40,30 @@ class Seconds(click.FloatRange):
         if math.isnan(seconds):
             self.fail(f"{value!r} is not a number of seconds.", param, ctx)
         return seconds
+
+
+def lease_number(text: str) -> int:
+    """Return the lease that `text` names in decimal, or in hexadecimal as etcdctl prints it. Raises: ValueError.
+
+    etcdctl pads its ids to 16 digits with zeros. Other ids without a letter are decimal, unless they begin with 0x.
+    """
+    if re.fullmatch(r"0[0-9]{15}|0[xX][0-9a-fA-F]+|[0-9]*[a-fA-F][0-9a-fA-F]*", text.strip()):
+        return int(text, 16)
+    return int(text)
+
+
+class LeaseId(click.IntRange):
+    """The id of a lease, in decimal or hexadecimal."""
+
+    def __init__(self) -> None:
+        super().__init__(min=1)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            number = lease_number(str(value))
+        except ValueError:
+            self.fail(f"{value!r} is not a lease id: give a decimal or a hexadecimal number.", param, ctx)
+        return super().convert(number, param, ctx)
 
 
 class ClientOptions(NamedTuple):

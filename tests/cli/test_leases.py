@@ -85,3 +85,20 @@ async def test_a_lease_has_the_number_that_was_chosen(shell):
     assert (await shell("lease", "keep-alive", lease, "--once")).code == 0
     assert (await shell("lease", "revoke", lease)).out == b"revoked, 1 keys deleted\n"
     assert (await shell("lease", "grant", "30", "--id", str(2**64))).code == 2
+
+
+@pytest.mark.parametrize(
+    ("given", "number"),
+    [
+        ("368211b9feabf360", 0x368211B9FEABF360),
+        ("0000000000000012", 18),
+        ("0x12", 18),
+        ("12", 12),
+        ("1000000000000012", 10**15 + 12),
+    ],
+)
+async def test_an_id_is_decimal_or_as_etcdctl_prints_it(shell: Shell, given: str, number: int) -> None:
+    assert (await shell("lease", "grant", "30", "--id", given)).out == b"%d\n" % number
+    assert (await shell("put", "k", "v", "--lease", given)).code == 0
+    revoked = (await shell("lease", "revoke", given, "-o", "json")).document
+    assert (revoked["lease"], revoked["deleted"]) == (number, 1)
