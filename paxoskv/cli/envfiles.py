@@ -1,8 +1,9 @@
-"""Detects stray characters from environment files: Windows line endings, quotes and byte-order marks."""
+"""Detects stray characters from environment files: Windows line endings, quotes, comments and byte-order marks."""
 
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator, Mapping
 
 import click
@@ -13,6 +14,7 @@ _PREFIX = "PAXOSKV_"
 _TOLD = (f"{_PREFIX}LOCK_", f"{_PREFIX}WATCH_")
 """Variables that paxoskv sets for child commands. They contain arbitrary keys."""
 _MARK = "\ufeff"
+_COMMENT = re.compile(r"\s#|^#\s")
 
 
 def check_variables(environ: Mapping[str, str]) -> None:
@@ -36,7 +38,9 @@ def _problems(environ: Mapping[str, str]) -> Iterator[str]:
             yield f"{name[1:]} is not set: its file begins with a byte-order mark."
         if not name.startswith(_PREFIX) or name.startswith(_TOLD) or name.endswith("PASSWORD"):
             continue
-        if value != value.strip() and not _ignores_space(name):
+        if _COMMENT.search(value) and not os.path.isfile(value):
+            yield f"The value of {name} ends with a comment, which Docker and systemd do not remove: {value!r}."
+        elif value != value.strip() and not _ignores_space(name):
             what = "a carriage return, as in files with Windows line endings" if value.endswith("\r") else "white space"
             yield f"The value of {name} begins or ends with {what}: {value!r}."
         elif len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":

@@ -224,6 +224,8 @@ def test_every_suggestion_exists(call: Call) -> None:
     [
         ("PAXOSKV_DIR", "data\r", "Windows line endings: 'data\\r'"),
         ("PAXOSKV_CLUSTER_TOKEN", "ours ", "white space"),
+        ("PAXOSKV_DIR", "data  # the volume", "ends with a comment"),
+        ("PAXOSKV_ENDPOINTS", "127.0.0.1:1\t#ours", "ends with a comment"),
         ("PAXOSKV_USER", '"root"', "is in quotes"),
         ("\ufeffPAXOSKV_DIR", "data", "PAXOSKV_DIR is not set: its file begins with a byte-order mark"),
     ],
@@ -256,6 +258,11 @@ def test_white_space_that_never_counted_is_no_mistake() -> None:
     check_variables(
         {"PAXOSKV_ENDPOINTS": "127.0.0.1:1, 127.0.0.1:2\n", "PAXOSKV_NODE": "1\n", "PAXOSKV_CLUSTER": "1=a:1\r"}
     )
+
+
+def test_a_hash_inside_a_word_or_in_the_name_of_a_file_is_no_comment(tmp_path: Path) -> None:
+    (tmp_path / "ca #2.pem").touch()
+    check_variables({"PAXOSKV_CLUSTER_TOKEN": "#a#b", "PAXOSKV_CA": str(tmp_path / "ca #2.pem")})
 
 
 async def test_keys_and_passwords_may_end_as_they_like(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
