@@ -13,7 +13,6 @@ import ipaddress
 import os
 import re
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -24,7 +23,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from paxoskv.cli.failures import UsageFailure
+from paxoskv.cli.failures import UsageFailure, unwritable
 
 AUTHORITY = "ca"
 _CLUSTER = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
@@ -76,8 +75,10 @@ class Authority:
             .add_extension(_usage(signs_certificates=True), critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         )
-        with suppress(FileExistsError):
-            directory.mkdir(mode=0o700, parents=True)
+        try:
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        except OSError as error:
+            raise unwritable(directory, error) from None
         _write_pair(directory / AUTHORITY, builder.sign(key, hashes.SHA256()), key)
         return cls(directory)
 
@@ -115,8 +116,11 @@ class Authority:
         for extension in old.extensions:
             builder = builder.add_extension(extension.value, extension.critical)
         draft = file.with_suffix(".pem.new")
-        draft.write_bytes(builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
-        draft.replace(file)
+        try:
+            draft.write_bytes(builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
+            draft.replace(file)
+        except OSError as error:
+            raise unwritable(file, error) from None
         return look(file)
 
     def _certify(

@@ -127,6 +127,8 @@ def _describe(error: Exception) -> tuple[int, str, str]:
         if isinstance(error, kind):
             message = error.format_message() if isinstance(error, click.ClickException) else str(error)
             return code, name, message
+    if isinstance(error, OSError) and error.filename is not None:
+        return USAGE, "usage", f"cannot use {error.filename}: {error.strerror}"
     hint = f"this is a bug, please report it (set {TRACEBACK_VARIABLE}=1 for the traceback)"
     return BUG, "internal", f"{type(error).__name__}: {error}: {hint}"
 
