@@ -8,6 +8,7 @@ import signal
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -37,7 +38,20 @@ _directory_option = click.option(
 _user_option = click.option(
     "--user", metavar="NAME", help="An administrator, if permissions are enforced (default: PAXOSKV_USER)."
 )
-_node_argument = click.argument("node", type=click.IntRange(1, NUMBER_MAX))
+
+
+class _NodeOrLeader(click.IntRange):
+    """The number of a node, or the word `leader`."""
+
+    name = "node number or `leader`"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return _LEADER if value == _LEADER else super().convert(value, param, ctx)
+
+
+_LEADER = "leader"
+_number_argument = click.argument("node", type=click.IntRange(1, NUMBER_MAX))
+_node_argument = click.argument("named", type=_NodeOrLeader(1, NUMBER_MAX), metavar="NODE|leader")
 
 
 @click.group("cluster", cls=HelpfulGroup, short_help="Run a cluster on this machine.")
@@ -113,7 +127,7 @@ def status_command(directory: Path, as_json: bool) -> int:
 
 
 @cluster_command.command("start", short_help="Start a stopped node.")
-@_node_argument
+@_number_argument
 @_directory_option
 @output_option
 def start_command(node: int, directory: Path, as_json: bool) -> int:
@@ -137,8 +151,9 @@ def start_command(node: int, directory: Path, as_json: bool) -> int:
 @_node_argument
 @_directory_option
 @output_option
-def kill_command(node: int, directory: Path, as_json: bool) -> int:
+def kill_command(named: int | str, directory: Path, as_json: bool) -> int:
     """Kill NODE with SIGKILL, as a crash would, and wait until it is gone."""
+    node = _number(directory, named)
     layout = _layout(directory, node)
     pid = _send(layout, node, signal.SIGKILL)
     processes.wait_gone(layout, [node], processes.KILL_TIMEOUT_S)
@@ -149,13 +164,14 @@ def kill_command(node: int, directory: Path, as_json: bool) -> int:
 @_node_argument
 @_directory_option
 @output_option
-def pause_command(node: int, directory: Path, as_json: bool) -> int:
+def pause_command(named: int | str, directory: Path, as_json: bool) -> int:
     """Pause NODE with SIGSTOP. Its connections stay open."""
+    node = _number(directory, named)
     return _report(as_json, node, "paused", _send(_layout(directory, node), node, signal.SIGSTOP))
 
 
 @cluster_command.command("resume")
-@_node_argument
+@_number_argument
 @_directory_option
 @output_option
 def resume_command(node: int, directory: Path, as_json: bool) -> int:
@@ -179,8 +195,9 @@ def add_command(directory: Path, user: str | None, as_json: bool) -> int:
 @_directory_option
 @_user_option
 @output_option
-def remove_command(node: int, directory: Path, user: str | None, as_json: bool) -> int:
+def remove_command(named: int | str, directory: Path, user: str | None, as_json: bool) -> int:
     """Remove NODE and its data. This is refused if the cluster would lose its quorum."""
+    node = _number(directory, named)
     with _running(directory, node) as layout:
         pid = processes.pid_of(layout, node)
         members.remove(layout, _access(layout, user), node)
@@ -192,8 +209,9 @@ def remove_command(node: int, directory: Path, user: str | None, as_json: bool) 
 @_directory_option
 @_user_option
 @output_option
-def replace_command(node: int, directory: Path, user: str | None, as_json: bool) -> int:
+def replace_command(named: int | str, directory: Path, user: str | None, as_json: bool) -> int:
     """Replace NODE, which may be dead, with a new node that gets the next number. NODE's data is deleted."""
+    node = _number(directory, named)
     with _running(directory, node) as layout:
         layout, new = members.add(layout, _access(layout, user), node)
     return _report(as_json, new, f"started in the place of node {node}", processes.pid_of(layout, new))
@@ -230,6 +248,22 @@ def _make(directory: Path) -> None:
         raise UsageFailure(f"cannot make directory {directory}: {error.strerror or error}") from None
 
 
+def _number(directory: Path, named: int | str) -> int:
+    """Return the number of the node that the user has named. Raises: Failure."""
+    if isinstance(named, int):
+        return named
+    layout = files.read(directory)
+    _check_runs(layout)
+    return asyncio.run(waiting.find_leader(layout))
+
+
+def _check_runs(layout: Layout) -> None:
+    """Raises: Failure if none of the nodes is running."""
+    if not processes.running(layout):
+        problem = f"no node of the cluster in {layout.directory} runs: `paxoskv cluster up` starts them"
+        raise Failure(UNAVAILABLE, "unavailable", problem)
+
+
 def _layout(directory: Path, node: int) -> Layout:
     """Return the cluster that has `node`. Raises: Failure."""
     layout = files.read(directory)
@@ -246,9 +280,7 @@ def _running(directory: Path, node: int | None = None) -> Iterator[Layout]:
     files.read(directory)
     with files.locked(directory):
         layout = files.read(directory) if node is None else _layout(directory, node)
-        if not processes.running(layout):
-            problem = f"no node of the cluster in {directory} runs: `paxoskv cluster up` starts them"
-            raise Failure(UNAVAILABLE, "unavailable", problem)
+        _check_runs(layout)
         yield layout
 
 
@@ -320,5 +352,6 @@ def _end_of_detached(layout: Layout, started: list[Started], found: Survey, as_j
 
 
 def _report(as_json: bool, node: int, what: str, pid: int | None) -> int:
-    print_result(as_json, {"node": node, "done": what, "pid": pid}, f"node {node} {what} (pid {pid})")
+    text = f"node {node} {what}" if pid is None else f"node {node} {what} (pid {pid})"
+    print_result(as_json, {"node": node, "done": what, "pid": pid}, text)
     return DONE

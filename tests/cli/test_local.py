@@ -62,7 +62,14 @@ def test_a_cluster_without_tls_gets_certificates_while_it_stands_still(tmp_path:
     assert born(tmp_path, {}).choices.tls, "from now on"
 
 
-@pytest.mark.parametrize("command", ["add", "remove 1", "replace 1"])
+def test_a_cluster_whose_certificates_cannot_be_created_leaves_no_choices(tmp_path: Path) -> None:
+    (tmp_path / "certs").touch()
+    with pytest.raises(Failure, match="cannot write"):
+        born(tmp_path, {}, tls=True, nodes=3)
+    assert not born(tmp_path, {}).choices.tls
+
+
+@pytest.mark.parametrize("command", ["add", "kill leader", "remove 1", "replace 1"])
 def test_a_cluster_that_does_not_run_is_told_at_once(call: Call, tmp_path: Path, command: str) -> None:
     """Its nodes were waited for, and `cluster up`, which would have helped, waited for that."""
     nowhere = call("cluster", *command.split(), "--dir", str(tmp_path / "nowhere"))

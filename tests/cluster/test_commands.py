@@ -126,7 +126,7 @@ async def test_a_cluster_from_its_birth_to_its_end(shell: Shell) -> None:
 async def test_nodes_are_killed_started_paused_and_resumed(shell: Shell) -> None:
     leader = (await shell.up()).document["leader"]
     pid = shell.pid_of(leader)
-    killed = await shell.cluster("kill", str(leader))
+    killed = await shell.cluster("kill", "leader")
     assert (killed.code, killed.document) == (0, {"node": leader, "done": "killed", "pid": pid})
     assert shell.pid_of(leader) is None
     twice = await shell.cluster("kill", str(leader))

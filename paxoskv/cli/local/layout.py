@@ -128,8 +128,13 @@ def plan(
 
 
 def found(layout: Layout) -> None:
-    """Write cluster.json for a new cluster, unless it exists."""
+    """Write cluster.json for a new cluster, unless it exists. Raises: Failure.
+
+    The certificates come first: if they cannot be created, the next try is free to do without TLS.
+    """
     if not exists(layout.directory):
+        if layout.choices.tls:
+            certify(layout.directory / CERTIFICATES, layout.nodes)
         choices.write(layout.directory, layout.choices)
 
 

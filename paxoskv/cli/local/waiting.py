@@ -19,6 +19,7 @@ from paxoskv.launcher.nodes import poll
 
 READY_TIMEOUT_S = 30.0
 """The time limit without progress. Loading a journal counts as progress, however long it takes."""
+_ELECTION_S = 10.0
 _ASK_TIMEOUT_S = 0.5
 _POLL_S = 0.05
 _TELL_S = 1.0
@@ -75,6 +76,17 @@ async def wait_for_leader(layout: Layout, started: Collection[Started], timeout_
         f"no leader within {timeout_s:g} s; nodes {sorted(alive()) or 'none'} run. Look at the logs in "
         f"{layout.directory}, and at `paxoskv cluster status`",
     )
+
+
+async def find_leader(layout: Layout) -> int:
+    """Return the node that leads, after any election that is under way. Raises: Failure."""
+
+    async def leader() -> int | None:
+        return (await survey.ask(layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **layout.access.tls())).leader
+
+    if node := await poll(leader, _Patience((), _ELECTION_S).is_over, _POLL_S):
+        return node
+    raise Failure(UNAVAILABLE, "unavailable", "no node leads: give a number from `paxoskv cluster status`")
 
 
 async def wait_for_answer(layout: Layout, started: Started, timeout_s: float = READY_TIMEOUT_S) -> None:
