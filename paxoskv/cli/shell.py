@@ -16,12 +16,21 @@ from paxoskv.cli.output import print_message
 from paxoskv.textfiles import TYPOGRAPHIC_QUOTES, NotText, check_quotes, utf8_lines
 
 _LEAVING = ("exit", "quit")
+_EXIT_CODE_MAX = 255
 _PROMPTS = ("$", "paxoskv>", "paxoskv")
 """Prefixes of lines that were copied from a terminal or from the manual."""
 
 _QUOTED = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*\"""")
 _COMMENT = re.compile(r"(?<!\S)#")
 _TYPOGRAPHIC = re.compile(rf"(?<!\S)[{TYPOGRAPHIC_QUOTES}]\S*")
+
+
+class _Exit(Exception):
+    """A line has ended the shell."""
+
+    def __init__(self, code: int) -> None:
+        super().__init__(code)
+        self.code = code
 
 
 @click.command("shell")
@@ -33,7 +42,7 @@ def shell_command(client: ClientOptions) -> int:
     the shell. `help` and `help VERB` show help. The shell's options are the defaults for every command.
 
     Without a terminal, the shell runs the lines of standard input. It stops at the first command that fails, and exits
-    with its code. # starts a comment.
+    with its code. `exit N` ends it with code N. # starts a comment.
 
     \b
       paxoskv shell
@@ -41,24 +50,25 @@ def shell_command(client: ClientOptions) -> int:
       paxoskv> range config/ -o json
       printf 'put a 1\\nincr a\\nget a\\n' | paxoskv shell
     """
+    try:
+        return _run_prompt(client) if standard_input().isatty() else _run_script(client)
+    except _Exit as leaving:
+        return leaving.code
 
-    if not standard_input().isatty():
-        return _run_script(client)
+
+def _run_prompt(client: ClientOptions) -> int:
+    """Run the lines that the user types. Raises: _Exit."""
     from paxoskv.cli.prompt import lines  # imported late: it takes a second, and scripts do not need it
 
     for line in lines():
-        if _run(client, line) is None:
-            break
+        _run(client, line)
     return DONE
 
 
 def _run_script(client: ClientOptions) -> int:
-    """Run the lines of standard input until one fails; return its exit code."""
+    """Run the lines of standard input until one fails; return its exit code. Raises: _Exit."""
     for number, line in enumerate(_script(), start=1):
-        code = _run(client, line)
-        if code is None:
-            break
-        if code:
+        if code := _run(client, line):
             print_message(f"line {number} ended with exit code {code}: nothing after it was run")
             return code
     return DONE
@@ -72,8 +82,8 @@ def _script() -> Iterator[str]:
         raise click.UsageError(f"{error}; use --base64 for binary data.") from None
 
 
-def _run(client: ClientOptions, line: str) -> int | None:
-    """Run one line and return its exit code, or None if it ends the shell."""
+def _run(client: ClientOptions, line: str) -> int:
+    """Run one line and return its exit code. Raises: _Exit."""
     try:
         words = _words(line)
     except ValueError as error:
@@ -83,7 +93,11 @@ def _run(client: ClientOptions, line: str) -> int | None:
     if not words:
         return DONE
     if words[0] in _LEAVING:
-        return None
+        code = " ".join(words[1:]) or "0"
+        if re.fullmatch(r"[0-9]{1,3}", code) and int(code) <= _EXIT_CODE_MAX:
+            raise _Exit(int(code))
+        problem = f"{words[0]} takes an exit code from 0 to {_EXIT_CODE_MAX}, not {code!r}."
+        return failures.report(click.UsageError(problem), client.as_json)
     if words[0] == "shell":
         return failures.report(click.UsageError("You are in the shell already."), client.as_json)
     if words[0] == "help":

@@ -45,6 +45,12 @@ async def test_a_script_runs_line_by_line(shell: Shell, monkeypatch: pytest.Monk
     assert (done.code, done.out, done.err) == (0, b"ok, revision 1\nb c\n2\n", "")
 
 
+async def test_a_script_chooses_its_exit_code(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    feed(monkeypatch, b"exit 3\nput a 1\n")
+    done = await shell("shell")
+    assert (done.code, done.out, done.err) == (3, b"", "")
+
+
 async def test_a_script_ends_at_the_first_command_that_fails(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     feed(monkeypatch, b"put a 1\nget none\nput a 2\n")
     done = await shell("shell")
@@ -53,7 +59,7 @@ async def test_a_script_ends_at_the_first_command_that_fails(shell: Shell, monke
     assert shell.value(b"a") == b"1"
 
 
-@pytest.mark.parametrize("wrong", [b"get 'a", b"shell", b"frobnicate", b"get"])
+@pytest.mark.parametrize("wrong", [b"get 'a", b"shell", b"frobnicate", b"get", b"exit now", b"exit 1 2", b"quit 256"])
 async def test_a_line_that_is_wrong_is_exit_code_2(shell: Shell, monkeypatch: pytest.MonkeyPatch, wrong: bytes) -> None:
     feed(monkeypatch, wrong)
     done = await shell("shell")
