@@ -9,7 +9,7 @@ import click
 from paxoskv.cli.failures import DONE
 from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.options import ClientOptions, base64_option, client_options, end_option, prefix_option, span, to_bytes
-from paxoskv.cli.output import blob_field, print_document, table
+from paxoskv.cli.output import blob_field, print_document, print_message, table
 from paxoskv.cli.runner import perform
 from paxoskv.cli.users import change, tell
 from paxoskv.client import users
@@ -50,10 +50,15 @@ def forbid_command(
 ) -> int:
     """Revoke the permission that `allow` granted for exactly these keys. Other permissions are not affected.
 
-    The exit code is 1 if ROLE has no such permission.
+    The exit code is 1 if ROLE has no such permission, but has access to some of the keys through another.
     """
     start, stop = _interval(key, is_prefix, end, is_base64)
-    if perform(client, lambda kv: users.forbid(kv, role, start, stop)):
+    result = perform(client, lambda kv: users.forbid(kv, role, start, stop))
+    if not result.has_role:
+        print_message(f"warning: there is no role {role!r}: `paxoskv role list` shows all")
+    if not result.was_revoked:
+        return tell(client, f"{role} has no access to these keys, so nothing has changed")
+    if result.has_others:
         return tell(client, f"permission revoked, but {role} has others for some of these keys: see `role list`")
     return tell(client, f"permission revoked from {role}")
 

@@ -64,23 +64,36 @@ async def _why_denied(kv: Calls, action: Action) -> str | None:
     return None
 
 
-async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> bool:
-    """Remove a role's permission for exactly these bounds. Return whether another one still covers such keys.
+class Forbidden(NamedTuple):
+    """The result of `forbid`. has_others: another permission of the role covers some of the keys."""
+
+    has_role: bool
+    was_revoked: bool = False
+    has_others: bool = False
+
+
+async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> Forbidden:
+    """Remove a role's permission for exactly these bounds, if it has one.
 
     The log has no reply for a missing permission, so this looks for it first.
-    Raises: PermissionDenied; Refused if there is no such permission.
+    Raises: PermissionDenied; Refused if nothing was removed and the role has access to some of the keys.
     """
+    if role == rights.ADMIN:
+        raise Refused(f"the role {shown(role)} always has access to all keys: revoke it from its users instead")
     grants = (await known(kv)).roles.get(role)
     if grants is None:
-        raise Refused(f"there is no role {shown(role)}: `paxoskv role list` shows all")
+        return Forbidden(has_role=False)
     others = [grant for grant in grants if grant[:2] != (start, end)]
-    if len(others) == len(grants):
+    has_others = any((not end or first < end) and (not last or start < last) for first, last, _ in others)
+    has_entry = len(others) < len(grants)
+    if has_entry:
+        await govern(kv, (rights.ALLOW, role, start, end, 0))
+    elif has_others:
         raise Refused(
-            f"the role {shown(role)} has no entry for exactly these keys, so nothing has changed: `paxoskv role list`"
-            " shows its entries. Use --prefix for a prefix entry"
+            f"the role {shown(role)} keeps its access, because it has no entry for exactly these keys, so nothing has"
+            " changed: `paxoskv role list` shows its entries. Use --prefix for a prefix entry"
         )
-    await govern(kv, (rights.ALLOW, role, start, end, 0))
-    return any((not end or first < end) and (not last or start < last) for first, last, _ in others)
+    return Forbidden(has_role=True, was_revoked=has_entry, has_others=has_others)
 
 
 async def known(kv: Calls) -> Known:

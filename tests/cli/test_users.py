@@ -43,13 +43,17 @@ def test_forbid_tells_whether_anything_was_taken_back(call: Call, endpoints: str
     role("allow", "team", "jobs/", "--prefix")
     role("allow", "team", "jobs/1")
     before = role("list")
-    for mistake in (("team", "jobs/"), ("team", "jobs/2"), ("taem", "jobs/", "--prefix"), ("team", "jobs", "--prefix")):
+    for mistake in (("team", "jobs/"), ("team", "jobs/2"), ("admin", "jobs/"), ("team", "jobs", "--prefix")):
         code, text = role("forbid", *mistake)
-        assert (code, "there is no role" in text or "nothing has changed" in text) == (1, True), text
+        assert (code, "keeps its access" in text or "always has access" in text) == (1, True), text
+    code, text = role("forbid", "taem", "jobs/", "--prefix")
+    assert (code, "there is no role 'taem'" in text) == (0, True)
     assert role("list") == before
     code, text = role("forbid", "team", "jobs/1")
     assert (code, "has others for some of these keys" in text) == (0, True)
     assert role("forbid", "team", "jobs/", "--prefix") == (0, "permission revoked from team\n")
+    again = role("forbid", "team", "jobs/", "--prefix")
+    assert again == (0, "team has no access to these keys, so nothing has changed\n")
 
 
 def test_a_user_who_is_new_by_mistake_is_told_apart_from_another_password(
