@@ -16,15 +16,17 @@ from typing import Any
 import click
 
 from paxoskv.cli.failures import BUG, DENIED, DONE, UNAVAILABLE, Failure, failure_of
-from paxoskv.cli.load import OPERATIONS, STAMP_BYTES, VALUES, Job, Keys, job_line
+from paxoskv.cli.load import ANY_KEY, OPERATIONS, PREFIX, STAMP_BYTES, VALUES, Job, Keys, job_line
 from paxoskv.cli.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.output import print_message, print_result
 from paxoskv.cli.progress import ProgressLine
-from paxoskv.client import Client, Lease
+from paxoskv.cli.runner import perform
+from paxoskv.client import Client, Lease, ops
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.errors import LoginFailed, PaxoskvError, PermissionDenied
 from paxoskv.histogram import Histogram
 from paxoskv.interpreter import module_command
+from paxoskv.proof.checker.words import count_text
 
 CLIENTS_PER_PROCESS = 64
 CLIENTS_PER_CONNECTION = 8
@@ -37,6 +39,7 @@ HEAD_START_S = 0.1
 """Time for the start signal to reach every process."""
 
 PRELOADING_MAX = 256
+DELETES_PER_TXN = 100
 _LINE_BYTES_MAX = 1 << 22
 
 
@@ -54,7 +57,7 @@ class Plan:
 
 
 @click.command("bench")
-@click.option("--op", type=click.Choice([*OPERATIONS, "watch"]), required=True, help="Operation to measure.")
+@click.option("--op", type=click.Choice([*OPERATIONS, "watch"]), help="Operation to measure.")
 @click.option(
     "--clients", type=click.IntRange(1, 10_000), default=64, help="Clients, each in a closed loop (default: 64)."
 )
@@ -78,10 +81,11 @@ class Plan:
     help="Background watchers, one key each. With --op watch they watch all keys (default: 100).",
 )
 @click.option("--leases", type=click.IntRange(0, 50_000), default=0, help="Background leases (default: 0).")
+@click.option("--clean", is_flag=True, help="Delete the keys of this run and of earlier ones. Works without --op too.")
 @client_options(timeout_s=30.0)
 def bench_command(
     client: ClientOptions,
-    op: str,
+    op: str | None,
     clients: int,
     connections: int | None,
     seconds: float,
@@ -91,12 +95,14 @@ def bench_command(
     warmup: float,
     watchers: int | None,
     leases: int,
+    clean: bool,
 ) -> int:
     """Measure operations per second and latencies. Latencies include retries after failures.
 
-    The keys start with bench/. max_ms is the longest gap that any client saw. txn compares three keys and sets them.
-    lease grants a lease and revokes it. With watch, clients put keys, and each event that a watcher receives is one
-    operation, timed from before the put. Use few clients to measure latency, and many to measure throughput.
+    The keys start with bench/, and stay unless --clean is given. max_ms is the longest gap that any client saw. txn
+    compares three keys and sets them. lease grants a lease and revokes it. With watch, clients put keys, and each event
+    that a watcher receives is one operation, timed from before the put. Use few clients to measure latency, and many to
+    measure throughput.
 
     \b
       paxoskv bench --op put --clients 64
@@ -106,6 +112,8 @@ def bench_command(
       paxoskv bench --op range --keys 1000         each operation reads all keys
       paxoskv bench --op watch --watchers 100 --clients 8
     """
+    if op is None:
+        return _only_clean(client, clean)
     measures_events = op == "watch"
     if measures_events and value_size < STAMP_BYTES:
         raise click.UsageError(f"--op watch needs values of at least {STAMP_BYTES} bytes, to hold a timestamp.")
@@ -120,13 +128,51 @@ def bench_command(
     document = {"op": op, "clients": clients, **results, "value_size": value_size, "nodes": len(endpoints)}
     document |= {"processes": count, "connections": sharing, "keys": keys, "leases": leases}
     document["bytes_per_s"] = round(document["ops_per_s"] * VALUES.get(op, keys) * value_size)
-    print_result(client.as_json, document, _text(document))
+    return _finish(client, document, clean)
+
+
+def _only_clean(client: ClientOptions, clean: bool) -> int:
+    """Delete the keys of earlier runs. Raises: UsageError if that was not asked for."""
+    if not clean:
+        raise click.UsageError(f"Missing option '--op'. Choose from: {', '.join(OPERATIONS)}, watch.")
+    counts = perform(client, lambda kv: _leftovers(kv, clean))
+    print_result(client.as_json, counts, _leftovers_text(counts))
+    return DONE
+
+
+def _finish(client: ClientOptions, document: dict[str, Any], clean: bool) -> int:
+    """Count or delete the keys, print the results, and return the exit code."""
+    try:
+        counts = perform(client, lambda kv: _leftovers(kv, clean))
+    except PaxoskvError as error:  # the measurement must not be lost
+        print_result(client.as_json, {**document, "keys_left": None, "keys_deleted": None}, _text(document))
+        print_message(f"keys may be left under bench/, and `paxoskv bench --clean` deletes them: {error}")
+        code = failure_of(type(error).__name__, "").code if clean else DONE
+    else:
+        print_result(client.as_json, document | counts, f"{_text(document)}\n{_leftovers_text(counts)}")
+        code = DONE
     if not document["ops"]:
         kinds = ", ".join(document["error_kinds"])
         print_message(f"no operation succeeded, {document['errors']} failed ({kinds or 'none ended'})")
         codes = {failure_of(kind, "").code for kind in document["error_kinds"]}
         return DENIED if codes == {DENIED} else UNAVAILABLE
-    return DONE
+    return code
+
+
+async def _leftovers(kv: Client, clean: bool) -> dict[str, int]:
+    """Count the keys that runs have written, or delete them. Other keys under the prefix are somebody's own."""
+    keys = [entry.key async for entry in kv.scan(PREFIX, keys_only=True) if ANY_KEY.fullmatch(entry.key)]
+    if not clean:
+        return {"keys_left": len(keys), "keys_deleted": 0}
+    for first in range(0, len(keys), DELETES_PER_TXN):
+        await kv.txn(then=[ops.delete(key) for key in keys[first : first + DELETES_PER_TXN]])
+    return {"keys_left": 0, "keys_deleted": len(keys)}
+
+
+def _leftovers_text(counts: dict[str, int]) -> str:
+    if counts["keys_left"]:
+        return f"{count_text(counts['keys_left'], 'key')} left under bench/: `paxoskv bench --clean` deletes them"
+    return f"{count_text(counts['keys_deleted'], 'key')} deleted" if counts["keys_deleted"] else "no keys left"
 
 
 def _watching(job: Job, measures_events: bool, watchers: int) -> Job | None:

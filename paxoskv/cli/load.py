@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import sys
 import time
 from collections import Counter
@@ -35,6 +36,8 @@ STAMP_BYTES = 8
 
 TXN_KEYS = 3
 _KEY = b"bench/%08d"
+ANY_KEY = re.compile(rb"bench/00[0-9]{6}")
+"""Matches the keys of every run, and no others."""
 _BRIEFLY_S = 60.0
 _NEVER = 2**62
 

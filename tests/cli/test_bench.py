@@ -95,7 +95,17 @@ async def test_puts_from_two_processes_are_counted(shell: Shell) -> None:
 async def test_gets_find_values(shell: Shell) -> None:
     outcome = await shell("bench", "--op", "get", "--clients", "2", *SHORT)
     assert outcome.document["ops"] > 0
-    assert shell.nodes[0].store.machine.keys == 10
+    assert shell.nodes[0].store.machine.keys == outcome.document["keys_left"] == 10
+
+
+async def test_the_keys_that_are_left_are_counted_and_only_they_are_cleaned(shell: Shell) -> None:
+    shell.seed({b"bench/%08d" % number: b"" for number in range(150)} | {b"bench/007": b"mine"})
+    outcome = await shell("bench", "--op", "put", "--clients", "1", *SHORT[:-2])
+    assert b"150 keys left under bench/: `paxoskv bench --clean`" in outcome.out
+    assert (await shell("bench", "--clean")).out == b"150 keys deleted\n"
+    document = (await shell("bench", "--op", "get", "--clients", "1", "--clean", *SHORT)).document
+    assert (document["keys_left"], document["keys_deleted"]) == (0, 10)
+    assert shell.keys(b"bench/") == [b"bench/007"]
 
 
 @pytest.mark.parametrize(("given", "sessions"), [([], 2), (["--connections", "3"], 3), (["--connections", "99"], 9)])
