@@ -11,7 +11,8 @@ from sortedcontainers import SortedDict
 
 from paxoskv.kv.digest import MASK, of_lease
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import DEADLINE, is_deadline
+from paxoskv.kv.lines import is_random
+from paxoskv.kv.records import DEADLINE, HEADER_BYTES, LEASE, header, is_deadline
 from paxoskv.kv.store import Store
 
 REMAINDER_MS_MIN = 2000
@@ -188,6 +189,17 @@ class Leases:
         """Whether a lease exists and was granted without an owner."""
         lease = self._by_id.get(lease_id)
         return lease is not None and bool(lease.is_shared)
+
+    def etcd_waiters(self, name: bytes) -> Iterator[bytes]:
+        """Yield the keys with which etcd's clients hold or await a name, in no particular order.
+
+        A key with a value, under a small lease that was not granted through etcd's API, is a program's data.
+        """
+        for key in self._store.named_after_lease(name):
+            packed = self._store.packed(key, b"")
+            lease = header(packed)[LEASE]
+            if is_random(lease) or self.is_shared(lease) or len(packed) == HEADER_BYTES:
+                yield key
 
     def next_key(self, lease_id: int, start: bytes) -> bytes | None:
         """Return the first key of a lease from `start` on, None if there is none."""

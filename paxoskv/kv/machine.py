@@ -262,6 +262,10 @@ class Machine:
         """Return the keys that a lease holds, in no particular order."""
         return self._store.leased(lease)
 
+    def etcd_waiters(self, name: bytes) -> Iterator[bytes]:
+        """Yield the keys with which etcd's clients hold or await a name."""
+        return self._leases.etcd_waiters(name)
+
     def may_use_lease(self, user: str | None, lease: int) -> bool:
         """Whether a user may attach keys to a lease, renew it and revoke it."""
         return access.may_use_lease(self.rights, self._leases, user, lease)

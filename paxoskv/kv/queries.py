@@ -65,6 +65,7 @@ class Query:
     order, descending: the field and direction to sort by. Ties are in ascending key order.
     modified, created: inclusive bounds on the records' revisions. An upper bound of 0 means none.
     scan_max: the most keys that a page scans, so that a filter without matches does not stall the node (H17).
+    parts: if there are any, current keys outside of these ascending intervals are skipped at no cost.
     """
 
     start: bytes
@@ -78,6 +79,7 @@ class Query:
     created: tuple[int, int] = (0, 0)
     scan_max: int = PAGE_KEYS_MAX
     order: int = BY_KEY
+    parts: tuple[tuple[bytes, bytes], ...] = ()
 
     @classmethod
     def of(cls, asked: Range, **more: Any) -> Query:
@@ -275,7 +277,12 @@ def scan(store: Store, query: Query) -> tuple[Matches, bytes | None]:
     It stops after `scan_max` keys, or at the limit if nothing is to be sorted. None: it reached the end.
     """
     most = min(query.limit, query.scan_max) if query.limit and query.order == BY_KEY else query.scan_max
-    keys = store.keys_between(query.start, query.end, query.is_backwards)
+    if query.parts:
+        keys: Iterator[bytes] = chain.from_iterable(
+            store.keys_between(max(start, query.start), end) for start, end in query.parts
+        )
+    else:
+        keys = store.keys_between(query.start, query.end, query.is_backwards)
     is_past = query.revision not in (0, store.revision)
     if not is_past and not query.is_filtered:
         present = list(islice(keys, most))

@@ -12,6 +12,7 @@ from sortedcontainers import SortedList
 from paxoskv.kv.digest import MASK, of_record
 from paxoskv.kv.history import History
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.lines import etcd_lock_name
 from paxoskv.kv.records import (
     DEADLINE,
     HEADER_BYTES,
@@ -78,7 +79,7 @@ class Store:
     packed: returns the packed record of a key, or None if the key is absent.
     _deadlines: the sorted deadlines of all keys with a TTL, each followed by its key. _taken: the deadlines of a state
     that is being loaded, which are sorted at the end. _leased_order: the sorted keys of each lease that `next_leased`
-    was asked about.
+    was asked about. _named: for each NAME, the keys `NAME/LEASE` that are attached to the lease LEASE.
 
     The order is kept apart from the map, so that reading or overwriting a key costs no more than in a plain dict.
     """
@@ -87,6 +88,7 @@ class Store:
         "_deadlines",
         "_leased",
         "_leased_order",
+        "_named",
         "_order",
         "_packed",
         "_taken",
@@ -108,6 +110,7 @@ class Store:
         self._order: SortedList = SortedList()
         self._leased: dict[int, dict[bytes, None]] = {}
         self._leased_order: dict[int, SortedList] = {}
+        self._named: dict[bytes, dict[bytes, None]] = {}
         self._deadlines: SortedList = SortedList()
         self._taken: list[bytes] = []
         self._walk: _Walk | None = None
@@ -140,6 +143,10 @@ class Store:
     def leased_by(self, leases: Iterable[int]) -> list[Collection[bytes]]:
         """Return the keys of each of these leases that has any. This is for callers that scan many leases."""
         return list(filter(None, map(self._leased.get, leases)))
+
+    def named_after_lease(self, name: bytes) -> Collection[bytes]:
+        """Return the keys `NAME/LEASE` that are attached to the lease LEASE, in no particular order."""
+        return self._named.get(name, _NO_KEYS).keys()
 
     # One change at one revision
 
@@ -297,12 +304,18 @@ class Store:
                 self._leased_order.pop(prior, None)
             elif prior in self._leased_order:
                 self._leased_order[prior].remove(key)
+            if self._named and (name := etcd_lock_name(key, prior)):
+                del self._named[name][key]
+                if not self._named[name]:
+                    del self._named[name]
         if is_deadline(lease):
             self._deadlines.add(_due(lease) + key)
         elif lease:
             self._leased.setdefault(lease, {})[key] = None
             if lease in self._leased_order:
                 self._leased_order[lease].add(key)
+            if name := etcd_lock_name(key, lease):
+                self._named.setdefault(name, {})[key] = None
 
     # Keys with a TTL
 

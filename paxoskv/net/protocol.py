@@ -176,6 +176,12 @@ PREVIOUS = 1
 NO_PUT = 2
 NO_DELETE = 4
 
+LINE_SHIFT = 8
+"""The options of a RANGE may hold a kind of line above this many bits: 1 for the first of `paxoskv.kv.lines.KINDS`.
+
+The range is then the interval of a name, or its rest. The node skips all current keys but those of that line and of
+etcd's waiters. A node of version 0.2 answers BAD_REQUEST.
+"""
 ORDER_SHIFT = 16
 """The options of a RANGE hold its order (BY_KEY...) above this many bits. See `Page` in `paxoskv.kv.queries`."""
 

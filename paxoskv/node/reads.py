@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from msgspec import ValidationError, convert
 
+from paxoskv.kv import lines
 from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.operations import KEYS_ONLY
 from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX, Page, Query
 from paxoskv.kv.records import is_deadline, numbers_of, value_of
 from paxoskv.kv.rights import READ
@@ -152,18 +156,24 @@ class Reads:
             waiter.fail(protocol.TOO_LARGE, f"a bound of a range has at most {self._limits.key_bytes_max} bytes", 0)
             return None
         order, options = divmod(number(options), 1 << protocol.ORDER_SHIFT)
+        line, others = divmod(options, 1 << protocol.LINE_SHIFT)
+        kind = lines.KINDS[line - 1] if 0 < line <= len(lines.KINDS) and not order and others in (0, KEYS_ONLY) else b""
+        if kind and (name := lines.name_of(end)) != end and start >= lines.interval_of(name)[0]:
+            options = others  # otherwise they are refused as unknown
         try:
             asked = convert((RangeWith.op, start, end, number(limit), options, order, *map(number, bounds)), RangeWith)
         except ValidationError:
             waiter.fail(protocol.BAD_REQUEST, f"unknown options {options} or order {order}: is the client newer?", 0)
             return None
         query = Query.of(asked, revision=number(revision), bytes_max=PAGE_BYTES_MAX, scan_max=PAGE_KEYS_MAX)
-        serve = partial(self._serve_range, query, mode, waiter.user)
+        serve = partial(self._serve_range, query, kind, mode, waiter.user)
         return partial(self._scan, mode, number(least), serve, waiter, query.revision)
 
-    def _serve_range(self, query: Query, mode: int, user: str | None, waiter: Waiter) -> int:
+    def _serve_range(self, query: Query, kind: bytes, mode: int, user: str | None, waiter: Waiter) -> int:
         if not self._may_read(user, query.start, query.end, waiter):
             return 0
+        if kind:
+            query = only_line(self._engine.machine, query, kind)
         try:
             page = self._engine.machine.query(query)
         except (Compacted, FutureRevision) as error:
@@ -252,6 +262,12 @@ class Reads:
         return PAGE_KEYS_MAX
 
 
+def only_line(machine: Machine, query: Query, kind: bytes) -> Query:
+    """Narrow a query of a name's interval to the line of one kind, and to etcd's waiters."""
+    name = lines.name_of(query.end)
+    return replace(query, parts=lines.parts_of(name, kind, machine.etcd_waiters(name)))
+
+
 def fail_for_revision(error: Compacted | FutureRevision, waiter: Waiter) -> None:
     """Answer that a revision cannot be read, and name the nearest one that can."""
     if isinstance(error, Compacted):
@@ -281,4 +297,4 @@ def _looked_at(query: Query, page: Page) -> int:
     """
     if query.scans_all or query.revision:
         return PAGE_KEYS_MAX
-    return len(page.matches) + (page.matches.value_bytes // KEY_BYTES if page.has_values else 0)
+    return len(query.parts) + len(page.matches) + (page.matches.value_bytes // KEY_BYTES if page.has_values else 0)

@@ -5,10 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from paxoskv.kv import history, operations
+from paxoskv.kv import history, lines, operations
 from paxoskv.kv.commands import BadCommand, CommandTooLarge
 from paxoskv.kv.queries import Query, Shape
 from paxoskv.net import protocol
+from paxoskv.node.reads import only_line
 
 if TYPE_CHECKING:
     from tests.client.fake import FakeConnection
@@ -102,6 +103,8 @@ def _range(connection: FakeConnection, number: int, fields: list[Any]) -> None:
         PAGE_KEYS_MAX,
         options >> protocol.ORDER_SHIFT,
     )
+    if line := options % (1 << protocol.ORDER_SHIFT) >> protocol.LINE_SHIFT:
+        query = only_line(connection.node.store.machine, query, lines.KINDS[line - 1])
     page = connection.node.store.machine.query(query)
     connection.node.told_keys += len(page.records)
     slot = connection.node.store.machine.applied_slot

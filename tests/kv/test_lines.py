@@ -1,0 +1,58 @@
+"""The keys of etcd's waiters, and reading a line without the data around it."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from paxoskv.kv import lines
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.queries import Query, read
+from paxoskv.kv.store import Store
+
+
+@pytest.mark.parametrize(
+    ("key", "lease", "name"),
+    [
+        (b"deploy/ff", 255, b"deploy"),
+        (b"a/b/ff", 255, b"a/b"),
+        (b"deploy/-7", (1 << 64) - 7, b"deploy"),
+        (b"deploy/ff", 254, None),
+        (b"deploy/0", 0, None),
+        (b"deploy/.lock/00000000000000ff", 255, None),
+        (b"ff", 255, None),
+    ],
+)
+def test_a_key_of_etcd_is_named_after_its_own_lease(key, lease, name):
+    assert lines.etcd_lock_name(key, lease) == name
+
+
+def test_the_index_follows_every_change_of_a_lease():
+    store, random = Store(KvLimits()), Random(1)
+    keys = [b"%b/%x" % (name, lease) for name in (b"a", b"a/b") for lease in range(1, 4)]
+    for _ in range(500):
+        key = random.choice(keys)
+        match random.randrange(4):
+            case 0:
+                store.delete(key)
+            case 1:
+                store.put(key, b"")
+            case _:
+                store.seal({key: store.write(key, b"", random.randrange(1, 4))})
+        named = {key for key in keys if (record := store.get(key)) and key.endswith(b"/%x" % record[4])}
+        assert {*store.named_after_lease(b"a"), *store.named_after_lease(b"a/b")} == named
+
+
+def test_the_pages_of_a_line_skip_the_data_around_it():
+    store = Store(KvLimits())
+    line = [b"a/-7", b"a/.lock/1", b"a/.lock/2", b"a/.lock/3", b"a/5x", b"a/ff"]
+    for key in [*line, b"a/.election/1", b"a/.locks", *(b"a/%d" % number for number in range(100))]:
+        store.put(key, b"")
+    parts = lines.parts_of(b"a", b"lock", [b"a/ff", b"a/-7", b"a/5x"])
+    query = Query(*lines.interval_of(b"a"), scan_max=2, parts=parts)
+    pages = [read(store, query)]
+    store.delete(b"a/.lock/3")
+    while pages[-1].resume is not None:
+        pages.append(read(store, query.after(pages[-1])))
+    assert [page.matches.keys for page in pages] == [line[:2], line[2:4], line[4:]]
