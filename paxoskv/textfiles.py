@@ -10,8 +10,9 @@ from __future__ import annotations
 import codecs
 import io
 import json
+from collections import Counter
 from collections.abc import Iterator
-from typing import Protocol
+from typing import Any, Protocol
 
 UTF_8 = ("utf-8", "utf-8-sig")
 TYPOGRAPHIC_QUOTES = "“”„‟‘‚‛«»"
@@ -78,6 +79,15 @@ def quotes_hint(text: str) -> str:
     """Return a hint for a parse error if `text` contains typographic quotes, and otherwise ""."""
     found = next((char for char in text if char in TYPOGRAPHIC_QUOTES), None)
     return "" if found is None else f'; it has typographic quotes ({found}): replace them with "'
+
+
+def unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object, as `object_pairs_hook`. Raises: ValueError for a repeated field, which would be lost."""
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        name, _ = Counter(name for name, _ in pairs).most_common(1)[0]
+        raise ValueError(f"an object has the field {name!r:.60} twice")
+    return fields
 
 
 def _decoded(data: bytes, encoding: str) -> str:

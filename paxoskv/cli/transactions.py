@@ -50,9 +50,11 @@ def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
         get state
         range jobs/ --limit 10 --keys-only
 
-    Quote words that contain spaces. Double quotes support the escapes \\n \\t \\" \\\\ \\xHH. # starts a comment. Files
-    for etcdctl also work: an empty line can end each section instead of a heading, and mod, create, val, ver and del
-    are accepted.
+    Quote words that contain spaces. Double quotes support the escapes \\n \\t \\" \\\\ \\xHH \\uHHHH. # starts a
+    comment.
+
+    Files for etcdctl also work: an empty line can end each section instead of a heading, and its comparisons and its
+    put, get and del are accepted, with all options except --rev and --ignore-value.
 
     A FILE that starts with { is JSON, which also supports nested transactions. Add _base64 to a field name for binary
     data:

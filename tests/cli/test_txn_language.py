@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from typing import Any
 
 import pytest
-from hypothesis import given, strategies as st
+from hypothesis import given, settings, strategies as st
 
-from paxoskv.cli.txn import document, text
+from paxoskv.cli.txn import document, etcdctl, text
 from paxoskv.cli.txn.fields import Plan
+from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.kv import operations
 
@@ -55,6 +57,29 @@ OPERATIONS: list[tuple[str, operations.Operation]] = [
     (r"append k '\x41 #'", operations.append(b"k", rb"\x41 #")),
     ("append k '“it’s”'", operations.append(b"k", "“it’s”".encode())),
     ("append k it’s", operations.append(b"k", "it’s".encode())),
+    ("put k v #it's “a comment”", operations.put(b"k", b"v")),
+    ("del k #z", operations.delete(b"k")),
+    ('range k --end="z z"', operations.read_range(b"k", b"z z")),
+    # As etcdctl reads them:
+    ('put k {"a":1}', operations.put(b"k", b'{"a":1}')),
+    ("put --lease=0000000000000012 #k #ff0000", operations.put(b"#k", b"#ff0000", 18)),
+    ("put k v --lease 694d77aa9e38260f", operations.put(b"k", b"v", 0x694D77AA9E38260F)),
+    (r'put k "\u00e9\U0001F600\101\a\0"', operations.put(b"k", "é😀A\a\0".encode())),
+    (
+        "put k v --prev-kv --ignore-lease=true",
+        operations.put_with(b"k", b"v", 0, operations.PREVIOUS | operations.KEEP_LEASE),
+    ),
+    ("get k --prefix", operations.read_range(b"k", b"l")),
+    ('get "" --prefix --limit=2 --order=DESCEND', operations.read_range(b"", b"", 2, operations.DESCENDING)),
+    ("get k --prefix=false --consistency=s --print-value-only", operations.get(b"k")),
+    ("get k --keys-only", operations.read_range(b"k", b"k\0", 0, operations.KEYS_ONLY)),
+    ("get a c", operations.read_range(b"a", b"c")),
+    ("get a --from-key --count-only", operations.read_range(b"a", b"", 0, operations.COUNT_ONLY)),
+    ("get k --prefix --sort-by=MODIFY", ops.sorted_range("k", by="modified")),
+    ("del a c --prev-kv", operations.delete_range(b"a", b"c", 0, operations.PREVIOUS)),
+    ("del k --prefix", operations.delete_range(b"k", b"l")),
+    ('del a ""', operations.delete(b"a")),
+    (r'del a "\x00"', operations.delete_range(b"a", b"")),
 ]
 
 
@@ -71,12 +96,25 @@ def test_an_operation(line: str, operation: operations.Operation) -> None:
 def test_headings_and_empty_lines_end_sections_alike() -> None:
     headed = text.parse(b"if:\n\n  version(a) = 0\n\n# none\nthen\n  put a 1\n  put b 1\nelse\n\n  get a\n")
     spaced = text.parse(b'ver("a") = "0"\n\nput a 1\nput b 1\n\nget a\n\n')
-    assert sent(headed) == sent(spaced)
+    prompted = text.parse(
+        b'compares:\nver("a") = "0"\n\nsuccess requests (get, put, del):\nput a 1\nput b 1\n\n'
+        b"failure requests (get, put, del):\nget a\n"
+    )
+    assert sent(headed) == sent(spaced) == sent(prompted)
     assert [len(part) for part in sent(headed)] == [1, 2, 1]
 
 
 WRONG_LINES = [
     ("then\nput k", "line 2: put needs its value"),
+    ("then\nput k # none", "put needs its value"),
+    ("then\ndelete a c", "unexpected 'c'"),
+    ("then\ndel a c --prefix", "give only one of"),
+    ("then\nget --prefix", "get needs its key"),
+    ("then\nget k --rev=3", "--rev is not possible in a transaction"),
+    ("then\nget k --prefix=maybe", "must be true or false"),
+    ("then\nget k --order=up", "ASCEND or DESCEND"),
+    ("then\nput k v --lease 1 --lease 2", "'--lease' is given twice"),
+    ('then\nput k "\\ud800"', r"\ud800 is not a valid escape"),
     ("then\nput k v w", "line 2: unexpected 'w'"),
     ("then\nput k v --leese 7", "line 2: there is no option '--leese' here"),
     ("then\nput k v --lease", "'--lease' needs a value"),
@@ -121,6 +159,18 @@ def test_any_line_has_words_or_an_explanation(line: bytes) -> None:
             assert str(error)  # noqa: PT017 - the other outcome
 
 
+_PIECES = ["put", "get", "del", "delete", "range", "value(", ")", "=", "k", '""', '"', "#", "#k", "--", '"\\u']
+_PIECES += ["--end", "--end=", "--limit=1", '--lease="x"']
+_PIECES += [f"--{name}" for options in etcdctl.OPTIONS.values() for name in options]
+
+
+@given(st.sampled_from(["if", "then"]), st.lists(st.sampled_from(_PIECES), max_size=5))
+@settings(max_examples=500)
+def test_any_words_are_a_plan_or_are_refused(heading: str, words: list[str]) -> None:
+    with suppress(BadRequest):
+        assert sum(map(len, sent(text.parse(f"{heading}\n{' '.join(words)}".encode())))) <= 1
+
+
 @given(st.binary())
 def test_any_bytes_can_be_quoted(data: bytes) -> None:
     quoted = b'"' + b"".join(b"\\x%02x" % byte for byte in data) + b'"'
@@ -158,6 +208,7 @@ WRONG_DOCUMENTS: list[tuple[str, str]] = [
     ("{", "the transaction is not valid JSON"),
     ('{"a": ' * 100_000, "the transaction is not valid JSON"),
     ("{“then”: []}", 'it has typographic quotes (“): replace them with "'),
+    ('{"then": [], "then": []}', "has the field 'then' twice"),
     ('{"than": []}', "a transaction must be an object with compare, then and else"),
     ('{"then": {}}', "then must be a list of objects"),
     ('{"then": [1]}', "then must be a list of objects"),

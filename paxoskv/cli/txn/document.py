@@ -22,7 +22,7 @@ from paxoskv.cli.txn.fields import Plan, Step
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.kv.limits import DEPTH_MAX
-from paxoskv.textfiles import quotes_hint
+from paxoskv.textfiles import quotes_hint, unique_fields
 from paxoskv.untrusted import shown
 
 _COMPARE = {"key": bytes, "prefix": bytes, "start": bytes, "end": bytes, "target": str, "relation": str}
@@ -32,7 +32,7 @@ _KINDS = {bytes: "text", str: "text", int: "a number", float: "a number", bool: 
 def parse(text: bytes) -> Plan:
     """Return the transaction that a document describes. Raises: BadRequest, with the place in the document."""
     try:
-        document = json.loads(text)
+        document = json.loads(text, object_pairs_hook=unique_fields)
     except (ValueError, RecursionError) as error:
         hint = quotes_hint(text.decode(errors="replace"))
         raise BadRequest(f"the transaction is not valid JSON: {error}{hint}") from None

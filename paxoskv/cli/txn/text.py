@@ -3,29 +3,39 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Any
 
-from paxoskv.cli.txn import fields
+from paxoskv.cli.options import lease_number
+from paxoskv.cli.txn import etcdctl, fields
 from paxoskv.cli.txn.fields import Plan, Step
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.textfiles import check_quotes
 from paxoskv.untrusted import shown
 
-_ESCAPES = {b"n": b"\n", b"t": b"\t", b"r": b"\r", b"0": b"\0", b"\\": b"\\", b'"': b'"', b"'": b"'"}
-_ESCAPE = re.compile(rb"\\(x[0-9a-fA-F]{2}|.|$)", re.DOTALL)
-_WORD = re.compile(
-    rb"""\s* (?:
-        "(?P<double>(?:[^"\\]|\\.)*)" |
-        '(?P<single>[^']*)' |
-        (?P<open>["']) |
-        (?P<bare>[^\s"']+)
+_ESCAPES = dict(zip(b"ntrabfv0\\\"'", b"\n\t\r\a\b\f\v\0\\\"'", strict=True))
+_ESCAPE = re.compile(
+    rb"""\\ (?:
+        x(?P<hex>[0-9a-fA-F]{2}) |
+        (?P<octal>[0-3][0-7]{2}) |
+        (?P<unicode>u[0-9a-fA-F]{4} | U[0-9a-fA-F]{8}) |
+        (?P<letter>.)
     )""",
     re.VERBOSE | re.DOTALL,
 )
+_WORD = rb"""\s* (?:
+    "(?P<double>(?:[^"\\]|\\.)*)" |
+    '(?P<single>[^']*)' |
+    (?P<open>["']) |
+    (?P<bare>%b)
+)"""
+_IN_COMPARES = re.compile(_WORD % rb"""[^\s"']+""", re.VERBOSE | re.DOTALL)
+_IN_OPERATIONS = re.compile(_WORD % rb"""--[\w-]+=(?=["']) | \S+""", re.VERBOSE | re.DOTALL)
+"""As in etcdctl, a quote inside a word is part of it. Only the value of an option may follow without a space."""
 _PUNCTUATION = re.compile(rb"(!=|[()=<>])")
 
 
@@ -40,38 +50,47 @@ class Word:
         """Whether this word is unquoted and equal to one of `texts`."""
         return not self.is_quoted and self.text in texts
 
+    def starts(self, text: bytes) -> bool:
+        """Whether this word is unquoted and begins with `text`."""
+        return not self.is_quoted and self.text.startswith(text)
+
 
 def split(line: bytes, *, punctuated: bool = False) -> list[Word]:
-    """Return the words of a line; with `punctuated`, ( ) = != < > are words of their own. Raises: BadRequest.
+    """Return the words of a line up to its comment, which a word that starts with # begins. Raises: BadRequest."""
+    words = takewhile(lambda word: not word.starts(b"#"), _words(line, punctuated))
+    return [part for word in words for part in (_parts(word) if punctuated else [word])]
 
-    Between double quotes a backslash escapes: \\n \\t \\r \\0 \\\\ \\" and \\xHH. Single quotes keep everything as
-    it is. A # at the beginning of a word begins a comment.
+
+def _words(line: bytes, punctuated: bool) -> Iterator[Word]:
+    """Yield the words of a compare, which is `punctuated`, or of an operation. Raises: BadRequest.
+
+    Between double quotes a backslash escapes as in Go. Single quotes keep everything as it is. The caller stops at a
+    comment, which may contain anything.
     """
-    words: list[Word] = []
     place, end = 0, len(line.rstrip())
     while place < end:
-        found = _WORD.match(line, place, end)
+        found = (_IN_COMPARES if punctuated else _IN_OPERATIONS).match(line, place, end)
         assert found is not None, f"every rest of a line is a word: {line!r} from {place}"
         if found["open"]:
             raise BadRequest("a quote is opened and never closed")
         if found["bare"] is None:
-            words.append(Word(_unescape(found["double"]) if found["single"] is None else found["single"], True))
-        elif found["bare"].startswith(b"#"):
-            break
+            yield Word(_unescape(found["double"]) if found["single"] is None else found["single"], True)
         else:
-            words += _bare(found["bare"], punctuated)
+            yield _bare(found["bare"])
         place = found.end()
-    return words
 
 
-def _bare(text: bytes, punctuated: bool) -> list[Word]:
-    parts = _PUNCTUATION.split(text) if punctuated else [text]
+def _parts(word: Word) -> list[Word]:
+    """Split a word of a compare, in which ( ) = != < > are words of their own. Raises: BadRequest."""
+    return [word] if word.is_quoted else [_bare(part) for part in _PUNCTUATION.split(word.text) if part]
+
+
+def _bare(text: bytes) -> Word:
     try:
-        for part in parts:
-            check_quotes(part.decode(errors="replace"))
+        check_quotes(text.decode(errors="replace"))
     except ValueError as error:
         raise BadRequest(str(error)) from None
-    return [Word(part, False) for part in parts if part]
+    return Word(text, False)
 
 
 def _unescape(text: bytes) -> bytes:
@@ -79,14 +98,15 @@ def _unescape(text: bytes) -> bytes:
 
 
 def _unescaped(found: re.Match[bytes]) -> bytes:
-    name = found[1]
-    if name.startswith(b"x") and len(name) == 3:
-        return bytes([int(name[1:], 16)])
-    if name not in _ESCAPES:
-        raise BadRequest(
-            f'\\{name.decode(errors="replace")} is not a valid escape: write \\n \\t \\r \\0 \\\\ \\" or \\xHH'
-        )
-    return _ESCAPES[name]
+    if found["hex"] or found["octal"]:
+        return bytes([int(found["hex"], 16) if found["hex"] else int(found["octal"], 8)])
+    if found["unicode"]:
+        with suppress(ValueError, OverflowError):  # a surrogate, or beyond Unicode
+            return chr(int(found["unicode"][1:], 16)).encode()
+    elif found["letter"][0] in _ESCAPES:
+        return bytes([_ESCAPES[found["letter"][0]]])
+    escape = found[0].decode(errors="replace")
+    raise BadRequest(f'{escape} is not a valid escape: write \\n \\t \\r \\0 \\\\ \\" \\xHH or \\uHHHH')
 
 
 SECTIONS = ("if", "then", "else")
@@ -95,6 +115,15 @@ _SHORT = {"val": "value", "ver": "version", "c": "created", "create": "created",
 _SHORT_OPTIONS = {"range": "end", "ttl": "ttl_s"}
 _SHORT_OPERATIONS = {"del": "delete"}
 """The abbreviations of etcdctl."""
+
+_PROMPTS = {
+    "compares": "if",
+    "success requests (get, put, del)": "then",
+    "failure requests (get, put, del)": "else",
+}
+"""The prompts of `etcdctl txn -i`, which are headings in a copy of its session."""
+
+_FLAGS = {b"true": True, b"1": True, b"false": False, b"0": False}
 
 
 def parse(text: bytes) -> Plan:
@@ -117,22 +146,20 @@ def parse(text: bytes) -> Plan:
 
 def add(plan: Plan, section: int, line: bytes) -> None:
     """Add a line to a section of a plan: 0 compares, 1 then, 2 else. Raises: BadRequest."""
-    if section == 0:
-        words = split(line, punctuated=True)
-        if words:
-            plan.compare.append(_compare(words))
+    if not line.strip() or line.lstrip().startswith(b"#"):
         return
-    words = split(line)
-    if words and section >= len(SECTIONS):
+    if section == 0:
+        plan.compare.append(_compare(split(line, punctuated=True)))
+    elif section < len(SECTIONS):
+        (plan.then if section == 1 else plan.otherwise).append(_step(_words(line, punctuated=False)))
+    else:
         raise BadRequest("a transaction has three sections, and this is a fourth: an empty line ends a section")
-    if words:
-        (plan.then if section == 1 else plan.otherwise).append(_step(words))
 
 
 def _heading(line: bytes) -> str | None:
     """Return which section a line begins, if it is a heading."""
     word = line.strip().removesuffix(b":").decode(errors="replace")
-    return word if word in SECTIONS else None
+    return word if word in SECTIONS else _PROMPTS.get(word)
 
 
 def _next_section(section: int, heading: str) -> int:
@@ -149,7 +176,7 @@ def _compare(words: Sequence[Word]) -> ops.Compare:
     close = next((place for place, word in enumerate(words) if word.means(b")")), 0)
     if target not in fields.TARGETS or close < 3 or not words[1].means(b"("):
         raise BadRequest('a compare looks like version("key") = 0; see paxoskv txn --help')
-    given = _arguments(words[2:close], {"key": bytes}, {"prefix": bool, "end": bytes})
+    given = _arguments(iter(words[2:close]), {"key": bytes}, {"prefix": bool, "end": bytes}, needed=1)
     rest = words[close + 1 :]
     if len(rest) not in (0, 2):
         raise BadRequest("a compare must end with a relation and an operand")
@@ -158,14 +185,14 @@ def _compare(words: Sequence[Word]) -> ops.Compare:
     return fields.compare(target, _span(given, "key"), relation, operand)
 
 
-def _operand(target: str, word: Word) -> bytes | int:
-    return _number(word) if target in fields.NUMBERS else word.text
+def _operand(target: str, word: Word) -> Any:
+    return _value(target, word, int if target in fields.NUMBERS else bytes)
 
 
-def _step(words: Sequence[Word]) -> Step:
+def _step(words: Iterator[Word]) -> Step:
     """Parse an operation: its name, arguments and options. Raises: BadRequest."""
-    op = words[0].text.decode(errors="replace")
-    op = _SHORT_OPERATIONS.get(op, op)
+    typed = next(words).text.decode(errors="replace")
+    op = _SHORT_OPERATIONS.get(typed, typed)
     if op not in fields.OPERATIONS:
         raise BadRequest(f"there is no operation {shown(op)}: choose {', '.join(fields.OPERATIONS)}")
     form = fields.OPERATIONS[op]
@@ -174,7 +201,12 @@ def _step(words: Sequence[Word]) -> Step:
     options.pop("start", None)  # that is the first argument, where there is an end
     if "prefix" in options:
         options["prefix"] = bool
-    given = _arguments(words[1:], positions, options)
+    if typed in ("get", "del"):
+        positions[etcdctl.RANGE_END] = bytes
+    needed = 1 if typed == "del" else form.needed
+    given = _arguments(words, positions, options | etcdctl.OPTIONS.get(typed, {}), needed)
+    if typed in etcdctl.OPTIONS:
+        op, given = etcdctl.translated(typed, given)
     return fields.step(op, _span(given, next(iter(positions))))
 
 
@@ -190,45 +222,58 @@ def _span(given: dict[str, Any], first: str) -> dict[str, Any]:
     return given
 
 
-def _arguments(words: Sequence[Word], positions: dict[str, type], options: dict[str, type]) -> dict[str, Any]:
-    """Return arguments and options by name. Raises: BadRequest for any that is not known, or comes twice."""
+def _arguments(
+    words: Iterator[Word], positions: dict[str, type], options: dict[str, type], needed: int
+) -> dict[str, Any]:
+    """Return arguments and options by name. Raises: BadRequest for any that is not known, or comes twice.
+
+    needed: how many arguments the line must have. These may start with #, as the colour in `put k #ff0000` does.
+    """
     given: dict[str, Any] = {}
-    left, free, are_options_over = iter(words), list(positions), False
-    for word in left:
+    free, are_options_over = list(positions), False
+    for word in words:
+        if word.means(b"#") or (word.starts(b"#") and len(positions) - len(free) >= needed):
+            break
         if word.means(b"--") and not are_options_over:
             are_options_over = True
-        elif word.text.startswith(b"--") and not word.is_quoted and not are_options_over:
-            name, value = _option(word, left, options)
-            given[name] = value
+        elif word.starts(b"--") and not are_options_over:
+            name, value = _option(word, words, options)
+            if given.setdefault(name, value) != value:
+                raise BadRequest(f"{_shown(word)} is given twice")
         elif free:
             name = free.pop(0)
-            given[name] = _value(word, positions[name])
+            given[name] = _value(name, word, positions[name])
         else:
             raise BadRequest(f"unexpected {_shown(word)}")
     return given
 
 
 def _option(word: Word, following: Iterator[Word], options: dict[str, type]) -> tuple[str, Any]:
-    """Return name and value of an option, the value taken from what follows. Raises: BadRequest."""
-    name = word.text[2:].decode(errors="replace").replace("-", "_")
+    """Return name and value of an option. The value is after an =, or the next word. Raises: BadRequest."""
+    typed, has_equals, attached = word.text[2:].partition(b"=")
+    name = typed.decode(errors="replace").replace("-", "_")
     name = _SHORT_OPTIONS.get(name, name)
     if name not in options:
         raise BadRequest(f"there is no option {_shown(word)} here")
     if options[name] is bool:
-        return name, True
+        if has_equals and attached.lower() not in _FLAGS:
+            raise BadRequest(f"{_shown(word)} must be true or false")
+        return name, _FLAGS.get(attached.lower(), True)
+    if attached:
+        return name, _value(name, Word(attached, False), options[name])
     value = next(following, None)
-    if value is None:
+    if value is None or value.starts(b"#") or (has_equals and not value.is_quoted):
         raise BadRequest(f"{_shown(word)} needs a value")
-    return name, _value(value, options[name])
+    return name, _value(name, value, options[name])
 
 
-def _value(word: Word, kind: type) -> Any:
-    return _number(word, kind) if kind in (int, float) else word.text
-
-
-def _number(word: Word, kind: type = int) -> Any:
+def _value(name: str, word: Word, kind: type) -> Any:
+    """Return the value of the field `name`. Raises: BadRequest."""
+    if kind is bytes:
+        return word.text
+    number: Callable[[str], Any] = lease_number if name == "lease" else kind
     try:
-        return kind(word.text)
+        return number(word.text.decode())
     except ValueError:
         raise BadRequest(f"{_shown(word)} is not a number") from None
 
