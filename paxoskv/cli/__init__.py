@@ -15,7 +15,7 @@ Where to start reading: `app` (the list of commands), then `keys` (the simplest 
 - Nodes and members: `node`, `cluster` and `local`, `transfer`, `member` and `member_changes`.
 - Security: `users`, `roles`, `saved_logins`, `certs`, `authority`.
 - Backups: `backup`, `restore`, `recover`, `inspect`.
-- Export and import: `exporting`, `importing`, `import_parser`, `import_formats`, `from_etcd`.
+- Export and import: `exporting`, `importing`, `import_parser`, `import_formats`, `import_remarks`, `from_etcd`.
 - Benchmarks: `bench`, `load`.
 - Verification: `simulate`, `verify`, `exhaustive`, `check`.
 """

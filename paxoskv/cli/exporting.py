@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -16,7 +17,7 @@ from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import entry_document, print_result
 from paxoskv.cli.progress import ProgressLine
 from paxoskv.cli.runner import perform
-from paxoskv.client import Client, Continuation
+from paxoskv.client import Client, Continuation, Entry
 from paxoskv.errors import Compacted
 from paxoskv.proof.checker.words import count_text
 
@@ -30,7 +31,8 @@ Write = Callable[[str], object]
 def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int:
     """Print the keys that start with PREFIX, or all keys, as JSON Lines for `paxoskv import`.
 
-    All keys are read at one revision. With --file, FILE is created or replaced only when the export is complete.
+    All keys are read at one revision. With --file, FILE is created or replaced only when the export is complete. A
+    key with a TTL has its remaining seconds in ttl_s.
 
     \b
       paxoskv export config/ > config.jsonl
@@ -68,9 +70,23 @@ async def _write(kv: Client, prefix: bytes, write: Write, progress: ProgressLine
     while True:
         page = await kv.range(prefix, continuation=continuation)
         if page.entries:
-            write("\n".join(json.dumps(entry_document(entry)) for entry in page.entries))
+            write("\n".join(map(json.dumps, await _documents(kv, page.entries))))
         keys += len(page.entries)
         continuation = page.continuation
         if continuation is None:
             return keys, page.revision
         progress.show(f"export: {keys:,} keys")
+
+
+async def _documents(kv: Client, entries: Sequence[Entry]) -> list[dict[str, Any]]:
+    """Describe entries, with the remaining time of those that expire.
+
+    The lease field of such an entry is its deadline in milliseconds, so one request tells the time of all.
+    """
+    documents = [entry_document(entry) for entry in entries]
+    if last := max((entry.lease for entry in entries if entry.expires), default=0):
+        last_s = (await kv.time_to_live(last)).remaining_s
+        for entry, document in zip(entries, documents, strict=True):
+            if entry.expires:
+                document["ttl_s"] = max(0.0, round(last_s - (last - entry.lease) / 1000, 3))
+    return documents

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime
 from typing import Any, Final
+
+from paxoskv.untrusted import shown
 
 OURS: Final = "paxoskv"
 CONSUL: Final = "consul"
@@ -15,6 +21,29 @@ MARKS: Final = {
     ETCD: frozenset({"create_revision", "mod_revision"}),
 }
 """The fields that identify an entry's format: ours, `consul kv export` or Consul's HTTP API, and `etcdctl -w json`."""
+
+NOTHING: Final = (None, 0, "0", "")
+"""The contents of a field that says nothing. Tools that edit these files may turn numbers into strings."""
+
+_RELATIVE: Final = {"ttl_s": 1.0, "ttl": 1.0, "pttl": 0.001, "ttl_ms": 0.001}
+"""The fields with a time to live, and their units in seconds: of our export, of redis-dump, and of scripts."""
+_ABSOLUTE: Final = ("expiration", "expireat")
+"""The fields with a time of expiry: of `rdb -c json`, and of scripts."""
+_EXPIRIES: Final = frozenset({*_RELATIVE, *_ABSOLUTE})
+_REDIS_GONE: Final = -2
+"""Redis's TTL of a key that expired before it could be asked for."""
+
+_CONSUL_FIELDS: Final = {"key": "key", "value": "value_base64", "flags": "flags", "session": "lease"}
+_KNOWN: Final = {
+    OURS: MARKS[OURS]
+    | _EXPIRIES
+    | {"key", "value", "lease", "expires", "flags", "version", "revision", "slot", "age_s"},
+    CONSUL: frozenset({*_CONSUL_FIELDS, "createindex", "modifyindex", "lockindex"}),
+    ETCD: MARKS[ETCD] | {"key", "value", "lease", "version"},
+}
+"""The fields that are imported, and the counters of the source, which the importing cluster replaces with its own."""
+_PLAIN_REDIS: Final = {"type": ("string",), "encoding": ("string", "raw", "embstr", "int"), "db": NOTHING}
+"""The fields of a Redis dump, with the contents that describe a plain key of its first database."""
 
 
 def formats_of(document: Mapping[str, Any]) -> list[str]:
@@ -28,12 +57,56 @@ def converted(document: Mapping[str, Any], format: str) -> Mapping[str, Any]:
         given = {name.lower(): content for name, content in document.items()}
         if "value" in given and given["value"] is None:
             given["value"] = ""
-        ours = {"key": "key", "value": "value_base64", "flags": "flags", "session": "lease"}
-        return {ours[name]: content for name, content in given.items() if name in ours}
+        return {_CONSUL_FIELDS[name]: content for name, content in given.items() if name in _CONSUL_FIELDS}
     if format == ETCD:  # etcd omits empty fields
         encoded = {f"{name}_base64": document.get(name, "") for name in ("key", "value")}
         return {**encoded, "lease": document.get("lease")}
     return document
+
+
+def unused_fields(document: Mapping[str, Any], format: str) -> list[str]:
+    """Return the names of the fields of an entry whose contents an import loses."""
+    known = _KNOWN[format]
+    if document.keys() <= known:
+        return []
+    return [
+        name
+        for name, content in document.items()
+        if (name.lower() if format == CONSUL else name) not in known
+        and content not in (None, "", *_PLAIN_REDIS.get(name, ()))
+        and not (name == "size" and "type" in document)
+    ]
+
+
+def ttl_of(entry: Mapping[str, Any]) -> float | None:
+    """Return the seconds that a converted entry has left, 0 if it has expired, or None if it names no expiry.
+
+    Raises: ValueError.
+    """
+    if _EXPIRIES.isdisjoint(entry):
+        return None
+    for name in (*_ABSOLUTE, *_RELATIVE):  # a time of expiry stays true while the file ages
+        if entry.get(name) in (None, ""):
+            continue
+        number = _number(name, entry[name])
+        if number > 0:
+            return max(0.0, number - time.time()) if name in _ABSOLUTE else number * _RELATIVE[name]
+        if number == _REDIS_GONE or (number == 0 and ("expires" in entry or "type" in entry)):
+            return 0.0  # in a file that was written by hand, 0 means no expiry
+    return None
+
+
+def _number(name: str, content: Any) -> float:
+    """Return a number, or the Unix time of a date in a field of `_ABSOLUTE`. Raises: ValueError."""
+    with suppress(ValueError, TypeError, OverflowError):
+        if not isinstance(content, bool) and math.isfinite(number := float(content)):
+            return number
+    if name not in _ABSOLUTE:
+        raise ValueError(f'has a "{name}" that is not a number: {shown(content)}')
+    with suppress(ValueError, TypeError, OverflowError):
+        if (moment := datetime.fromisoformat(content)).tzinfo is not None:
+            return moment.timestamp()
+    raise ValueError(f'has an "{name}" that is no Unix time, nor a date such as 2031-01-31T12:00:00Z: {shown(content)}')
 
 
 _PACKED: Final = {
@@ -41,6 +114,7 @@ _PACKED: Final = {
     b"\x28\xb5\x2f\xfd": ("zstd", "zstd -dc"),
     b"\xfd7zXZ\0": ("xz", "xz -dc"),
     b"BZh": ("bzip2", "bunzip2 -c"),
+    b"PK\x03\x04": ("zip", "unzip -p"),
 }
 _REDIS: Final = {b"REDIS": "a dump (RDB)", b"*": "a log (AOF)", b"file appendonly": "a list of logs (AOF)"}
 _SQLITE: Final = b"SQLite format 3\0"

@@ -19,6 +19,7 @@ from paxoskv.cli.failures import DONE, NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.from_etcd.command import EtcdOptions, import_from_etcd
 from paxoskv.cli.import_formats import MARKS
 from paxoskv.cli.import_parser import BadLine, Line, WrongFile, read_entries
+from paxoskv.cli.import_remarks import Remarks
 from paxoskv.cli.options import ClientOptions, client_options, shown, standard_input
 from paxoskv.cli.output import print_document, print_message
 from paxoskv.cli.progress import ProgressLine
@@ -51,12 +52,14 @@ class Rules(NamedTuple):
     strip: bytes
     add: bytes
     from_line: int
+    keep_ttl: bool
 
 
 @click.command("import")
 @click.argument("path", metavar="[FILE]", type=click.Path(allow_dash=True), required=False)
 @click.option("--overwrite", is_flag=True, help="Replace the values of existing keys (default: keep them).")
-@click.option("--skip-leased", is_flag=True, help="Skip keys that had a lease or a TTL.")
+@click.option("--keep-ttl", is_flag=True, help="Give keys the TTL that FILE names, and skip those that have expired.")
+@click.option("--skip-leased", is_flag=True, help="Skip keys that would lose their lease or TTL.")
 @click.option("--strip-prefix", default="", metavar="TEXT", help="Remove this prefix, which every key must have.")
 @click.option("--prefix", default="", metavar="TEXT", help="Add this prefix to every key.")
 @click.option(
@@ -77,6 +80,7 @@ def import_command(
     client: ClientOptions,
     path: str | None,
     overwrite: bool,
+    keep_ttl: bool,
     skip_leased: bool,
     strip_prefix: str,
     prefix: str,
@@ -86,10 +90,12 @@ def import_command(
 ) -> int:
     """Import keys from the output of `export` or `range -o json`. A FILE of - is standard input.
 
-    Exports from Consul and etcd work too: see `paxoskv docs export`.
+    Exports from Consul, etcd and Redis work too: see `paxoskv docs export`. Keys get new revisions and versions. Any
+    other field that is not imported is reported.
 
     You can repeat the command after any failure, and no key is written twice. Without --overwrite, a key with a
-    different value is left unchanged and the exit code is 1. Keys in FILE that had a lease or a TTL become permanent.
+    different value is left unchanged and the exit code is 1. Keys in FILE that had a lease become permanent, and so do
+    those with a TTL unless --keep-ttl is given.
 
     \b
       paxoskv import monday.jsonl
@@ -99,25 +105,25 @@ def import_command(
     if (path is None) == (etcd["from_etcd"] is None):
         raise click.UsageError("Give either FILE or --from-etcd.")
     if path is None:
-        if skip_leased or strip_prefix or format or from_line > 1:
-            raise click.UsageError("--skip-leased, --strip-prefix, --format and --from-line need a FILE.")
+        if keep_ttl or skip_leased or strip_prefix or format or from_line > 1:
+            raise click.UsageError("--keep-ttl, --skip-leased, --strip-prefix, --format and --from-line need a FILE.")
         return import_from_etcd(client, EtcdOptions(**etcd), os.fsencode(prefix), overwrite)
     if any(etcd.values()):
         raise click.UsageError("--once, --delete and the --etcd options need --from-etcd.")
-    rules = Rules(overwrite, skip_leased, os.fsencode(strip_prefix), os.fsencode(prefix), from_line)
+    rules = Rules(overwrite, skip_leased, os.fsencode(strip_prefix), os.fsencode(prefix), from_line, keep_ttl)
     return _import_file(client, path, format, rules)
 
 
 def _import_file(client: ClientOptions, path: str, format: str | None, rules: Rules) -> int:
-    progress = ProgressLine()
+    progress, remarks, skipped = ProgressLine(), Remarks(), Counter[str]()
     with ExitStack() as stack:
         file = _opened(path, stack)
         work: _Import | None = None
 
         async def run(kv: Store) -> None:
             nonlocal work
-            work = _Import(kv, rules.overwrite, progress)
-            await work.run(_batches(_chosen(read_entries(file, format), rules)))
+            work = _Import(kv, rules, progress)
+            await work.run(_batches(_chosen(read_entries(file, format, remarks), rules, skipped)))
 
         try:
             perform(client, run)
@@ -132,7 +138,8 @@ def _import_file(client: ClientOptions, path: str, format: str | None, rules: Ru
             raise
         progress.end()
         assert work is not None, "it has run"
-        return _print(client, work)
+        warnings = [f"{count_text(count, 'key')} skipped: {why}" for why, count in skipped.items()]
+        return _print(client, work, [*remarks.warnings(), *warnings])
 
 
 def _opened(path: str, stack: ExitStack) -> BinaryIO:
@@ -146,34 +153,49 @@ def _opened(path: str, stack: ExitStack) -> BinaryIO:
         raise UsageFailure(f"cannot read {path}: {error.strerror or error}") from None
 
 
-def _print(client: ClientOptions, work: _Import) -> int:
+def _print(client: ClientOptions, work: _Import, warnings: list[str]) -> int:
     counts = {name: work.counts[name] for name in ("created", "unchanged", "overwritten", "kept", *_LOST)}
     if client.as_json:
-        print_document(counts)
+        print_document({**counts, "warnings": warnings} if warnings else counts)
     else:
         words = [f"{count:,} {name}" for name, count in counts.items() if count and name not in _LOST]
         click.echo(", ".join(words) or "no keys")
     for name, what in _LOST.items():
-        if counts[name] and not client.as_json:
-            print_message(f"{count_text(counts[name], 'key')} had {what}, which could not be imported")
+        if counts[name]:
+            hint = "; see --keep-ttl" * (name == "lost_lease" and work.has_lost_ttls)
+            print_message(f"{count_text(counts[name], 'key')} had {what}, which could not be imported{hint}")
+    for warning in warnings:
+        print_message(f"warning: {warning}")
     if not counts["kept"]:
         return DONE
     some = ", ".join(map(shown, work.kept)) + ", ..." * (counts["kept"] > len(work.kept))
-    print_message(f"{count_text(counts['kept'], 'key')} with different values left unchanged: {some}; see --overwrite")
+    how = "different values or without a TTL" if work.rules.keep_ttl else "different values"
+    print_message(f"{count_text(counts['kept'], 'key')} with {how} left unchanged: {some}; see --overwrite")
     return NOT_MET
 
 
-def _chosen(lines: Iterable[Line], rules: Rules) -> Iterator[Line]:
-    """Yield the lines to import, with their new keys. Raises: BadLine."""
+def _chosen(lines: Iterable[Line], rules: Rules, skipped: Counter[str]) -> Iterator[Line]:
+    """Yield the lines to import, with their new keys, and count the others by reason. Raises: BadLine."""
     for line in lines:
-        if line.number < rules.from_line or (line.has_lease and rules.skip_leased):
+        if why := _why_skipped(line, rules):
+            skipped[why] += 1
             continue
+        if line.bad_ttl and rules.keep_ttl:
+            raise BadLine(line.number, line.bad_ttl)
         if not line.key.startswith(rules.strip):
             raise BadLine(line.number, f"key {shown(line.key)} does not begin with {shown(rules.strip)}")
         key = rules.add + line.key[len(rules.strip) :]
         if not key:
             raise BadLine(line.number, f"key {shown(line.key)} is empty without its prefix")
         yield line._replace(key=key)
+
+
+def _why_skipped(line: Line, rules: Rules) -> str | None:
+    if line.number < rules.from_line:
+        return f"before line {rules.from_line}"
+    if rules.keep_ttl and line.ttl_s is not None:
+        return None if line.ttl_s else "expired"
+    return "with a lease or a TTL" if line.has_lease and rules.skip_leased else None
 
 
 def _batches(lines: Iterable[Line]) -> Iterator[list[Line]]:
@@ -210,13 +232,15 @@ class _Import:
 
     A key is created only if it is absent. Otherwise the store compares the values, so nothing is written twice and no
     other client's change is undone. counts: keys by outcome. kept: the first keys that have a different value.
+    has_lost_ttls: whether --keep-ttl would have preserved something.
     """
 
-    def __init__(self, kv: Store, overwrite: bool, progress: ProgressLine) -> None:
+    def __init__(self, kv: Store, rules: Rules, progress: ProgressLine) -> None:
         self.counts: Counter[str] = Counter()
         self.kept: list[bytes] = []
+        self.has_lost_ttls = False
+        self.rules = rules
         self._kv = kv
-        self._overwrite = overwrite
         self._progress = progress
         self._began_s = time.monotonic()
         self._under_way: dict[asyncio.Task[None], list[Line]] = {}
@@ -266,22 +290,35 @@ class _Import:
 
     async def _write(self, batch: list[Line]) -> None:
         """Create the missing keys, and compare or overwrite the others."""
-        created = await self._each(batch, lambda line: ops.txn([ops.absent(line.key)], [_put(line)]))
+        created = await self._each(batch, lambda line: ops.txn([ops.absent(line.key)], [self._put(line)]))
         self._count("created", created[True])
         if not created[False]:
             return
-        equal = await self._each(created[False], lambda line: ops.txn([ops.value(line.key, "=", line.value)]))
+        equal = await self._each(created[False], self._is_there)
         self.counts["unchanged"] += len(equal[True])
-        if self._overwrite and equal[False]:
-            await self._each(equal[False], lambda line: ops.txn((), [_put(line)]))
+        if self.rules.overwrite and equal[False]:
+            await self._each(equal[False], lambda line: ops.txn((), [self._put(line)]))
             self._count("overwritten", equal[False])
         else:
             self.counts["kept"] += len(equal[False])
             self.kept += [line.key for line in equal[False]][: KEPT_SHOWN - len(self.kept)]
 
+    def _ttl_s(self, line: Line) -> float | None:
+        return line.ttl_s if self.rules.keep_ttl else None
+
+    def _put(self, line: Line) -> Operation[Any]:
+        return ops.put(line.key, line.value, ttl_s=self._ttl_s(line))
+
+    def _is_there(self, line: Line) -> Operation[TxnResult]:
+        """Return a transaction that succeeds if the key has this value, and expires if it should."""
+        expiry = [] if self._ttl_s(line) is None else [ops.lease(line.key, "!=", 0)]
+        return ops.txn([ops.value(line.key, "=", line.value), *expiry])
+
     def _count(self, what: str, lines: list[Line]) -> None:
         self.counts[what] += len(lines)
-        self.counts["lost_lease"] += sum(line.has_lease for line in lines)
+        lost = [line for line in lines if line.has_lease and self._ttl_s(line) is None]
+        self.has_lost_ttls |= any(line.ttl_s is not None for line in lost)
+        self.counts["lost_lease"] += len(lost)
         self.counts["lost_flags"] += sum(line.has_flags for line in lines)
 
     async def _each(self, lines: list[Line], make: Callable[[Line], Operation[TxnResult]]) -> dict[bool, list[Line]]:
@@ -300,7 +337,3 @@ class _Import:
             return {is_done: first[is_done] + second[is_done] for is_done in (True, False)}
         told = list(zip(lines, results, strict=True))
         return {is_done: [line for line, one in told if one.succeeded is is_done] for is_done in (True, False)}
-
-
-def _put(line: Line) -> Operation[Any]:
-    return ops.put(line.key, line.value)

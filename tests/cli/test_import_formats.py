@@ -5,11 +5,13 @@ from __future__ import annotations
 import gzip
 import io
 import json
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from paxoskv.cli.import_parser import BadLine, WrongFile, read_entries
+from paxoskv.cli.import_remarks import Remarks
 from tests.cli.test_import_parser import TWO, pairs, read
 
 CONSUL = [
@@ -48,6 +50,84 @@ def test_entries_of_other_stores_may_stand_in_lines() -> None:
     assert pairs("\n".join(map(json.dumps, CONSUL))) == FIVE
     assert pairs("\n".join(json.dumps(entry) for entry in (ETCD["kvs"][0], ETCD["kvs"][2]))) == [FIVE[0], FIVE[2]]
     assert read(json.dumps({"header": {"revision": 1}})) == [], "nothing was found"
+
+
+def warnings(*documents: Any) -> str:
+    remarks = Remarks()
+    list(read_entries(io.BytesIO("\n".join(map(json.dumps, documents)).encode()), None, remarks))
+    return "; ".join(remarks.warnings())
+
+
+def test_a_list_has_one_format() -> None:
+    """Consul does not need "flags", so entries that were added by hand have none."""
+    bare = {"key": "c", "value": "NQ=="}
+    assert pairs(json.dumps([bare, *CONSUL])) == [(b"c", b"5"), *FIVE]
+    assert pairs(json.dumps({"header": {}, "kvs": [{"key": "Yw==", "value": "NQ=="}]})) == [(b"c", b"5")]
+    for lines in ([bare, *CONSUL], [*CONSUL, bare]):
+        with pytest.raises(BadLine, match="may be plain text: choose with --format"):
+            read("\n".join(map(json.dumps, lines)))
+
+
+REDIS = {"db": 0, "key": "a", "ttl": -1, "type": "string", "value": "x", "size": 1, "encoding": "string"}
+OURS = {"key": "a", "value": "NQ==", "created": 1, "modified": 1, "version": 1, "lease": 0}
+
+
+@pytest.mark.parametrize(
+    "document",
+    [
+        CONSUL,
+        CONSUL_API,
+        ETCD,
+        REDIS,
+        OURS,
+        {"entries": [OURS], "count": 1, "more": False},
+        {"key": "a", "value": "blue"},
+    ],
+)
+def test_a_whole_file_needs_no_warning(document: Any) -> None:
+    assert warnings(document) == ""
+
+
+@pytest.mark.parametrize(
+    ("document", "warning"),
+    [
+        ([], "has no keys"),
+        ({"header": {}}, "has no keys"),
+        ({"header": {}, "count": "7"}, "incomplete: line 1 has 0 of 7 keys"),
+        ({**ETCD, "more": True, "count": 9}, "incomplete: line 1 has 3 of 9 keys"),
+        ({"entries": [OURS], "count": 1, "more": True}, "incomplete: line 1 says that there are more"),
+        ({"entries": [OURS], "count": 1, "total": 2}, "incomplete: line 1 has 1 of 2 keys"),
+        ({"entries": [OURS], "others": [OURS]}, "not imported: 'others' (1)"),
+        ([{**REDIS, "db": 3}, {**REDIS, "db": 4, "encoding": "base64"}], "not imported: 'db' (2), 'encoding' (1)"),
+        ([{**CONSUL[0], "namespace": "team", "ttl": 5}], "not imported: 'namespace' (1), 'ttl' (1)"),
+        ({**OURS, **{f"field {number}": 1 for number in range(99)}}, "'field 19' (1), and others"),
+        ([{"key": "a", "value": "NQ=="}, {"key": "b", "value": ""}], "all values look like base64"),
+    ],
+)
+def test_what_is_missing_or_not_imported_is_reported(document: Any, warning: str) -> None:
+    assert warning in warnings(document)
+
+
+@pytest.mark.parametrize(
+    ("fields", "ttl_s"),
+    [
+        ({"ttl": 25}, 25),
+        ({"ttl": "25"}, 25),
+        ({"pttl": 1500}, 1.5),
+        ({"ttl": -1}, None),
+        ({"ttl": -2}, 0),
+        ({"ttl": 0}, None),
+        ({"ttl": 0, "type": "string"}, 0),
+        ({"ttl_s": 0.0, "expires": True}, 0),
+        ({"expiration": "1970-01-01T02:00:00.5+01:00"}, 2600.5),
+        ({"expireat": 1060, "ttl": 500}, 60),
+        ({"expireat": 900}, 0),
+    ],
+)
+def test_an_expiry_is_read(monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], ttl_s: float | None) -> None:
+    monkeypatch.setattr("paxoskv.cli.import_formats.time", SimpleNamespace(time=lambda: 1000.0))
+    (line,) = read(json.dumps({"key": "a", "value": "x", **fields}))
+    assert (line.ttl_s, line.has_lease) == (ttl_s, ttl_s is not None)
 
 
 def test_what_can_be_read_in_two_ways_takes_a_word() -> None:

@@ -84,6 +84,9 @@ def test_blank_lines_mean_nothing_and_are_counted() -> None:
         ('["5", null]', "entry 1 is not an object .*redis-cli"),
         ('{"a": "5", "b": "6"}', "jq 'to_entries"),
         ("[1]", "line 1: entry 1 is not an object"),
+        ('{"key": "a", "value": "1", "key": "b", "value": "2"}', "has the field 'key' twice"),
+        ('{"error": "no node answers", "code": "unavailable"}', "an export that failed"),
+        ('{"key": "a", "type": "hash", "value": {"f": "1"}}', "Only the strings of Redis"),
         ("17", "line 1: is not an object"),
         ('{"value": "1"}', 'line 1: has neither "key" nor "key_base64"'),
         ('{"key": "a"}', 'line 1: has neither "value"'),
@@ -127,7 +130,20 @@ _VALUES = (
     | st.binary(max_size=4).map(lambda data: base64.b64encode(data).decode())
 )
 _FIELDS = ["key", "value", "key_base64", "value_base64", "entries", "lease"]
-_FIELDS += ["flags", "Flags", "Key", "Value", "header", "kvs", "create_revision"]
+_FIELDS += [
+    "flags",
+    "Flags",
+    "Key",
+    "Value",
+    "header",
+    "kvs",
+    "create_revision",
+    "ttl",
+    "expiration",
+    "count",
+    "more",
+    "type",
+]
 _TREES = st.recursive(
     _VALUES,
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.sampled_from(_FIELDS), inner),

@@ -147,6 +147,56 @@ async def test_leases_stay_behind(shell: Shell, tmp_path: Path) -> None:
     assert record[4] == 0
 
 
+async def test_ttls_come_back_on_request(shell: Shell, tmp_path: Path) -> None:
+    await shell("put", "a/1", "v", "--ttl", "600")
+    await shell("put", "a/2", "v", "--ttl", "9000.5")
+    await shell("put", "a/3", "v")
+    path = str(tmp_path / "f")
+    await shell("export", "--file", path)
+
+    async def ttls() -> list[float | None]:
+        return [json.loads(line).get("ttl_s") for line in (await shell("export", "b/")).out.splitlines()]
+
+    copy = ("import", path, "--prefix", "b/")
+    assert (
+        "2 keys had a lease or a time to live, which could not be imported; see --keep-ttl" in (await shell(*copy)).err
+    )
+    assert await ttls() == [None, None, None]
+    refused = await shell(*copy, "--keep-ttl")
+    assert (refused.code, refused.out) == (1, b"1 unchanged, 2 kept\n"), "a permanent key is not the same"
+    replaced = await shell(*copy, "--keep-ttl", "--overwrite", "--skip-leased")
+    assert (replaced.out, replaced.err) == (b"1 unchanged, 2 overwritten\n", "")
+    assert await ttls() == [600, 9000.5, None]
+    assert (await shell(*copy, "--keep-ttl")).out == b"3 unchanged\n"
+
+
+async def test_what_is_skipped_or_missing_is_reported(shell: Shell, tmp_path: Path) -> None:
+    path = written(tmp_path / "f", {"a": "1", "b": "2"}, expiration="2001-01-01T00:00:00Z", note="x")
+    outcome = await shell("import", path, "--keep-ttl", "-o", "json")
+    assert outcome.document["warnings"] == ["these fields were not imported: 'note' (2)", "2 keys skipped: expired"]
+    assert (outcome.code, outcome.err.count("warning: "), shell.keys(b"")) == (0, 2, [])
+    assert "the file has no keys" in (await shell("import", written(tmp_path / "f", {}))).err
+
+
+@pytest.mark.parametrize(
+    ("fields", "problem"),
+    [
+        ({"ttl": 1e30}, "key 'a' is refused"),
+        ({"ttl": "30s"}, 'has a "ttl" that is not a number'),
+        ({"expiration": "01/02/2031"}, 'has an "expiration" that is no Unix time'),
+        ({"expiration": "2031-01-02 12:00"}, 'has an "expiration" that is no Unix time'),
+    ],
+)
+async def test_a_ttl_that_cannot_be_kept_is_not_guessed(
+    shell: Shell, tmp_path: Path, fields: dict[str, object], problem: str
+) -> None:
+    path = written(tmp_path / "f", {"a": "1"}, **fields)
+    outcome = await shell("import", path, "--keep-ttl")
+    assert (outcome.code, f"line 1: {problem}" in outcome.err) == (2, True)
+    outcome = await shell("import", path)
+    assert (outcome.code, "1 key had a lease or a time to live" in outcome.err) == (0, True)
+
+
 async def test_a_file_that_is_not_there_is_named(shell: Shell, tmp_path: Path) -> None:
     assert "cannot read" in (await shell("import", str(tmp_path / "none"))).err
     assert "cannot write" in (await shell("export", "--file", str(tmp_path / "none" / "f"))).err
