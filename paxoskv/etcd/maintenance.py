@@ -24,7 +24,7 @@ _HASHED_KEYS = 1_000
 
 def _members(context: Context) -> list[m.Member]:
     handshake = context.backend.node.parts.mesh.handshake
-    scheme = handshake.etcd_urls[handshake.node].partition(":")[0]
+    scheme = handshake.etcd_url.partition(":")[0]
     urls = {node: [url] for node, url in handshake.etcd_urls.items() if url}
     return [
         m.Member(node, f"node-{node}", [f"{scheme}://{address}"], urls.get(node, []), part == LEARNER)
@@ -34,7 +34,7 @@ def _members(context: Context) -> list[m.Member]:
 
 
 async def list_members(context: Context, request: m.MemberListRequest) -> bytes:
-    """Answer MemberList. A member has no client URL until this process has heard from it."""
+    """Answer MemberList. A member that is down has its last known client URL, so that health checks report it."""
     if request.linearizable:
         await context.fresh()
     return context.backend.header(0) + encode(m.MemberListResponse(members=_members(context)))

@@ -22,7 +22,7 @@ from msgspec.msgpack import Decoder
 from paxoskv.kv import rights
 from paxoskv.kv.commands import CAS, ON_BEHALF, PUT, UnknownCommand, decode_batch
 from paxoskv.kv.limits import ITEMS_MAX, KvLimits
-from paxoskv.kv.operations import EXPIRES, PUT_WITH, BadCommand, CommandTooLarge
+from paxoskv.kv.operations import ETCD, EXPIRES, EXPIRING, PUT_WITH, STRICT_EXPIRY, BadCommand, CommandTooLarge
 from paxoskv.kv.schema import (
     KINDS,
     OPERATIONS,
@@ -42,11 +42,15 @@ FEATURES: Final = frozenset(
     {
         *(kind.feature for kind in KINDS.values() if kind.feature),
         *(feature for kind in OPERATIONS.values() for feature in kind.newer_options.values()),
+        STRICT_EXPIRY,
         rights.HARD_PASSWORDS,
         *rights.NEWER_ACTIONS.values(),
     }
 )
 """The names of what this version supports and an older one may not. Nodes announce them to each other."""
+
+PREVIOUS_FEATURES: Final = frozenset({EXPIRING, ETCD, rights.HARD_PASSWORDS, rights.BACKUP_ROLES, "passwords"})
+"""Those that the previous release supports. A cluster can go back to it while its log requires no others."""
 
 ATTRIBUTION_BYTES_MAX = 4 * rights.NAME_CHARS_MAX + 32
 """The most bytes that naming a command's user adds to it."""

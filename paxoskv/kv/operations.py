@@ -62,6 +62,8 @@ EXPIRING = "expiring keys"
 """The feature for keys with a TTL."""
 ETCD = "the operations of etcd"
 """The feature for sorted ranges, chosen and shared leases, and all else that the etcd API needs in the log."""
+STRICT_EXPIRY = "strict-expiry"
+"""The feature that changes how leases and keys expire. No command needs it: see `paxoskv.node.upgrade`."""
 
 
 class BadCommand(ValueError):

@@ -2,7 +2,7 @@
 
     hello    dialler -> listener    a hello: [PEER_MAGIC, PEER_PROTOCOL, cluster, node, incarnation, client_endpoint,
                                              to_node, known, seq, features, roll,
-                                             founding {, etcd_url}]
+                                             founding, etcd_url, is_uniform, announcements]
     welcome  listener -> dialler    the listener's hello
     refusal  listener -> dialler    [PEER_MAGIC, 0, reason, forgotten]
 
@@ -24,7 +24,12 @@ change chosen in `slot`. It lets nodes that have seen different changes find eac
 founding: [slot, digest, is_first], the state that the sender's log continues (see `paxoskv.kv.founding`). It is nil if
 the sender has just joined and has no state yet. Members that began with different states share no log (P50).
 
-etcd_url: where the sender serves etcd's API. It is omitted if the sender does not.
+etcd_url: where the sender serves etcd's API, or "". Earlier versions omit it if it is "", and omit the fields after it.
+
+is_uniform: 1 if no node of the cluster is known to have run another version than the sender does, else 0.
+
+announcements: [[node, seq, differences, client_endpoint, etcd_url], ...], from the latest known hello of each other
+member. differences: the features that either it or the sender supports, but not both.
 
 A node that has no number yet sends a join request instead. It gets an answer or a refusal, and the connection closes:
 
@@ -41,7 +46,7 @@ gets the answer above:
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from paxoskv.net.addresses import split_address
@@ -87,6 +92,15 @@ class InitialState(NamedTuple):
     is_first: bool
 
 
+class Announcement(NamedTuple):
+    """What a node has said about itself in a hello. A later announcement has at least as high a `seq`."""
+
+    seq: int
+    features: frozenset[str]
+    client_endpoint: str
+    etcd_url: str
+
+
 class Request(NamedTuple):
     """A request to join from `address`. node: its number, if it was given one. has_lost: it was a member before."""
 
@@ -122,6 +136,13 @@ class Hello:
     roll: Roll | None = None
     founding: InitialState | None = None
     etcd_url: str = ""
+    is_uniform: bool = False
+    announcements: Mapping[int, Announcement] = field(default_factory=dict)
+
+    @property
+    def announcement(self) -> Announcement:
+        """What the node says about itself."""
+        return Announcement(self.seq, self.features, self.client_endpoint, self.etcd_url)
 
     @property
     def life(self) -> Life:
@@ -129,11 +150,13 @@ class Hello:
         return Life(self.incarnation, self.seq)
 
     def encode(self) -> bytes:
-        """Return the payload of a hello or a welcome. The roll is omitted if it does not fit."""
-        payload = self._encode(self.roll)
-        return payload if len(payload) <= HELLO_FRAME_BYTES_MAX else self._encode(None)
+        """Return the payload of a hello or a welcome. Announcements, and then the roll, are omitted if too long."""
+        for announcements in (self.announcements, {}):
+            if len(payload := self._encode(self.roll, announcements)) <= HELLO_FRAME_BYTES_MAX:
+                return payload
+        return self._encode(None, {})
 
-    def _encode(self, roll: Roll | None) -> bytes:
+    def _encode(self, roll: Roll | None, announcements: Mapping[int, Announcement]) -> bytes:
         known = sorted((node, *life) for node, life in self.known.items())
         return encode(
             PEER_MAGIC,
@@ -148,7 +171,12 @@ class Hello:
             sorted(self.features),
             roll,
             None if self.founding is None else (*self.founding[:2], int(self.founding.is_first)),
-            *([self.etcd_url] if self.etcd_url else []),
+            self.etcd_url,
+            int(self.is_uniform),
+            [
+                (node, one.seq, sorted(one.features ^ self.features), one.client_endpoint, one.etcd_url)
+                for node, one in sorted(announcements.items())
+            ],
         )
 
 
@@ -174,7 +202,8 @@ def decode_hello(payload: bytes) -> Hello:
             f"this peer speaks protocol {shown(fields[1])} of peers, this node {PEER_PROTOCOL}: "
             "stop all nodes, then start them with the same version"
         )
-    _, _, cluster, node, incarnation, client_endpoint, to_node, known, seq, features = items(fields[:10], 10)
+    _, _, cluster, node, incarnation, client_endpoint, to_node, known, seq, names = items(fields[:10], 10)
+    features = _features(names)
     return Hello(
         _name(cluster),
         number(node),
@@ -183,10 +212,12 @@ def decode_hello(payload: bytes) -> Hello:
         number(to_node),
         _known(known),
         number(seq),
-        frozenset(map(_name, items(features))),
+        features,
         decode_roll(fields[10]) if len(fields) > 10 and fields[10] is not None else None,
         _founding(fields[11]) if len(fields) > 11 and fields[11] is not None else None,
         _name(fields[12], ENDPOINT_CHARS_MAX) if len(fields) > 12 else "",
+        len(fields) > 13 and bool(number(fields[13])),
+        _announcements(fields[14], features) if len(fields) > 14 else {},
     )
 
 
@@ -220,6 +251,20 @@ def _name(raw: Any, chars_max: int = NAME_CHARS_MAX) -> str:
     if len(name) > chars_max:
         raise ProtocolError(f"a name of {len(name)} characters: at most {chars_max} are allowed")
     return name
+
+
+def _features(raw: Any) -> frozenset[str]:
+    return frozenset(map(_name, items(raw)))
+
+
+def _announcements(raw: Any, own: frozenset[str]) -> dict[int, Announcement]:
+    rows = [items(row, 5) for row in items(raw)]
+    return {
+        number(node): Announcement(
+            number(seq), own ^ _features(names), _name(endpoint, ENDPOINT_CHARS_MAX), _name(url, ENDPOINT_CHARS_MAX)
+        )
+        for node, seq, names, endpoint, url in rows
+    }
 
 
 def _founding(raw: Any) -> InitialState:

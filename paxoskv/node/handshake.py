@@ -12,6 +12,7 @@ from paxoskv.kv.members import VOTER
 from paxoskv.net.peering import Hello, InitialState, Life, Refused
 from paxoskv.net.protocol import BUNDLES
 from paxoskv.node import checkpointer, digests, disk_room, log_time, logins, membership, tolerance, transfers
+from paxoskv.node.announcements import Announcements
 from paxoskv.node.exits import NodeFailure, Quarantined
 from paxoskv.node.founders import Founders
 from paxoskv.node.roster import Roster
@@ -57,8 +58,9 @@ class Handshake:
     """Checks hellos against what is known about the members, and remembers every incarnation that it meets.
 
     roster: the members. memory: what is known about the peers. seq: returns the durable sequence number of our journal.
-    fail: stops the node. features: those that this node supports. founding: returns the state that the log starts from,
-    or None while the node has no state. needed: returns the features that commands in the log require.
+    fail: stops the node. announcements: this node's features, and what the other members have announced.
+    founding: returns the state that the log starts from, or None while the node has no state.
+    needed: returns the features that the log requires. etcd_url: where this node serves etcd's API, or "".
     """
 
     def __init__(
@@ -69,7 +71,7 @@ class Handshake:
         memory: PeerMemory,
         seq: Callable[[], int],
         fail: Callable[[NodeFailure], None],
-        features: Set[str] = FEATURES,
+        announcements: Announcements,
         founding: Callable[[], Founding | None] = lambda: None,
         needed: Callable[[], Set[str]] = frozenset,
     ) -> None:
@@ -84,11 +86,22 @@ class Handshake:
         self.needed = needed
         self.memory = memory
         self.seq = seq
-        self.client_endpoints: dict[int, str] = {identity.node: client_endpoint}
-        self.etcd_urls: dict[int, str] = {identity.node: ""}
+        self.announcements = announcements
+        self.etcd_url = ""
         self._vouchers: set[tuple[int, str | None]] = set()  # peer incarnations that have found no data missing here
         self._refused_by: set[int] = set()
-        self._features: dict[int, frozenset[str]] = {identity.node: frozenset(features)}
+        self._spoken = {identity.node}
+
+    @property
+    def client_endpoints(self) -> dict[int, str]:
+        """The last known client endpoint of each node."""
+        others = {node: one.client_endpoint for node, one in self.announcements.of.items()}
+        return {self.node: self._client_endpoint, **others}
+
+    @property
+    def etcd_urls(self) -> dict[int, str]:
+        """The last known URL of each node's etcd API, or "" if it serves none."""
+        return {self.node: self.etcd_url, **{node: one.etcd_url for node, one in self.announcements.of.items()}}
 
     def hello(self, to_node: int) -> Hello:
         """Return this node's hello."""
@@ -105,37 +118,44 @@ class Handshake:
             to_node,
             lives,
             self.seq(),
-            self._features[me.node],
+            self.announcements.features,
             self.roster.latest,
             None if founding is None else InitialState(*founding),
-            self.etcd_urls[me.node],
+            self.etcd_url,
+            self.announcements.is_uniform,
+            {node: one for node, one in self.announcements.of.items() if node != to_node},
         )
 
     def all_understand(self, feature: str) -> bool:
-        """Return whether every member has announced `feature` in its latest hello to this process (P35).
+        """Return whether every member has announced `feature` in its latest known hello (P35).
 
         Only then may the feature be used in the log, because a member that is down may come back with its old version.
         """
         return all(self.understands(member.node, feature) for member in self.roster.members)
 
     def who_lacks(self, feature: str) -> tuple[int, bool] | None:
-        """Return a member that has not announced `feature` and whether it has sent any hello, or None if all have.
+        """Return a member that has not announced `feature` and whether this process has heard it. None if all have.
 
         A feature that the log already uses needs no check. A member that is down has supported it, and a node without
-        it is refused.
+        it is refused. In a cluster that has only run this release, a member that has never started is taken to run at
+        least the previous one.
         """
         if feature in self.needed():
             return None
         lacking = [member.node for member in self.roster.members if not self.understands(member.node, feature)]
+        if self.announcements.is_uniform and feature in gate.PREVIOUS_FEATURES:
+            lacking = [node for node in lacking if self.incarnation(node) is not None]
         return min(((node, self.has_spoken(node)) for node in lacking), key=lambda one: not one[1], default=None)
 
     def has_spoken(self, node: int) -> bool:
         """Return whether a member has sent a hello to this process."""
-        return node in self._features
+        return node in self._spoken
 
     def understands(self, node: int, feature: str) -> bool:
-        """Whether a member has announced `feature` to this process."""
-        return feature in self._features.get(node, ())
+        """Whether a member has announced `feature` in its latest known hello."""
+        if node == self.node:
+            return feature in self.announcements.features
+        return node in self.announcements.of and feature in self.announcements.of[node].features
 
     def incarnation(self, node: int) -> str | None:
         """Return the incarnation of a node that takes part in the cluster, or None if none is known.
@@ -167,9 +187,8 @@ class Handshake:
                 await self._remember(node, life.incarnation)
         self._check(hello, expected)
         self._learn(hello, expected)
-        self.client_endpoints[hello.node] = hello.client_endpoint
-        self.etcd_urls[hello.node] = hello.etcd_url
-        self._features[hello.node] = hello.features
+        self._spoken.add(hello.node)
+        self.announcements.hear(hello, self.roster.addresses.keys() - {self.node})
 
     async def _remember(self, node: int, incarnation: str) -> None:
         """Record an incarnation durably.

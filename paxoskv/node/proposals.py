@@ -73,6 +73,7 @@ class Proposals:
     times: from the arrival of a command to its answer.
     full_disks: why no quorum can vote, or None (P9).
     who_lacks: see `Handshake`. Until it is set, every command that needs a feature is refused.
+    add_features: see `Upgrade.added_to`.
     """
 
     def __init__(
@@ -97,6 +98,7 @@ class Proposals:
         self.bytes_in_flight = 0
         self.closing = False
         self.who_lacks: Callable[[str], tuple[NodeId, bool] | None] = lambda feature: (engine.replica.node, False)
+        self.add_features: Callable[[list[Command], tuple[str, ...]], tuple[str, ...]] = lambda batch, needed: needed
         self.full_disks: str | None = None
         self.times = Histogram()
         self._queue: deque[Submitted] = deque()
@@ -393,6 +395,7 @@ class Proposals:
         elapsed_ms = self._advance_ms()
         fields = list(map(itemgetter(1), (*own, *commands)))
         features = _features_of(fields) if FEATURES else ()
+        features = self.add_features(fields, features)
         encoded = list(map(itemgetter(0), (*own, *commands)))
         value, decoded = encode_batch(elapsed_ms, encoded, features), Decoded(elapsed_ms, fields, features)
         slot = self._engine.replica.next_slot

@@ -24,6 +24,7 @@ from paxoskv.net.peering import Roll, encode_refusal
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import BadCertificates
 from paxoskv.node import member_changes, redial
+from paxoskv.node.announcements import Announcements
 from paxoskv.node.backups import Backups
 from paxoskv.node.catch_up import CatchUp
 from paxoskv.node.checkpointer import Checkpointer, load
@@ -35,7 +36,7 @@ from paxoskv.node.disk_room import DiskRoom
 from paxoskv.node.divergence import Divergence
 from paxoskv.node.engine import Engine
 from paxoskv.node.exits import NOT_YET, USAGE, NodeFailure, Quarantined, Removed, as_failure
-from paxoskv.node.handshake import Handshake, PeerMemory
+from paxoskv.node.handshake import FEATURES, Handshake, PeerMemory
 from paxoskv.node.host import clock_for, room_for
 from paxoskv.node.inbound import Inbound
 from paxoskv.node.joining import kept
@@ -53,6 +54,7 @@ from paxoskv.node.state_transfer import StateTransfer
 from paxoskv.node.status import SLOTS_SHOWN, Health, Status
 from paxoskv.node.supervisor import Supervisor
 from paxoskv.node.ticker import Ticker
+from paxoskv.node.upgrade import Upgrade
 from paxoskv.node.watchdog import Watchdog
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.log import Log
@@ -189,7 +191,6 @@ class Node:
         self.on_state_replaced: list[Callable[[], None]] = []
         self.before_retiring: list[Callable[[], Awaitable[None]]] = []
         self._servers: list[asyncio.AbstractServer | TlsServer] = []
-        self._memory = PeerMemory(journal.peers, journal.save_peers)
         self._roster = roster = Roster(config.cluster, told)
         handshake = self._introduce(journal, machine)
         self._mesh = mesh = Mesh(handshake, supervisor)
@@ -220,6 +221,7 @@ class Node:
             lambda: self._clients.on_leader(),
         )
         service.proposals.who_lacks = handshake.who_lacks
+        service.proposals.add_features = Upgrade(machine, handshake).added_to
         backups = Backups(service.reads, self._checkpointer.copy, supervisor.spawn)
         service.requests.add(backups.handlers, service.reads.may_copy)
         self._changes = self._member_changes(journal)
@@ -233,8 +235,10 @@ class Node:
         mesh.connect(service.peer_events(self._checkpointer, self._transfer, self._divergence, self._changes))
 
     def _introduce(self, journal: Journal, machine: Machine) -> Handshake:
-        """Create the handshake with peers."""
+        """Create the handshake with peers, and what it remembers of them."""
         config = self._config
+        self._announcements = Announcements(journal, FEATURES)
+        self._memory = PeerMemory(journal.peers, self._announcements.save_peers)
         return Handshake(
             journal.identity,
             self._roster,
@@ -242,6 +246,7 @@ class Node:
             self._memory,
             lambda: journal.seq,
             self._supervisor.fail,
+            self._announcements,
             founding=lambda: None if config.has_joined and not machine.applied_slot else machine.founding,
             needed=lambda: machine.features,
         )
@@ -335,6 +340,7 @@ class Node:
         credentials: the certificates, or None without TLS.
         """
         self._divergence.begin()
+        self._supervisor.spawn(self._announcements.run(), "announcements")
         self._supervisor.spawn(self._writer.run(), "journal writer")
         if credentials is not None:
             self._credentials, self._mesh.names = credentials, credentials.peers

@@ -16,6 +16,7 @@ from paxoskv.storage.records import (
     PeerRecord,
     Row,
     Seal,
+    checked_payload,
     decode_compaction,
     decode_peer,
     decode_promise,
@@ -68,6 +69,11 @@ class Reader:
         if len(rows) != 1:
             raise corrupt(self._path, f"the {name} row is missing")
         return rows[0]
+
+    async def announcements(self) -> bytes | None:
+        """Return the saved announcements of the members, or None if they are missing or damaged."""
+        rows = await self._connection.query("SELECT payload, checksum FROM meta WHERE name = 'announcements'")
+        return checked_payload(self._seal, b"announcements", rows[0]) if rows else None
 
     async def peers(self) -> dict[int, PeerRecord]:
         """Return the records of the peers met so far. Raises: JournalCorrupt."""

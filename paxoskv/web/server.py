@@ -64,7 +64,7 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
     def open_site(node: Node) -> None:
         nonlocal api
         api = Api(node, "" if config.etcd_url else ETCD_IS_OFF)
-        node.parts.mesh.handshake.etcd_urls[config.node] = config.etcd_url
+        node.parts.mesh.handshake.etcd_url = config.etcd_url
         node.status.gauges["http"] = lambda: url
         timekeeper = Timekeeper(node, config.directory)
         stack.push_async_callback(timekeeper.close)

@@ -16,6 +16,7 @@ from paxoskv.node.roster import Roster
 from paxoskv.storage.errors import DiskFull, JournalFailed
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.records import PeerRecord
+from tests.node.announced import announcing
 
 ME = Identity("c1", 1, "life-1")
 TWO = Hello("c1", 2, "life-2", "127.0.0.1:7302", to_node=1, known={}, seq=20)
@@ -41,7 +42,7 @@ class Desk:
             self.memory,
             lambda: self.seq,
             self.failures.append,
-            features,
+            announcing(features),
         )
 
     async def _save(self, peers: Mapping[int, PeerRecord]) -> None:
@@ -69,7 +70,8 @@ async def test_a_member_that_was_never_met_is_believed_and_remembered() -> None:
     assert desk.handshake.client_endpoints == {1: "127.0.0.1:7301", 2: "127.0.0.1:7302"}
     lives = {1: Life("life-1", 10), 2: Life("life-2", 20)}
     told = desk.handshake.roster.latest
-    assert desk.handshake.hello(3) == Hello("c1", 1, "life-1", "127.0.0.1:7301", 3, lives, seq=10, roll=told)
+    own = Hello("c1", 1, "life-1", "127.0.0.1:7301", 3, lives, seq=10, roll=told, announcements={2: TWO.announcement})
+    assert desk.handshake.hello(3) == own
     assert decode_hello(desk.handshake.hello(3).encode()) == desk.handshake.hello(3)
 
 

@@ -13,11 +13,11 @@ from paxoskv.kv.members import MEMBERS_MAX, VOTER, Change, Member
 from paxoskv.net import codec, protocol
 from paxoskv.net.flow import MARK, MARKED, PIECE, PIECE_BYTES, cut
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
-from paxoskv.net.peering import JOIN, PEER_MAGIC, PEER_PROTOCOL, REJOIN, Hello, encode_refusal
+from paxoskv.net.peering import JOIN, PEER_MAGIC, PEER_PROTOCOL, REJOIN, Announcement, Hello, encode_refusal
 from paxoskv.node import digests, disk_room
 from paxoskv.node.answers import Waiter
 from paxoskv.node.exits import QUARANTINED, NodeFailure
-from paxoskv.node.handshake import Handshake, PeerMemory
+from paxoskv.node.handshake import FEATURES, Handshake, PeerMemory
 from paxoskv.node.inbound import Inbound
 from paxoskv.node.mesh import (
     DIGESTS,
@@ -54,6 +54,7 @@ from paxoskv.paxos.quorum import Quorums
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.records import PeerRecord
 from tests.cluster.wire import Wire
+from tests.node.announced import announcing
 from tests.support import LOOPBACK, eventually, stop_listening
 
 ME = Identity("c1", 1, "life-1")
@@ -89,6 +90,7 @@ class Node:
             self.memory,
             lambda: self.seq,
             self.failures.append,
+            announcing(FEATURES),
         )
         self.mesh = Mesh(handshake, self.supervisor)
         self.mesh.connect(PeerEvents(*[getattr(self, event) for event in PeerEvents._fields]))
@@ -455,9 +457,9 @@ async def test_who_does_not_know_a_message_is_not_sent_it(
 async def test_digests_are_told_to_those_who_know_what_they_are(node: Node, peer: Peer) -> None:
     """P35: another version would hang up."""
     marks = {7: "a" * 16, 9: "b" * 16}
-    node.mesh.handshake._features[2] = frozenset()
+    node.mesh.handshake.announcements.of[2] = Announcement(0, frozenset(), "", "")
     node.mesh.tell_digests(marks, 0)
-    node.mesh.handshake._features[2] = frozenset({digests.FEATURE})
+    node.mesh.handshake.announcements.of[2] = Announcement(0, frozenset({digests.FEATURE}), "", "")
     node.mesh.tell_digests({}, 5)
     await eventually(lambda: peer.got == [(DIGESTS, (), 5)])
     wire = await welcomed(node)

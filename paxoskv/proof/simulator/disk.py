@@ -26,7 +26,7 @@ from paxoskv.storage.files import Ballast
 from paxoskv.storage.folder import Folder, HeldFile, Unreadable
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.pieces import HEAD_BYTES, head_of
-from paxoskv.storage.records import Seal, decode_compaction, decode_promise
+from paxoskv.storage.records import SAVE_META, PromiseRecord, Seal, decode_compaction, decode_promise, encode_promise
 
 if TYPE_CHECKING:
     import asyncio
@@ -236,6 +236,11 @@ class Disk:
         self.files.clear()
         self.identity = identity
         create_tables(self.database, identity)
+
+    def inherit(self) -> None:
+        """Make the new journal look as if an earlier release had used it."""
+        promise = encode_promise(Seal(self.identity.cluster), PromiseRecord(NO_BALLOT, seq=2))
+        self.database.execute(SAVE_META, ("promise", *promise))
 
     # For the oracle
 

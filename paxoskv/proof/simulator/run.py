@@ -136,6 +136,8 @@ class Run(Watcher):
         cluster.on_node = self._equip
         for node in cluster.nodes.values():
             self._equip(node)
+            if plan.upgraded:
+                node.disk.inherit()
         self._judge = Judge(world, self._model, self.marks)
         habits = Habits(**plan.habits)
         hosts = range(PROGRAM_HOST, PROGRAM_HOST + plan.programs)

@@ -1,0 +1,124 @@
+"""What each member has announced about itself: its features and its addresses for clients (P35).
+
+A member that is down cannot repeat its announcement. So each node saves the announcements in its journal, and passes
+them on in its hellos. Earlier versions ignore both the row and the field.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping, Set
+from typing import Protocol
+
+import msgspec
+
+from paxoskv.net.peering import Announcement, Hello
+from paxoskv.storage.errors import DiskFull
+from paxoskv.storage.records import PeerRecord
+
+RETRY_S = 5.0
+"""The pause after a save has failed on a full disk."""
+
+log = logging.getLogger(__name__)
+
+
+class Storage(Protocol):
+    """The part of the journal that this module uses."""
+
+    announcements: bytes | None
+    seq: int
+
+    @property
+    def peers(self) -> dict[int, PeerRecord]:
+        """The saved records of the peers."""
+
+    async def save_announcements(self, payload: bytes) -> None:
+        """Save the announcements durably."""
+
+    async def save_peers(self, peers: Mapping[int, PeerRecord]) -> None:
+        """Save the records of some peers durably."""
+
+
+class _Saved(msgspec.Struct):
+    """The row in the journal. features: of the version that wrote it. progress: see `Announcements.save_peers`."""
+
+    features: list[str]
+    is_uniform: bool
+    progress: dict[int, int]
+    members: list[tuple[int, int, list[str], str, str]]
+
+
+class Announcements:
+    """The latest known announcement of each other member.
+
+    features: those that this node supports.
+    is_uniform: whether every node of this cluster has always run a version with these features, as far as is known.
+    If not, the cluster was upgraded, and its operator may want to go back.
+    """
+
+    def __init__(self, storage: Storage, features: Set[str]) -> None:
+        self.features = frozenset(features)
+        self.of: dict[int, Announcement] = {}
+        self.is_uniform = storage.seq == 1 and not storage.peers  # no version has used this directory yet
+        self._storage = storage
+        self._progress = {node: peer.seq for node, peer in storage.peers.items()}
+        self._is_unsaved = asyncio.Event()
+        self._is_unsaved.set()
+        if storage.announcements is not None:
+            self._load(storage.announcements)
+
+    def _load(self, payload: bytes) -> None:
+        """Adopt a saved row. If an earlier version has run here since, members may have changed versions unnoticed."""
+        try:
+            saved = msgspec.msgpack.decode(payload, type=_Saved)
+        except msgspec.DecodeError as error:
+            log.warning("cannot read the saved announcements of the members", extra={"reason": str(error)})
+            return
+        is_current = all(seq <= saved.progress.get(node, -1) for node, seq in self._progress.items())
+        self.is_uniform = saved.is_uniform and is_current and self.features == set(saved.features)
+        for node, seq, features, client_endpoint, etcd_url in saved.members:
+            known = Announcement(seq, frozenset(features), client_endpoint, etcd_url)
+            self.of[node] = known if is_current else known._replace(seq=0, features=frozenset())
+
+    def hear(self, hello: Hello, others: Set[int]) -> None:
+        """Record an accepted hello. others: the other members. Announcements of any other node are dropped."""
+        known = dict(self.of)
+        for node, passed_on in hello.announcements.items():
+            if node not in known or passed_on.seq > known[node].seq:
+                known[node] = passed_on
+        known = {node: one for node, one in known.items() if node in others}
+        known[hello.node] = hello.announcement
+        is_uniform = self.is_uniform and hello.is_uniform and hello.features == self.features
+        if (known, is_uniform) != (self.of, self.is_uniform):
+            self.of, self.is_uniform = known, is_uniform
+            self._is_unsaved.set()
+
+    async def run(self) -> None:
+        """Save each change, until cancelled. Raises: StorageError."""
+        while True:
+            await self._is_unsaved.wait()
+            self._is_unsaved.clear()
+            try:
+                await self._save()
+            except DiskFull as error:
+                log.warning("cannot save the announcements of the members right now", extra={"reason": str(error)})
+                self._is_unsaved.set()
+                await asyncio.sleep(RETRY_S)
+
+    async def save_peers(self, peers: Mapping[int, PeerRecord]) -> None:
+        """Save the records of peers, after a copy of their sequence numbers beside the announcements.
+
+        An earlier version saves the records alone. So a record that is ahead of its copy shows that one has run.
+        Raises: StorageError.
+        """
+        self._progress.update({node: peer.seq for node, peer in peers.items()})
+        await self._save()
+        await self._storage.save_peers(peers)
+
+    async def _save(self) -> None:
+        members = [
+            (node, one.seq, sorted(one.features), one.client_endpoint, one.etcd_url) for node, one in self.of.items()
+        ]
+        saved = _Saved(sorted(self.features), self.is_uniform, self._progress, members)
+        await self._storage.save_announcements(msgspec.msgpack.encode(saved))
