@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -48,8 +49,8 @@ def load_authority() -> ModuleType:
         if error.name is None or error.name.partition(".")[0] != "cryptography":
             raise
         raise UsageFailure(
-            "creating certificates needs the cryptography package: pip install 'paxoskv[certs]'. Nodes and clients do"
-            " not need it, and accept certificates from other tools"
+            f"creating certificates needs the cryptography package: {sys.executable} -m pip install 'paxoskv[certs]'."
+            " Nodes and clients do not need it, and accept certificates from other tools"
         ) from None
     return authority
 
