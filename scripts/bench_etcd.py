@@ -40,6 +40,7 @@ from paxoskv.grpc.hpack import Headers
 from paxoskv.grpc.protobuf import delimited
 from paxoskv.grpc.status import RpcError
 from paxoskv.launcher.ports import Ports
+from scripts.measure.clusters import require_proc
 
 HOST = "127.0.0.1"
 START_S = 30.0
@@ -293,6 +294,7 @@ def report(plan: Plan, nodes: int, outcomes: list[Outcome], etcd_cpu_s: float) -
 @click.option("--dir", "parent", type=click.Path(file_okay=False, exists=True, path_type=Path), default=Path("."))
 def main(nodes: int, parent: Path, connections: int | None, processes: int, **plan_options: Any) -> None:
     """Start etcd in a temporary directory below --dir, load it, print one JSON document, and remove everything."""
+    require_proc()
     clients: int = plan_options["clients"]
     connections = connections or min(max(clients // 8, processes), 1_000)
     if not processes <= connections <= clients:

@@ -53,11 +53,12 @@ def pytest_collection_finish() -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Leave out what takes long, and say so, unless it is asked for."""
-    if not RUNS_LONG_TESTS:
-        for item in items:
-            if item.get_closest_marker("long"):
-                item.add_marker(pytest.mark.skip(reason="takes long: PAXOSKV_LONG_TESTS=1 runs it"))
+    """Skip the long tests unless they are asked for, and the tests that this system cannot run."""
+    for item in items:
+        if not RUNS_LONG_TESTS and item.get_closest_marker("long"):
+            item.add_marker(pytest.mark.skip(reason="takes long: PAXOSKV_LONG_TESTS=1 runs it"))
+        if sys.platform != "linux" and item.get_closest_marker("linux"):
+            item.add_marker(pytest.mark.skip(reason="needs Linux"))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -7,7 +7,6 @@ import fcntl
 import os
 import random
 import signal
-import sys
 import tempfile
 import threading
 import time
@@ -84,7 +83,7 @@ def pause(pid: int) -> None:
     """Send SIGSTOP and wait until it has taken effect. On a busy machine, other threads keep running until then."""
     os.kill(pid, signal.SIGSTOP)
     end_s = time.monotonic() + 60.0
-    while sys.platform == "linux" and state_of(pid) != "paused":
+    while state_of(pid) != "paused":
         assert time.monotonic() < end_s, f"process {pid} does not stop"
         time.sleep(POLL_S)
 

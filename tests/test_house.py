@@ -179,6 +179,7 @@ def detached_pid() -> Iterator[int]:
     os.kill(pid, signal.SIGKILL)
 
 
+@pytest.mark.linux
 async def test_a_process_that_detached_from_its_parent_is_found(detached_pid: int, session_mark: str) -> None:
     """The rule that no test leaves a process behind holds for those that outlive their parent, too."""
     await eventually(lambda: processes_with(SESSION_VARIABLE, session_mark).get(detached_pid) == "sleep 60")

@@ -19,7 +19,7 @@ from paxoskv.backup.seal import seal
 from paxoskv.kv.records import header, is_deadline, unpack
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.snapshot import LEASES, MEMBERS, RECORDS, RIGHTS, BadSnapshot, Reading, translated
-from paxoskv.storage.directory import FILE_MODE, sync
+from paxoskv.storage.directory import FILE_MODE, drop_cache, sync
 from paxoskv.storage.folder import FLUSH_BYTES
 from paxoskv.storage.identity import software
 from paxoskv.storage.pieces import PiecesDamaged, Unframer
@@ -245,7 +245,6 @@ def _write_through(path: Path) -> None:
     fd = os.open(path, os.O_RDONLY)
     try:
         os.fsync(fd)
-        if hasattr(os, "posix_fadvise"):  # absent on macOS
-            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+        drop_cache(fd)
     finally:
         os.close(fd)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import signal
+import subprocess
+import sys
 from pathlib import Path
 
 from paxoskv.storage.lockfile import holder
@@ -17,28 +19,31 @@ def send(directory: Path, signal_number: int) -> int | None:
     pid = holder(directory)
     if pid is None:
         return None
-    if not hasattr(os, "pidfd_open"):  # only Linux has it
-        os.kill(pid, signal_number)
-        return pid
     try:
-        handle = os.pidfd_open(pid)
-        try:
-            if holder(directory) != pid:
-                return None
-            signal.pidfd_send_signal(handle, signal_number)
-        finally:
-            os.close(handle)
+        if sys.platform == "linux" and hasattr(os, "pidfd_open"):
+            handle = os.pidfd_open(pid)
+            try:
+                if holder(directory) != pid:
+                    return None
+                signal.pidfd_send_signal(handle, signal_number)
+            finally:
+                os.close(handle)
+        else:
+            os.kill(pid, signal_number)
     except ProcessLookupError:
         return None
     return pid
 
 
 def state_of(pid: int | None) -> str:
-    """Return `down`, `running` or `paused`. Only Linux reports `paused`."""
+    """Return `down`, `running` or `paused`."""
     if pid is None:
         return "down"
     try:
-        stat = Path(f"/proc/{pid}/stat").read_text()
+        if sys.platform == "linux":
+            state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2]
+        else:
+            state = subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, text=True).stdout
     except OSError:
         return "running"
-    return "paused" if stat.rpartition(")")[2].split()[0] == "T" else "running"
+    return "paused" if state.lstrip().startswith("T") else "running"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import sys
 
 LOOPBACK = "127.0.0.1"
 PEER_PORT_OFFSET = 100
@@ -26,6 +27,8 @@ class Ports:
 
     A server that sets SO_REUSEADDR, as all servers here do, can still bind and listen there any number of times. The
     kernel gives the port to no other socket meanwhile.
+
+    Only Linux lets the server bind beside that socket. Other systems get a port that is free, but not reserved.
     """
 
     def __init__(self) -> None:
@@ -40,8 +43,11 @@ class Ports:
         except OSError:
             holder.close()
             raise
-        self._holders.append(holder)
         port: int = holder.getsockname()[1]
+        if sys.platform == "linux":
+            self._holders.append(holder)
+        else:
+            holder.close()
         return port
 
     def release(self) -> None:

@@ -196,5 +196,5 @@ def _is_whole(said: bytes) -> bool:
 def _has_hung_up(stranger: socket.socket) -> bool:
     """Whether the other side has hung up meanwhile. Answering it would only delay the others."""
     poll = select.poll()
-    poll.register(stranger, select.POLLRDHUP)
+    poll.register(stranger, getattr(select, "POLLRDHUP", select.POLLHUP))  # only Linux has the first
     return bool(poll.poll(0))

@@ -20,13 +20,17 @@ SPARE = 56
 SPARE_OF_PEERS = 24
 """This many are kept for the node itself. No connection to the peer port gets one."""
 CONNECTIONS_MIN = 8
+OPEN_MAX = 10_240
+"""The limit that macOS always permits. It reports no hard limit, but refuses a soft limit above that of its kernel."""
+_BOOT_CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+"""`clock_for` refuses lease reads on a system without CLOCK_BOOTTIME."""
 
 log = logging.getLogger(__name__)
 
 
 def boottime() -> float:
     """Return the seconds since boot, including the time that the machine was suspended."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.clock_gettime(_BOOT_CLOCK)
 
 
 def clock_for(leases: bool) -> Callable[[], float]:
@@ -54,7 +58,11 @@ def room_for(connections: int) -> int:
         return connections
     limit = needed if hard == resource.RLIM_INFINITY else min(needed, hard)
     if limit > soft:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+        except ValueError:
+            limit = max(soft, min(limit, OPEN_MAX))
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
     fitting = max(CONNECTIONS_MIN, limit - RESERVED)
     if fitting < connections:
         log.warning(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import logging
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -87,7 +88,7 @@ def create_marker(path: Path) -> None:
 
 def drop_cache(fd: int) -> None:
     """Ask the kernel to drop a file's clean pages, so that the next read comes from the disk. Raises: OSError."""
-    if hasattr(os, "posix_fadvise"):  # absent on macOS
+    if sys.platform != "darwin" and hasattr(os, "posix_fadvise"):
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
 
 

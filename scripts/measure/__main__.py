@@ -40,7 +40,7 @@ import uvloop
 
 from scripts.etcd.load import WORKLOADS, run_load
 from scripts.measure import checkpoints, clusters, cost, idle, life, links, overload, queues, replacements, start
-from scripts.measure.clusters import cluster, secured, standstill
+from scripts.measure.clusters import cluster, require_proc, secured, standstill
 from scripts.measure.compare import WORKS, load_etcd, load_paxoskv
 from scripts.measure.life_page import page
 from scripts.measure.restarts import Nodes
@@ -73,6 +73,7 @@ def spread(numbers: list[float]) -> dict[str, float]:
 @click.pass_context
 def main(context: click.Context, parent: Path, ports: tuple[int, int] | None) -> None:
     """Measure paxoskv on this machine."""
+    require_proc()
     context.obj = parent
     if ports is not None:
         clusters.ports = range(*ports)

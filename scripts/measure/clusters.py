@@ -69,6 +69,12 @@ def paxoskv(*arguments: str) -> dict[str, Any]:
     return document
 
 
+def require_proc() -> None:
+    """Stop a measurement before it starts on a system that cannot report its figures. Raises: ClickException."""
+    if not Path("/proc/self/stat").exists():
+        raise click.ClickException("this program needs Linux: it reads memory and processor time from /proc")
+
+
 def resident_mb(pid: int, field: str = "VmRSS") -> float:
     """Return the resident memory of a process, or with the field VmHWM its peak (Linux)."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import click
 
+from scripts.measure.clusters import require_proc
 from scripts.soak.app.run import app_command
 from scripts.soak.crowd import crowd_command
 
@@ -15,6 +16,7 @@ from scripts.soak.crowd import crowd_command
 @click.group()
 def main() -> None:
     """Long-running tests of a cluster."""
+    require_proc()
 
 
 main.add_command(app_command)

@@ -145,6 +145,7 @@ async def test_each_round_without_a_welcome_waits_longer_than_the_last(
     assert waits_s[:3] == pytest.approx([0.005, 0.02, 0.08])
 
 
+@pytest.mark.linux
 async def test_a_silent_address_of_a_host_does_not_hide_the_others(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,12 +10,15 @@ import shutil
 import signal
 import sqlite3
 import subprocess
+import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from functools import cache
 from pathlib import Path
 from types import TracebackType
 from typing import Self
+
+import pytest
 
 import paxoskv
 from paxoskv.launcher.nodes import LocalNode, Status, leader_of, statuses_of
@@ -57,7 +60,9 @@ class Node(LocalNode):
 
     @property
     def rss_bytes(self) -> int:
-        """Resident memory of the process (Linux)."""
+        """Resident memory of the process. The test is skipped on other systems than Linux."""
+        if sys.platform != "linux":
+            pytest.skip("needs Linux")
         pages = int(Path(f"/proc/{self.running.pid}/statm").read_text().split()[1])
         return pages * os.sysconf("SC_PAGE_SIZE")
 

@@ -1,7 +1,6 @@
 """What `deploy/paxoskv@.service` starts, as the user and with the files that the unit gives it.
 
-Not tested here: systemd itself, its sandbox and its timeouts; this machine may run none. `systemd-analyze` reads the
-unit where it is installed.
+`systemd-analyze` reads the unit where it is installed. `make test-deploy` runs it under systemd itself.
 """
 
 from __future__ import annotations
@@ -139,6 +138,7 @@ def test_a_service_manager_that_is_not_there_or_not_ours_costs_nothing(
     assert ServiceManager({"WATCHDOG_USEC": "9000000"}).watchdog_s == 9
 
 
+@pytest.mark.linux
 def test_an_abstract_socket_is_told_as_well() -> None:
     """As systemd has in some containers."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:

@@ -103,6 +103,7 @@ async def test_a_dead_name_holds_up_no_other_one(names: NameServer, port: int) -
     assert await reach(Dialler("n1.test", port)) == LOOPBACK
 
 
+@pytest.mark.linux
 async def test_a_host_is_found_again_while_the_name_server_is_away(names: NameServer, port: int) -> None:
     names.addresses["n1.test"] = [LOOPBACK]
     dialler = Dialler("n1.test", port)
@@ -117,6 +118,7 @@ async def test_a_host_is_found_again_while_the_name_server_is_away(names: NameSe
         await reach(dialler)
 
 
+@pytest.mark.linux
 async def test_a_host_is_gone_only_if_its_name_still_leads_there(names: NameServer, port: int) -> None:
     """A refusal marks the node as dead, but its former address may belong to another host by now."""
     names.addresses["n1.test"] = ["127.0.0.3"]
@@ -129,6 +131,7 @@ async def test_a_host_is_gone_only_if_its_name_still_leads_there(names: NameServ
     assert not isinstance(caught.value, ConnectionRefusedError)
 
 
+@pytest.mark.linux
 async def test_the_second_address_is_tried_while_the_first_keeps_silent(names: NameServer, port: int) -> None:
     """IPv6 that a firewall drops, the network of another site."""
     names.addresses["n1.test"] = [DEAF, LOOPBACK]
@@ -149,6 +152,7 @@ async def test_the_second_address_is_tried_while_the_first_keeps_silent(names: N
         assert await eventually(reached) == LOOPBACK
 
 
+@pytest.mark.linux
 async def test_an_address_that_takes_connections_and_says_nothing_comes_last_the_next_time(
     names: NameServer, port: int
 ) -> None:

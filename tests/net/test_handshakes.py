@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import select
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
@@ -114,6 +115,14 @@ async def test_everybody_of_a_crowd_gets_in(port: Port) -> None:
     assert port.met == CROWD
 
 
+async def test_a_handshake_succeeds_on_a_system_without_pollrdhup(port: Port, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(select, "POLLRDHUP", raising=False)
+    _, writer = await asyncio.open_connection(*port.address, ssl=port.client)
+    writer.close()
+    await writer.wait_closed()
+    assert port.met == 1
+
+
 async def test_a_hello_may_come_in_parts(port: Port, connect: Callable[[], socket.socket]) -> None:
     stranger, hello = connect(), port.hello()
     for part in (hello[:3], hello[3:100], hello[100:]):
@@ -158,6 +167,7 @@ async def test_without_file_descriptors_who_says_nothing_makes_room(
     await eventually(lambda: [has_ended(stranger) for stranger in silent] == [True, False, False])
 
 
+@pytest.mark.linux
 async def test_who_has_left_is_not_answered(
     port: Port, connect: Callable[[], socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:

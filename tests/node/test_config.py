@@ -330,13 +330,14 @@ def test_a_lease_lasts_for_some_heartbeats_and_no_longer_than_the_patience(lease
 
 def test_leases_need_a_clock_that_goes_on_while_the_machine_is_suspended(monkeypatch: pytest.MonkeyPatch) -> None:
     """P24."""
-    monkeypatch.delattr(time, "CLOCK_BOOTTIME")
+    monkeypatch.delattr(time, "CLOCK_BOOTTIME", raising=False)
     clock_for(leases=False)
     with pytest.raises(NodeFailure, match="CLOCK_BOOTTIME") as raised:
         clock_for(leases=True)
     assert raised.value.code == USAGE
 
 
+@pytest.mark.linux
 def test_the_clock_of_a_lease_is_the_one_that_counts_suspended_time() -> None:
     assert clock_for(leases=True) is boottime
     assert clock_for(leases=False) is time.monotonic

@@ -6,7 +6,7 @@ import resource
 
 import pytest
 
-from paxoskv.node.host import CONNECTIONS_MIN, RESERVED, SPARE, has_files_left, room_for
+from paxoskv.node.host import CONNECTIONS_MIN, OPEN_MAX, RESERVED, SPARE, has_files_left, room_for
 
 INFINITE = resource.RLIM_INFINITY
 
@@ -41,6 +41,18 @@ def test_without_a_hard_limit_everybody_fits(limits: list[int], soft: int) -> No
     limits[:] = [soft, INFINITE]
     assert room_for(100_000) == 100_000
     assert limits[0] in (INFINITE, 100_000 + RESERVED)
+
+
+def test_a_limit_that_macos_refuses_is_lowered(limits: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
+    def set_limits(kind: int, new: tuple[int, int]) -> None:
+        if new[0] > OPEN_MAX:
+            raise ValueError("current limit exceeds maximum limit")
+        limits[:] = new
+
+    limits[:] = [256, INFINITE]
+    monkeypatch.setattr(resource, "setrlimit", set_limits)
+    assert room_for(100_000) == OPEN_MAX - RESERVED
+    assert limits == [OPEN_MAX, INFINITE]
 
 
 def test_a_few_clients_are_always_served(limits: list[int]) -> None:

@@ -53,9 +53,10 @@ class Proxies:
 
     def clean_up(self) -> None:
         """Kill and remove what the owner has left behind. A pidfd names a process even after its number is reused."""
-        for handle in self._guarded:
-            with suppress(ProcessLookupError):
-                signal.pidfd_send_signal(handle, signal.SIGKILL)
+        if sys.platform == "linux":
+            for handle in self._guarded:
+                with suppress(ProcessLookupError):
+                    signal.pidfd_send_signal(handle, signal.SIGKILL)
         for directory in self._swept:
             shutil.rmtree(directory, ignore_errors=True)  # the owner may be at it as well
 

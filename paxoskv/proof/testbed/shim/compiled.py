@@ -75,8 +75,8 @@ def prepare(directory: Path) -> Shim:
 
 
 def _compile(library: Path) -> str | None:
-    if not sys.platform.startswith("linux"):
-        return f"needs Linux, this is {sys.platform}"
+    if (system := sys.platform) != "linux":
+        return f"needs Linux, this is {system}"
     if any(character in str(library.absolute()) for character in _ENDS_OF_A_PATH):
         return f"{library.parent} has a character of {_ENDS_OF_A_PATH!r} in its name: set TMPDIR to another directory"
     compiler = next(filter(None, map(shutil.which, COMPILERS)), None)

@@ -1,0 +1,65 @@
+"""The fallbacks for what only Linux has. They run here under the name of macOS; `make lint` finds missing names."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+import pytest
+
+from paxoskv.launcher import detached
+from paxoskv.launcher.ports import LOOPBACK, Ports
+from paxoskv.node.footprint import footprint
+from scripts.measure.clusters import require_proc
+from tests.support import wait_for
+
+
+@pytest.fixture
+def process() -> Iterator[subprocess.Popen[bytes]]:
+    with subprocess.Popen(["sleep", "600"]) as process:
+        yield process
+        process.kill()
+
+
+@pytest.mark.skipif(shutil.which("ps") is None, reason="ps is not installed")
+def test_a_node_is_paused_and_seen_as_paused_without_pidfds_or_proc(process, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.delattr(os, "pidfd_open", raising=False)
+    monkeypatch.setattr(detached, "holder", lambda directory: process.pid)
+    monkeypatch.setattr(detached, "Path", lambda path: tmp_path / "missing")
+    assert detached.state_of(process.pid) == "running"
+    assert detached.send(tmp_path, signal.SIGSTOP) == process.pid
+    wait_for(lambda: detached.state_of(process.pid) == "paused")
+
+
+def test_a_port_is_not_held_where_that_would_keep_its_server_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    holders: list[socket.socket] = []
+
+    class Recorded(socket.socket):
+        def bind(self, address) -> None:
+            assert address == (LOOPBACK, 0)
+            holders.append(self)
+            super().bind(address)
+
+    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(socket, "socket", Recorded)
+    assert Ports().take() > 0
+    assert [holder.fileno() for holder in holders] == [-1]
+
+
+def test_memory_is_reported_without_proc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("paxoskv.node.footprint.Path", lambda path: tmp_path / "missing")
+    assert footprint(tmp_path).memory_bytes > 10_000_000
+
+
+def test_a_measurement_says_that_it_needs_linux(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("scripts.measure.clusters.Path", lambda path: tmp_path / "missing")
+    with pytest.raises(click.ClickException, match="needs Linux"):
+        require_proc()
