@@ -26,14 +26,17 @@ class Page(NamedTuple):
 
 
 def pages() -> dict[str, Page]:
-    """Return the pages by their topics: the README, then those in its table."""
+    """Return the pages by their topics: the README, the pages in its tables, and the files in deploy/."""
     root = _IN_WHEEL if _IN_WHEEL.is_dir() else _PACKAGE.parent
-    readme = Page(root / "README.md", "overview and quick start")
-    listed = re.findall(r"^\| \[.+?\]\((.+?)\) \| (.+) \|$", readme.path.read_text(encoding="utf-8"), re.MULTILINE)
-    return {
-        "readme": readme,
-        **{Path(link).name.removesuffix(".md").lower(): Page(root / link, summary) for link, summary in listed},
-    }
+    readme = root / "README.md"
+    found = [Page(readme, "overview and quick start"), *_listed_in(readme), *_listed_in(root / "docs/deployment.md")]
+    return {page.path.name.removesuffix(".md").lower(): page for page in found}
+
+
+def _listed_in(index: Path) -> list[Page]:
+    """Return the files that the first column of a page's tables links to."""
+    rows = re.findall(r"^\| \[.+?\]\((.+?)\) \| (.+) \|$", index.read_text(encoding="utf-8"), re.MULTILINE)
+    return [Page(index.parent / link, summary) for link, summary in rows if (index.parent / link).is_file()]
 
 
 @click.command("docs")

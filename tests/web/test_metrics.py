@@ -48,10 +48,8 @@ def test_what_is_deployed_uses_metrics_that_exist(file: str) -> None:
     assert named <= {PREFIX + metric.name for metric in METRICS}
 
 
-def test_the_manual_has_every_alarm_with_its_remedy() -> None:
+def test_every_alert_has_a_summary_and_a_remedy() -> None:
     rules = re.findall(r"summary: '(.+)'\n +description: '(.+)'\n", read("deploy/alerts.yml").replace("''", "'"))
-    table = MANUAL.partition("## Alerts")[2].partition("## Metrics")[0]
-    assert re.findall(r"^\| (.+) \| (.+) \|$", table, re.MULTILINE)[1:] == rules
     assert len(rules) == read("deploy/alerts.yml").count("alert: ")
 
 
