@@ -6,7 +6,7 @@ import re
 import shlex
 import socket
 import subprocess
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
 import click
 import pytest
@@ -17,7 +17,7 @@ from paxoskv.cli.local.choices import HOST
 from paxoskv.cli.local.layout import plan
 from paxoskv.cli.local.startup import check_ports
 from paxoskv.client import recipes
-from paxoskv.node import exits
+from paxoskv.node import config, exits
 from scripts.measure import __main__ as measure
 from tests.manual import PAGES, ROOT, blocks, read
 
@@ -34,7 +34,7 @@ def is_dead(page: str, link: str) -> bool:
     """Tell whether a link of a page names a page or a heading that does not exist."""
     target, _, anchor = link.partition("#")
     path = ROOT / PurePosixPath(page).parent / target if target else ROOT / page
-    return not path.is_file() or (anchor != "" and anchor not in anchors(path.read_text(encoding="utf-8")))
+    return not path.exists() or (anchor != "" and anchor not in anchors(path.read_text(encoding="utf-8")))
 
 
 @pytest.mark.parametrize("page", PAGES)
@@ -78,6 +78,18 @@ def test_commands_that_are_only_shown_can_be_understood(line: str) -> None:
     command = group.get_command(context, verb)
     assert command is not None
     command.make_context(verb, arguments, parent=context)  # parses them, and does nothing
+
+
+def test_the_configuration_for_three_machines_is_valid(tmp_path: Path) -> None:
+    (shown,) = (block.text for block in blocks("docs/deployment.md") if block.language == "toml")
+    file = tmp_path / "node1.toml"
+    file.write_text(shown)
+    assert config.load({"dir": str(tmp_path)}, {}, file).tls is not None
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_a_page_tells_no_history(page: str) -> None:
+    assert re.findall(r"(?i)\b(?:this\s+version|earlier\s+builds?|previously)\b", read(page)) == []
 
 
 def test_make_run_takes_the_other_port_that_it_recommends() -> None:
