@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import MISSING
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -15,8 +15,9 @@ from paxoskv import node
 from paxoskv.cli.failures import Failure, UsageFailure
 from paxoskv.cli.output import print_message
 from paxoskv.node.config import ConfigError, NodeConfig, given, made, misspelt, settings
-from paxoskv.node.exits import NodeFailure, as_failure
-from paxoskv.node.joining import join
+from paxoskv.node.exits import QUARANTINED, NodeFailure, as_failure
+from paxoskv.node.joining import join, must_rejoin
+from paxoskv.node.preflight import check_settings, wait_for_certificates
 from paxoskv.node.service_manager import announced
 from paxoskv.storage.errors import StorageError
 
@@ -47,27 +48,57 @@ def node_command(file: Path | None, **flags: str | bool | None) -> int:
     Every setting can be a flag, an environment variable (PAXOSKV_NODE, PAXOSKV_DIR, ...) or a key in the file (node,
     dir, ...). Flags override the environment, which overrides the file.
     """
+    with _as_failures():
+        values = given(flags, os.environ, file)
+    for line in misspelt(os.environ):
+        print_message(f"warning: {line}")
+    while True:
+        with _as_failures():
+            config = made(join(values, settings(), print_message, _waiting), file)
+        if config.insecure:
+            print_message(_warning(config))
+        started_on = _directory_id(config.directory)
+        code = node.run(config, _doors(config))
+        if code != QUARANTINED or not config.rejoin:
+            return code
+        was_exchanged = started_on not in (None, _directory_id(config.directory))  # as by a disk that is mounted late
+        if not was_exchanged and not must_rejoin(values):
+            return code
+        values.pop("bootstrap", None)  # whatever is in the directory now, this cluster has been founded
+        print_message("starting again, because rejoin is set")
+
+
+@contextmanager
+def _as_failures() -> Iterator[None]:
+    """Translate the errors of a node that has not started yet."""
     try:
-        values = join(given(flags, os.environ, file), settings(), print_message, _waiting)
-        config = made(values, file)
+        yield
     except ConfigError as error:
         raise UsageFailure(str(error)) from None
     except StorageError as error:
         raise Failure(as_failure(error).code, "storage", str(error)) from None
     except NodeFailure as failure:
         raise Failure(failure.code, "usage", str(failure)) from None
-    for line in misspelt(os.environ):
-        print_message(f"warning: {line}")
-    if config.insecure:
-        print_message(_warning(config))
-    return node.run(config, _doors(config))
 
 
-def _waiting(values: Mapping[str, Any]) -> AbstractAsyncContextManager[None]:
-    """Return the HTTP port that answers probes while the node waits to join."""
+def _directory_id(directory: Path) -> tuple[int, int] | None:
+    """Return the device and the inode of a directory, or None if there is none."""
+    try:
+        found = directory.stat()
+    except OSError:
+        return None
+    return found.st_dev, found.st_ino
+
+
+@asynccontextmanager
+async def _waiting(values: Mapping[str, Any]) -> AsyncIterator[None]:
+    """Check that the node could start, and answer probes on its HTTP port while it waits to join."""
     from paxoskv.web.joining import waiting_port
 
-    return waiting_port(values)
+    await check_settings(values)
+    async with waiting_port(values):
+        await wait_for_certificates(values, print_message)
+        yield
 
 
 def _doors(config: NodeConfig) -> list[Door]:

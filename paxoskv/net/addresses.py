@@ -21,6 +21,12 @@ def split_address(text: str) -> tuple[str, int] | None:
     return host, int(port)
 
 
+def is_wildcard(address: str) -> bool:
+    """Return whether an address means every interface of a machine. A node can listen there, but not be dialled."""
+    found = split_address(address)
+    return found is not None and found[0] in ("0.0.0.0", "::")
+
+
 def why_no_address(text: str) -> str | None:
     """Return what is wrong with an address that is new to the cluster, None if it can be dialled.
 

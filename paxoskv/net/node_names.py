@@ -18,6 +18,8 @@ from paxoskv.net.tls import BadCertificates
 from paxoskv.untrusted import prose
 
 ANY = "any"
+UNKNOWN_NODE = 0
+"""Stands for the number of a node that has not joined yet. The certificate of any node may turn out to fit."""
 _NODE_NAME = re.compile(rf"node-([1-9][0-9]{{0,8}}|{ANY})\.(.+)")
 
 
@@ -46,11 +48,11 @@ def client_name(certificate: Mapping[str, Any]) -> str | None:
 def cluster_of(certificate: Mapping[str, Any], node: int) -> str:
     """Return the cluster in which a certificate names `node`. Raises: BadCertificates unless there is exactly one."""
     found = [match for match in map(_NODE_NAME.fullmatch, names_in(certificate)) if match]
-    clusters = {match[2] for match in found if match[1] in (str(node), ANY)}
+    clusters = {match[2] for match in found if node == UNKNOWN_NODE or match[1] in (str(node), ANY)}
     if len(clusters) == 1:
         return clusters.pop()
     named = ", ".join(match[0] for match in found) or "no node"
-    raise BadCertificates(f"it has to name node-{node}.CLUSTER once, and names {named}")
+    raise BadCertificates(f"it has to name node-{node or 'N'}.CLUSTER once, and names {named}")
 
 
 class PeerNames:

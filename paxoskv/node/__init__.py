@@ -16,7 +16,8 @@ parts that serve clients).
   chosen slots early).
 - Peer identity: `handshake`, `founders` (initial states), `liveness`, `credentials` (TLS).
 - Membership: `membership`, `member_changes`, `roster` (addresses), `joining` and `newcomers` (the two sides of a join),
-  `transfers` (of leadership), `tolerance` (how many nodes can fail).
+  `preflight` (checks before a join), `obsolete` (directories of replaced members), `transfers` (of leadership),
+  `tolerance` (how many nodes can fail).
 - The state: `checkpointer`, `disk_room`, `state_transfer` (from a peer), `backups`, `digests` and `divergence`
   (comparison with peers), `scrubber` (background checks for damage).
 - The process: `config`, `settings`, `process`, `supervisor`, `exits`, `service_manager` (systemd), `host`, `ports`,

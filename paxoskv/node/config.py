@@ -25,6 +25,7 @@ __all__ = ["ConfigError", "NodeConfig", "load", "settings"]
 CLIENT_PORT_BASE = 7300
 HTTP_PORT_BASE = 7500
 NO_HTTP = "none"
+REJOIN_DELAY_S = 3.0
 _ANY_HOST = ("0.0.0.0", "::")
 _MISSPELT_CUTOFF = 0.9
 """Allows a typo of one or two letters. Other programs, such as Kubernetes, also set variables with this prefix."""
@@ -85,6 +86,12 @@ class NodeConfig:
         default=False,
         metadata=_setting(
             "rejoin", bool, "if the directory is lost, rejoin at the same address as a new member with a new number"
+        ),
+    )
+    rejoin_delay_s: float = field(
+        default=REJOIN_DELAY_S,
+        metadata=_setting(
+            "rejoin_delay_s", float, "how long rejoin waits for a disk that is mounted late", least=0, most=86_400
         ),
     )
     bootstrap: bool = field(

@@ -14,7 +14,7 @@ from typing import Any, cast
 
 from paxoskv.net.dialling import ANSWER_S_MAX
 from paxoskv.net.handshakes import TlsServer
-from paxoskv.net.node_names import PeerNames, cluster_of, names_a_node
+from paxoskv.net.node_names import UNKNOWN_NODE, PeerNames, cluster_of, names_a_node
 from paxoskv.net.tls import (
     HANDSHAKE_TIMEOUT_S,
     BadCertificates,
@@ -210,6 +210,11 @@ class Credentials:
             )
 
 
+def check_certificates(terms: TlsSettings) -> None:
+    """Check that a node could start with these files. Raises: BadCertificates."""
+    _load(terms)
+
+
 def _load(terms: TlsSettings) -> _Loaded:
     """Read all files, and test the certificate as both server and client. Raises: BadCertificates."""
     believed = certificates_in(terms.files.ca), certificates_in(terms.clients_ca.ca)
@@ -220,7 +225,8 @@ def _load(terms: TlsSettings) -> _Loaded:
         certificate = certificate_of(for_peers, dialling)
         cluster = cluster_of(certificate, terms.node)
     except BadCertificates as error:
-        problem = f"{terms.files.cert} cannot be the certificate of node {terms.node}: {error}"
+        whose = "a node" if terms.node == UNKNOWN_NODE else f"node {terms.node}"
+        problem = f"{terms.files.cert} cannot be the certificate of {whose}: {error}"
         raise BadCertificates(problem, error.may_pass) from None
     if terms.clients_ca != terms.files:
         add_sni_context(for_clients, MEMBERS_HOST, for_peers, partial(names_a_node, cluster=cluster))

@@ -5,7 +5,8 @@ waits until its address has been added.
 
 With the setting `rejoin`, a member whose directory is lost joins in the same way, under a new number. It repeats its
 request, and each time the leader takes the next possible step. So the node keeps no state, and an interrupted rejoin
-resumes by itself.
+resumes by itself. A disk may also just be late. So the node first waits for it, and if the disk appears only after its
+member was replaced, the node rejoins once more.
 """
 
 from __future__ import annotations
@@ -15,11 +16,13 @@ import json
 import os
 import ssl
 from collections.abc import Callable, Mapping
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from functools import partial
 from itertools import cycle
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from paxoskv.net.addresses import is_wildcard
 from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.node_names import names_a_node
@@ -27,15 +30,24 @@ from paxoskv.net.peering import JOIN, PEER_MAGIC, REJOIN, Refused, Roll, decode_
 from paxoskv.net.protocol import ProtocolError, decode, encode
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
+from paxoskv.node.config import REJOIN_DELAY_S
+from paxoskv.node.obsolete import FOLDER_NAME, is_obsolete, set_aside
+from paxoskv.node.ports import is_local
 from paxoskv.node.service_manager import ServiceManager
 from paxoskv.node.settings import ConfigError, Setting, parse_address
-from paxoskv.storage.directory import FILE_MODE, sync, usable
+from paxoskv.storage.directory import FILE_MODE, check_quarantine, sync, usable
+from paxoskv.storage.errors import StorageError
 from paxoskv.storage.lockfile import DirectoryLock
 from paxoskv.storage.precheck import has_journal
 
 FILE_NAME = "joined.json"
 ANSWER_BYTES_MAX = 1 << 18
 RETRY_S = 0.5
+
+ADDRESSES = "addresses"
+"""The answer to a request with a wildcard address: [PEER_MAGIC, ADDRESSES, the members' addresses with that port]."""
+NO_MEMBER = "no member has"
+"""How a refusal begins if the cluster has no place for the node."""
 
 
 class Joined(NamedTuple):
@@ -65,6 +77,7 @@ class JoinRequest(NamedTuple):
 
     through: the peer addresses of members. node: the number of this node, or 0 if none was given. has_lost: the node
     was a member at this address and has lost its directory. founded_at: its address in the cluster list, or "".
+    delay_s: how long a lost directory may take to appear. is_obsolete: the directory is there, but its member is gone.
     """
 
     address: str
@@ -72,6 +85,8 @@ class JoinRequest(NamedTuple):
     node: int = 0
     has_lost: bool = False
     founded_at: str = ""
+    delay_s: float = 0.0
+    is_obsolete: bool = False
 
     def encode(self) -> bytes:
         """Return the payload of the request."""
@@ -95,36 +110,63 @@ def join(
     tell: called with the reason for waiting whenever it changes. Raises: ConfigError; StorageError.
     """
     wanted = _wanted(values)
-    if wanted is not None:
-        with DirectoryLock(values["directory"]):  # only one process waits, and other commands can find it
-            joined = asyncio.run(_wait(wanted, values, tell, waiting))
-            if joined is not None:
-                _keep(values["directory"], joined)
-    return completed(values, settings)
+    if wanted is None:
+        return completed(values, settings)
+    directory = values["directory"]
+    with DirectoryLock(directory):  # only one process waits, and other commands can find it
+        joined = asyncio.run(_wait(wanted, values, tell, waiting))
+        if joined is not None:
+            if wanted.is_obsolete:
+                set_aside(directory)
+                tell(f"the files of the former member are in {directory / FOLDER_NAME}, and can be deleted")
+            _keep(directory, joined)
+            return completed(values, settings)
+        if wanted.is_obsolete:
+            check_quarantine(directory)
+    return join(values, settings, tell, waiting)  # the directory that has appeared may be obsolete
+
+
+def must_rejoin(values: Mapping[str, Any]) -> bool:
+    """Return whether a node with these settings would ask for a new number, because its directory is of no use."""
+    with suppress(ConfigError, StorageError):  # such a directory needs an operator
+        wanted = _wanted(values)
+        return wanted is not None and wanted.has_lost
+    return False
 
 
 def _wanted(values: Mapping[str, Any]) -> JoinRequest | None:
     """Return the request that a node has to send, or None if it can start. Raises: ConfigError; StorageError."""
-    if "directory" not in values or kept(values["directory"]) is not None:
+    if "directory" not in values:
         return None
+    directory, node = values["directory"], values.get("node", 0)
     through = tuple(map(str.strip, values["join"].split(","))) if values.get("join") else ()
     if not values.get("rejoin"):
-        if "join" not in values:
+        if "join" not in values or kept(directory) is not None:
             return None
         if "listen_peer" not in values:
             raise ConfigError("listen_peer is not set: with --join, give --listen-peer the address that was added")
-        return JoinRequest(values["listen_peer"], through, values.get("node", 0))
-    if values.get("bootstrap") or has_journal(values["directory"]):
+        return JoinRequest(values["listen_peer"], through, node)
+    # Under bootstrap, an empty directory gets the old number again. An operator has to see that mistake.
+    is_replaced = not values.get("bootstrap") and is_obsolete(directory)
+    if not is_replaced and (values.get("bootstrap") or kept(directory) is not None or has_journal(directory)):
         return None
     founders, address = dict(values.get("cluster", {})), values.get("listen_peer", "")
-    founded_at = founders.pop(values.get("node", 0), "")
-    if founded_at and (not address or parse_address(address)[0] in ("0.0.0.0", "::")):  # a wildcard cannot be dialled
+    founded_at = founders.pop(node, "")
+    if founded_at and (not address or is_wildcard(address)):
         address = founded_at
     if not address:
         raise ConfigError("listen_peer is not set: with --rejoin, a node that is not in the cluster list needs it")
     if not (through or founders):
         raise ConfigError("rejoin needs the addresses of other members: set cluster (--cluster) or join (--join)")
-    return JoinRequest(address, through or tuple(founders.values()), has_lost=True, founded_at=founded_at)
+    return JoinRequest(
+        address,
+        through or tuple(founders.values()),
+        node=0 if founded_at else node,
+        has_lost=True,
+        founded_at=founded_at,
+        delay_s=0.0 if is_replaced else values.get("rejoin_delay_s", REJOIN_DELAY_S),
+        is_obsolete=is_replaced,
+    )
 
 
 def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dict[str, Any]:
@@ -166,69 +208,72 @@ async def _wait(
     wanted: JoinRequest, values: Mapping[str, Any], tell: Callable[[str], None], waiting: Waiting
 ) -> Joined | None:
     async with ServiceManager().extended_timeout("waiting to join"), waiting(values):
-        return await _wait_for_answer(wanted, values, tell)
+        return await _wait_for_answer(wanted, tell, partial(_has_come, wanted, values["directory"]), _dialling(values))
 
 
 async def _wait_for_answer(
-    wanted: JoinRequest, values: Mapping[str, Any], tell: Callable[[str], None]
+    wanted: JoinRequest,
+    tell: Callable[[str], None],
+    has_come: Callable[[], bool] = lambda: False,
+    dialling: ssl.SSLContext | None = None,
 ) -> Joined | None:
-    """Ask the members in turn until one answers. Return None if the lost directory has reappeared.
+    """Ask the members in turn until one answers.
 
+    Return None if the lost directory has reappeared, or if the cluster has no place for an obsolete one.
     Raises: ConfigError, if waiting cannot help.
     """
     told: dict[str, str] = {}
-    dialling = await _dialling(values, tell)
     diallers = {member: Dialler(*parse_address(member), dialling) for member in wanted.through}
     members, leader = cycle(wanted.through), ""
-    while True:
+    clock = asyncio.get_running_loop().time
+    lost_at_s = clock() + wanted.delay_s
+    if wanted.delay_s:
+        tell(f"waiting to join: the directory is empty, and its disk may be mounted within {wanted.delay_s:g} s")
+    while not has_come():
         member, leader = leader or next(members), ""
         dialler = diallers.setdefault(member, Dialler(*parse_address(member), dialling))
+        is_early = clock() < lost_at_s
         try:
-            joined = await _ask_for_own_place(dialler, wanted, dialling is not None)
-        except _NotYet as not_yet:
-            problem, leader = str(not_yet), not_yet.leader if not_yet.leader != member else ""
-        except Refused as refused:
-            problem = str(refused)
+            if not (is_early and wanted.founded_at):  # a node that was just added has no disk to wait for
+                request = wanted._replace(has_lost=False) if is_early else wanted
+                joined = await _ask_for_own_place(dialler, request, dialling is not None)
+                return None if has_come() else joined
         except ProtocolError as error:
             raise ConfigError(f"unexpected answer from {member}: {error}") from None
-        except ssl.SSLError as error:
-            problem = f"TLS: {explain(error)}"
-        except ConnectionRefusedError:
-            problem = "nobody listens there"
-        except (OSError, TimeoutError) as error:
-            problem = str(error) or "no answer"
-        else:
-            return None if _has_come(wanted, values) else joined
-        if _has_come(wanted, values):
-            return None
-        if problem != told.get(member):
-            told[member] = problem
-            tell(f"waiting to join through {member}: {problem}")
+        except (_NotYet, Refused, OSError, TimeoutError) as error:
+            if isinstance(error, _NoPlace) and wanted.is_obsolete:
+                return None
+            if isinstance(error, _NotYet) and error.leader != member:
+                leader = error.leader
+            if not is_early and (problem := _in_words(error)) != told.get(member):
+                told[member] = problem
+                tell(f"waiting to join through {member}: {problem}")
         await asyncio.sleep(RETRY_S)
+    return None
 
 
-def _has_come(wanted: JoinRequest, values: Mapping[str, Any]) -> bool:
-    """Return whether a directory that seemed lost has reappeared, as on a disk that was mounted late."""
-    return wanted.has_lost and has_journal(values["directory"])
+def _in_words(error: Exception) -> str:
+    if isinstance(error, ssl.SSLError):
+        return f"TLS: {explain(error)}"
+    return "nobody listens there" if isinstance(error, ConnectionRefusedError) else str(error) or "no answer"
 
 
-async def _dialling(values: Mapping[str, Any], tell: Callable[[str], None]) -> ssl.SSLContext | None:
-    """Return the TLS context, or None without TLS. Wait for certificates that are missing. Raises: ConfigError."""
+def _has_come(wanted: JoinRequest, directory: Path) -> bool:
+    """Return whether the directory that seemed lost has reappeared, as on a disk that was mounted late."""
+    if wanted.is_obsolete:
+        return not is_obsolete(directory)
+    return wanted.has_lost and has_journal(directory)
+
+
+def _dialling(values: Mapping[str, Any]) -> ssl.SSLContext | None:
+    """Return the TLS context, or None without TLS. Raises: ConfigError."""
     ca, cert, key = (values.get(name) for name in ("tls_ca", "tls_cert", "tls_key"))
     if ca is None or cert is None or key is None:
         return None
-    problem = ""
-    while True:
-        try:
-            renewed = ReloadingContext(Files(ca, cert, key))
-            break
-        except BadCertificates as error:
-            if not error.may_pass:
-                raise ConfigError(f"no TLS: {error}") from None
-            if str(error) != problem:
-                problem = str(error)
-                tell(f"waiting to join: no TLS: {problem}")
-        await asyncio.sleep(RETRY_S)
+    try:
+        renewed = ReloadingContext(Files(ca, cert, key))
+    except BadCertificates as error:
+        raise ConfigError(f"no TLS: {error}") from None
 
     def present() -> ssl.SSLContext:
         context = renewed()
@@ -246,25 +291,58 @@ class _NotYet(Exception):
         self.leader = leader
 
 
-async def _ask_for_own_place(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
-    """Ask with the listening address, and if no member has that, with the address in the cluster list.
+class _NoPlace(Refused):
+    """No member has the address or the number of this node."""
 
-    A founder that has moved is known by the first, and one behind NAT or with a host name by the second. Raises: as
-    `_ask`.
+
+class _WhichAddress(Exception):
+    """The request had a wildcard address. addresses: those of the members that have its port."""
+
+    def __init__(self, addresses: list[str]) -> None:
+        super().__init__(addresses)
+        self.addresses = addresses
+
+
+async def _ask_for_own_place(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
+    """Ask with the listening address, and if no member has that, with the address in the cluster list or the number.
+
+    A founder that has moved is known by the first, and one behind NAT or with a host name by the second. A node that
+    has never run is also known by the number under which it was added. Raises: as `_ask`.
     """
+    requests = [wanted]
+    if wanted.founded_at not in ("", wanted.address):
+        requests.append(wanted._replace(address=wanted.founded_at))
+    if wanted.has_lost and wanted.node:
+        requests.append(wanted._replace(has_lost=False))
+    reasons = []
+    for request in requests:
+        try:
+            return await _ask_as_known(member, request, is_secure)
+        except Refused as refused:
+            reasons.append(str(refused))
+    kind = _NoPlace if all(reason.startswith(NO_MEMBER) for reason in reasons) else Refused
+    raise kind(reasons[-1] if kind is _NoPlace and wanted.node else "; ".join(dict.fromkeys(reasons)))
+
+
+async def _ask_as_known(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
+    """Ask, and replace a wildcard with the member's address that belongs to this machine. Raises: as `_ask`."""
     try:
         return await _ask(member, wanted, is_secure)
-    except Refused as refused:
-        if wanted.founded_at in ("", wanted.address):
-            raise
-        try:
-            return await _ask(member, wanted._replace(address=wanted.founded_at), is_secure)
-        except Refused as also_refused:
-            raise Refused(f"{refused}; {also_refused}") from None
+    except _WhichAddress as question:
+        own = [address for address in question.addresses if not is_wildcard(address) and await is_local(address)]
+    if len(own) > 1:
+        raise Refused(f"{' and '.join(own)} both lead to this machine: set listen_peer to the address of this node")
+    if not own:
+        port = parse_address(wanted.address)[1]
+        raise Refused(f"{NO_MEMBER} an address of this machine: `paxoskv member add HOST:{port}` adds it")
+    try:
+        return await _ask(member, wanted._replace(address=own[0]), is_secure)
+    except _WhichAddress:
+        raise ProtocolError(f"it takes {own[0]} for a wildcard") from None
 
 
 async def _ask(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
-    """Raises: Refused, ProtocolError; OSError, TimeoutError."""
+    """Raises: Refused, _NotYet, _WhichAddress, ProtocolError; OSError, TimeoutError."""
     question = _JoinConnection(wanted.encode(), is_secure)
     try:
         await member.connect(lambda: question)
@@ -296,6 +374,8 @@ class _JoinConnection(FrameStream):
             if fields[:2] == (PEER_MAGIC, REJOIN):
                 _, _, reason, leader = items(fields, 4)
                 raise _NotYet(words(reason), text(leader))
+            if fields[:2] == (PEER_MAGIC, ADDRESSES):
+                raise _WhichAddress([words(address) for address in items(items(fields, 3)[2])])
             if fields[:2] != (PEER_MAGIC, JOIN):
                 decode_hello(payload)
                 raise ProtocolError("unexpected message")
@@ -304,7 +384,7 @@ class _JoinConnection(FrameStream):
             if type(settings) is not dict:
                 raise ProtocolError("the cluster's settings are not a table")
             self.joined.set_result(Joined(number(node), settings, decode_roll(roll)))
-        except (Refused, _NotYet, ProtocolError) as error:
+        except (Refused, _NotYet, _WhichAddress, ProtocolError) as error:
             self._end(error)
         except ValueError as error:
             self._end(ProtocolError(str(error)))

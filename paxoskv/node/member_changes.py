@@ -25,8 +25,8 @@ from paxoskv.net.stream import Act
 from paxoskv.node import tolerance
 from paxoskv.node.answers import Sink, Waiter
 from paxoskv.node.engine import Engine
-from paxoskv.node.exits import NodeFailure, Removed
-from paxoskv.node.handshake import Handshake
+from paxoskv.node.exits import NodeFailure, Quarantined, Removed
+from paxoskv.node.handshake import REMOVED_REMEDY, Handshake
 from paxoskv.node.membership import (
     ADD,
     FEATURE,
@@ -111,11 +111,16 @@ class MemberChanges:
             self._look(changes[-1])
 
     def _look(self, last: Change) -> None:
+        own = next((member for member in last.members if member.node == self._engine.replica.node), None)
         if not self._has_settled(last):
             self._links.tell_settled(self._durable_slot())
             self._proposals.advance()
-        elif any(member.node == self._engine.replica.node and member.part == FORMER for member in last.members):
-            self._fail(Removed(f"node {self._engine.replica.node} was removed from the cluster"))
+        elif own is not None and own.part == FORMER:
+            if any(member.address == own.address and member.part != FORMER for member in last.members):
+                # Its disk came back too late. The quarantine lets `rejoin` take the place that is kept for it.
+                self._fail(Quarantined(f"node {own.node} was replaced at its own address: {REMOVED_REMEDY}"))
+            else:
+                self._fail(Removed(f"node {own.node} was removed from the cluster"))
         elif self._engine.leads and not self._own_wish.is_open:
             able = {member.node for member in last.members if self._is_able(member.node)}
             if wish := tidying(last.members, able):
@@ -136,6 +141,20 @@ class MemberChanges:
             return "another change of members is under way", leader
         self._wish(ChangeRequest(ADD, 0, member.address, node))
         return self._own_wish.why_not or f"a new member takes the place of node {node}, whose directory is lost", leader
+
+    @property
+    def predecessor(self) -> NodeId | None:
+        """The member whose place this node is still taking at the same address, or None.
+
+        Until that change has settled, the cluster counts on the lost directory, and tolerates one failure less.
+        """
+        node, roll = self._engine.replica.node, self._handshake.roster.latest
+        members = [Member._make(member) for member in roll.members]
+        address = next((member.address for member in members if member.node == node), None)
+        earlier = [member for member in members if member.address == address and member.node < node]
+        changes = self._engine.machine.members
+        has_settled = bool(changes) and changes[-1].slot == roll.slot and self._has_settled(changes[-1])
+        return next((member.node for member in earlier if member.part != FORMER or not has_settled), None)
 
     def _wish(self, wish: ChangeRequest) -> None:
         """Request a change as a client would."""
@@ -182,12 +201,13 @@ class MemberChanges:
         """Return the status fields about members.
 
         members: all members that this node knows of. `behind` is None for one that it cannot reach. members_slot: the
-        slot of the last change that it knows.
+        slot of the last change that it knows. predecessor: see the property.
         """
         changes = self._engine.machine
         return {
             "members": lambda: [self._described(member) for member in self._known().members if member.part != FORMER],
             "members_slot": lambda: changes.members[-1].slot if changes.members else 0,
+            "predecessor": lambda: self.predecessor,
             **self.views.gauges(),
         }
 

@@ -8,9 +8,11 @@ from typing import Any
 
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
+from paxoskv.net.addresses import is_wildcard
 from paxoskv.net.peering import JOIN, PEER_MAGIC, REJOIN, Refused, Request
 from paxoskv.node.handshake import Handshake
 from paxoskv.node.inbound import Inbound
+from paxoskv.node.joining import ADDRESSES, NO_MEMBER
 from paxoskv.paxos.ballot import NodeId
 
 OnLost = Callable[[NodeId], tuple[str, NodeId]]
@@ -24,9 +26,7 @@ def answer(inbound: Inbound, request: Request, handshake: Handshake, birth: Mapp
     """
     roster, member = handshake.roster, handshake.roster.find(request.node, request.address)
     if member is None:
-        inbound.refuse_peer(
-            Refused(f"no member has the address {request.address}: `paxoskv member add {request.address}` adds it")
-        )
+        _answer_unknown(inbound, request, handshake)
     elif member.part == VOTER or handshake.incarnation(member.node) is not None:
         _answer_lost(inbound, member, request, handshake, on_lost)
     elif stranger := inbound.is_not(member.node):
@@ -34,6 +34,27 @@ def answer(inbound: Inbound, request: Request, handshake: Handshake, birth: Mapp
     else:
         inbound.send(protocol.encode(PEER_MAGIC, JOIN, member.node, json.dumps(birth), roster.latest))
         inbound.close(f"node {member.node} was sent its identity")
+
+
+def _answer_unknown(inbound: Inbound, request: Request, handshake: Handshake) -> None:
+    """Handle a node whose number or address no member has. One that listens on a wildcard may not know its address."""
+    roster, address = handshake.roster, request.address
+    if is_wildcard(address):
+        port = f":{address.rpartition(':')[2]}"
+        address = f"HOST{port}"
+        candidates = sorted({member.address for member in roster.members if member.address.endswith(port)})
+        if candidates and not request.node:
+            if stranger := inbound.is_not(roster.latest.highest + 1) and inbound.is_not(roster.latest.highest):
+                inbound.refuse_peer(stranger)
+                return
+            inbound.send(protocol.encode(PEER_MAGIC, ADDRESSES, candidates))
+            inbound.close("it has to find out its address")
+            return
+    if request.node > roster.latest.highest:
+        reason = f"the number {request.node}: `paxoskv member add {request.node}={address}` adds it"
+    else:
+        reason = f"the address {request.address}: `paxoskv member add {address}` adds it"
+    inbound.refuse_peer(Refused(f"{NO_MEMBER} {reason}"))
 
 
 def _answer_lost(inbound: Inbound, member: Member, request: Request, handshake: Handshake, on_lost: OnLost) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from paxoskv.net.dialling import look_up
 from paxoskv.node.exits import NOT_YET, USAGE, NodeFailure
-from paxoskv.node.settings import parse_address
+from paxoskv.node.settings import ConfigError, parse_address
 
 OUTGOING = Path("/proc/sys/net/ipv4/ip_local_port_range")
 RESERVED = Path("/proc/sys/net/ipv4/ip_local_reserved_ports")
@@ -37,6 +37,16 @@ async def bind(address: str, whom: str) -> socket.socket:
     except OSError as error:
         raise cannot_listen(address, whom, error) from error
     return sock
+
+
+async def is_local(address: str) -> bool:
+    """Return whether the host of an address is this machine. A host that cannot be looked up is not."""
+    with suppress(OSError, ConfigError):
+        for target in await look_up(parse_address(address)[0], 0):
+            with suppress(OSError), socket.socket(target.family, socket.SOCK_STREAM) as sock:
+                sock.bind(target.address)
+                return True
+    return False
 
 
 def cannot_listen(address: str, whom: str, error: OSError) -> NodeFailure:

@@ -90,7 +90,11 @@ async def announced(config: NodeConfig, credentials: Credentials | None) -> Asyn
 
     async def tell() -> None:
         async with manager.extended_timeout("loading the state"):
-            is_served = await _is_served(await started)
+            node = await started
+            is_served = await _is_served(node)
+        async with manager.extended_timeout("taking the place of a member whose directory is lost"):
+            while node.status.gauges["predecessor"]() is not None:  # noqa: ASYNC110 - nothing signals it
+                await asyncio.sleep(LOOK_S)
         manager.tell(READY=1, STATUS="serving" if is_served else "waiting for other nodes: no quorum")
         await manager.watch()
 

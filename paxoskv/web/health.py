@@ -47,8 +47,15 @@ async def readiness(node: Node | None) -> list[Check]:
         Check("started", True),
         Check("leader", leader != 0, found),
         await _linearizable_read(node.service),
+        *_rejoined(node),  # after the read, which brings the members up to date
         Check("failure_tolerance", True, tolerated(status["failure_tolerance"], status["failure_tolerance_max"])),
     ]
+
+
+def _rejoined(node: Node) -> list[Check]:
+    """Fail while the node replaces a lost directory. Whoever waits for it may take the next node down."""
+    lost = node.status.gauges["predecessor"]()
+    return [] if lost is None else [Check("rejoined", False, f"this node has not taken the place of node {lost} yet")]
 
 
 def tolerated(now: int, at_best: int) -> str:

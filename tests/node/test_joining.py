@@ -14,11 +14,14 @@ from paxoskv.net.dialling import Dialler
 from paxoskv.net.peering import Refused, Roll
 from paxoskv.node import joining
 from paxoskv.node.config import settings
+from paxoskv.node.handshake import REMOVED_REMEDY
 from paxoskv.node.joining import Joined, JoinRequest, join, kept
 from paxoskv.node.settings import ConfigError
-from paxoskv.storage.errors import DirectoryInUse
+from paxoskv.storage.directory import quarantine
+from paxoskv.storage.errors import DirectoryInUse, JournalCorrupt
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.lockfile import DirectoryLock, holder
+from tests.support import eventually
 
 
 def test_who_waits_to_join_holds_its_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -63,7 +66,13 @@ def test_a_wrong_address_is_told_before_anybody_is_asked(tmp_path: Path) -> None
         join(values, settings(), print)
 
 
-FOUNDER = {"node": 2, "cluster": {1: "host1:7401", 2: "host2:7401"}, "listen_peer": "0.0.0.0:7401", "rejoin": True}
+FOUNDER = {
+    "node": 2,
+    "cluster": {1: "host1:7401", 2: "host2:7401"},
+    "listen_peer": "0.0.0.0:7401",
+    "rejoin": True,
+    "rejoin_delay_s": 0,
+}
 
 
 async def test_who_has_lost_its_directory_asks_for_another_number(
@@ -120,6 +129,88 @@ async def test_a_disk_that_is_mounted_late_is_no_lost_one(tmp_path: Path, monkey
     values = {**FOUNDER, "directory": directory}
     assert (await asyncio.to_thread(join, values, settings(), print))["node"] == 2
     assert kept(directory) is None
+
+
+async def test_the_cluster_is_not_asked_while_the_disk_may_still_come(tmp_path, monkeypatch):
+    monkeypatch.setattr(joining, "_ask", lambda *_: pytest.fail("a member was asked"))
+    monkeypatch.setattr(joining, "RETRY_S", 0.01)
+    values, told = {**FOUNDER, "directory": tmp_path / "data", "rejoin_delay_s": 3600}, []
+    await Journal.found(tmp_path / "mounted", "c1", 2)
+    started = asyncio.create_task(asyncio.to_thread(join, values, settings(), told.append))
+    await eventually(lambda: told, 60)
+    (tmp_path / "mounted/journal.db").rename(tmp_path / "data/journal.db")
+    assert (await started)["node"] == 2
+    assert told == ["waiting to join: the directory is empty, and its disk may be mounted within 3600 s"]
+
+
+def test_a_node_that_was_just_added_waits_for_no_disk(tmp_path, monkeypatch):
+    async def ask(member, wanted, *_):
+        assert (wanted.node, wanted.has_lost) == (4, False)
+        return NODE_4
+
+    monkeypatch.setattr(joining, "_ask", ask)
+    values = {**FOUNDER, "node": 4, "directory": tmp_path, "rejoin_delay_s": 3600}
+    assert join(values, settings(), print)["node"] == 4
+
+
+NODE_4 = Joined(4, {}, Roll(9, 4, ((4, 2, "host2:7401", ""),)))
+
+
+@pytest.mark.parametrize("moved", [(), ("journal.db",), ("journal.db", "checkpoint", "joined.json")])
+def test_the_files_of_a_replaced_member_are_set_aside(tmp_path, monkeypatch, moved):
+    """moved: by an attempt that was interrupted."""
+
+    async def ask(*_):
+        return NODE_4
+
+    monkeypatch.setattr(joining, "_ask", ask)
+    (tmp_path / "obsolete").mkdir()
+    own = {"journal.db", "journal.db-wal", "checkpoint", "joined.json"}
+    for name in (*own, "node.pem"):
+        (tmp_path / ("obsolete" if name in moved else "") / name).write_text("old")
+    if not moved:
+        (tmp_path / "obsolete/checkpoint.old").write_text("of an earlier time")
+    quarantine(tmp_path, REMOVED_REMEDY)
+    assert join({**FOUNDER, "directory": tmp_path}, settings(), print)["node"] == 4
+    assert {file.name for file in tmp_path.iterdir()} == {"joined.json", "lock", "node.pem", "obsolete"}
+    assert {file.name for file in (tmp_path / "obsolete").iterdir()} == {*own, "quarantine"}
+
+
+def test_a_removed_member_without_a_successor_keeps_its_files_and_stays_out(tmp_path, monkeypatch):
+    async def ask(*_):
+        raise Refused("no member has the address host2:7401")
+
+    monkeypatch.setattr(joining, "_ask", ask)
+    (tmp_path / "journal.db").write_text("old")
+    quarantine(tmp_path, REMOVED_REMEDY)
+    with pytest.raises(JournalCorrupt, match="was removed"):
+        join({**FOUNDER, "directory": tmp_path}, settings(), print)
+    assert (tmp_path / "journal.db").exists()
+
+
+def test_another_quarantine_is_left_to_the_operator(tmp_path):
+    (tmp_path / "journal.db").write_text("old")
+    quarantine(tmp_path, "its state differs")
+    values = {**FOUNDER, "directory": tmp_path}
+    assert join(values, settings(), print) == values
+    assert not joining.must_rejoin(values)
+
+
+@pytest.mark.parametrize(
+    ("addresses", "complaint"),
+    [(["not a host:7401"], "member add HOST:7401"), (["127.0.0.1:7401", "localhost:7401"], "both lead to")],
+)
+async def test_a_wildcard_stands_for_exactly_one_address_of_this_machine(monkeypatch, addresses, complaint):
+    async def ask(*_):
+        raise joining._WhichAddress(addresses)
+
+    async def is_local(address):
+        return address != "not a host:7401"
+
+    monkeypatch.setattr(joining, "_ask", ask)
+    monkeypatch.setattr(joining, "is_local", is_local)
+    with pytest.raises(Refused, match=complaint):
+        await joining._ask_for_own_place(None, JoinRequest("0.0.0.0:7401", (), has_lost=True), False)
 
 
 def test_systemd_is_asked_for_more_time_while_a_node_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,12 +7,13 @@ from typing import Any
 
 import pytest
 
-from paxoskv.kv.members import FORMER, VOTER, Change, Member
+from paxoskv.kv.members import FORMER, LEARNER, VOTER, Change, Member
 from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter
-from paxoskv.node.exits import NodeFailure, Removed
+from paxoskv.node.exits import NodeFailure, Quarantined, Removed
 from paxoskv.node.member_changes import MemberChanges
 from paxoskv.node.membership import REMOVE, Membership
+from paxoskv.node.roster import Roster
 
 FIRST_SLOT = 70
 LAST = FIRST_SLOT - 1
@@ -22,15 +23,17 @@ LAST = FIRST_SLOT - 1
 class Desk:
     """Node 1, which leads, after nodes 1 to 3 were replaced by 1, 4 and 5. What is durable where is up to the test."""
 
-    def __init__(self, part: int = VOTER) -> None:
-        members = tuple(Member(node, VOTER if node > 1 else part, f"a:{node}", "") for node in (1, 4, 5))
+    def __init__(self, part: int = VOTER, node: int = 1, fourth: Member | None = None) -> None:
+        members = (Member(1, part, "a:1", ""), fourth or Member(4, VOTER, "a:4", ""), Member(5, VOTER, "a:5", ""))
         self.change = Change(6, FIRST_SLOT, 0, 5, members)
-        replica = SimpleNamespace(node=1, leader=1, behind=lambda node: None)
+        replica = SimpleNamespace(node=node, leader=1, behind=lambda node: None)
         engine = SimpleNamespace(leads=True, replica=replica, machine=SimpleNamespace(members=(self.change,)))
         self.durable_slot = 0
         self.advanced, self.told, self.ended = 0, 0, list[NodeFailure]()
         self.statuses: list[int] = []
         anything: Any = SimpleNamespace(advance=self._advance, tell_settled=self._tell)
+        anything.roster = Roster({1: "a:1"})
+        anything.roster.follow([self.change])
         anything.read = lambda mode, least, serve, waiter: serve(waiter)
         self.changes = MemberChanges(
             engine,  # type: ignore[arg-type]
@@ -85,3 +88,29 @@ def test_who_was_removed_goes_on_until_then(part: int) -> None:
     desk.changes._look(desk.change)
     assert [type(failure) for failure in desk.ended] == ([Removed] if part == FORMER else [])
     assert (desk.advanced, desk.told) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "once_settled"), [(VOTER, LEARNER, 1), (LEARNER, LEARNER, 1), (FORMER, VOTER, None)]
+)
+def test_a_rejoined_node_has_a_predecessor_until_its_promotion_has_settled(old, new, once_settled):
+    desk = Desk(old, node=4, fourth=Member(4, new, "a:1", ""))
+    assert desk.changes.predecessor == 1
+    desk.durable_slot = LAST
+    for peer in (1, 5):
+        desk.changes.on_settled(peer, LAST, asks=False)
+    assert desk.changes.predecessor == once_settled
+
+
+@pytest.mark.parametrize("node", [1, 5])
+def test_other_members_have_no_predecessor_during_that_change(node):
+    assert Desk(node=node, fourth=Member(4, LEARNER, "a:1", "")).changes.predecessor is None
+
+
+def test_a_member_that_was_replaced_at_its_own_address_is_quarantined():
+    """With exit code 0 no service manager would start it again, and its successor's place would stay empty."""
+    desk = Desk(FORMER, fourth=Member(4, VOTER, "a:1", ""))
+    for peer in (4, 5):
+        desk.changes.on_settled(peer, LAST, asks=False)
+    desk.changes.look()
+    assert [type(failure) for failure in desk.ended] == [Quarantined]

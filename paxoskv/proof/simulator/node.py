@@ -132,7 +132,7 @@ class SimulatedNode:
         config = self.config
         if config.has_joined and self.told is None:
             through = tuple(config.join.split(","))
-            joined = await _wait_for_answer(JoinRequest(config.listen_peer, through, self.node), {}, self._world.tell)
+            joined = await _wait_for_answer(JoinRequest(config.listen_peer, through, self.node), self._world.tell)
             assert joined is not None, "it had no directory that could come back"
             self.told = joined.roll
         connection = Connection(DIRECTORY, cast("aiosqlite.Connection", self.disk.connect(process)))
