@@ -4,7 +4,7 @@ It transports and validates messages, and makes no decisions about them.
 
 Where to start reading: `frames` (message boundaries), then `protocol` (client messages).
 
-- Peer messages: `peering` (the handshake), `codec`.
+- Peer messages: `peering` (the handshake), `founding` (before a cluster exists), `codec`.
 - Validation: `checks`, `shapes` (a fast path for common messages).
 - Connections: `stream` (either side), `link` (outgoing, to one peer), `dialling`, `addresses`, `patience` (timeouts),
   `flow` (flow control for large values).

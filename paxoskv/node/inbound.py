@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from paxoskv.net.dialling import ANSWER_S_MAX
 from paxoskv.net.flow import Pieces
+from paxoskv.net.founding import decode_question
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX, FrameError
 from paxoskv.net.node_names import PeerNames
 from paxoskv.net.peering import Hello, Refused, Request, decode_hello, decode_request, encode_refusal
@@ -33,6 +34,9 @@ class Host(Protocol):
 
     def on_newcomer(self, inbound: Inbound, request: Request) -> None:
         """Answer a request to join."""
+
+    def on_question(self, inbound: Inbound) -> None:
+        """Tell a node with an empty directory that this cluster exists."""
 
     def on_payload(self, peer: int, payload: bytes, pieces: Pieces) -> Act | None:
         """Decode a payload of a welcomed peer, and return the action to take."""
@@ -77,6 +81,8 @@ class Inbound(FrameStream):
         if self._introduced:
             raise ProtocolError("a peer must wait for the welcome before it sends messages")
         self._introduced = True
+        if decode_question(payload) is not None:
+            return partial(self._mesh.on_question, self)
         request = decode_request(payload)
         if request is not None:
             return partial(self._mesh.on_newcomer, self, request)

@@ -14,6 +14,7 @@ from paxoskv.kv.members import MEMBERS_MAX
 from paxoskv.net import checks, codec, protocol
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.flow import MARK, MARKED, PIECE, Pieces, cut
+from paxoskv.net.founding import Answer
 from paxoskv.net.frames import frame
 from paxoskv.net.link import PeerLink
 from paxoskv.net.node_names import PeerNames
@@ -301,6 +302,11 @@ class Mesh:
     def on_newcomer(self, inbound: Inbound, request: Request) -> None:
         """Answer a request to join."""
         newcomers.answer(inbound, request, self.handshake, self.birth, self._events.on_lost)
+
+    def on_question(self, inbound: Inbound) -> None:
+        """Tell a node with an empty directory that this cluster exists."""
+        inbound.send(Answer(cluster=self.handshake.hello(to_node=0).cluster).encode())
+        inbound.close("the cluster was named")
 
     def on_inbound_closed(self, inbound: Inbound, reason: str) -> None:
         """A connection to us ended, a peer's or a stranger's."""

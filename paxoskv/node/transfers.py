@@ -193,6 +193,10 @@ class Transfers:
                 self._begin(self._links.peers)
             await self._settled.wait()
 
+    def stay(self) -> None:
+        """Accept leadership again after `give_away`."""
+        self._is_leaving = False
+
     # The leader
 
     def _begin(self, successors: Collection[NodeId]) -> None:
