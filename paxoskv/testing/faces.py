@@ -31,7 +31,8 @@ def cluster(
 def node(*, settings: Mapping[str, object] | None = None) -> EngineContext[Node, AsyncNode]:
     """Return one node inside this process, to be entered by `with` or `async with`.
 
-    settings: by their names in a configuration file. Entering raises ConfigError for wrong ones.
+    settings: by their names in a configuration file. A directory given as `dir` is kept, with its data. Entering raises
+    ConfigError for wrong settings, and for a `cluster` of several members.
     """
     engine = NodeEngine(settings or {})
     return EngineContext("node", engine, partial(Node, engine), partial(AsyncNode, engine))

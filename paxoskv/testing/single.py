@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import tempfile
 from collections.abc import Mapping
@@ -13,7 +14,7 @@ from paxoskv.client import node_status
 from paxoskv.launcher.nodes import try_status
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.launcher.process import config_text
-from paxoskv.node.config import NodeConfig, load
+from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.node.server import serve
 
 PATIENCE_S = 60.0
@@ -23,6 +24,8 @@ SETTINGS = {"heartbeat_s": 0.005, "ballast_bytes": 0, "connections_max": 100}
 """The default settings. A short heartbeat makes the node lead at once, and costs nothing without peers."""
 
 _POLL_S = 0.002
+_FIXED_PEER = f"{LOOPBACK}:7401"
+"""A name in the list of founders. Nothing listens there or dials it."""
 
 
 class NodeEngine:
@@ -69,10 +72,21 @@ class NodeEngine:
 
     def _config(self) -> NodeConfig:
         client, peer = (f"{LOOPBACK}:{self._ports.take()}" for _ in range(2))
-        values = {**SETTINGS, **self._settings, "cluster": f"1={peer}", "listen_client": client}
+        given = {key: os.fspath(one) if isinstance(one, Path) else one for key, one in self._settings.items()}
+        node = given.get("node", 1)
+        own = {"node": node, "dir": str(self._directory / "node1"), "listen_client": client}
+        if "cluster" not in given:
+            # The list identifies the cluster, so a directory that is kept needs the same list at its next start.
+            own |= {"cluster": f"{node}={_FIXED_PEER if 'dir' in given else peer}", "listen_peer": peer}
         file = self._directory / "node1.toml"
-        file.write_text(config_text(values))
-        return load({"node": "1", "dir": str(self._directory / "node1"), "bootstrap": True}, {}, file)
+        file.write_text(config_text({**SETTINGS, **own, **given}))
+        config = load({"bootstrap": True}, {}, file)
+        if len(config.cluster) > 1 or config.join:
+            raise ConfigError(
+                f"{'join' if config.join else 'cluster'} names other members, but this node runs alone: use"
+                " paxoskv.testing.cluster in a test, or paxoskv.serve in an application"
+            )
+        return config
 
     async def _wait_until_it_leads(self) -> None:
         async with asyncio.timeout(PATIENCE_S):

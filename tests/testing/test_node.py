@@ -86,8 +86,27 @@ def test_settings_reach_the_node() -> None:
         kv.put("k", "short")
 
 
+def test_a_given_directory_keeps_its_data(tmp_path: Path) -> None:
+    with testing.node(settings={"dir": tmp_path}) as node, node.client(timeout_s=PATIENCE_S) as kv:
+        kv.put("k", "kept")
+    with testing.node(settings={"dir": str(tmp_path)}) as node, node.client(timeout_s=PATIENCE_S) as kv:
+        assert kv.get("k").value == b"kept"
+
+
+def test_a_given_number_and_addresses_are_used(ports) -> None:
+    client, peer = (f"127.0.0.1:{port}" for port in ports.take(2))
+    with testing.node(settings={"node": 7, "cluster": f"7={peer}", "listen_client": client}):
+        [member] = paxoskv.sync.node_status(client, timeout_s=PATIENCE_S)["members"]
+    assert (member["node"], member["address"]) == (7, peer)
+
+
 @pytest.mark.parametrize(
-    ("settings", "words"), [({"colour": "blue"}, "unknown setting colour"), ({"window": 0}, "window must be")]
+    ("settings", "words"),
+    [
+        ({"colour": "blue"}, "unknown setting colour"),
+        ({"window": 0}, "window must be"),
+        ({"cluster": "1=127.0.0.1:1,2=127.0.0.1:2"}, "cluster names other members.*paxoskv.serve"),
+    ],
 )
 def test_wrong_settings_are_told_and_nothing_is_left(temporary: Path, settings: dict[str, object], words: str) -> None:
     threads = set(threading.enumerate())
