@@ -39,11 +39,27 @@ def state_of(pid: int | None) -> str:
     """Return `down`, `running` or `paused`."""
     if pid is None:
         return "down"
+    return "paused" if _state_letter(pid) == "T" else "running"
+
+
+def lives(pid: int) -> bool:
+    """Return whether a process exists and has not exited. Its parent need not have waited for it."""
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    except PermissionError:  # it belongs to another user
+        pass
+    return _state_letter(pid) != "Z"
+
+
+def _state_letter(pid: int) -> str:
+    """Return the state of a process as `ps` shows it, or "" if it is unknown."""
     try:
         if sys.platform == "linux":
             state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2]
         else:
             state = subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, text=True).stdout
     except OSError:
-        return "running"
-    return "paused" if state.lstrip().startswith("T") else "running"
+        return ""
+    return state.lstrip()[:1]

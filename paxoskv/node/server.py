@@ -170,6 +170,7 @@ class Node:
     watchdog, recent: measure the event loop and the node's activity; the caller runs them. service: serves the clients.
     status: answers STATUS.
     on_state_replaced, before_retiring: callbacks for other ports, whose clients have to reconnect at these moments.
+    on_serving: called when the ports are open.
     """
 
     _credentials: Credentials | None = None
@@ -189,6 +190,7 @@ class Node:
         self._config = config
         self._supervisor = supervisor
         self.on_state_replaced: list[Callable[[], None]] = []
+        self.on_serving: list[Callable[[], None]] = []
         self.before_retiring: list[Callable[[], Awaitable[None]]] = []
         self._servers: list[asyncio.AbstractServer | TlsServer] = []
         self._roster = roster = Roster(config.cluster, told)
@@ -361,6 +363,8 @@ class Node:
         if self._config.scrub_s:
             self._supervisor.spawn(self._scrubber.run(), "scrubber")
         log.info("serving", extra={"clients": self._config.listen_client, "peers": self._config.listen_peer})
+        for tell in self.on_serving:
+            tell()
 
     async def _listen(self, make: Callable[[], FrameStream], sock: socket.socket, address: str, whom: str) -> None:
         """Open a bound port. Raises: NodeFailure, if another process has opened it since."""

@@ -80,6 +80,17 @@ def sync(path: Path) -> None:
         os.close(fd)
 
 
+def replace_file(file: Path, content: bytes) -> None:
+    """Write a small file durably. A crash leaves the old or the new content. Raises: DirectoryUnusable, DiskFull."""
+    draft = file.with_name(f"{file.name}.new")
+    with usable(file.parent):
+        with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, FILE_MODE), "wb") as stream:
+            stream.write(content)
+        sync(draft)
+        draft.rename(file)
+        sync(file.parent)
+
+
 def create_marker(path: Path) -> None:
     """Create an empty file durably, unless it exists. Raises: OSError."""
     os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, FILE_MODE))
