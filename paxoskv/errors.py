@@ -9,6 +9,7 @@
     OutcomeUnknown   possibly applied: read the keys before you continue
     Refused          not applied, because the current state does not allow it: see the subclass
     Compacted        that part of the history was discarded: start from the current revision
+    InvalidValue     a stored value does not fit the type that it is read as: correct it; also a ValueError
     LeaseLost        a lease or lock is no longer held: stop the work that depends on it
     GuardFailed      the same, found by the store when it refused a guarded write
     NotHeld          the same, because it was never acquired or was released; also a RuntimeError
@@ -137,6 +138,15 @@ class Compacted(PaxoskvError):
     def __init__(self, message: str, revision: int) -> None:
         super().__init__(message)
         self.revision = revision
+
+
+class InvalidValue(PaxoskvError, ValueError):
+    """A stored value cannot be decoded, or is rejected by the class that it is read as.
+
+    key: the key with that value, or None if settings are invalid only in combination.
+    """
+
+    key: bytes | None = None
 
 
 class LeaseLost(PaxoskvError):

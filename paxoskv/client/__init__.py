@@ -30,7 +30,7 @@ Where to start reading: `client` (connecting) and `store` (the API, with `calls`
   or task), `login`, `tls`.
 - Administration: `probe` and `survey` (node status), `availability` and `advice` (diagnosis), `users`, `members`,
   `backup`.
-- Built on the API: `typed` (Python values) and `recipes`.
+- Built on the API: `typed` with `codecs` (Python values), and `recipes` with `recipe_keys`.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ from typing import TYPE_CHECKING, Any
 from paxoskv.client import ops
 from paxoskv.client.calls.base import Consistency
 from paxoskv.client.client import Client, connect
+from paxoskv.client.codecs import JSON, Codec
 from paxoskv.client.events import Batch, Event
 from paxoskv.client.lease import Lease
 from paxoskv.client.probe import node_status
@@ -69,7 +70,7 @@ from paxoskv.client.results import (
 from paxoskv.client.store import Store
 from paxoskv.client.tls import tls_context
 from paxoskv.client.transaction import Transaction
-from paxoskv.client.typed import JSON, Codec, TypedStore
+from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, TypedWatch
 from paxoskv.client.watch import Watch
 
 if TYPE_CHECKING:
@@ -90,6 +91,7 @@ if TYPE_CHECKING:
         Registration,
         RWLock,
         Semaphore,
+        Settings,
     )
 else:  # a type checker would accept every name
 
@@ -144,12 +146,16 @@ __all__ = [
     "Registration",
     "RevokeResult",
     "Semaphore",
+    "Settings",
     "SortedResult",
     "Store",
     "Transaction",
     "TransferResult",
     "TxnResult",
+    "TypedEntry",
+    "TypedEvent",
     "TypedStore",
+    "TypedWatch",
     "Watch",
     "WriteResult",
     "connect",

@@ -13,11 +13,12 @@ from paxoskv.client.calls.cluster import ClusterCalls
 from paxoskv.client.calls.keys import KeyCalls
 from paxoskv.client.calls.leases import LeaseCalls
 from paxoskv.client.calls.ranges import RangeCalls
+from paxoskv.client.codecs import Codec, T, to_codec
 from paxoskv.client.events import Event
 from paxoskv.client.results import Entries, Entry, TxnResult
 from paxoskv.client.steps import scoped, scoped_compares, to_compares
 from paxoskv.client.transaction import Transaction, transacted
-from paxoskv.client.typed import Codec, T, TypedStore
+from paxoskv.client.typed import TypedStore
 from paxoskv.client.watch import Watch
 from paxoskv.errors import BadRequest
 from paxoskv.kv import replies
@@ -157,8 +158,10 @@ class Store(KeyCalls, RangeCalls, LeaseCalls, ClusterCalls):
         whole = scoped_compares(to_compares("guards", guards), self._prefix)
         return Store(self._wire, self._prefix, self._timeout_s, (*self._guards, *whole))
 
-    def typed(self, codec: Codec[T]) -> TypedStore[T]:
-        """Return a view whose values are Python values: `kv.typed(paxoskv.JSON)`."""
-        if not isinstance(codec, Codec):
-            raise TypeError(f"a codec must have encode and decode methods, like paxoskv.JSON; got {shown(codec)}")
-        return TypedStore(self, self, codec)
+    def typed(self, codec: Codec[T] | type[T]) -> TypedStore[T]:
+        """Return a view whose values are Python values.
+
+        codec: `paxoskv.JSON`, another `Codec`, or a type whose values are validated and stored as JSON: a dataclass, a
+        msgspec struct, a pydantic model, or a type such as `list[int]`.
+        """
+        return TypedStore(self, self, to_codec(codec))

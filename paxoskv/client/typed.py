@@ -1,54 +1,29 @@
-"""Views that store Python values, and the codecs that convert them to bytes."""
+"""Views that store Python values."""
 
 from __future__ import annotations
 
 import asyncio
-import json
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar, runtime_checkable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import aclosing
+from types import TracebackType
+from typing import TYPE_CHECKING, Generic, NamedTuple, Self, TypeVar
 
-from paxoskv.client.arguments import to_bytes
+from paxoskv.client.arguments import to_bytes, to_patience_s
 from paxoskv.client.calls.base import Consistency, LeaseLike, Text
 from paxoskv.client.calls.ranges import RangeCalls
+from paxoskv.client.codecs import JSON as JSON, Codec as Codec
 from paxoskv.client.events import Event
 from paxoskv.client.recipe_keys import etcd_lock_name, is_recipe_key
 from paxoskv.client.results import CasResult, DeleteResult, Entry, PutResult
-from paxoskv.errors import BadRequest
+from paxoskv.client.watch import Watch
+from paxoskv.errors import InvalidValue
+from paxoskv.kv.operations import Compare
 from paxoskv.untrusted import shown
 
 if TYPE_CHECKING:
     from paxoskv.client.store import Store
 
 T = TypeVar("T")
-
-
-@runtime_checkable
-class Codec(Protocol[T]):
-    """Turns values into bytes and back."""
-
-    def encode(self, value: T) -> bytes:
-        """Return the bytes of a value. Raises: BadRequest if it cannot be encoded."""
-
-    def decode(self, data: bytes) -> T:
-        """Return the value. Raises: ValueError if the bytes cannot be decoded."""
-
-
-class _Json:
-    """Compact JSON in UTF-8. Keys keep their order. NaN is refused, because JSON has none."""
-
-    def encode(self, value: Any) -> bytes:
-        """Return the bytes of a value. Raises: BadRequest if it cannot be encoded as JSON."""
-        try:
-            return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
-        except (TypeError, ValueError, RecursionError) as error:
-            raise BadRequest(f"the value cannot be encoded as JSON: {error}") from None
-
-    def decode(self, data: bytes) -> Any:
-        """Return the value. Raises: ValueError."""
-        return json.loads(data)
-
-
-JSON: Codec[Any] = _Json()
 
 
 class TypedEntry(NamedTuple, Generic[T]):
@@ -66,9 +41,14 @@ class TypedEvent(NamedTuple, Generic[T]):
     value: T | None
     event: Event
 
+    @property
+    def revision(self) -> int:
+        """The revision of the change."""
+        return self.event.revision
+
 
 class TypedStore(Generic[T]):
-    """A view created by `typed`. Use the store itself for other calls. Decoding may raise ValueError."""
+    """A view created by `typed`. Use the store itself for other calls. Decoding may raise InvalidValue."""
 
     def __init__(self, keys: Store, ranges: RangeCalls, codec: Codec[T]) -> None:
         self._store = keys
@@ -83,7 +63,12 @@ class TypedStore(Generic[T]):
     async def find(self, key: Text, *, consistency: Consistency = "linearizable") -> TypedEntry[T] | None:
         """Return the value of `key` and the revision of its last change, None if it does not exist."""
         entry = (await self._store.get(key, consistency=consistency)).entry
-        return None if entry is None else TypedEntry(entry.key, self._decoded(entry), entry.modified)
+        return None if entry is None else self._entry(entry)
+
+    async def get_many(self, keys: Iterable[Text], *, consistency: Consistency = "linearizable") -> dict[bytes, T]:
+        """Return the values of those keys that exist, at one revision."""
+        found = await self._store.get_many(keys, consistency=consistency)
+        return {key: self._decoded(entry) for key, entry in found.entries.items()}
 
     async def put(
         self,
@@ -106,6 +91,18 @@ class TypedStore(Generic[T]):
             if_present=if_present,
             ttl_s=ttl_s,
         )
+
+    async def put_many(
+        self,
+        items: Mapping[str, T] | Mapping[bytes, T] | Iterable[tuple[Text, T]],
+        *,
+        lease: LeaseLike | None = None,
+        ttl_s: float | None = None,
+    ) -> PutResult:
+        """Set several keys atomically, like the client's `put_many`."""
+        given: Iterable[tuple[Text, T]] = items.items() if isinstance(items, Mapping) else items
+        encoded = [(key, self._codec.encode(value)) for key, value in given]
+        return await self._store.put_many(encoded, lease=lease, ttl_s=ttl_s)
 
     async def cas(
         self, key: Text, value: T, *, absent: bool = False, revision: int | None = None, keep_lease: bool = False
@@ -149,23 +146,47 @@ class TypedStore(Generic[T]):
 
     async def _pages(self, prefix: Text | None = None) -> AsyncIterator[Sequence[tuple[bytes, T]]]:
         async for page in self._ranges._pages(prefix):
-            yield [(entry.key, self._decoded(entry)) for entry in page if self._is_data(entry.key, entry, prefix)]
+            yield [
+                (entry.key, self._decoded(entry)) for entry in page if is_data(self._store, prefix, entry.key, entry)
+            ]
 
-    async def watch(
-        self, prefix: Text | None = None, *, revision: int | None = None, after: Event | None = None
-    ) -> AsyncGenerator[TypedEvent[T], None]:
-        """Yield every change to the keys that `scan` would yield. The watch starts with the first iteration."""
-        async with self._store.watch(prefix, revision=revision, after=after) as events:
-            async for event in events:
-                if self._is_data(event.key, event.entry, prefix):
-                    yield TypedEvent(event.key, None if event.entry is None else self._decoded(event.entry), event)
+    def watch(
+        self,
+        prefix: Text | None = None,
+        *,
+        revision: int | None = None,
+        after: Event | None = None,
+        previous: bool = False,
+    ) -> TypedWatch[T]:
+        """Return a watch of the keys that `scan` would yield. The arguments are those of the client's `watch`."""
+        return TypedWatch(self, self._store.watch(prefix, revision=revision, after=after, previous=previous), prefix)
 
-    def _is_data(self, key: bytes, entry: Entry | None, prefix: Text | None) -> bool:
-        """Whether a key under `prefix` belongs to the program, and not to a recipe or a lock of etcd's clients."""
-        scope = self._store._prefix
-        if entry is not None and not entry.value and etcd_lock_name(scope + key, entry.lease):
-            return False
-        return not is_recipe_key(scope + key, scope + to_bytes("prefix", prefix or b""))
+    def watch_key(
+        self, key: Text, *, revision: int | None = None, after: Event | None = None, previous: bool = False
+    ) -> TypedWatch[T]:
+        """Return a watch of exactly one key. The other arguments are those of `watch`."""
+        return TypedWatch(self, self._store.watch_key(key, revision=revision, after=after, previous=previous), key)
+
+    async def observe(self, key: Text) -> AsyncGenerator[T | None, None]:
+        """Yield the value of `key` and then every change to it, with None while it does not exist."""
+        async with aclosing(self._store.observe(key)) as entries:
+            async for entry in entries:
+                yield None if entry is None else self._decoded(entry)
+
+    def scoped(self, prefix: Text) -> TypedStore[T]:
+        """Return a view in which every key is relative to `prefix`."""
+        return self._store.scoped(prefix).typed(self._codec)
+
+    def with_timeout(self, timeout_s: float) -> TypedStore[T]:
+        """Return a view with a different timeout per call, including retries."""
+        return self._store.with_timeout(timeout_s).typed(self._codec)
+
+    def guarded(self, *guards: Compare) -> TypedStore[T]:
+        """Return a view whose writes fail with GuardFailed unless all guards are true."""
+        return self._store.guarded(*guards).typed(self._codec)
+
+    def _entry(self, entry: Entry) -> TypedEntry[T]:
+        return TypedEntry(entry.key, self._decoded(entry), entry.modified)
 
     def _decoded(self, entry: Entry) -> T:
         """Decode the value of an entry. Raises: the codec's ValueError, with the key added to its message."""
@@ -173,8 +194,75 @@ class TypedStore(Generic[T]):
             return self._codec.decode(entry.value)
         except ValueError as error:
             where = f"in the value of the key {shown(entry.key.decode(errors='backslashreplace'))}"
+            if isinstance(error, InvalidValue):
+                error.key = entry.key
             if isinstance(error, UnicodeDecodeError):
                 error.reason += f", {where}"
             else:
                 error.args = (f"{error}, {where}",)
             raise
+
+
+class TypedWatch(Generic[T]):
+    """A `Watch` whose values are decoded. It starts when it is entered, or else with the first iteration.
+
+    Reading raises ValueError for a value that cannot be decoded, and can then continue with the next change.
+    """
+
+    def __init__(self, view: TypedStore[T], watch: Watch, prefix: Text | None) -> None:
+        self._view = view
+        self._watch = watch
+        self._prefix = prefix
+
+    async def __aenter__(self) -> Self:
+        await self._watch.__aenter__()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.aclose()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> TypedEvent[T]:
+        if self._watch._is_closed:
+            raise StopAsyncIteration
+        return await self._next()
+
+    @property
+    def revision(self) -> int:
+        """All changes up to this revision have been read, so a new watch can resume at the next. 0 before the start."""
+        return self._watch.revision
+
+    async def next(self, timeout_s: float | None = None) -> TypedEvent[T]:
+        """Return the next change. Raises: TimeoutError if none arrives in time. See `Watch.next`."""
+        await self._watch._begun()
+        try:
+            async with asyncio.timeout(to_patience_s(timeout_s)):
+                return await self._next()
+        except TimeoutError:
+            raise TimeoutError(f"no change came within {timeout_s} s") from None
+
+    def close(self) -> None:
+        """End the watch. It cannot be read any more."""
+        self._watch.close()
+
+    async def aclose(self) -> None:
+        """End the watch. This alias of `close` is for `contextlib.aclosing`."""
+        self.close()
+
+    async def _next(self) -> TypedEvent[T]:
+        while True:
+            event = await self._watch.next()
+            if is_data(self._view._store, self._prefix, event.key, event.entry):
+                return TypedEvent(event.key, None if event.entry is None else self._view._decoded(event.entry), event)
+
+
+def is_data(kv: Store, prefix: Text | None, key: bytes, entry: Entry | None) -> bool:
+    """Whether a key under `prefix` belongs to the program, and not to a recipe or a lock of etcd's clients."""
+    scope = kv._prefix
+    if entry is not None and not entry.value and etcd_lock_name(scope + key, entry.lease):
+        return False
+    return not is_recipe_key(scope + key, scope + to_bytes("prefix", prefix or b""))

@@ -14,19 +14,19 @@ applied at most once, and a lock acquired at that moment is released. The client
 A forked child must create its own clients. Inherited ones raise an error, but keep the parent's connections open until
 the child exits or calls exec.
 
-The client never reads ahead of an iteration. Its thread runs no user code except codecs and the function passed to
-`update`.
+The client never reads ahead of an iteration. Its thread runs no user code except codecs, the checks of settings and
+the function passed to `update`.
 
-Where to start reading: `client` (connecting), `store` and `recipes` (one line per call), `facade` (wraps coroutines),
-`thread` (the loop, and cleanup after an interrupt).
+Where to start reading: `client` (connecting), `store`, `recipes` and `mirrors` (one line per call), `facade` (wraps
+coroutines), `thread` (the loop, and cleanup after an interrupt).
 """
 
 from __future__ import annotations
 
 from paxoskv.sync.client import Client, close_all, connect, node_status
+from paxoskv.sync.mirrors import Cache, Settings
 from paxoskv.sync.recipes import (
     Barrier,
-    Cache,
     Claim,
     Counter,
     Election,
@@ -39,7 +39,7 @@ from paxoskv.sync.recipes import (
     RWLock,
     Semaphore,
 )
-from paxoskv.sync.store import Lease, Lost, Store, Transaction, TypedStore, Watch
+from paxoskv.sync.store import Lease, Lost, Store, Transaction, TypedStore, TypedWatch, Watch
 
 __all__ = [
     "Barrier",
@@ -58,9 +58,11 @@ __all__ = [
     "RateLimiter",
     "Registration",
     "Semaphore",
+    "Settings",
     "Store",
     "Transaction",
     "TypedStore",
+    "TypedWatch",
     "Watch",
     "close_all",
     "connect",

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from itertools import islice
-from typing import Generic, TypeVar
+from typing import Generic, Self, TypeVar
 
 from paxoskv import client as aio
 from paxoskv.client.arguments import to_patience_s
 from paxoskv.client.calls.base import LeaseLike, Text
 from paxoskv.client.calls.keys import Items
+from paxoskv.client.ops import Compare
 from paxoskv.client.transaction import pause_s
 from paxoskv.errors import Compacted
 from paxoskv.sync.facade import Facade, Part, blocking, entering, iterating, iterating_pages, making
@@ -110,17 +112,65 @@ class Watch(Part[aio.Watch]):
         return self._aio.revision
 
 
+class TypedWatch(Part[aio.TypedWatch[T]], Generic[T]):
+    """A watch whose values are decoded: `paxoskv.TypedWatch`, blocking."""
+
+    __enter__ = entering(aio.TypedWatch.__aenter__)
+    __exit__ = blocking(aio.TypedWatch.__aexit__)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> aio.TypedEvent[T]:
+        try:
+            return self._running().call(self._aio.__anext__())
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+    def next(self, timeout_s: float | None = None) -> aio.TypedEvent[T]:
+        """Return the next change. Raises: TimeoutError if none arrives in time."""
+        return self._running().call(self._aio.next(timeout_s))
+
+    def close(self) -> None:
+        """End the watch. It cannot be read any more."""
+        with suppress(RuntimeError):  # the client is closed, and the watch with it
+            self._running().call(self._aio.aclose())
+
+    aclose = close
+
+    @property
+    def revision(self) -> int:
+        """All changes up to this revision have been read, so a new watch can resume at the next. 0 before the start."""
+        return self._aio.revision
+
+
 class TypedStore(Part[aio.TypedStore[T]], Generic[T]):
     """A view whose values are Python values: `paxoskv.TypedStore`, blocking."""
 
     get = blocking(aio.TypedStore[T].get)
     find = blocking(aio.TypedStore[T].find)
     cas = blocking(aio.TypedStore[T].cas)
-    watch = iterating(aio.TypedStore[T].watch)
+    get_many = blocking(aio.TypedStore[T].get_many)
+    put_many = blocking(aio.TypedStore[T].put_many)
+    watch = making(aio.TypedStore[T].watch, TypedWatch[T])
+    watch_key = making(aio.TypedStore[T].watch_key, TypedWatch[T])
+    observe = iterating(aio.TypedStore[T].observe)
     put = blocking(aio.TypedStore[T].put)
     delete = blocking(aio.TypedStore[T].delete)
     update = blocking(aio.TypedStore[T].update)
     scan = iterating_pages(aio.TypedStore[T].scan, aio.TypedStore[T]._pages)
+
+    def scoped(self, prefix: Text) -> TypedStore[T]:
+        """Return a view in which every key is relative to `prefix`."""
+        return TypedStore(self._aio.scoped(prefix), self)
+
+    def with_timeout(self, timeout_s: float) -> TypedStore[T]:
+        """Return a view with a different timeout per call, including retries."""
+        return TypedStore(self._aio.with_timeout(timeout_s), self)
+
+    def guarded(self, *guards: Compare) -> TypedStore[T]:
+        """Return a view whose writes fail with GuardFailed unless all guards are true."""
+        return TypedStore(self._aio.guarded(*guards), self)
 
 
 class Transaction(Part[aio.Transaction]):
@@ -228,6 +278,13 @@ class Store(Facade[aio.Store]):
 
 class View(Part[aio.Store], Store):
     """A view of a cluster, made by `scoped`, `with_timeout` or `guarded`."""
+
+
+def asyncio_store(kv: Store) -> aio.Store:
+    """Return the asyncio client behind a recipe's blocking client. Raises: TypeError."""
+    if not isinstance(kv, Store):
+        raise TypeError(f"this recipe needs a client from `paxoskv.sync.connect`, or a view of one, not {type(kv)}")
+    return kv._aio
 
 
 async def _wait(event: asyncio.Event, timeout_s: float | None) -> bool:

@@ -15,7 +15,7 @@ from paxoskv.sync.facade import without_asyncio
 from tests.client.fake import FakeNode
 from tests.support import PortLease
 
-PARTS = ["Lease", "Store", "Transaction", "TypedStore", "Watch"]
+PARTS = ["Lease", "Store", "Transaction", "TypedStore", "TypedWatch", "Watch"]
 RECIPES = [
     "Barrier",
     "Cache",
@@ -30,6 +30,7 @@ RECIPES = [
     "RateLimiter",
     "Registration",
     "Semaphore",
+    "Settings",
 ]
 MODULE_NAMES = ["Client", "connect", "node_status", *PARTS, *RECIPES]
 

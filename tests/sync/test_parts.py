@@ -277,7 +277,7 @@ def test_a_cache_never_shows_half_a_revision_to_another_thread(
 ) -> None:
     kv.put_many({"a/1": "old", "a/2": "old", "a/3": "same"})
     with sync.Cache(kv, "a/") as cache:
-        cache._aio._entries = entries = Halting(cache._aio._entries, b"a/2")
+        cache._aio._mirror._entries = entries = Halting(cache._aio._mirror._entries, b"a/2")
         writing = aside(lambda: kv.put_many({"a/1": "new", "a/2": "new"}))
         assert entries.reached.wait(PATIENCE_S)
         shown = [cache[key].value for key in ("a/1", "a/2", "a/3")]

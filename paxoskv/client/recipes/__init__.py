@@ -11,8 +11,8 @@ A recipe's name is a key prefix. Its keys are under `NAME/.KIND/`, relative to t
 keeps a task, lease or watch after its block ends.
 
 Where to start reading: `line` (waiting under a lease), `holders` (sharing an object), `locks`. The other recipes are
-`election` with `terms`, `barrier`, `counter`, `cache`, `registration`, `partitioner`, `periodic_job` and `rate_limiter`
-with `periods`, and `queue` with `free_items`.
+`election` with `terms`, `barrier`, `counter`, `cache` with `mirror`, `settings` with `fields`, `registration`,
+`partitioner`, `periodic_job` and `rate_limiter` with `periods`, and `queue` with `free_items`.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from paxoskv.client.recipes.periodic_job import PeriodicJob
 from paxoskv.client.recipes.queue import Claim, Item, Queue
 from paxoskv.client.recipes.rate_limiter import Hit, RateLimiter
 from paxoskv.client.recipes.registration import Registration
+from paxoskv.client.recipes.settings import Settings
 
 __all__ = [
     "Barrier",
@@ -45,4 +46,5 @@ __all__ = [
     "RateLimiter",
     "Registration",
     "Semaphore",
+    "Settings",
 ]

@@ -2,35 +2,43 @@
 
 from __future__ import annotations
 
-import asyncio
+import copy
 from abc import abstractmethod
 from collections.abc import AsyncGenerator, ItemsView, Iterator, Mapping, ValuesView
-from contextlib import suppress
 from types import TracebackType
-from typing import Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast, overload
 
 from paxoskv.client.arguments import to_bytes
 from paxoskv.client.calls.base import Text
-from paxoskv.client.events import Batch, Event
-from paxoskv.client.observing import retried
-from paxoskv.client.recipes.line import ended, line_now, to_store
+from paxoskv.client.codecs import Codec
+from paxoskv.client.events import Event
+from paxoskv.client.recipes.line import to_store
+from paxoskv.client.recipes.mirror import Mirror
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
-from paxoskv.errors import Compacted, Overloaded, Unavailable
-
-_TEMPORARY = (Unavailable, Overloaded, Compacted)
+from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, is_data
+from paxoskv.errors import BadRequest
 
 D = TypeVar("D")
+T = TypeVar("T")
+
+if TYPE_CHECKING:  # Python 3.11 has no defaults for type variables
+    import typing_extensions
+
+    EntryT = typing_extensions.TypeVar("EntryT", default=Entry)
+    EventT = typing_extensions.TypeVar("EventT", default=Event)
+else:
+    EntryT, EventT = TypeVar("EntryT"), TypeVar("EventT")
 
 
-class EntriesByKey(Mapping[bytes, Entry]):
+class EntriesByKey(Mapping[bytes, EntryT]):
     """A mapping of entries that accepts keys as str or bytes."""
 
     @overload
-    def get(self, key: Text, default: None = None, /) -> Entry | None: ...
+    def get(self, key: Text, default: None = None, /) -> EntryT | None: ...
     @overload
-    def get(self, key: Text, default: D, /) -> Entry | D: ...
-    def get(self, key: Text, default: D | None = None, /) -> Entry | D | None:
+    def get(self, key: Text, default: D, /) -> EntryT | D: ...
+    def get(self, key: Text, default: D | None = None, /) -> EntryT | D | None:
         """Return the entry of a key, `default` if there is none."""
         try:
             return self[key]
@@ -38,11 +46,11 @@ class EntriesByKey(Mapping[bytes, Entry]):
             return default
 
     @abstractmethod
-    def __getitem__(self, key: Text) -> Entry:
+    def __getitem__(self, key: Text) -> EntryT:
         """Return the entry of a key. Raises: KeyError."""
 
 
-class Cache(EntriesByKey):
+class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
     """An in-memory copy of all keys with a prefix, slightly behind the cluster.
 
         async with Cache(kv, "cfg/") as cache:
@@ -52,150 +60,130 @@ class Cache(EntriesByKey):
     completed writes, call `await cache.refreshed()` first. Iteration uses a snapshot. Copy the cache with
     `dict(cache.items())`, because `dict(cache)` looks up each key separately.
 
+    The cache of a typed view has `TypedEntry` and `TypedEvent` objects. It decodes a value each time that it is read.
+
     Entering raises Unavailable during an outage. With begin_empty=True, the cache instead starts empty at revision 0,
     and loads the keys when the outage ends.
     """
 
-    def __init__(self, kv: Store, prefix: Text = b"", *, begin_empty: bool = False) -> None:
-        self._kv = to_store(kv)
+    @overload
+    def __init__(self: Cache[Entry, Event], kv: Store, prefix: Text = b"", *, begin_empty: bool = False) -> None: ...
+    @overload
+    def __init__(
+        self: Cache[TypedEntry[T], TypedEvent[T]], kv: TypedStore[T], prefix: Text = b"", *, begin_empty: bool = False
+    ) -> None: ...
+    def __init__(self, kv: Store | TypedStore[Any], prefix: Text = b"", *, begin_empty: bool = False) -> None:
+        self._typed = kv if isinstance(kv, TypedStore) else None
+        self._kv = kv._store if isinstance(kv, TypedStore) else to_store(kv)
         self._prefix = to_bytes("prefix", prefix)
         self._may_begin_empty = begin_empty
-        self._first_revision: int | None = None
-        self._entries: dict[bytes, Entry] = {}
-        self._changed: dict[bytes, Entry | None] = {}
-        self._revision = 0
-        self._moved = asyncio.Event()
-        self._task: asyncio.Task[None] | None = None
+        self._mirror = Mirror(self._kv, self._prefix, "cache")
+        self._apply = self._mirror._apply
+        self._mirror._apply = lambda batch: self._apply(batch)  # type: ignore[method-assign]
+        self._scope = b""
+        """What the keys of the mirror have before the keys of this view."""
 
     def __repr__(self) -> str:
-        return f"<Cache of {self._prefix!r}: {len(self._entries)} keys, as of revision {self._revision}>"
+        return f"<Cache of {self._prefix!r}: {len(self._mirror._entries)} keys, as of revision {self.revision}>"
 
     async def __aenter__(self) -> Self:
-        if self._task is not None:
-            raise RuntimeError("a cache can only be entered once: create a new one")
-        try:
-            await self._load()
-        except _TEMPORARY:
-            if not self._may_begin_empty:
-                raise
-        self._task = asyncio.create_task(self._follow(), name="paxoskv cache")
+        await self._mirror.open(self._may_begin_empty)
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if self._task is not None:
-            await ended(self._task)
+        await self._mirror.close()
 
     @property
     def revision(self) -> int:
         """The revision that the cache shows."""
-        return self._revision
+        return self._mirror.revision
 
-    def __getitem__(self, key: Text) -> Entry:
+    def __getitem__(self, key: Text) -> EntryT:
         name = to_bytes("key", key)
-        changed, entries = self._changed, self._shown()  # in this order: see `_apply`
-        entry = changed[name] if name in changed else entries.get(name)
+        entry = self._find(name)
         if entry is None:
             raise KeyError(name)
-        return entry
+        return self._decoded(entry)
+
+    def __contains__(self, key: object) -> bool:
+        return self._find(to_bytes("key", cast(Text, key))) is not None
 
     def __iter__(self) -> Iterator[bytes]:
         return iter(self._copy())
 
     def __len__(self) -> int:
-        return len(self._shown())
+        return len(self._copy() if self._scope or self._typed else self._mirror.entries())
 
-    def items(self) -> ItemsView[bytes, Entry]:
+    def items(self) -> ItemsView[bytes, EntryT]:
         """Return all keys with their entries, as of one revision."""
-        return self._copy().items()
+        return self._all_decoded(self._copy()).items()
 
-    def values(self) -> ValuesView[Entry]:
+    def values(self) -> ValuesView[EntryT]:
         """Return all entries, as of one revision."""
-        return self._copy().values()
+        return self._all_decoded(self._copy()).values()
+
+    def typed(self, codec: Codec[T] | type[T]) -> Cache[TypedEntry[T], TypedEvent[T]]:
+        """Return a view of the same copy whose values are Python values, like the client's `typed`."""
+        view: Cache[Any, Any] = copy.copy(self)
+        view._typed = self._kv.typed(codec)
+        return view
+
+    def scoped(self, prefix: Text) -> Self:
+        """Return a view of the same copy in which every key is relative to `prefix`, like the client's `scoped`."""
+        scope = to_bytes("prefix", prefix)
+        if not scope.startswith(self._prefix) and not self._prefix.startswith(scope):
+            raise BadRequest(f"the cache of {self._prefix!r} has no keys that begin with {scope!r}")
+        view = copy.copy(self)
+        view._scope, view._prefix, view._kv = self._scope + scope, self._prefix[len(scope) :], self._kv.scoped(scope)
+        view._typed = self._typed and self._typed.scoped(scope)
+        return view
 
     async def refreshed(self) -> Self:
         """Wait until the cache includes every write that completed before this call. Raises: Unavailable."""
-        await self._reach((await self._kv.sync()).revision)
+        await self._mirror.refresh()
         return self
 
-    def changes(self) -> AsyncGenerator[Event, None]:
+    def changes(self) -> AsyncGenerator[EventT, None]:
         """Return an iterator over all changes after this call. Each is yielded once the cache includes it.
 
         To miss nothing, call this first, then read the cache, then iterate. An event's `previous` is the old entry,
         such as the address of a service that has left.
         Raises: Compacted during iteration, if the reader is too slow.
         """
-        self._shown()
-        return self._changes(None if self._first_revision is None else self._revision + 1)
+        self._mirror.check()
+        return self._changes(None if self._mirror.first_revision is None else self.revision + 1)
 
-    async def _changes(self, first: int | None) -> AsyncGenerator[Event, None]:
+    async def _changes(self, first: int | None) -> AsyncGenerator[Any, None]:
         """Yield the changes from revision `first` on. With None, start after the first state that the cache loads."""
+        mirror = self._mirror
         if first is None:
-            while self._first_revision is None:
-                await self._move_on()
-            first = self._first_revision + 1
-        async with self._kv.watch(self._prefix, revision=first, previous=True) as events:
+            while mirror.first_revision is None:
+                await mirror.move_on()
+            first = mirror.first_revision + 1
+        async with (self._typed or self._kv).watch(self._prefix, revision=first, previous=True) as events:
             async for event in events:
-                await self._reach(event.revision)
+                await mirror.reach(event.revision)
                 yield event
 
-    async def _reach(self, revision: int) -> None:
-        while self._revision < revision:
-            await self._move_on()
-
-    async def _move_on(self) -> None:
-        """Wait until another revision is shown."""
-        self._shown()
-        self._moved.clear()
-        await self._moved.wait()
-
-    async def _load(self) -> None:
-        line = await line_now(self._kv, self._prefix, keys_only=False)
-        self._entries = {entry.key: entry for entry in line.entries}
-        if self._first_revision is None:
-            self._first_revision = line.revision
-        self._move(line.revision)
-
-    async def _follow(self) -> None:
-        try:
-            if self._first_revision is None:
-                await retried(self._load)
-            while True:
-                with suppress(Compacted):
-                    async with self._kv.watch(self._prefix, revision=self._revision + 1) as watch:
-                        async for batch in watch.batches(progress=True):
-                            self._apply(batch)
-                await retried(self._load)
-        finally:
-            self._moved.set()
-
-    def _apply(self, batch: Batch) -> None:
-        """Apply a revision atomically for readers in other threads, which look at `_changed` first."""
-        self._changed = {event.key: event.entry for event in batch.events}
-        for key, entry in self._changed.items():
-            if entry is None:
-                self._entries.pop(key, None)
-            else:
-                self._entries[key] = entry
-        self._changed = {}
-        self._move(batch.revision)
-
-    def _move(self, revision: int) -> None:
-        self._revision = revision
-        self._moved.set()
+    def _find(self, key: bytes) -> Entry | None:
+        entry = self._mirror.get(self._scope + key)
+        return entry._replace(key=key) if entry is not None and self._scope else entry
 
     def _copy(self) -> dict[bytes, Entry]:
-        """Return a copy of the entries. Call this only in the loop's thread."""
-        return dict(self._shown())
+        """Return the entries of this view, not yet decoded. Call this only in the loop's thread."""
+        entries, scope, cut = dict(self._mirror.entries()), self._scope, len(self._scope)
+        if scope:
+            entries = {key[cut:]: one._replace(key=key[cut:]) for key, one in entries.items() if key.startswith(scope)}
+        if self._typed:
+            entries = {key: one for key, one in entries.items() if is_data(self._kv, self._prefix, key, one)}
+        return entries
 
-    def _shown(self) -> dict[bytes, Entry]:
-        """Return the entries. Raises: RuntimeError outside the block; the error that ended the cache, if any (P38)."""
-        if self._task is None:
-            raise RuntimeError("the cache is not entered: use `async with Cache(...) as cache`")
-        if self._task.done():
-            if not self._task.cancelled():
-                self._task.result()
-            raise RuntimeError("the cache is closed")
-        self._kv._wire.refuse_fork()
-        return self._entries
+    def _decoded(self, entry: Entry) -> EntryT:
+        return cast(EntryT, entry if self._typed is None else self._typed._entry(entry))
+
+    def _all_decoded(self, entries: dict[bytes, Entry]) -> dict[bytes, EntryT]:
+        if self._typed is None:
+            return cast("dict[bytes, EntryT]", entries)
+        return {key: self._decoded(entry) for key, entry in entries.items()}

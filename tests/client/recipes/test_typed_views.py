@@ -1,59 +1,127 @@
-"""Typed views beside the keys of recipes."""
+"""Typed views take classes, and combine with other views and with caches in any order."""
 
-from __future__ import annotations
+import dataclasses
+import pickle
+from pathlib import Path
 
-import asyncio
-from contextlib import AsyncExitStack, aclosing
-
+import msgspec
+import pydantic
 import pytest
 
-import paxoskv
-from paxoskv import JSON, client
+from paxoskv import JSON, BadRequest, GuardFailed, InvalidValue, TypedEntry, ops, sync
+from paxoskv.client import Cache, Lock
+from paxoskv.client.codecs import to_codec
 
 
-async def scanned(kv: client.Store, prefix=None):
-    return dict([item async for item in kv.typed(JSON).scan(prefix)])
+@dataclasses.dataclass
+class Plain:
+    age: int = 0
 
 
-async def test_a_typed_scan_skips_the_keys_of_every_recipe(kv):
-    await kv.typed(JSON).put("app/size", 7)
-    await kv.typed(JSON).put("app/.hidden/size", 8)
-    await paxoskv.Queue(kv, "app").put("not JSON")
-    await paxoskv.RateLimiter(kv, "app", 5, 1e7).hit("ana")
-    await paxoskv.PeriodicJob(kv, "app", 1e7).run(lambda: asyncio.sleep(0))
-    async with AsyncExitStack() as stack:
-        for recipe in (
-            paxoskv.Lock(kv, "app"),
-            paxoskv.Election(kv, "app", value="host7"),
-            paxoskv.RWLock(kv, "app").read(),
-            paxoskv.Semaphore(kv, "app/pool", 2),
-            paxoskv.PeriodicJob(kv, "app", 60),
-            paxoskv.Barrier(kv, "app", 1),
-            paxoskv.Partitioner(kv, "app", ["a"]),
-        ):
-            await stack.enter_async_context(recipe)
-        lease = await stack.enter_async_context(kv.lease())
-        await kv.put(f"app/{lease.id:x}", "", lease=lease)  # a lock of etcd's clients
-        assert await scanned(kv) == await scanned(kv, "app/") == {b"app/.hidden/size": 8, b"app/size": 7}
-        assert await scanned(kv.scoped("app/")) == {b".hidden/size": 8, b"size": 7}
+class Struct(msgspec.Struct):
+    age: int = 0
 
 
-async def test_a_typed_scan_reads_a_directory_that_it_names(kv):
-    await paxoskv.Queue(kv, "jobs").put('{"image": 7}')
-    assert list((await scanned(kv, "jobs/.queue/items/")).values()) == [{"image": 7}]
-    async with paxoskv.Election(kv, "jobs", value='"host7"'):
-        assert list((await scanned(kv, "jobs/.election")).values()) == ["host7"]
+class Model(pydantic.BaseModel):
+    age: int = 0
 
 
-async def test_a_typed_scan_reports_data_that_cannot_be_decoded(kv):
-    await kv.put("app/empty", "")
-    with pytest.raises(ValueError, match="app/empty"):
-        await scanned(kv)
+@pytest.mark.parametrize("kind", [Plain, Struct, Model])
+async def test_a_class_is_stored_as_json_and_validated_both_ways(kv, kind):
+    users = kv.typed(kind).scoped("users/").with_timeout(30)
+    await users.put_many({"ann": kind(age=3), "bob": kind()})
+    assert (await kv.get("users/ann")).value == b'{"age":3}'
+    assert await users.get_many(["ann", "eve"]) == {b"ann": kind(age=3)}
+    wrong = kind()
+    wrong.age = "old"
+    with pytest.raises(BadRequest, match="age"):
+        await users.put("ann", wrong)
+    with pytest.raises(GuardFailed):
+        await users.guarded(ops.absent("ann")).put("bob", kind())
+    await kv.put("users/ann", '{"age": "old"}')
+    with pytest.raises(InvalidValue, match=r"age.*'ann'") as caught:
+        await users.get("ann")
+    assert caught.value.key == b"ann"
 
 
-async def test_a_typed_watch_skips_the_keys_of_recipes(kv):
-    async with paxoskv.Lock(kv, "app"):
-        pass
-    await kv.put("app/size", "7")
-    async with aclosing(kv.typed(JSON).watch("app/", revision=1)) as events:
-        assert (await anext(events))[:2] == (b"app/size", 7)
+def test_containers_and_mixed_classes_survive_a_round_trip():
+    mixed = dataclasses.make_dataclass("Mixed", [("model", Model), ("path", Path)])
+    for kind, value in (list[Model], [Model(age=1)]), (dict[str, int], {"a": 1}), (mixed, mixed(Model(), Path("a"))):
+        assert to_codec(kind).decode(to_codec(kind).encode(value)) == value
+    with pytest.raises(TypeError, match="got Lock"):
+        to_codec(Lock)
+
+
+def test_a_masked_secret_is_not_stored():
+    kind = pydantic.create_model("Login", password=(pydantic.SecretStr, ...))
+    with pytest.raises(BadRequest, match="asterisks"):
+        to_codec(kind).encode(kind(password="hunter2"))
+
+
+@pytest.mark.parametrize("codec", [JSON, to_codec(Plain), to_codec(Model)])
+@pytest.mark.parametrize("data", [b"", b"{", b'"\xff"', b"[" * 10**5, b"1" * 10**4], ids=range(5))
+def test_what_cannot_be_decoded_is_an_invalid_value(codec, data):
+    with pytest.raises(InvalidValue) as caught:
+        codec.decode(data)
+    assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)  # noqa: S301
+
+
+async def test_a_typed_watch_starts_when_it_is_entered_and_passes_a_bad_value(kv):
+    users = kv.typed(Plain)
+    async with users.watch("a") as events, users.watch_key("a") as one:
+        await kv.put("ab", "nonsense")
+        await users.put("a", Plain(1))
+        with pytest.raises(InvalidValue):
+            await events.next()
+        assert (await anext(events)).value == (await one.next()).value == Plain(1)
+        with pytest.raises(TimeoutError, match="no change"):
+            await events.next(0.01)
+    assert [event async for event in events] == []
+    values = users.observe("a")
+    assert await anext(values) == Plain(1)
+    await users.delete("a")
+    assert await anext(values) is None
+    await values.aclose()
+
+
+ORDERS = {
+    "scope, type, cache": lambda cache, kv: cache(kv.scoped("users/").typed(Plain)),
+    "type, scope, cache": lambda cache, kv: cache(kv.typed(Plain).scoped("users/")),
+    "scope, cache, type": lambda cache, kv: cache(kv.scoped("users/")).typed(Plain),
+    "type, cache, scope": lambda cache, kv: cache(kv.typed(Plain), "us").scoped("users/"),
+    "cache, scope, type": lambda cache, kv: cache(kv).scoped("use").scoped("rs/").typed(Plain),
+    "cache, type, scope": lambda cache, kv: cache(kv, "users/a").typed(Plain).scoped("users/"),
+}
+
+
+@pytest.mark.parametrize("combine", ORDERS.values(), ids=ORDERS.keys())
+def test_every_order_gives_the_same_cache(free_node, combine):
+    with sync.connect(free_node.endpoint) as kv, combine(sync.Cache, kv) as cache:
+        changes = cache.changes()
+        with sync.Lock(kv, "users/ann"):
+            revision = kv.put_many({"user": "other", "users/ann": '{"age": 3}'}).revision
+            assert dict(cache.refreshed().items()) == {b"ann": TypedEntry(b"ann", Plain(3), revision)}
+            assert (cache["ann"].value, list(cache), len(cache), cache.get("bob")) == (Plain(3), [b"ann"], 1, None)
+        assert next(changes)[:2] == (b"ann", Plain(3))
+
+
+async def test_a_bad_value_spoils_only_its_own_key_in_a_cache(kv):
+    await kv.put_many({"a/bad": "{", "a/good": "{}"})
+    async with Cache(kv, "a/") as raw:
+        cache = raw.typed(Plain)
+        assert "a/bad" in cache
+        assert (cache["a/good"].value, raw["a/bad"].value) == (Plain(), b"{")
+        with pytest.raises(InvalidValue, match="a/bad"):
+            cache.get("a/bad")
+        with pytest.raises(BadRequest, match="has no keys that begin with b'b/'"):
+            raw.scoped("b/")
+
+
+def test_a_blocking_typed_watch(free_node):
+    with sync.connect(free_node.endpoint) as kv:
+        users = kv.typed(Model).scoped("users/")
+        with users.watch() as events:
+            users.put("ann", Model(age=1))
+            assert next(events)[:2] == (b"ann", Model(age=1))
+        assert list(events) == []
+        assert next(users.observe("ann")) == Model(age=1)

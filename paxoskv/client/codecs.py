@@ -1,0 +1,170 @@
+"""Converts Python values to bytes and back: plain JSON, dataclasses, msgspec structs and pydantic models.
+
+pydantic is optional. It is imported only for a class that was made with it.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, get_args, get_origin, runtime_checkable
+
+import msgspec
+
+from paxoskv.errors import BadRequest, InvalidValue
+from paxoskv.untrusted import prose, shown
+
+if TYPE_CHECKING:
+    import pydantic
+
+T = TypeVar("T")
+
+_MASKED_SECRET = b'"**********"'
+"""What pydantic writes in place of a secret."""
+
+
+@runtime_checkable
+class Codec(Protocol[T]):
+    """Turns values into bytes and back."""
+
+    def encode(self, value: T) -> bytes:
+        """Return the bytes of a value. Raises: BadRequest if it cannot be encoded."""
+
+    def decode(self, data: bytes) -> T:
+        """Return the value. Raises: ValueError if the bytes cannot be decoded."""
+
+
+class _NotJson(InvalidValue, json.JSONDecodeError):
+    """Programs catch either base."""
+
+
+class _NotUnicode(InvalidValue, UnicodeDecodeError):
+    """Programs catch either base."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Unpickle with the constructor, which alone sets the fields of the message."""
+        return type(self), (self.encoding, self.object, self.start, self.end, self.reason), self.__dict__
+
+
+class _Json:
+    """Compact JSON in UTF-8. Keys keep their order. NaN is refused, because JSON has none."""
+
+    def encode(self, value: Any) -> bytes:
+        """Return the bytes of a value. Raises: BadRequest if it cannot be encoded as JSON."""
+        try:
+            return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+        except (TypeError, ValueError, RecursionError) as error:
+            raise BadRequest(f"the value cannot be encoded as JSON: {error}") from None
+
+    def decode(self, data: bytes) -> Any:
+        """Return the value. Raises: InvalidValue."""
+        try:
+            return json.loads(data)
+        except json.JSONDecodeError as error:
+            raise _NotJson(error.msg, error.doc, error.pos) from None
+        except UnicodeDecodeError as error:
+            raise _NotUnicode(*error.args) from None
+        except (ValueError, RecursionError) as error:
+            raise InvalidValue(str(error)) from None
+
+
+JSON: Codec[Any] = _Json()
+
+
+class _MsgspecCodec(Generic[T]):
+    """JSON that is checked against a dataclass, a struct, or another type that msgspec knows."""
+
+    def __init__(self, kind: type[T]) -> None:
+        self._kind = kind
+        self._decoder = msgspec.json.Decoder(kind, dec_hook=from_builtin)
+
+    def encode(self, value: T) -> bytes:
+        try:
+            data = msgspec.json.encode(value, enc_hook=_to_builtin)
+            self.decode(data)  # constructors check no types, and a wrong value would fail every reader
+        except (TypeError, ValueError, OverflowError, RecursionError) as error:
+            raise BadRequest(f"the value is not a valid {name_of(self._kind)}: {error}") from None
+        return data
+
+    def decode(self, data: bytes) -> T:
+        try:
+            return self._decoder.decode(data)
+        except (ValueError, RecursionError) as error:
+            raise InvalidValue(prose(str(error))) from None
+
+
+class _PydanticCodec(Generic[T]):
+    """JSON that is checked by pydantic."""
+
+    def __init__(self, kind: type[T]) -> None:
+        import pydantic
+
+        self._kind = kind
+        self._adapter = pydantic.TypeAdapter(kind)
+        self._failure = pydantic.ValidationError
+
+    def encode(self, value: T) -> bytes:
+        try:
+            data = self._adapter.dump_json(value, by_alias=True, round_trip=True, warnings=False)
+            stored = self.decode(data)
+        except ValueError as error:
+            raise BadRequest(f"the value is not a valid {name_of(self._kind)}: {error}") from None
+        if _MASKED_SECRET in data and stored != value:
+            raise BadRequest("pydantic would store asterisks in place of a secret: give that field a serializer")
+        return data
+
+    def decode(self, data: bytes) -> T:
+        try:
+            return self._adapter.validate_json(data)
+        except self._failure as error:
+            raise InvalidValue(pydantic_message(error)) from None
+
+
+def to_codec(given: Codec[T] | type[T]) -> Codec[T]:
+    """Return the codec for the argument of `typed`. Raises: TypeError."""
+    if isinstance(given, Codec):
+        return given
+    if is_pydantic(given):
+        return _PydanticCodec(given)
+    is_type = get_origin(given) is not None or isinstance(given, type)
+    if not is_type or isinstance(msgspec.inspect.type_info(given), msgspec.inspect.CustomType):
+        raise TypeError(
+            "a codec must have encode and decode methods, like paxoskv.JSON, or be a dataclass, a msgspec struct or a"
+            f" pydantic model; got {name_of(given) if is_type else shown(given)}"
+        )
+    return _MsgspecCodec(given)
+
+
+def is_pydantic(kind: object) -> bool:
+    """Whether a type is a model or dataclass of pydantic, or a container of one."""
+    if isinstance(kind, type) and hasattr(kind, "__pydantic_validator__"):
+        return True
+    return any(is_pydantic(part) for part in get_args(kind))
+
+
+def name_of(kind: object) -> str:
+    """Return the name of a type for messages."""
+    return kind.__name__ if isinstance(kind, type) else str(kind)
+
+
+def pydantic_message(error: pydantic.ValidationError) -> str:
+    """Describe an error in one line, without the input, which may be secret."""
+    problems = [(".".join(map(str, one["loc"])), one["msg"]) for one in error.errors()]
+    return prose("; ".join(f"{place}: {message}" if place else message for place, message in problems))
+
+
+def from_builtin(kind: type, value: Any) -> Any:
+    """Decode the fields that msgspec does not know: paths and pydantic models. Raises: TypeError, ValueError."""
+    if is_pydantic(kind):
+        return _PydanticCodec(kind).decode(msgspec.json.encode(value))
+    if isinstance(kind, type) and issubclass(kind, os.PathLike):
+        return kind(value)  # type: ignore[call-arg]  # the protocol does not describe constructors
+    raise TypeError(f"{name_of(kind)} cannot be read from JSON")
+
+
+def _to_builtin(value: Any) -> Any:
+    if is_pydantic(type(value)):
+        return msgspec.Raw(_PydanticCodec(type(value)).encode(value))
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
+    raise TypeError(f"{name_of(type(value))} cannot be written as JSON")

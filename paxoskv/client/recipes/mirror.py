@@ -1,0 +1,132 @@
+"""A local copy of the keys with a prefix, kept current by a watch. `Cache` and `Settings` are built on it."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+
+from paxoskv.client.arguments import interval
+from paxoskv.client.events import Batch
+from paxoskv.client.observing import read_all, retried
+from paxoskv.client.recipes.line import ended
+from paxoskv.client.results import Entry
+from paxoskv.client.store import Store
+from paxoskv.errors import Compacted, Overloaded, Unavailable
+
+_TEMPORARY = (Unavailable, Overloaded, Compacted)
+
+
+class Mirror:
+    """The entries at `revision`, which never goes backward.
+
+    what: the owner's name in messages. first_revision: that of the first state loaded, None until then.
+    """
+
+    def __init__(self, kv: Store, prefix: bytes, what: str) -> None:
+        self.revision = 0
+        self.first_revision: int | None = None
+        self._kv = kv
+        self._prefix = prefix
+        self._what = what
+        self._entries: dict[bytes, Entry] = {}
+        self._changed: dict[bytes, Entry | None] = {}
+        self._moved = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+
+    async def open(self, may_begin_empty: bool) -> None:
+        """Load the keys, and follow them from then on. Raises: Unavailable, unless it may begin empty."""
+        if self._task is not None:
+            raise RuntimeError(f"a {self._what} can only be entered once: create a new one")
+        try:
+            await self._load()
+        except _TEMPORARY:
+            if not may_begin_empty:
+                raise
+        self._task = asyncio.create_task(self._follow(), name=f"paxoskv {self._what}")
+        self._task.add_done_callback(self._on_ended)
+
+    async def close(self) -> None:
+        """Stop following."""
+        if self._task is not None:
+            await ended(self._task)
+
+    def get(self, key: bytes) -> Entry | None:
+        """Return the entry of a key. Any thread may call this."""
+        changed, entries = self._changed, self.entries()  # in this order: see `_apply`
+        return changed[key] if key in changed else entries.get(key)
+
+    def entries(self) -> dict[bytes, Entry]:
+        """Return the entries themselves, which only the loop's thread may iterate over. Raises: as `check`."""
+        self.check()
+        return self._entries
+
+    def check(self) -> None:
+        """Raises: RuntimeError unless it is open; the error that ended it, if any (P38)."""
+        if self._task is None:
+            raise RuntimeError(f"the {self._what} is not entered: use it in a `with` or `async with` block")
+        if self._task.done():
+            if not self._task.cancelled():
+                self._task.result()
+            raise RuntimeError(f"the {self._what} is closed")
+        self._kv._wire.refuse_fork()
+
+    async def refresh(self) -> None:
+        """Wait until it includes every write that completed before this call. Raises: Unavailable."""
+        await self.reach((await self._kv.sync()).revision)
+        while self.first_revision is None:  # a new cluster is at revision 0
+            await self.move_on()
+
+    async def reach(self, revision: int) -> None:
+        """Wait until it includes a revision."""
+        while self.revision < revision:
+            await self.move_on()
+
+    async def move_on(self) -> None:
+        """Wait until another revision is shown."""
+        self.check()
+        self._moved.clear()
+        await self._moved.wait()
+
+    async def _follow(self) -> None:
+        if self.first_revision is None:
+            await retried(self._load)
+        while True:
+            with suppress(Compacted):
+                async with self._kv.watch(self._prefix, revision=self.revision + 1) as watch:
+                    async for batch in watch.batches(progress=True):
+                        self._apply(batch)
+            await retried(self._load)
+
+    async def _load(self) -> None:
+        entries, revision = await read_all(self._kv, interval(self._prefix, None, None))
+        self._entries = {entry.key: entry for entry in sorted(entries, key=lambda entry: entry.created)}
+        if self.first_revision is None:
+            self.first_revision = revision
+        self._on_change()
+        self._move(revision)
+
+    def _apply(self, batch: Batch) -> None:
+        """Apply a revision atomically for readers in other threads, which look at `_changed` first."""
+        self._changed = {event.key: event.entry for event in batch.events}
+        for key, entry in self._changed.items():
+            if entry is None:
+                self._entries.pop(key, None)
+            else:
+                self._entries[key] = entry
+        self._changed = {}
+        if batch.events:
+            self._on_change()
+        self._move(batch.revision)
+
+    def _on_change(self) -> None:
+        """For subclasses: the entries may have changed."""
+
+    def _move(self, revision: int) -> None:
+        self.revision = revision
+        self._moved.set()
+
+    def _on_ended(self, task: asyncio.Task[None]) -> None:
+        """Wake the waiters. Readers get the error from `check`, so asyncio need not report it."""
+        self._moved.set()
+        if not task.cancelled():
+            task.exception()

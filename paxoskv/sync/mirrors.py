@@ -1,0 +1,136 @@
+"""The blocking versions of the recipes that keep a local copy of keys."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, ItemsView, Iterator, ValuesView
+from typing import Any, Generic, Self, TypeVar, overload
+
+from paxoskv import client as aio
+from paxoskv.client.calls.base import Text
+from paxoskv.client.codecs import Codec
+from paxoskv.client.recipes.cache import EntriesByKey, EntryT, EventT
+from paxoskv.errors import PaxoskvError
+from paxoskv.sync.facade import Part, blocking, entering, items_of
+from paxoskv.sync.store import Store, TypedStore, asyncio_store
+
+T = TypeVar("T")
+
+
+class Cache(Part[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[EntryT, EventT]):
+    """A dict that is kept fresh by a watch: `paxoskv.Cache`, blocking."""
+
+    @overload
+    def __init__(
+        self: Cache[aio.Entry, aio.Event], kv: Store, prefix: Text = b"", *, begin_empty: bool = False
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: Cache[aio.TypedEntry[T], aio.TypedEvent[T]],
+        kv: TypedStore[T],
+        prefix: Text = b"",
+        *,
+        begin_empty: bool = False,
+    ) -> None: ...
+    def __init__(self, kv: Store | TypedStore[Any], prefix: Text = b"", *, begin_empty: bool = False) -> None:
+        view: Any = kv._aio if isinstance(kv, TypedStore) else asyncio_store(kv)
+        super().__init__(aio.Cache(view, prefix, begin_empty=begin_empty), kv)
+
+    __enter__ = entering(aio.Cache.__aenter__)
+    __exit__ = blocking(aio.Cache[Any, Any].__aexit__)
+
+    def changes(self) -> Iterator[EventT]:
+        """Return an iterator over all changes after this call. See `paxoskv.Cache.changes`."""
+        return items_of(self._running(), self._aio.changes())
+
+    def refreshed(self) -> Self:
+        """Wait until the cache includes every write that completed before this call. Raises: Unavailable."""
+        self._running().call(self._aio.refreshed())
+        return self
+
+    def typed(self, codec: Codec[T] | type[T]) -> Cache[aio.TypedEntry[T], aio.TypedEvent[T]]:
+        """Return a view of the same copy whose values are Python values, like the client's `typed`."""
+        return self._view(self._aio.typed(codec))
+
+    def scoped(self, prefix: Text) -> Cache[EntryT, EventT]:
+        """Return a view of the same copy in which every key is relative to `prefix`, like the client's `scoped`."""
+        return self._view(self._aio.scoped(prefix))
+
+    @property
+    def revision(self) -> int:
+        """The revision that the cache shows."""
+        return self._aio.revision
+
+    def __getitem__(self, key: Text) -> EntryT:
+        return self._aio[key]
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._aio
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._copy())
+
+    def __len__(self) -> int:
+        return self._running().call(_in_loop(self._aio.__len__))
+
+    def items(self) -> ItemsView[bytes, EntryT]:
+        """Return all keys with their entries, as of one revision."""
+        return self._aio._all_decoded(self._copy()).items()
+
+    def values(self) -> ValuesView[EntryT]:
+        """Return all entries, as of one revision."""
+        return self._aio._all_decoded(self._copy()).values()
+
+    def _copy(self) -> dict[bytes, aio.Entry]:
+        return self._running().call(_in_loop(self._aio._copy))
+
+    def _view(self, cache: aio.Cache[Any, Any]) -> Cache[Any, Any]:
+        view: Cache[Any, Any] = Cache.__new__(Cache)
+        Part.__init__(view, cache, self)
+        return view
+
+
+class Settings(Part[aio.Settings[T]], Generic[T]):
+    """A program's settings as a typed object that is always current: `paxoskv.Settings`, blocking."""
+
+    def __init__(self, kv: Store, prefix: Text, kind: type[T], *, begin_with_defaults: bool = False) -> None:
+        super().__init__(aio.Settings(asyncio_store(kv), prefix, kind, begin_with_defaults=begin_with_defaults), kv)
+
+    __enter__ = entering(aio.Settings.__aenter__)
+    __exit__ = blocking(aio.Settings.__aexit__)
+    close = blocking(aio.Settings.close)
+
+    def open(self) -> Self:
+        """Load the settings, and keep them current until `close` or the client's end. An alternative to `with`."""
+        return self.__enter__()
+
+    @property
+    def current(self) -> T:
+        """The last good settings. This costs no request. A change replaces the object, so its fields fit together."""
+        return self._aio.current
+
+    @property
+    def error(self) -> PaxoskvError | None:
+        """Why `current` differs from what is stored: InvalidValue, or a refusal such as PermissionDenied. Else None."""
+        return self._aio.error
+
+    @property
+    def revision(self) -> int:
+        """The revision up to which changes have arrived."""
+        return self._aio.revision
+
+    def refreshed(self) -> T:
+        """Wait until every write that completed before this call has arrived. Return `current`. Raises: Unavailable."""
+        return self._running().call(self._aio.refreshed())
+
+    def changed(self, since: T | None = None, *, timeout_s: float | None = None) -> T:
+        """Wait for the next change, and return the new settings. See `paxoskv.Settings.changed`."""
+        return self._running().call(self._aio.changed(since, timeout_s=timeout_s))
+
+    def changes(self) -> Iterator[T]:
+        """Return an iterator over the settings after each change from now on. A slow reader skips to the newest."""
+        return items_of(self._running(), self._aio.changes())
+
+
+async def _in_loop(read: Callable[[], T]) -> T:
+    """Read the entries on the loop's thread, where they cannot change meanwhile."""
+    return read()
