@@ -62,6 +62,8 @@ from paxoskv.untrusted import shown
 
 MARK_SLOTS = 256
 """The digest of every slot that is a multiple of this is kept for a while, for comparison with other replicas (P49)."""
+MARK_MS = 250
+"""So is that of each slot in which log time passes a multiple of this: slots with large values are few."""
 MARKS_MAX = 64
 BULK_MIN = 3
 """Fewer puts than this are faster one by one."""
@@ -311,7 +313,7 @@ class Machine:
         """
         assert slot == self.applied_slot + 1, f"slot {slot} after {self.applied_slot}: slots are applied in order"
         elapsed_ms, commands, features = decoded or read(slot, value)
-        self.applied_slot = slot
+        self.applied_slot, period = slot, self.now_ms // MARK_MS
         if features:
             self.features = self.features.union(features)
         if elapsed_ms:
@@ -329,6 +331,8 @@ class Machine:
         if not slot % MARK_SLOTS:
             self.mark()
             milestones.add(self.milestones, slot, self.marks[slot], MARK_SLOTS)
+        elif self.now_ms // MARK_MS != period:
+            self.mark()
         return replies
 
     def _end_leases(self, commands: list[Command]) -> None:

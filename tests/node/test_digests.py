@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from paxoskv.kv import milestones
+from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import MARK_SLOTS, MARKS_MAX, Machine
 from paxoskv.kv.snapshot import BadSnapshot
@@ -147,6 +148,13 @@ def test_milestones_come_with_a_state():
     assert reloaded(one, without="milestones").milestones == {}
     with pytest.raises(BadSnapshot, match="its milestones are"):
         reloaded(one, milestones=(("1", 2),))
+
+
+def test_a_few_slow_slots_leave_digests_that_all_nodes_have():
+    machine = Machine(KvLimits())
+    for slot in range(1, 11):
+        machine.apply(slot, encode_batch(100, []))
+    assert list(machine.marks) == [3, 5, 8, 10]
 
 
 def test_a_machine_keeps_the_digests_of_its_last_round_slots():
