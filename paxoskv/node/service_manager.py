@@ -1,7 +1,7 @@
 """Notifies systemd, or any other manager that sets NOTIFY_SOCKET. See sd_notify(3).
 
 The node sends READY when it serves clients, STOPPING when it is asked to stop, and watchdog keepalives in between. It
-extends the start timeout while it loads a large state or waits to join a cluster.
+extends the start timeout while it loads a large state or waits to join a cluster. The status line follows the quorum.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ EXTENSION_S = 30.0
 ALONE_S = 10.0
 """A node that finds no quorum for this long counts as started, because its peers may start later or be dead."""
 LOOK_S = 0.05
+STATUS_EVERY_S = 1.0
 
 
 class ServiceManager:
@@ -95,8 +96,10 @@ async def announced(config: NodeConfig, credentials: Credentials | None) -> Asyn
         async with manager.extended_timeout("taking the place of a member whose directory is lost"):
             while node.status.gauges["predecessor"]() is not None:  # noqa: ASYNC110 - nothing signals it
                 await asyncio.sleep(LOOK_S)
-        manager.tell(READY=1, STATUS="serving" if is_served else "waiting for other nodes: no quorum")
-        await manager.watch()
+        manager.tell(READY=1, STATUS=_status_line(is_served))
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(manager.watch())
+            tasks.create_task(_update_status_line(manager, node, is_served))
 
     task = asyncio.create_task(tell(), name="service manager")
     try:
@@ -105,6 +108,21 @@ async def announced(config: NodeConfig, credentials: Credentials | None) -> Asyn
         task.cancel()
         with suppress(asyncio.CancelledError):
             await task
+
+
+def _status_line(is_served: bool) -> str:
+    return "serving" if is_served else "waiting for other nodes: no quorum"
+
+
+async def _update_status_line(manager: ServiceManager, node: Node, was_served: bool) -> None:
+    """Report each loss and return of the quorum, until cancelled. Only a return is checked with a read."""
+    while True:
+        await asyncio.sleep(STATUS_EVERY_S)
+        has_leader = bool(node.status.engine.replica.leader)
+        is_served = has_leader and (was_served or await _is_served(node))
+        if is_served != was_served:
+            manager.tell(STATUS=_status_line(is_served))
+        was_served = is_served
 
 
 async def _is_served(node: Node) -> bool:

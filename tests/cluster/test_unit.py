@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 import shlex
@@ -15,14 +16,17 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from paxoskv.cli.authority import Authority
+from paxoskv.node import service_manager
 from paxoskv.node.service_manager import ServiceManager
 from tests.cluster.clusters import END_TIMEOUT_S, START_TIMEOUT_S, mortal
 from tests.manual import read
+from tests.nodes import Running, config_in
 from tests.support import LOOPBACK, PortLease
 
 GROUP = 4242
@@ -116,6 +120,32 @@ def test_it_serves_with_tls_before_it_counts_as_started(place: Path, ports: Port
         finally:
             node.kill()
             node.wait()
+
+
+async def test_the_status_line_follows_the_quorum(
+    place: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service_manager, "ALONE_S", 0.5)
+    monkeypatch.setattr(service_manager, "STATUS_EVERY_S", 0.02)
+    monkeypatch.setenv("NOTIFY_SOCKET", str(place / "notify"))
+    first = config_in(place, ports, members=2)
+    second = replace(
+        first,
+        node=2,
+        directory=place / "second",
+        listen_client=f"{LOOPBACK}:{ports.take(1)[0]}",
+        listen_peer="",
+        advertise_client="",
+    )
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(str(place / "notify"))
+        manager.settimeout(START_TIMEOUT_S)
+        async with Running(first, [service_manager.announced]):
+            heard = await asyncio.to_thread(told, manager, "READY=1")
+            assert heard[-1].endswith("no quorum")
+            async with Running(second):
+                await asyncio.to_thread(told, manager, "STATUS=serving")
+            await asyncio.to_thread(told, manager, "STATUS=waiting for other nodes: no quorum")
 
 
 def test_systemd_understands_every_line(tmp_path: Path) -> None:
