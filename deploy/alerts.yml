@@ -68,8 +68,9 @@ groups:
         annotations:
           summary: 'a link is slow'
           description: 'Elections start after 0.4 s. Fix the link, or raise `election_timeout_s`.'
+      # Prometheus scrapes each node at a different moment, so a node is compared with where the others were a minute ago.
       - alert: PaxoskvNodeBehind
-        expr: 'paxoskv_server_proposals_applied_total < on (job) group_left () (max by (job) (paxoskv_server_proposals_committed_total) - 1000)'
+        expr: 'paxoskv_server_proposals_applied_total < on (job) group_left () (max by (job) (paxoskv_server_proposals_committed_total offset 1m) - 1000)'
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -32,19 +32,28 @@ services:
   node1:
     <<: *node
     command: node --node 1
-    environment: {<<: *settings, PAXOSKV_ADVERTISE_CLIENT: "127.0.0.1:7301"}
+    environment:
+      <<: *settings
+      PAXOSKV_ADVERTISE_CLIENT: 127.0.0.1:7301
+      PAXOSKV_ADVERTISE_HTTP: 127.0.0.1:7501
     ports: ["127.0.0.1:7301:7300", "127.0.0.1:7501:7500"]
     volumes: ["node1:/data"]
   node2:
     <<: *node
     command: node --node 2
-    environment: {<<: *settings, PAXOSKV_ADVERTISE_CLIENT: "127.0.0.1:7302"}
+    environment:
+      <<: *settings
+      PAXOSKV_ADVERTISE_CLIENT: 127.0.0.1:7302
+      PAXOSKV_ADVERTISE_HTTP: 127.0.0.1:7502
     ports: ["127.0.0.1:7302:7300", "127.0.0.1:7502:7500"]
     volumes: ["node2:/data"]
   node3:
     <<: *node
     command: node --node 3
-    environment: {<<: *settings, PAXOSKV_ADVERTISE_CLIENT: "127.0.0.1:7303"}
+    environment:
+      <<: *settings
+      PAXOSKV_ADVERTISE_CLIENT: 127.0.0.1:7303
+      PAXOSKV_ADVERTISE_HTTP: 127.0.0.1:7503
     ports: ["127.0.0.1:7303:7300", "127.0.0.1:7503:7500"]
     volumes: ["node3:/data"]
 

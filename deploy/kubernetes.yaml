@@ -1,4 +1,6 @@
-# Three nodes with TLS on three Kubernetes machines. Clients in the same namespace connect to paxoskv-0.paxoskv:7300.
+# Three nodes with TLS on three Kubernetes machines. Give clients in the same namespace all three addresses, so that they
+# can start while any pod is down:
+#   PAXOSKV_ENDPOINTS=paxoskv-0.paxoskv:7300,paxoskv-1.paxoskv:7300,paxoskv-2.paxoskv:7300
 #
 # Build the image from a checkout. Copy it to the machines, or push it to your registry and change the name below:
 #   podman build -t localhost/paxoskv -f deploy/Containerfile .

@@ -9,8 +9,8 @@
 set -euo pipefail
 
 fail() { echo "try-network: $1" >&2; exit "${2:-2}"; }
-[[ $(uname) == Linux ]] || fail "network namespaces are a thing of Linux"
-[[ $(id -u) == 0 ]] || fail "it makes network namespaces, which takes root: sudo env \"PATH=\$PATH\" $0"
+[[ $(uname) == Linux ]] || fail "this script needs Linux, because it uses network namespaces"
+[[ $(id -u) == 0 ]] || fail "creating network namespaces needs root: sudo env \"PATH=\$PATH\" $0"
 for tool in ip paxoskv; do
     command -v "$tool" >/dev/null || fail "there is no $tool in PATH"
 done
@@ -26,7 +26,7 @@ clean_up() {
     for pid in "${pids[@]}"; do kill "$pid" 2>/dev/null || true; done
     for pid in "${pids[@]}"; do wait "$pid" 2>/dev/null || true; done
     for namespace in "${made[@]}"; do ip netns delete "$namespace"; done
-    if ((code)); then echo "try-network: failed; the logs and all else are in $directory" >&2; else rm -r "$directory"; fi
+    if ((code)); then echo "try-network: failed; the logs and the data are in $directory" >&2; else rm -r "$directory"; fi
     exit "$code"
 }
 trap clean_up EXIT
@@ -34,7 +34,7 @@ trap 'exit 130' INT
 trap 'exit 143' TERM
 
 namespace() {
-    ip netns add "$1" || fail "cannot make a network namespace: is this a container without the right to?" 75
+    ip netns add "$1" || fail "cannot create a network namespace; a container may lack the permission" 75
     made+=("$1")
     ip -n "$1" link set lo up
 }
@@ -98,7 +98,7 @@ eventually() {  # what it waits for, and a command
         fi
         sleep 0.5
     done
-    fail "in vain waited for: $what" 1
+    fail "timed out waiting for: $what" 1
 }
 refused() {  # an exit code, and a command that has to end with it
     local expected=$1 code=0
@@ -107,9 +107,9 @@ refused() {  # an exit code, and a command that has to end with it
     [[ $code == "$expected" ]] || fail "paxoskv $* ended with exit code $code instead of $expected" 1
 }
 
-eventually "three nodes with TLS are well" client doctor
+eventually "three nodes with TLS are healthy" client doctor
 PAXOSKV_CA='' PAXOSKV_CERT='' PAXOSKV_KEY='' refused 2 get greeting
-echo "ok  without a certificate nobody gets in"
+echo "ok  a client without a certificate is refused"
 
 export PAXOSKV_NEW_PASSWORD=$name
 client user add root >/dev/null
@@ -125,18 +125,18 @@ echo "ok  users may do what their roles allow, and no more"
 
 leader=$(client status -o json | sed 's/.*"leader": \([0-9]*\).*/\1/')
 ip -n "$hub" link set "port$leader" down
-eventually "writes go on without node $leader, whose cable is out" client put guests/greeting "still here"
+eventually "writes continue while node $leader is disconnected" client put guests/greeting "still here"
 ip -n "$hub" link set "port$leader" up
-eventually "node $leader is back, and all is well" client doctor
+eventually "node $leader is back, and the cluster is healthy" client doctor
 [[ $(client get guests/greeting) == "still here" ]] || fail "a write was lost" 1
 
 stop KILL 3
 start 4 --dir "$directory/data4" --join 10.77.0.1:7400 --listen-peer 10.77.0.4:7400
 export PAXOSKV_ENDPOINTS=10.77.0.1:7300,10.77.0.2:7300,10.77.0.4:7300
 as_root member replace 3 4=10.77.0.4:7400 >/dev/null
-eventually "node 4 has the place of node 3, which is dead, and all is well" client doctor
+eventually "node 4 has replaced the dead node 3, and the cluster is healthy" client doctor
 stop KILL 1
-eventually "writes go on with nodes 2 and 4 alone, so the new one votes" client put guests/greeting "still here, too"
+eventually "writes continue with nodes 2 and 4 alone, so the new one votes" client put guests/greeting "still here, too"
 
 as_root backup "$directory/backup.db" >/dev/null
 client put guests/greeting "after the backup" >/dev/null
@@ -155,8 +155,8 @@ END
     paxoskv restore "$directory/backup.db" --config "$directory/node$node.toml" >/dev/null
     start "$node" --config "$directory/node$node.toml"
 done
-eventually "three new nodes, founded from a backup, are well" client doctor
-[[ $(client get guests/greeting) == "still here, too" ]] || fail "the new cluster has another state than the backup" 1
+eventually "three new nodes, restored from a backup, are healthy" client doctor
+[[ $(client get guests/greeting) == "still here, too" ]] || fail "the new cluster differs from the backup" 1
 refused 77 put greeting hello
 echo "ok  they have its keys, and its users with their roles"
-echo "all is well"
+echo "all steps passed"

@@ -166,6 +166,32 @@ def test_the_alarms_about_certificates_go_off_in_time(tmp_path: Path) -> None:
     promtool("test", "rules", "test.yml", cwd=tmp_path)
 
 
+@pytest.mark.parametrize("interval_s", [15, 60])
+@pytest.mark.parametrize("is_stuck", [False, True])
+def test_only_a_node_that_lags_is_reported_as_behind(tmp_path: Path, interval_s: int, is_stuck: bool) -> None:
+    """Three nodes apply 5,000 slots a second, and are scraped at different moments. Node 0 may stop after 2 minutes."""
+
+    def samples(node: int) -> str:
+        last_s = 120 if is_stuck and node == 0 else 400
+        offset_s = node * interval_s // 3
+        return " ".join(str(5_000 * min(at_s, last_s)) if at_s % interval_s == offset_s else "_" for at_s in range(400))
+
+    series = [
+        {"series": f'paxoskv_server_proposals_{kind}_total{{job="paxoskv",instance="{node}"}}', "values": samples(node)}
+        for kind in ("applied", "committed")
+        for node in range(3)
+    ]
+    labels = {"job": "paxoskv", "instance": "0", "severity": "warning"}
+    expected = [{"exp_labels": labels, "exp_annotations": annotations("NodeBehind")}] if is_stuck else []
+    check = {"eval_time": "6m", "alertname": "PaxoskvNodeBehind", "exp_alerts": expected}
+    test = {
+        "rule_files": [str(DEPLOY / "alerts.yml")],
+        "tests": [{"interval": "1s", "input_series": series, "alert_rule_test": [check]}],
+    }
+    (tmp_path / "test.yml").write_text(yaml.safe_dump(test))
+    promtool("test", "rules", "test.yml", cwd=tmp_path)
+
+
 def annotations(alert: str) -> dict[str, str]:
     """Return what an alarm says."""
     (group,) = yaml.safe_load((DEPLOY / "alerts.yml").read_text(encoding="utf-8"))["groups"]
@@ -190,8 +216,9 @@ def test_the_composed_nodes_have_valid_configurations_that_agree() -> None:
     for name, service in services.items():
         environment = service["environment"] | {"PAXOSKV_BOOTSTRAP": "false"}
         configs[name] = started(shlex.split(service["command"]), environment)
-        assert configs[name].advertise_client == service["ports"][0].rpartition(":")[0]
-        assert service["ports"][0].rpartition(":")[2] == environment["PAXOSKV_LISTEN_CLIENT"].rpartition(":")[2]
+        published = {f"0.0.0.0:{inner}": outer for outer, inner in (one.rsplit(":", 1) for one in service["ports"])}
+        assert configs[name].advertise_client == published[configs[name].listen_client]
+        assert configs[name].advertise_http == published[configs[name].listen_http]
     assert [config.node for config in configs.values()] == [1, 2, 3]
     assert {name: f"{name}:7400" for name in configs} == dict(
         zip(configs, configs["node1"].cluster.values(), strict=True)
@@ -237,6 +264,12 @@ def test_each_pod_starts_its_own_node(resources, ordinal, tmp_path) -> None:
     assert ports == {port["name"]: port["port"] for port in resources["Service"]["spec"]["ports"]}
 
 
+def test_clients_are_given_the_address_of_every_pod(resources) -> None:
+    header = (DEPLOY / "kubernetes.yaml").read_text(encoding="utf-8")
+    pods = range(resources["StatefulSet"]["spec"]["replicas"])
+    assert f"PAXOSKV_ENDPOINTS={','.join(f'paxoskv-{pod}.paxoskv:7300' for pod in pods)}\n" in header
+
+
 def test_no_image_comes_from_a_public_registry(resources) -> None:
     """Somebody else may give theirs our name. "localhost" is no registry that anybody can publish to."""
     containers = resources["StatefulSet"]["spec"]["template"]["spec"]["containers"]
@@ -280,4 +313,4 @@ def test_the_trial_in_namespaces_says_what_it_lacks_before_it_makes_anything() -
     script = DEPLOY / "try-network.sh"
     done = subprocess.run([script], env={"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}, capture_output=True, text=True)
     assert done.returncode == 2
-    assert re.fullmatch(r"try-network: [^\n]*(root|in PATH|a thing of Linux)[^\n]*\n", done.stderr), done.stderr
+    assert re.fullmatch(r"try-network: [^\n]*(root|in PATH|needs Linux)[^\n]*\n", done.stderr), done.stderr
