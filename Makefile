@@ -4,12 +4,15 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help setup run test check fix mutants fuzz etcd network prove clean
+.NOTPARALLEL:
+.PHONY: help setup run test test-rest test-all test-deploy lint check fix mutants fuzz etcd network prove clean
 
 # Processes that tests start would compile all sources anew each time, for most of the time that it takes to run them.
 unexport PYTHONDONTWRITEBYTECODE
 
 BIN := .venv/bin
+# Stamps: .venv has what a node needs, or the tools for development as well.
+RUNNABLE := .venv/.runnable
 INSTALLED := .venv/.installed
 # What to look for, the version in .ci/constraints.txt first; `make setup PYTHON=/path/to/python` decides otherwise.
 PYTHON ?=
@@ -21,6 +24,9 @@ WORKERS ?=
 JOBS := $(or $(WORKERS),2)
 # Work stealing keeps a file's tests together, so that they share their cluster, and leaves no process idle at the end.
 PYTEST := $(BIN)/python -m pytest -n $(or $(WORKERS),4) --dist worksteal
+# What `make test` runs. A new test belongs to it if it is in one of these folders or files.
+CORE := tests/paper tests/paxos tests/kv tests/storage tests/client tests/sync
+CORE += tests/simulator/test_runs.py tests/cluster/test_kills.py
 # Simulated lives per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0
 FUZZ_INPUTS ?= 1000000
@@ -30,21 +36,32 @@ PROVE_SEEDS ?= 20000
 PROVE_SECONDS ?= 300
 
 help:  ## this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-7s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: $(INSTALLED)  ## make .venv with paxoskv and the tools; again only when pyproject.toml or the versions change
+setup: $(INSTALLED)  ## create .venv with paxoskv and the tools for development
 
-run: $(INSTALLED)  ## set-up, then a 3-node cluster in the foreground, data in ./.paxoskv; Ctrl-C stops it
+run: $(RUNNABLE)  ## install what a node needs, and run 3 nodes in the foreground, data in ./.paxoskv; Ctrl-C stops them
 	@exec $(BIN)/paxoskv cluster up --dir .paxoskv $(if $(BASE_PORT),--base-port $(BASE_PORT))
 
-test: $(INSTALLED)  ## set-up, then all tests
+test: $(INSTALLED)  ## the core tests: Paxos, state machine, storage, clients, a simulation, killed nodes; 2 minutes
+	@exec $(PYTEST) $(CORE)
+
+test-rest: $(INSTALLED)  ## the tests that `make test` leaves out
+	@exec $(PYTEST) $(addprefix --ignore=,$(CORE))
+
+test-all: $(INSTALLED)  ## both of them; 10 minutes
 	@exec $(PYTEST)
 
-check: $(INSTALLED)  ## format, lint, types, tests; changes no file
+test-deploy: $(INSTALLED)  ## run the unit under systemd in qemu, and the alerts in Prometheus; needs root, and Linux
+	@exec $(BIN)/python -m scripts.deploy
+
+lint: $(INSTALLED)  ## check format, lint, and types for Linux and macOS; changes no file
 	$(BIN)/ruff format --check
 	$(BIN)/ruff check
-	$(BIN)/mypy
-	$(PYTEST)
+	$(BIN)/mypy --platform linux
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+
+check: lint test-all  ## lint, then all tests
 
 fix: $(INSTALLED)  ## repair what the linter can, and format
 	$(BIN)/ruff check --fix
@@ -62,7 +79,7 @@ etcd: $(INSTALLED)  ## run the test suites of etcd and its clients, and Patroni,
 network: $(INSTALLED)  ## try a deployment with TLS and users in network namespaces; needs root, and Linux
 	PATH="$(CURDIR)/.venv/bin:$$PATH" deploy/try-network.sh
 
-prove: $(INSTALLED)  ## the long forms of all proofs, hours: simulated lives, tormented clusters, exhaustive runs, mutants, fuzzing
+prove: $(INSTALLED)  ## the long forms of all proofs, hours: simulations, real clusters with faults, exhaustive runs, mutants, fuzzing
 	PAXOSKV_LONG_TESTS=1 $(BIN)/python -m pytest -n $(JOBS) -m long
 	$(BIN)/paxoskv simulate --seeds $(PROVE_SEEDS)
 	for nodes in 3 5; do $(BIN)/paxoskv verify --nodes $$nodes --seconds $(PROVE_SECONDS); done
@@ -75,14 +92,28 @@ clean:  ## remove .venv and caches; never the data in ./.paxoskv
 	rm -rf .venv .mypy_cache .pytest_cache .ruff_cache .hypothesis build dist
 	find paxoskv tests scripts -name __pycache__ -type d -prune -exec rm -rf {} +
 
-# The stamp is written last: an interrupted or failed installation leaves none and is done again.
+# install(requirement, description). pip's output is cut down to one line for each package that it fetches.
+# The make of macOS ignores .SHELLFLAGS, so these commands do not depend on it.
+define install
+@$(BIN)/python -m pip --version >/dev/null 2>&1 || { \
+python="$$(.ci/find-python $(PYTHONS))" && \
+echo "Creating .venv with $$python" && \
+"$$python" -m venv --clear .venv; }
+@echo "Installing $(2) into .venv"
+@$(BIN)/python -m pip install --quiet --disable-pip-version-check --upgrade pip 2>/dev/null || :  # installs faster
+@set -o pipefail; $(BIN)/python -u -m pip install --disable-pip-version-check -c .ci/constraints.txt -e '$(1)' | \
+while read -r verb name rest; do case "$$verb $$name" in \
+Collecting*) echo "  fetching $${name%%[<>=!~;]*}";; "Installing collected") echo "  unpacking and compiling";; esac; done || \
+{ echo "make: the installation failed; the reason is above. pip uses your own configuration: pip config list" >&2; exit 1; }
+endef
+
+# A stamp is written last, so an interrupted or failed installation is repeated.
+$(RUNNABLE): pyproject.toml .ci/constraints.txt
+	@rm -f $@
+	$(call install,.,paxoskv and the packages that a node needs)
+	@touch $@
+
 $(INSTALLED): pyproject.toml .ci/constraints.txt
 	@rm -f $@
-	@$(BIN)/python -m pip --version >/dev/null 2>&1 || { \
-	python="$$(.ci/find-python $(PYTHONS))"; \
-	echo "making .venv with $$python"; \
-	"$$python" -m venv --clear .venv; }
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --upgrade pip 2>/dev/null || :  # installs faster
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -c .ci/constraints.txt -e '.[dev]' || \
-	{ echo "make: the installation failed; the reason is above. pip uses your own configuration: pip config list" >&2; exit 1; }
-	@touch $@
+	$(call install,.[dev],paxoskv and the tools for development)
+	@touch $@ $(RUNNABLE)

@@ -1,0 +1,125 @@
+"""Lets a real Prometheus scrape a healthy cluster under load, with the rules and the example of deploy/alerts.yml."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import subprocess
+import tempfile
+import time
+import urllib.parse
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import click
+
+import paxoskv
+from paxoskv.launcher.ports import LOOPBACK, Ports
+from scripts.deploy.files import BUILD, DEPLOY, header_blocks, record
+from scripts.etcd.servers import NODES, endpoint_of, wait_for
+from scripts.etcd.tools import program
+from scripts.measure.clusters import Cluster, cluster, free_base
+
+RULES = "alerts.yml"
+INTERVAL_S = 15
+"""Of scrapes and evaluations, as in the configuration that comes with Prometheus."""
+LOAD_S = 360
+"""The slowest rules fire after five minutes."""
+WRITES_PER_S = 300
+"""Each write takes a slot. Between the scrapes of two nodes, the log grows by thousands of them."""
+
+
+def run() -> None:
+    """Check that no alert fires under load, and that one does when the quorum is lost. Raises: ClickException."""
+    server = program("prometheus", "prometheus")
+    rules = (DEPLOY / RULES).read_text()
+    BUILD.mkdir(parents=True, exist_ok=True)
+    base_port = free_base(len(NODES))
+    with (
+        cluster(BUILD, len(NODES), "--tls", base_port=base_port) as made,
+        _prometheus(server, _configuration(rules, made, base_port)) as url,
+    ):
+        wait_for("a scrape of every node", lambda: len(_query(url, "up == 1")) == len(NODES), 120)
+        click.echo(f"ok  Prometheus scrapes {len(NODES)} nodes with TLS; the load runs for {LOAD_S} s")
+        writes = asyncio.run(_load(made))
+        _check_rules(url, rules)
+        if fired := _fired(url):
+            raise click.ClickException(f"a healthy cluster raised {', '.join(sorted(fired))}")
+        click.echo(f"ok  no alert fired during {writes:,} writes and as many reads")
+
+        for node in NODES[1:]:
+            made.verb("kill", str(node))
+        wait_for("PaxoskvNoLeader", lambda: "PaxoskvNoLeader" in _fired(url), 120)
+        click.echo("ok  PaxoskvNoLeader fires when the quorum is lost")
+    record(RULES, rules)
+
+
+def _configuration(rules: str, made: Cluster, base_port: int) -> str:
+    """Return the example from the header of the rules, with this cluster's CA and addresses."""
+    (example,) = header_blocks(rules)
+    targets = json.dumps([endpoint_of(node, base_port) for node in NODES])
+    example, replaced = re.subn(r"targets: \[.*?\]", f"targets: {targets}", example)
+    assert replaced == 1, "only this cluster may be scraped"
+    example = example.replace("/etc/prometheus/paxoskv-ca.pem", json.dumps(str(made.directory / "certs/ca.pem")))
+    intervals = f"global: {{scrape_interval: {INTERVAL_S}s, evaluation_interval: {INTERVAL_S}s}}"
+    return f"{intervals}\nrule_files: [{json.dumps(str(DEPLOY / RULES))}]\n{example}"
+
+
+@contextmanager
+def _prometheus(server: str, configuration: str) -> Iterator[str]:
+    """Run a server, and yield its URL."""
+    ports = Ports()
+    address = f"{LOOPBACK}:{ports.take()}"
+    with tempfile.TemporaryDirectory(dir=BUILD) as directory, (BUILD / "prometheus.log").open("w") as log:
+        Path(directory, "prometheus.yml").write_text(configuration)
+        options = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address={address}"]
+        with subprocess.Popen([server, *options], cwd=directory, stdout=log, stderr=log) as process:
+            try:
+                yield f"http://{address}"
+            finally:
+                process.terminate()
+                ports.release()
+
+
+async def _load(made: Cluster) -> int:
+    """Write and read at a steady pace for `LOAD_S`, and return the number of writes."""
+    files = (made.directory / "certs" / name for name in ("ca.pem", "client-admin.pem", "client-admin.key"))
+    began_s, writes = time.monotonic(), 0
+    async with paxoskv.connect(made.endpoints, timeout_s=30, ssl=paxoskv.tls_context(*files)) as kv:
+        while (elapsed_s := time.monotonic() - began_s) < LOAD_S:
+            await asyncio.sleep(writes / WRITES_PER_S - elapsed_s)
+            key = f"load/{writes % 1000}"
+            await kv.put(key, bytes(256))
+            await kv.get(key)
+            writes += 1
+    return writes
+
+
+def _check_rules(url: str, rules: str) -> None:
+    """A rule that fails, or that reads a metric which no node has, would never fire. Raises: ClickException."""
+    (group,) = _get(url, "rules")["groups"]
+    problems = [f"{rule['name']}: {rule.get('lastError')}" for rule in group["rules"] if rule["health"] != "ok"]
+    metrics = sorted(set(re.findall(r"\bpaxoskv_\w+", rules)))
+    problems += [f"no node has the metric {metric}" for metric in metrics if not _query(url, metric)]
+    if problems:
+        raise click.ClickException("\n".join(problems))
+    click.echo(f"ok  {len(group['rules'])} rules are evaluated, and their {len(metrics)} metrics exist")
+
+
+def _fired(url: str) -> set[str]:
+    """Return the alerts that have fired since the start."""
+    return {row["metric"]["alertname"] for row in _query(url, 'count_over_time(ALERTS{alertstate="firing"}[1h])')}
+
+
+def _query(url: str, expression: str) -> Any:
+    return _get(url, f"query?query={urllib.parse.quote(expression)}")["result"]
+
+
+def _get(url: str, path: str) -> Any:
+    without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with without_proxy.open(f"{url}/api/v1/{path}", timeout=60) as answer:
+        return json.load(answer)["data"]

@@ -1,0 +1,77 @@
+#!/bin/bash
+# Runs as root in the virtual machine of systemd.py. install.sh, tls.sh and bootstrap.sh hold the commands from the
+# header of the unit, which are written for node 2. The cluster has two nodes, so that one alone has no quorum.
+set -euo pipefail
+exec >/dev/ttyS1 2>&1
+cd "$(dirname "$0")"
+export PAXOSKV_ENDPOINTS=127.0.0.1:7301,127.0.0.1:7302
+
+report() {
+    (($? == 0)) && return
+    echo "FAILED: $BASH_COMMAND"
+    journalctl --no-pager --lines=60 --unit='paxoskv@*'
+}
+trap report EXIT
+
+for_node() { sed "s/2/$1/g" "$2" | bash -e; }  # a node, and a part of the header
+client() { paxoskv --timeout 120 "$@"; }
+property() { systemctl show --value --property="$2" "paxoskv@$1"; }
+
+await() {  # a node, a property, and a pattern for its value
+    for _ in {1..300}; do
+        [[ $(property "$1" "$2") == $3 ]] && return
+        sleep 1
+    done
+    echo "$2 of node $1 is '$(property "$1" "$2")', and not '$3'"
+    return 1
+}
+
+configure() {  # a node, and "plain" or "tls"
+    local file=/etc/paxoskv/node$1.toml
+    sed -e "s/^node = 1/node = $1/; s/,3=127.0.0.1:7403//" example.toml >"$file"
+    # The emulated processor is too slow for the default timeout.
+    sed -i 's/^# election_timeout_s = .*/election_timeout_s = 5.0/; s/^# heartbeat_s = .*/heartbeat_s = 0.5/' "$file"
+    if [[ $2 == tls ]]; then
+        sed -i -E "s/^# (tls_(cert|key|ca) = )/\1/; s/node-1\./node-$1./" "$file"
+        (cd certs && for_node "$1" ../tls.sh)
+    fi
+}
+
+try() {  # "plain" or "tls"
+    configure 1 "$1"
+    configure 2 "$1"
+    for_node 2 bootstrap.sh
+    await 2 StatusText '*no quorum'
+    echo "ok  $1: node 2 starts, and reports that it has no quorum"
+    for_node 1 bootstrap.sh
+    await 1 StatusText serving
+    await 2 StatusText serving
+    [[ ! -e /run/paxoskv-bootstrap-1.env && ! -e /run/paxoskv-bootstrap-2.env ]]
+    [[ $(stat --format=%u "/proc/$(property 2 MainPID)") != 0 ]]
+    echo "ok  $1: node 1 starts, both report that they serve, and the bootstrap files are gone"
+
+    client put greeting "$1" >/dev/null
+    systemctl restart paxoskv@1 paxoskv@2
+    [[ $(client get greeting) == "$1" ]]
+    echo "ok  $1: a write survives a restart"
+
+    await 2 StatusText serving
+    systemctl stop paxoskv@1
+    await 2 StatusText '*no quorum'
+    systemctl stop paxoskv@2
+    for node in 1 2; do
+        [[ $(property $node Result) == success && $(property $node NRestarts) == 0 ]]
+    done
+    echo "ok  $1: node 2 reports the loss of its quorum, and both nodes stop cleanly"
+}
+
+[[ $(</proc/1/comm) == systemd ]]
+source install.sh
+cp /etc/paxoskv/node2.toml example.toml
+echo "ok  installed under $(systemctl --version | sed -n 1p)"
+try plain
+
+systemctl clean --what=state paxoskv@1 paxoskv@2
+export PAXOSKV_CA=certs/ca.pem PAXOSKV_CERT=certs/client-admin.pem PAXOSKV_KEY=certs/client-admin.key
+try tls
+echo "all steps passed"
