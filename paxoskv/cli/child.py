@@ -44,7 +44,8 @@ async def run_child(command: Sequence[str], variables: Mapping[str, str], holdin
     variables: added to its environment. If `holding` is lost, the command and its descendants get SIGTERM, and SIGKILL
     10 s later. The same happens if this process gets SIGTERM or SIGHUP, or dies. The command handles Ctrl-C itself: it
     gets SIGINT from the terminal, or from this process if there is no terminal.
-    Raises: Failure if it cannot be started; LeaseLost if the supervisor has stopped it for lack of a renewal.
+    Raises: Failure if it cannot be started; LeaseLost if the supervisor has stopped it, or not started it, for lack of
+    the lock.
     """
     ours, theirs = socket.socketpair()
     with ours:
@@ -110,6 +111,9 @@ def _exit_code(code: int, channel: socket.socket, command: str, holding: Holding
         error, pid = supervise.REPORT.unpack_from(report)
     except (BlockingIOError, ConnectionResetError, struct.error):  # the supervisor ended before it could start anything
         return 128 - code if code < 0 else code
+    if error == supervise.TOO_LATE:
+        holding.check()
+        raise LeaseLost(f"{command!r} was not started: the lock counted as lost while this process paused. Raise --ttl")
     if error == errno.ENOENT:
         raise _not_found(command)
     if error:

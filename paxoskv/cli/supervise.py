@@ -6,7 +6,7 @@ It imports only the standard library, and starts quickly.
 The keeper repeatedly sends the time until which the lock is certainly held, and signals for the command. If the socket
 closes, the keeper has died. The command then gets SIGTERM, and SIGKILL before another client can get the lock. If the
 time passes, the keeper is paused or cut off, and the lock is lost. The command then gets SIGTERM, and SIGKILL after
-`GRACE_S`.
+`GRACE_S`. If the time has already passed when this process starts, the command does not run at all.
 
 PLACE is `session` or `terminal`. With `session`, the command gets its own session, so that signals reach its
 descendants. With `terminal`, it stays in the foreground, where Ctrl-C and Ctrl-Z reach it. A signalled shell exits at
@@ -32,7 +32,9 @@ GRACE_S = 10.0
 ORDER = struct.Struct("=Bd")
 """To the supervisor: a signal for the command or 0, and the time (`now_s`) until which the lock is held."""
 REPORT = struct.Struct("=ii")
-"""From the supervisor, once: the errno of starting the command or 0, and its process ID."""
+"""From the supervisor, once: the errno of starting the command, `TOO_LATE` or 0, and its process ID."""
+TOO_LATE = -1
+"""The command was not started, because the time had passed."""
 OVERDUE = b"!"
 """Follows the report if the command is stopped because the time has passed. The keeper may know of a later renewal."""
 
@@ -54,21 +56,36 @@ def main(channel: int, place: str, command: list[str]) -> int:
     signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
     for number in (signal.SIGCHLD, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
         signal.signal(number, lambda *_: None)  # they are for the command, which does not inherit this
+    orders = _read_orders(channel)
     try:
-        process = _start(command, has_session=place == "session")
+        process = _start(command, place == "session", orders[-1][1]) if orders else None
     except OSError as error:
         os.write(channel, REPORT.pack(error.errno, 0))
         return 0
+    if process is None:
+        with suppress(ConnectionError):
+            os.write(channel, REPORT.pack(TOO_LATE, 0))
+        return 0
     os.write(channel, REPORT.pack(0, process.pid))
-    return _Supervision(channel, wakes, process, has_session=place == "session").run()
+    return _Supervision(channel, wakes, process, has_session=place == "session").run(orders)
 
 
-def _start(command: list[str], has_session: bool) -> subprocess.Popen[bytes]:
-    """Start the command. Raises: OSError."""
+def _read_orders(channel: int) -> list[tuple[int, float]]:
+    """Wait for an order, and return all that have arrived. Return none if the keeper has died."""
+    data = b""
+    with suppress(ConnectionError):
+        data = os.read(channel, ORDER.size * _ORDERS_MAX)
+    return [] if len(data) % ORDER.size else list(ORDER.iter_unpack(data))
+
+
+def _start(command: list[str], has_session: bool, expires_s: float) -> subprocess.Popen[bytes] | None:
+    """Start the command, unless the time `expires_s` has passed. Raises: OSError."""
     foreground = os.getpgrp()
     if not has_session:
         os.setpgid(0, 0)  # Ctrl-Z must not stop us too
     _control_process(_PR_SET_CHILD_SUBREAPER, 1)  # a container's first process would never reap orphans
+    if now_s() >= expires_s:
+        return None
     return subprocess.Popen(
         command,
         start_new_session=has_session,
@@ -96,8 +113,12 @@ class _Supervision:
         self._asked: set[int] = set()
         self._expires_s = self._kill_s = float("inf")
 
-    def run(self) -> int:
-        """Return the exit code of the command. If it was stopped, first wait for its descendants."""
+    def run(self, orders: list[tuple[int, float]]) -> int:
+        """Return the exit code of the command. If it was stopped, first wait for its descendants.
+
+        orders: those that arrived before the command was started.
+        """
+        self._obey(orders)
         while self._process.returncode is None or (self._is_ending and (self._send(0) or self._orphans())):
             heard_s = now_s()  # all orders up to this time are read next, even if this process pauses
             self._wait()
@@ -118,24 +139,20 @@ class _Supervision:
         """Wait for a signal, an order or the deadline, and catch up. Poll while the command is being stopped."""
         left_s = _POLL_S if self._is_ending else self._expires_s - now_s()
         sources = [self._wakes, self._channel] if self._has_keeper else [self._wakes]
-        ready, _, _ = select.select(sources, [], [], None if left_s == float("inf") else max(left_s, 0.0))
+        ready, _, _ = select.select(sources, [], [], max(left_s, 0.0))
         if self._wakes in ready:
             os.read(self._wakes, 4096)
         self._reap()
         if self._channel in ready:
-            self._hear()
+            self._obey(_read_orders(self._channel))
 
-    def _hear(self) -> None:
-        """Run all waiting orders. Only the last one's time counts. End of input means that the keeper has died."""
-        data = b""
-        with suppress(ConnectionError):
-            data = os.read(self._channel, ORDER.size * _ORDERS_MAX)
-        if not data or len(data) % ORDER.size:
+    def _obey(self, orders: list[tuple[int, float]]) -> None:
+        """Run orders. Only the last one's time counts. An empty list means that the keeper has died."""
+        if not orders:
             self._has_keeper = False
             self._end()
             self._kill_s = min(self._kill_s, self._expires_s)
             return
-        orders = list(ORDER.iter_unpack(data))
         _, self._expires_s = orders[-1]
         for number, _ in orders:
             if number == signal.SIGTERM:
