@@ -9,11 +9,11 @@ import pytest
 
 import paxoskv
 from paxoskv import client
-from paxoskv.client import PeriodicJob, RateLimiter
-from paxoskv.client.recipes import periods
+from paxoskv.client import PeriodicJob, RateLimiter, ops
+from paxoskv.client.recipes import periods, rate_limiter
 from paxoskv.errors import BadRequest, LeaseLost
-from paxoskv.kv import replies
-from tests.client.fake import FakeConnection, FakeNode, Request, apply_and_drop, reply
+from paxoskv.net import protocol
+from tests.client.fake import FakeConnection, FakeNode, Request, apply_and_drop, raw, refuse, serve
 from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
@@ -110,6 +110,8 @@ def test_threads_do_a_job_once(free_node: FakeNode) -> None:
         assert sum(threads.map(lambda job: job.run(lambda: calls.append(1)), jobs)) == len(calls) == 1
         limiter = paxoskv.sync.RateLimiter(kv, "name", 3, 1e7)
         assert sum(map(bool, threads.map(lambda _: limiter.hit("ana"), range(10)))) == 3
+        limiter.reset("ana")
+        assert limiter.hit("ana").left == 2
 
 
 async def test_no_more_than_the_limit_may_come_in_a_period(
@@ -122,12 +124,12 @@ async def test_no_more_than_the_limit_may_come_in_a_period(
     assert await one.hit("ana") == (False, 0, HOUR_S - 600)
     assert await one.hit("ben") == (True, 4, HOUR_S - 600)
     assert (await two.hit()).allowed
-    assert len([lease async for lease in kv.leases()]) == 2, "one for each client"
+    assert node.store.machine.leases == 0
     clock.now_s += HOUR_S
     assert await one.hit("ana") == (True, 4, HOUR_S - 600)
     node.store.pass_time(2 * HOUR_S + 1)
     await eventually(lambda: node.store.machine.keys == 0, PATIENCE_S)
-    assert (await one.hit("ana")).allowed, "a lease that has ended is replaced"
+    assert (await one.hit("ana")).allowed
 
 
 async def test_who_stood_still_counts_in_the_present_period(node: FakeNode, kv: client.Client, clock: Clock) -> None:
@@ -135,20 +137,62 @@ async def test_who_stood_still_counts_in_the_present_period(node: FakeNode, kv: 
 
     def stand_still(connection: FakeConnection, request: Request) -> None:
         clock.now_s += 2 * HOUR_S
-        reply(replies.LEASE_NOT_FOUND)(connection, request)
+        serve(connection, request)
 
     node.plan["txn"].append(stand_still)
     assert await limiter.hit("ana")
     assert not await limiter.hit("ana")
 
 
-async def test_who_may_not_go_on_costs_the_store_nothing_more(node: FakeNode, kv: client.Client) -> None:
+async def test_a_key_at_its_limit_costs_the_store_one_read_now_and_then(node, frozen) -> None:
+    kv, clock = frozen
     limiter = RateLimiter(kv, "name", 1, 1e7)
     assert await limiter.hit("ana")
     assert not await limiter.hit("ana")
     asked = len(node.payloads)
     assert not await limiter.hit("ana")
     assert len(node.payloads) == asked
+    clock.now_s += rate_limiter.REMEMBERED_S
+    assert not any([await limiter.hit("ana") for _ in range(3)])
+    assert [name for name, _ in node.payloads[asked:]] == ["get"]
+
+
+async def test_an_outage_does_not_lift_a_limit(node, frozen, monkeypatch) -> None:
+    kv, clock = frozen
+    monkeypatch.setattr(rate_limiter, "ANSWER_S", 0.05)
+    limiter = RateLimiter(kv, "name", 1, 1e7)
+    assert [bool(await limiter.hit("ana")) for _ in range(2)] == [True, False]
+    clock.now_s += rate_limiter.REMEMBERED_S
+    node.always["get"] = node.always["txn"] = refuse(protocol.UNAVAILABLE)
+    assert not await limiter.hit("ana")
+
+
+async def test_after_a_reset_the_next_hit_is_allowed_on_every_host(kv, other, clock) -> None:
+    here, there = RateLimiter(kv, "name", 2, HOUR_S), RateLimiter(other, "name", 2, HOUR_S)
+    for user in ("anabel", "ana"):
+        assert [bool(await here.hit(user)) for _ in range(3)] == [True, True, False]
+    clock.now_s += HOUR_S  # the other host is already in the next period
+    await there.reset("ana")
+    clock.now_s -= HOUR_S
+    assert [bool(await here.hit(user)) for user in ("ana", "ana", "ana", "anabel")] == [True, True, False, False]
+
+
+async def test_hits_of_released_clients_count_too(kv, clock) -> None:
+    limiter, counter = RateLimiter(kv, "name", 3, HOUR_S), "name/.rate/1000/ana"
+    assert (await limiter.hit("ana")).left == 2
+    await kv.txn(then=[ops.put(counter, "", lease=await kv.grant(2 * HOUR_S))])
+    assert (await limiter.hit("ana")).left == 0
+    assert (await kv.get(counter)).entry.version == 3
+
+
+async def test_counters_get_a_lease_while_a_member_lacks_keys_with_a_ttl(node, kv) -> None:
+    why = "node 2 runs a version that does not understand expiring keys: upgrade it first"
+    node.plan["txn"].append(raw(protocol.BAD_REQUEST, why, 0))
+    limiter = RateLimiter(kv, "name", 3, 1e7)
+    assert [(await limiter.hit("ana")).left for _ in range(2)] == [2, 1]
+    [lease] = [lease async for lease in kv.leases()]
+    await kv.revoke(lease)
+    assert (await limiter.hit("ana")).left == 2, "the counter went with the lease, which is replaced"
 
 
 async def test_a_hit_that_is_sent_again_counts_once(node: FakeNode, kv: client.Client) -> None:
