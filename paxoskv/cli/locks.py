@@ -69,7 +69,7 @@ def lock_command(
 ) -> int:
     """Run CMD while holding the lock NAME, and exit with its exit code. Put options before NAME.
 
-    Waiters get the lock in order of arrival. CMD gets these environment variables:
+    Waiters, including `etcdctl lock NAME`, get the lock in order of arrival. CMD gets these environment variables:
 
     \b
       PAXOSKV_LOCK_TOKEN   a fencing token that increases with each holder
@@ -77,10 +77,10 @@ def lock_command(
                            the write fails once the lock is lost
       PAXOSKV_LOCK_NAME, PAXOSKV_ENDPOINTS
 
-    The lock is released when CMD exits, including after Ctrl-C. SIGTERM is forwarded to CMD. The lock is lost if no
-    node is reachable, or this machine pauses, for longer than --ttl. CMD and its descendants then get SIGTERM, and
-    SIGKILL 10 s later, and the exit code is 4. If this command is killed or its terminal closes, they are stopped
-    before anyone else can get the lock.
+    The lock is released when CMD exits, including after Ctrl-C. SIGTERM is forwarded to CMD. The lock is lost if its
+    key is deleted, or if no node is reachable or this machine pauses for longer than --ttl. CMD and its descendants
+    then get SIGTERM, and SIGKILL 10 s later, and the exit code is 4. If this command is killed or its terminal closes,
+    they are stopped before anyone else can get the lock.
 
     With --once-per, cron can start this command on every host. One host runs CMD. The others wait for it to finish and
     exit with code 0. If CMD fails or its host dies, the next host runs it.
@@ -196,11 +196,15 @@ async def _show(holding: Holding, as_json: bool) -> int:
     """Print the holder and the waiters."""
     found = await holding.contenders()
     if as_json:
-        documents = [{**blob_field("value", one.value), "token": one.token, "holds": one.is_holder} for one in found]
+        documents = [
+            {**blob_field("value", one.value), "token": one.token, "holds": one.is_holder, **blob_field("key", one.key)}
+            for one in found
+        ]
         print_document({"contenders": documents})
     else:
         for one in found:
-            click.echo(f"{'holds' if one.is_holder else 'waits'}  {one.token}  ".encode() + one.value)
+            who = one.value if one.value or one.key.startswith(holding._directory) else b"etcd client " + one.key
+            click.echo(f"{'holds' if one.is_holder else 'waits'}  {one.token}  ".encode() + who)
     return DONE if found else NOT_MET
 
 

@@ -74,9 +74,24 @@ class KeptLease:
     expires_s: the lease is certainly alive until this time of our clock. It counts from just before the last successful
     renewal was sent (P24, P26). renew_s: when the next renewal is due.
     lost: set permanently when the lease has ended, or may have. problem: why the last renewal failed, or "".
+    needs_key: a recipe holds something only while the lease has a key. has_lost_key: such a key was deleted.
+    on_end: called when it is no longer kept.
     """
 
-    __slots__ = ("_clock", "expires_s", "id", "is_renewing", "lease_owner", "lost", "problem", "renew_s", "ttl_s")
+    __slots__ = (
+        "_clock",
+        "expires_s",
+        "has_lost_key",
+        "id",
+        "is_renewing",
+        "lease_owner",
+        "lost",
+        "needs_key",
+        "on_end",
+        "problem",
+        "renew_s",
+        "ttl_s",
+    )
 
     def __init__(
         self, id: int, ttl_s: float, sent_s: float, clock: Callable[[], float], lease_owner: LeaseOwner
@@ -85,7 +100,8 @@ class KeptLease:
         self.ttl_s = ttl_s
         self.lease_owner = lease_owner
         self.lost = asyncio.Event()
-        self.is_renewing = False
+        self.is_renewing = self.needs_key = self.has_lost_key = False
+        self.on_end: Callable[[], None] = _nothing
         self._clock = clock
         self.renew(sent_s)
 
@@ -106,6 +122,10 @@ class KeptLease:
         self.renew_s = sent_s + self.ttl_s / RENEWALS_PER_TTL
 
 
+def _nothing() -> None:
+    """The default of `KeptLease.on_end`."""
+
+
 class LeaseKeeper:
     """Renews all leases of a client, in one task that runs while there are any.
 
@@ -117,7 +137,7 @@ class LeaseKeeper:
         self, writer: Writer, clock: Callable[[], float], background: BackgroundTasks, cleanups: Cleanups
     ) -> None:
         self.clock = clock
-        self._background = background
+        self.background = background
         self._cleanups = cleanups
         self._writer = writer
         self._loop = asyncio.get_running_loop()
@@ -135,7 +155,7 @@ class LeaseKeeper:
         self._kept[kept] = None
         self._client = self.client()
         if self._task is None:
-            self._task = self._background.begin(self._run(), "lease keeper")
+            self._task = self.background.begin(self._run(), "lease keeper")
         elif kept.renew_s < self._wakes_s:  # otherwise every new lease would cause a scan of all
             self._wake.set()
         return kept
@@ -146,6 +166,12 @@ class LeaseKeeper:
             self._remove(kept)
         if not self._kept:
             self._wake.set()
+
+    def lose_key(self, kept: KeptLease) -> None:
+        """Mark a lease as lost, because a key that its owner relies on was deleted."""
+        if not kept.is_lost:  # otherwise the key went with the lease
+            kept.has_lost_key = True
+        self._lose(kept)
 
     def close(self) -> None:
         """Stop renewing, and mark all remaining leases as lost."""
@@ -160,19 +186,22 @@ class LeaseKeeper:
         for kept in left:
             self.revoke(kept.id)
 
-    def revoke(self, lease: int) -> asyncio.Task[bool]:
+    def revoke(self, lease: int, kept: KeptLease | None = None) -> asyncio.Task[bool]:
         """Start revoking a lease, with retries until that succeeds or the lease has ended.
 
         The task returns whether the lease still existed, as far as known. If not, others may have taken over.
+        kept: learns whether the lease had the key that it needs.
         """
-        return self._cleanups.begin(partial(self._revoked, lease))
+        return self._cleanups.begin(partial(self._revoked, lease, kept))
 
-    async def _revoked(self, lease: int) -> bool:
+    async def _revoked(self, lease: int, kept: KeptLease | None) -> bool:
         was_tried = False
         while not self._writer.is_closed:
             try:
                 deadline_s = self._loop.time() + FOREVER_S
-                await self._writer.write(deadline_s, answers.reply_to(commands.REVOKE), commands.revoke, (lease,))
+                _, reply = await self._writer.write(
+                    deadline_s, answers.reply_to(commands.REVOKE), commands.revoke, (lease,)
+                )
             except LeaseNotFound:
                 return was_tried
             except OutcomeUnknown:
@@ -181,6 +210,9 @@ class LeaseKeeper:
             except PaxoskvError:  # not permitted, so the lease has to expire
                 break
             else:
+                _, _, _, deleted = reply[:4]
+                if kept is not None and kept.needs_key and not deleted:
+                    kept.has_lost_key = True
                 break
         return True
 
@@ -204,7 +236,7 @@ class LeaseKeeper:
                 self._lose(kept)
         due = [kept for kept in due if kept in self._kept]
         for first in range(0, len(due), _BATCH_MAX):
-            self._background.begin(self._renew(due[first : first + _BATCH_MAX]), "lease renewal")
+            self.background.begin(self._renew(due[first : first + _BATCH_MAX]), "lease renewal")
 
     async def _renew(self, batch: list[KeptLease]) -> None:
         """Renew leases with one command. Failed renewals are retried soon, until the lease expires."""
@@ -239,6 +271,8 @@ class LeaseKeeper:
 
     def _remove(self, kept: KeptLease) -> None:
         del self._kept[kept]
+        kept.on_end()
+        kept.on_end = _nothing
         if not self._kept:
             self._client = None
 

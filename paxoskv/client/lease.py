@@ -85,9 +85,9 @@ class Lease:
         try:
             if keeper.is_closed:  # closing has revoked it
                 return not was_lost
-            revoking = keeper.revoke(kept.id)  # even a lost one may outlast an outage in the store
+            revoking = keeper.revoke(kept.id, kept)  # even a lost one may outlast an outage in the store
             done, _ = await asyncio.wait((revoking,), timeout=self._waits_s(patience_s, was_lost))
-            return not was_lost and (not done or revoking.result())
+            return not was_lost and not kept.has_lost_key and (not done or revoking.result())
         finally:
             kept.lost.set()
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-from paxoskv.kv.lines import etcd_lock_name as etcd_lock_name
-
 _KINDS = ("barrier", "election", "job", "job.done", "lock", "partitioner", "queue", "rate", "rwlock", "semaphore")
 _DIRECTORY = re.compile(rb"/\.(?:%b)/" % b"|".join(re.escape(kind.encode()) for kind in _KINDS))
 

@@ -13,10 +13,11 @@ from paxoskv.client.calls.base import Consistency, LeaseLike, Text
 from paxoskv.client.calls.ranges import RangeCalls
 from paxoskv.client.codecs import JSON as JSON, Codec as Codec
 from paxoskv.client.events import Event
-from paxoskv.client.recipe_keys import etcd_lock_name, is_recipe_key
+from paxoskv.client.recipe_keys import is_recipe_key
 from paxoskv.client.results import CasResult, DeleteResult, Entry, PutResult
 from paxoskv.client.watch import Watch
 from paxoskv.errors import InvalidValue
+from paxoskv.kv.lines import etcd_lock_name
 from paxoskv.kv.operations import Compare
 from paxoskv.untrusted import shown
 

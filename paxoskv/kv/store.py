@@ -148,6 +148,10 @@ class Store:
         """Return the keys `NAME/LEASE` that are attached to the lease LEASE, in no particular order."""
         return self._named.get(name, _NO_KEYS).keys()
 
+    def names_with_leases(self) -> list[bytes]:
+        """Return the names for which `named_after_lease` finds any key, in no particular order."""
+        return list(self._named)
+
     # One change at one revision
 
     def put(self, key: bytes, value: bytes) -> None:

@@ -75,7 +75,7 @@ class Holding(Part[H_co], Generic[H_co]):
 
     @property
     def left_s(self) -> float:
-        """Seconds for which it is guaranteed to stay held, even if no node is reachable. 0 once it is lost."""
+        """Seconds until it can expire, even if no node is reachable. 0 once it is lost."""
         return self._aio.left_s
 
 
@@ -206,6 +206,7 @@ class RateLimiter(Part[aio.RateLimiter]):
         super().__init__(aio.RateLimiter(_asyncio(kv), name, limit, period_s), kv)
 
     hit = blocking(aio.RateLimiter.hit)
+    reset = blocking(aio.RateLimiter.reset)
 
 
 class Barrier(Part[aio.Barrier]):
@@ -239,7 +240,7 @@ class Partitioner(Part[aio.Partitioner[NameT]], Generic[NameT]):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the share may have been lost to other members. `share` then returns a new one."""
+        """Whether the share, or a part of it, may have been lost to other members. `share` then returns a new one."""
         return self._aio.is_lost
 
 
@@ -270,6 +271,16 @@ class Claim(Part[aio.Claim]):
     def guard(self) -> Compare:
         """A comparison for transactions and `guarded`. It is true until the claim is lost (P27)."""
         return self._aio.guard
+
+    @property
+    def lost(self) -> Lost:
+        """Set once the claim is lost, or may be, and when its block ends. Another consumer may then have the item."""
+        return Lost(self._aio.lost, self)
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the claim may have been lost. This is accurate even right after a pause."""
+        return self._aio.is_lost
 
 
 class Counter(Part[aio.Counter]):

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from heapq import nsmallest
 from itertools import chain, islice
 from typing import Any
 
-from paxoskv.client.recipes.line import Rule
 from paxoskv.client.recipes.locks import RULES
+from paxoskv.client.recipes.waiters import Rule, split, with_etcd
 from paxoskv.client.results import Entry
+from paxoskv.kv.lines import etcd_lock_name, interval_of
 from paxoskv.kv.records import header, value_head
 from paxoskv.kv.rights import Rights
 from paxoskv.net.protocol import prefix_end
@@ -68,11 +70,8 @@ def locks(prefix: bytes, after: bytes, text: str) -> Work:
     def work(state: State) -> Steps[dict[str, Any]]:
         found: set[bytes] = set()
         first: list[bytes] = []
-        lease = 0
-        while ids := state.machine.lease_ids(lease, _CHUNK):
-            lease = ids[-1]
-            lines = _lines(state, ids) - found
-            new = [line for line in lines if line.startswith(prefix) and wanted in line[: line.rindex(b"/.")].lower()]
+        for lines in _all_lines(state):
+            new = [line for line in lines - found if line.startswith(prefix) and wanted in split(line)[0].lower()]
             new = [line for line in new if state.readable.covers(line, prefix_end(line))]
             found.update(new)
             first = sorted([*first, *(line for line in new if line >= after)])[: LOCKS + 1]
@@ -92,6 +91,32 @@ def locks(prefix: bytes, after: bytes, text: str) -> Work:
     return work
 
 
+def _all_lines(state: State) -> Iterator[set[bytes]]:
+    """Yield the key prefixes of all lines, some at a time. A name that only etcd's clients use gets a line too."""
+    ours: set[bytes] = set()
+    lease = 0
+    while ids := state.machine.lease_ids(lease, _CHUNK):
+        lease = ids[-1]
+        lines = _lines(state, ids)
+        ours |= lines
+        yield lines
+    names = state.machine.store.names_with_leases()
+    for first in range(0, len(names), _CHUNK):
+        lines = set()
+        for called in names[first : first + _CHUNK]:
+            if not any(called + ending in ours for ending in _ENDINGS):
+                for key in islice(_etcd_waiters(state, called), 1):
+                    is_election = _entry(key, state.machine.store.packed(key)).value
+                    lines.add(called + (b"/.election/" if is_election else b"/.lock/"))
+        yield lines
+
+
+def _etcd_waiters(state: State, called: bytes) -> Iterator[bytes]:
+    """Yield the keys of etcd's clients that hold or await a name, if the visitor may read them."""
+    if state.readable.covers(*interval_of(called)):
+        yield from state.machine.etcd_waiters(called)
+
+
 def _lines(state: State, leases: list[int]) -> set[bytes]:
     """Return the key prefixes of the lines that have a waiter with one of these leases."""
     held = state.machine.store.leased_by(leases)
@@ -105,18 +130,13 @@ def _lines(state: State, leases: list[int]) -> set[bytes]:
 _ENDINGS = tuple(f"/.{kind}/".encode() for kind in RULES)
 
 
-def _split(line: bytes) -> tuple[bytes, str]:
-    """Return the name and the kind of a line."""
-    called, _, kind = line[:-1].rpartition(b"/.")
-    return called, kind.decode()
-
-
 def _line(state: State, line: bytes) -> Iterator[dict[str, Any]]:
     """Yield the description of a line, unless it is empty."""
-    store, (called, kind) = state.machine.store, _split(line)
-    rule = RULES[kind]
-    standing = [_entry(key, store.packed(key)) for key in islice(store.keys_between(line, prefix_end(line)), LINE_MAX)]
-    standing.sort(key=_arrival)
+    store, (called, kind) = state.machine.store, split(line)
+    rule = with_etcd(RULES[kind.decode()], line)
+    theirs = list(_etcd_waiters(state, called))
+    keys = [*islice(store.keys_between(line, prefix_end(line)), LINE_MAX), *theirs]
+    standing = nsmallest(LINE_MAX, (_entry(key, store.packed(key)) for key in keys), key=_arrival)
     holders = 0
     while holders < len(standing) and not rule(standing[:holders], standing[holders].key):
         holders += 1
@@ -124,13 +144,13 @@ def _line(state: State, line: bytes) -> Iterator[dict[str, Any]]:
         gone = _gone(state, line)
         yield {
             "name": name(called),
-            "kind": kind,
+            "kind": kind.decode(),
             **identity(called),
             "holders": [
                 _holder(state, standing[:at], gone, standing[at], rule) for at in range(min(holders, SHOWN_MAX))
             ],
             "holding": holders,
-            "waiting": store.count(line, prefix_end(line)) - holders,
+            "waiting": store.count(line, prefix_end(line)) + len(theirs) - holders,
         }
 
 
@@ -159,10 +179,14 @@ def _holder(
 
 def _gone(state: State, line: bytes) -> list[tuple[int, Entry]]:
     """Return the former waiters that are still in the history, with the revisions of their exits, newest first."""
-    store, found = state.machine.store, []
-    for key in islice(store.history.deleted_keys(line, prefix_end(line), descending=True), GONE_MAX):
+    store, (called, _), found = state.machine.store, split(line), []
+    ours = islice(store.history.deleted_keys(line, prefix_end(line), descending=True), GONE_MAX)
+    others = islice(store.history.deleted_keys(called + b"/1", interval_of(called)[1], descending=False), GONE_MAX)
+    for key in chain(ours, others if state.readable.covers(*interval_of(called)) else ()):
         for revision, (_, _, before) in islice(store.history.changes_of(key, store.revision + 1), 1):
-            found.append((revision, _entry(key, before)))
+            entry = _entry(key, before)
+            if key.startswith(line) or etcd_lock_name(key, entry.lease) == called:
+                found.append((revision, entry))
     return sorted(found, reverse=True)
 
 

@@ -11,13 +11,16 @@ import signal
 import socket
 import subprocess
 import sys
+from contextlib import contextmanager
 from unittest.mock import Mock
 
 import pytest
 
+import paxoskv
 from paxoskv.cli import failures, supervise
 from paxoskv.cli.child import NOT_EXECUTABLE, NOT_FOUND, _exit_code
 from paxoskv.cli.signals import stop_signals
+from paxoskv.errors import LeaseLost
 from paxoskv.net import protocol
 from tests.cli.conftest import PATIENCE_S, Process, Shell, Spawn, ending, line
 from tests.client.fake import refuse
@@ -169,9 +172,29 @@ def test_a_supervisor_that_was_paused_goes_by_the_latest_renewal() -> None:
     assert supervised([(0, -2), (0, -1), (0, 3600)], "sleep", "0.2") == (0, b"")
 
 
-@pytest.mark.parametrize("earlier", [[], [(0, -1.0)]])
-def test_a_command_that_is_told_to_end_without_the_lock_has_not_finished(earlier: list[tuple[int, float]]) -> None:
-    assert supervised([*earlier, (signal.SIGTERM, 0)], "sleep", "1000") == (128 + signal.SIGTERM, supervise.OVERDUE)
+@contextmanager
+def supervisor(left_s: float, *command: str):
+    """Start a supervisor with one order, and yield it with the keeper's end of its socket."""
+    ours, theirs = socket.socketpair()
+    with ours:
+        ours.send(supervise.ORDER.pack(0, supervise.now_s() + left_s))
+        with theirs:
+            arguments = [sys.executable, "-I", supervise.__file__, str(theirs.fileno()), "session", *command]
+            process = subprocess.Popen(arguments, pass_fds=[theirs.fileno()])
+        with process:
+            yield process, ours
+
+
+def test_a_command_that_is_told_to_end_without_the_lock_has_not_finished() -> None:
+    with supervisor(3600, "sleep", "1000") as (process, channel):
+        channel.recv(supervise.REPORT.size)
+        channel.send(supervise.ORDER.pack(signal.SIGTERM, supervise.now_s()))
+        assert (process.wait(PATIENCE_S), channel.recv(100)) == (128 + signal.SIGTERM, supervise.OVERDUE)
+
+
+def test_a_command_does_not_start_once_the_time_has_passed() -> None:
+    with supervisor(-1, "true") as (process, channel), pytest.raises(LeaseLost, match="'true' was not started"):
+        _exit_code(process.wait(PATIENCE_S), channel, "true", Mock())
 
 
 def test_a_signal_that_has_waited_for_the_supervisor_is_no_loss_of_the_lock() -> None:
@@ -288,6 +311,24 @@ async def test_without_a_quorum_nobody_is_said_to_hold_it(shell: Shell, spawn: S
     code, out, err = await ending(waiting)
     assert (code, json.loads(out)["code"]) == (failures.UNAVAILABLE, "unavailable")
     assert "no node answered in time" in err
+
+
+async def test_a_deleted_key_ends_the_command(shell: Shell, spawn: Spawn) -> None:
+    locked = await spawn("lock", "--ttl", "3600", "jobs", *python(WAITING))
+    await started(locked)
+    async with paxoskv.connect(shell.endpoints, timeout_s=PATIENCE_S) as kv:
+        await kv.delete_range("jobs/")
+    code, _, err = await ending(locked)
+    assert (code, "its key was deleted" in err) == (failures.OUTCOME_UNKNOWN, True)
+
+
+async def test_a_holder_of_etcd_is_shown_and_waited_for(shell: Shell, spawn: Spawn) -> None:
+    async with paxoskv.connect(shell.endpoints, timeout_s=PATIENCE_S) as kv:
+        await kv.put("jobs/abc", "", lease=await kv.grant(3600, id=0xABC, shared=True))
+    assert (await shell("lock", "--who", "jobs")).out == b"holds  1  etcd client jobs/abc\n"
+    [shown] = (await shell("-o", "json", "elect", "--who", "jobs")).document["contenders"]
+    assert shown == {"value": "", "token": 1, "holds": True, "key": "jobs/abc"}
+    assert (await ending(await spawn("lock", "--wait", "0", "jobs", "true")))[0] == failures.NOT_MET
 
 
 async def test_a_lock_that_is_lost_ends_the_command(shell: Shell, spawn: Spawn) -> None:

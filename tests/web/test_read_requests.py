@@ -203,6 +203,25 @@ async def test_who_holds_a_lock_and_since_when(served: tuple[Visitor, paxoskv.Cl
         assert (leases["total"], [lease["keys"] for lease in leases["leases"]]) == (3, [1, 1, 1])
 
 
+async def test_the_holders_of_etcd_are_shown_with_ours(served: tuple[Visitor, paxoskv.Client, Ask]) -> None:
+    _, kv, ask = served
+    lease = await kv.grant(600, id=0xABC, shared=True)
+    await kv.put_many({"boss/abc": "host7", "jobs/abc": "", "only/abc": "", "data/other": ""}, lease=lease)
+    waiting = asyncio.create_task(paxoskv.Lock(kv, "jobs").acquire())
+    await eventually(lambda: _waits(ask), 20, "somebody who waits")
+    found = (await ask("locks"))["locks"]
+    assert [(lock["text"], lock["kind"], lock["holding"], lock["waiting"]) for lock in found] == [
+        ("boss", "election", 1, 0),
+        ("jobs", "lock", 1, 1),
+        ("only", "lock", 1, 0),
+    ]
+    assert [lock["holders"][0]["text"] for lock in found] == ["boss/abc", "jobs/abc", "only/abc"]
+    await kv.revoke(lease)
+    await waiting
+    [lock] = (await ask("locks"))["locks"]
+    assert lock["holders"][0]["text"].startswith("jobs/.lock/")
+
+
 async def _is_dated(ask: Ask) -> bool:
     return (await ask("keys"))["times_since_s"] is not None
 

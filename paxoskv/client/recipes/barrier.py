@@ -103,6 +103,8 @@ class Barrier:
                 await place.enter()
                 seen = _Seen()
                 place.has_turn = await place.persist(lambda: self._is_in(place, seen, until_s), until_s)
+                if place.has_turn:
+                    place.hold(revision=seen.revision)
         finally:
             if not place.has_turn:
                 await self._holders.remove(place).leave(GIVE_UP_S)
@@ -123,9 +125,7 @@ class Barrier:
         if not is_over:
             raise TimeoutError(f"{self._what}: other parties have not left after {patience_s:g} s")
         if not was_there:
-            raise LeaseLost(
-                f"{self._what} was lost before it was left: its {self._ttl_s:g} s lease expired or was revoked"
-            )
+            raise LeaseLost(f"{self._what} was lost before it was left: {place.why_lost}")
 
     async def _is_in(self, place: Place, seen: _Seen, until_s: float | None) -> bool:
         """Wait until a round with this party begins, or the deadline. Raises: LeaseLost if it missed its round."""

@@ -5,18 +5,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Coroutine
 from contextlib import aclosing, suppress
+from functools import partial
 from typing import Any
 
 from paxoskv.client import ops
 from paxoskv.client.arguments import to_bytes
 from paxoskv.client.caller import noting_caller
 from paxoskv.client.calls.base import Text
-from paxoskv.client.recipes.line import directory, line_now, unless_lost
+from paxoskv.client.observing import retried
+from paxoskv.client.recipes.line import directory, unless_lost
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.terms import Terms, Work, check_work
+from paxoskv.client.recipes.waiters import Waiters, split, waiters_now
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import Compacted, LeaseLost
+from paxoskv.kv.lines import etcd_lock_name, is_random
 
 
 class Election(Holding):
@@ -74,7 +78,7 @@ class Election(Holding):
 
     async def leader(self) -> Entry | None:
         """Return the entry of the leader, with its value; None if there is none."""
-        line = await line_now(self._kv, self._directory, keys_only=False)
+        line = await waiters_now(self._kv, self._directory, keys_only=False)
         return line.entries[0] if line.entries else None
 
     async def observe(self) -> AsyncGenerator[Entry | None, None]:
@@ -84,9 +88,10 @@ class Election(Holding):
         """
         seen: Entry | None = None
         is_first = True
+        read = partial(waiters_now, self._kv, self._directory, keys_only=False)
         while True:
             with suppress(Compacted):  # then read again
-                async with aclosing(self._leaders()) as leaders:
+                async with aclosing(self._leaders(await (read() if is_first else retried(read)))) as leaders:
                     async for leader in leaders:
                         if is_first or leader != seen:
                             yield leader
@@ -96,19 +101,28 @@ class Election(Holding):
         wire = self._kv._wire
         return Terms(self._what, lambda: hasattr(wire, "keeper") and wire.keeper.is_closed)  # or it was never entered
 
-    async def _leaders(self) -> AsyncGenerator[Entry | None, None]:
-        """Yield the leader as of one revision, and after each change of the line. Raises: Compacted."""
-        entries, revision = await line_now(self._kv, self._directory, keys_only=False)
-        line = {entry.key: entry for entry in entries}
-        yield _first(line)
-        async with self._kv.watch(self._directory, revision=revision + 1) as watch:
+    async def _leaders(self, line: Waiters) -> AsyncGenerator[Entry | None, None]:
+        """Yield the leader of a line, and again after each change. End if the line has to be read again.
+
+        Raises: Compacted.
+        """
+        name, _ = split(self._directory)
+        standing = {entry.key: entry for entry in line.entries}
+        yield _first(standing)
+        async with self._kv.watch(start=line.where.start, end=line.where.end, revision=line.revision + 1) as watch:
             async for batch in watch.batches():
-                for event in batch.events:
-                    if event.entry is None:
-                        line.pop(event.key, None)
+                for _, key, entry, _, _ in batch.events:
+                    if entry is None:
+                        standing.pop(key, None)
+                    elif key.startswith(self._directory):
+                        standing[key] = entry
+                    elif etcd_lock_name(key, entry.lease) != name:
+                        standing.pop(key, None)
+                    elif key in standing or is_random(entry.lease):
+                        standing[key] = entry
                     else:
-                        line[event.key] = event.entry
-                yield _first(line)
+                        return  # only the node knows whether this is a candidate or data
+                yield _first(standing)
 
 
 async def _uncancelled(work: Work) -> None:

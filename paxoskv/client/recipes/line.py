@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, NamedTuple, TypeVar
 
@@ -14,6 +14,8 @@ from paxoskv.client.keeper import LeaseOwner
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.observing import read_all
 from paxoskv.client.ops import Compare, guard
+from paxoskv.client.recipes.held_keys import HeldKeys
+from paxoskv.client.recipes.waiters import Rule, split, waiters_now
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import (
@@ -56,17 +58,11 @@ def directory(name: Text, kind: str) -> bytes:
 
 def described(directory: bytes) -> str:
     """Return the name of a directory's recipe for messages, such as `the lock 'jobs'`."""
-    name, _, kind = directory[:-1].rpartition(b"/.")
+    name, kind = split(directory)
     return f"the {kind.decode()} {name.decode(errors='backslashreplace')!r:.80}"
 
 
 T = TypeVar("T")
-
-Rule = Callable[[Sequence[Entry], bytes], Sequence[Entry]]
-"""Maps the earlier waiters and a waiter's own key to its blockers. One of them must leave before it can proceed.
-
-No blockers means that it is this waiter's turn. No waiter gets its turn before an earlier one.
-"""
 
 TEMPORARY = (Unavailable, Overloaded, OutcomeUnknown, LeaseLost, LeaseNotFound, TooManyLeases)
 """Errors from an outage or a full store, which a waiter retries."""
@@ -106,6 +102,7 @@ class Place:
         self._value = value
         self._suffix = suffix
         self._is_in_line = False
+        self._seen = 0
         self._owner = LeaseOwner(self, what, BLOCKED.get())
         self.lease = self._new_lease()
 
@@ -113,6 +110,13 @@ class Place:
     def guard(self) -> Compare:
         """A compare that the key still exists, so that no later waiter can have acquired what this place holds."""
         return guard(self._kv.whole_key(self.key), self.created)
+
+    @property
+    def why_lost(self) -> str:
+        """The reason for messages, once the place is lost."""
+        if self.lease._entered().has_lost_key:
+            return "its key was deleted, or its lease was revoked"
+        return f"its {self._ttl_s:g} s lease expired or was revoked"
 
     async def enter(self) -> None:
         """Join the end of the line. If this is cancelled, nothing outlasts the lease."""
@@ -123,6 +127,12 @@ class Place:
         except LeaseNotFound:
             raise LeaseLost(f"{self._what}: lease {self.lease.id} expired before it was used") from None
         self._is_in_line = True
+        self._seen = self.created
+
+    def hold(self, others: Collection[bytes] = (), revision: int = 0) -> None:
+        """Count the lease as lost if the place's key or one of the others is deleted. revision: when all existed."""
+        self.lease._entered().needs_key = True
+        HeldKeys(self._kv, self.lease, [self.key, *others], revision or self._seen)
 
     async def leave(self, timeout_s: float | None = None) -> bool:
         """Give up the place, and return whether it was still held. timeout_s: as in `Lease.end`."""
@@ -155,6 +165,7 @@ class Place:
             if entry.key == self.key:
                 return at
         self._is_in_line = False
+        self._kv._wire.keeper.lose_key(self.lease._entered())
         raise LeaseLost(f"{self._what}: lease {self.lease.id} expired while waiting")
 
     def _new_lease(self, existing: Lease | None = None) -> Lease:
@@ -179,8 +190,9 @@ class Place:
 
     async def _wait(self, rule: Rule, until_s: float | None) -> Sequence[Entry]:
         while True:
-            line, revision = await line_now(self._kv, self._directory)
+            line, revision, _ = await waiters_now(self._kv, self._directory)
             blockers = rule(line[: self.find(line)], self.key)
+            self._seen = revision
             if not blockers or (until_s is not None and asyncio.get_running_loop().time() >= until_s):
                 return blockers
             names = {entry.key for entry in blockers}

@@ -13,7 +13,8 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import GIVE_UP_S
 from paxoskv.client.ops import Compare
 from paxoskv.client.recipes.holders import Holders
-from paxoskv.client.recipes.line import Place, Rule, asking, described, directory, line_now, to_store, until
+from paxoskv.client.recipes.line import Place, asking, described, directory, to_store, until
+from paxoskv.client.recipes.waiters import Rule, waiters_now, with_etcd
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, LeaseLost, NotHeld
@@ -39,7 +40,8 @@ class Holding:
     `asyncio.to_thread` calls inherit the acquisition of the code that starts them. After `acquire`, a block can be used
     to release it. Leaving the block raises LeaseLost if it was lost, unless the block raised another error.
 
-    A waiter rejoins the line after an outage that is longer than its lease.
+    A waiter rejoins the line after an outage that is longer than its lease. It also waits for the clients of etcd that
+    hold or await the same name. A holder loses it when its lease ends or its key is deleted.
     """
 
     def __init__(
@@ -58,6 +60,7 @@ class Holding:
         self._value = to_bytes("value", value)
         self._suffix = suffix
         self._what = described(directory)
+        self._rule = with_etcd(self._blockers, directory)
         self._holders = Holders()
         self._left_early: tuple[Place, ...] = ()
 
@@ -114,10 +117,10 @@ class Holding:
             await self._holders.remove(place).leave(GIVE_UP_S)
 
     async def contenders(self) -> list[Contender]:
-        """Return the holders and then the waiters, in order of arrival."""
-        line = (await line_now(self._kv, self._directory, keys_only=False)).entries
+        """Return the holders and then the waiters, in order of arrival, including the clients of etcd."""
+        line = (await waiters_now(self._kv, self._directory, keys_only=False)).entries
         holders = 0
-        while holders < len(line) and not self._blockers(line[:holders], line[holders].key):
+        while holders < len(line) and not self._rule(line[:holders], line[holders].key):
             holders += 1
         return [Contender(entry.value, entry.created, entry.key, at < holders) for at, entry in enumerate(line)]
 
@@ -157,13 +160,14 @@ class Holding:
 
     @property
     def left_s(self) -> float:
-        """Seconds for which it is guaranteed to stay held, even if no node is reachable. 0 once it is lost."""
+        """Seconds until it can expire, even if no node is reachable. 0 once it is lost."""
         return self._held().lease.left_s
 
     def check(self) -> None:
         """Raises: LeaseLost if it may have been lost; its subclass NotHeld if it has not been acquired."""
-        if self._held().lease.is_lost:
-            raise LeaseLost(f"{self._what} was lost: its {self._ttl_s:g} s lease expired or was revoked")
+        place = self._held()
+        if place.lease.is_lost:
+            raise LeaseLost(f"{self._what} was lost: {place.why_lost}")
 
     async def _acquire(self, me: Holder, timeout_s: float | bool | None, blocking: bool) -> bool:
         if isinstance(timeout_s, bool):  # `threading` and others take `blocking` as the first argument
@@ -178,10 +182,12 @@ class Holding:
         try:
             async with asking(self._what, until_s):
                 await place.enter()
-                blockers = await place.wait_for_turn(self._blockers, until_s)
+                blockers = await place.wait_for_turn(self._rule, until_s)
             if place.has_left:
                 raise LeaseLost(f"{self._what} was released while it was being waited for")
             place.has_turn = not blockers
+            if place.has_turn:
+                place.hold()
         finally:
             if not place.has_turn:
                 await self._holders.remove(place).leave(GIVE_UP_S)
@@ -222,9 +228,7 @@ class Holding:
 
     async def _released(self, place: Place) -> None:
         if not await self._holders.remove(place).leave():
-            raise LeaseLost(
-                f"{self._what} was lost before it was released: its {self._ttl_s:g} s lease expired or was revoked"
-            )
+            raise LeaseLost(f"{self._what} was lost before it was released: {place.why_lost}")
 
 
 class Lock(Holding):
@@ -246,7 +250,7 @@ class Lock(Holding):
 
     async def holder(self) -> Entry | None:
         """Return the entry of the current holder, with its `value`, or None if the lock is free."""
-        line = await line_now(self._kv, self._directory, keys_only=False)
+        line = await waiters_now(self._kv, self._directory, keys_only=False)
         return line.entries[0] if line.entries else None
 
 

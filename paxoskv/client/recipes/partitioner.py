@@ -11,7 +11,7 @@ from typing import Generic, NamedTuple, Self, TypeVar
 from paxoskv.client import ops
 from paxoskv.client.arguments import to_items, to_key, to_limit_s
 from paxoskv.client.caller import acting_holder
-from paxoskv.client.lease import GIVE_UP_S
+from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.recipes.line import Place, described, directory, line_now, next_change, to_store, unless_lost, until
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, LeaseLost, NotHeld
@@ -61,6 +61,7 @@ class Partitioner(Generic[NameT]):
         self._ttl_s = ttl_s
         self._place: Place | None = None
         self._ours: dict[bytes, int] = {}
+        self._watched: tuple[Lease, dict[bytes, int]] | None = None
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__}: {self._what}>"
@@ -71,6 +72,7 @@ class Partitioner(Generic[NameT]):
         self._place = place = Place(self._kv, self._members, self._ttl_s, self._what, acting_holder())
         try:
             await place.enter()
+            place.hold()
         except BaseException:
             self._place = None
             await place.leave(GIVE_UP_S)
@@ -95,11 +97,14 @@ class Partitioner(Generic[NameT]):
     async def changed(self, timeout_s: float | None = None) -> bool:
         """Wait until `share` would return different parts. Return False if `timeout_s` passes first.
 
-        A lost lease also counts as a change, because others may then be working on this member's parts.
+        A lost share also counts as a change, because others may then be working on this member's parts.
         """
         place, until_s = self._entered(), until(to_limit_s(timeout_s))
         while not place.lease.is_lost:
-            division = await self._look(place)
+            try:
+                division = await self._look(place)
+            except LeaseLost:
+                break
             if division.surplus or division.free or division.ours != self._ours:
                 return True
             if until_s is not None and asyncio.get_running_loop().time() >= until_s:
@@ -119,13 +124,14 @@ class Partitioner(Generic[NameT]):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the share may have been lost to other members. `share` then returns a new one."""
+        """Whether the share, or a part of it, may have been lost to other members. `share` then returns a new one."""
         return self._entered().lease.is_lost
 
     async def _settled(self, place: Place) -> dict[bytes, int]:
         """Release the parts meant for others, take the free ones meant for this member, and return its parts."""
         while True:
             division = await self._look(place)
+            self._watch(place, division)
             if not division.surplus and not division.free:
                 return division.ours
             for parts in _slices(division.surplus):
@@ -135,6 +141,14 @@ class Partitioner(Generic[NameT]):
                 nobodys = [ops.absent(self._parts + part) for part in parts]
                 taking = [ops.put(self._parts + part, b"", lease=place.lease) for part in parts]
                 await self._kv.txn(compare=nobodys, then=taking)
+
+    def _watch(self, place: Place, division: _Division) -> None:
+        """Watch the keys of the parts that this member keeps, unless it already does."""
+        surplus = set(division.surplus)
+        kept = {self._parts + part: created for part, created in division.ours.items() if part not in surplus}
+        if self._watched != (place.lease, kept):
+            self._watched = place.lease, kept
+            place.hold(kept, division.revision)
 
     async def _look(self, place: Place) -> _Division:
         """Read the members and the owner of each part. Raises: LeaseLost if this member is not among them."""

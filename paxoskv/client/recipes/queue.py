@@ -23,6 +23,7 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.ops import Compare
 from paxoskv.client.recipes.free_items import ItemFinder, QueueKeys
+from paxoskv.client.recipes.held_keys import HeldKeys
 from paxoskv.client.recipes.line import asking, described, directory, to_store, until
 from paxoskv.client.results import Entry, TxnResult
 from paxoskv.client.store import Store
@@ -245,6 +246,7 @@ class Claim:
         self._timeout_s = to_limit_s(timeout_s)
         self._lease: Lease | None = None
         self._taken: Taken | None = None
+        self._watch: HeldKeys
         self._is_entered = self._is_finished = False
 
     async def __aenter__(self) -> Item:
@@ -260,6 +262,7 @@ class Claim:
         except BaseException:
             await self._give_back()
             raise
+        self._watch_key()
         return self._taken.item
 
     async def __aexit__(
@@ -277,16 +280,33 @@ class Claim:
         taken = self._held()
         return ops.guard(self._queue._kv.whole_key(self._queue._keys.claim(taken.item.number)), taken.created)
 
+    @property
+    def lost(self) -> asyncio.Event:
+        """Set once the claim is lost, or may be, and when its block ends. Another consumer may then have the item."""
+        return self._leased().lost
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the claim may have been lost. This is accurate even right after a pause."""
+        return self._leased().is_lost
+
     async def finish(self, then: Sequence[ops.Operation[Any]] = ()) -> TxnResult:
         """Remove the item and run the operations in `then`, in one transaction.
 
         The item's result is therefore stored exactly once, despite crashes. Leaving the block does nothing more.
         Raises: LeaseLost if the claim was lost. Nothing is applied, and another consumer may have the item.
         """
+        taken = self._held()
+        self._queue._kv._deadline_s()  # refuses another event loop
+        self._watch.stop()  # finishing deletes the key
         try:
-            done = await self._queue._finish(self._held(), then)
+            done = await self._queue._finish(taken, then)
         except OutcomeUnknown:
             self._is_finished = True  # a retry would report a finished claim as lost
+            raise
+        except BaseException:
+            if self._lease is not None:
+                self._watch_key()
             raise
         self._is_finished = True
         return done
@@ -295,6 +315,15 @@ class Claim:
         if self._taken is None or self._is_finished:
             raise RuntimeError("nothing is claimed: use `async with queue.claim() as item`, and finish an item once")
         return self._taken
+
+    def _leased(self) -> Lease:
+        if self._taken is None or self._lease is None:
+            raise RuntimeError("nothing is claimed: use `async with queue.claim() as item`")
+        return self._lease
+
+    def _watch_key(self) -> None:
+        queue, taken = self._queue, self._held()
+        self._watch = HeldKeys(queue._kv, self._leased(), [queue._keys.claim(taken.item.number)], taken.created)
 
     async def _take(self, until_s: float | None) -> Taken | None:
         """Claim the first free item. The lease is granted only then, because a waiting consumer needs none."""

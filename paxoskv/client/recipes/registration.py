@@ -11,6 +11,7 @@ from paxoskv.client.arguments import to_bytes, to_key
 from paxoskv.client.caller import BLOCKED
 from paxoskv.client.calls.base import Text
 from paxoskv.client.keeper import LeaseOwner
+from paxoskv.client.recipes.held_keys import HeldKeys
 from paxoskv.client.recipes.line import RETRY_S, ended, to_store
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
@@ -25,9 +26,9 @@ class Registration:
         async with Registration(kv, "services/web", "10.0.0.7:80"):
             await serve()
 
-    When its lease is lost, after a long pause for instance, it is listed again under a new one, as soon as the store
-    has room for that. `ttl_s`: after how long a service that has died is listed no more. Others look with `members`,
-    or keep a `Cache` of `NAME/`.
+    When its key is deleted, or its lease is lost after a long pause, it is listed again under a new lease, as soon as
+    the store has room for that. `ttl_s`: after how long a service that has died is listed no more. Others look with
+    `members`, or keep a `Cache` of `NAME/`.
     """
 
     def __init__(self, kv: Store, name: Text, value: Text, *, ttl_s: float = 10.0) -> None:
@@ -88,7 +89,7 @@ async def _stay_listed(
             lease = kv.lease(ttl_s)
             lease._owner = lease_owner
             async with lease:
-                await kv.put(key, value, lease=lease)
+                HeldKeys(kv, lease, [key], (await kv.put(key, value, lease=lease)).revision)
                 if not listed.done():
                     listed.set_result(None)
                 await lease.lost.wait()

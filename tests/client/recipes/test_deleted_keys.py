@@ -1,0 +1,193 @@
+"""A holder learns that its key was deleted, although its lease lives on (P27)."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+import paxoskv
+from paxoskv import Barrier, Election, Lock, Partitioner, PeriodicJob, Queue, Registration, RWLock, Semaphore, ops
+from paxoskv.client.recipes import held_keys
+from paxoskv.errors import LeaseLost, NotANumber
+from paxoskv.net import protocol
+from tests.client.fake import refuse
+from tests.support import eventually
+
+PATIENCE_S = 30.0
+TTL_S = 3600.0
+"""No renewal is due during a test."""
+
+HOLDINGS = {
+    "lock": lambda kv: Lock(kv, "name", ttl_s=TTL_S),
+    "lock in a view": lambda kv: Lock(kv.scoped("name/"), "inner", ttl_s=TTL_S),
+    "reader": lambda kv: RWLock(kv, "name", ttl_s=TTL_S).read(),
+    "semaphore": lambda kv: Semaphore(kv, "name", 2, ttl_s=TTL_S),
+    "election": lambda kv: Election(kv, "name", ttl_s=TTL_S),
+    "job": lambda kv: PeriodicJob(kv, "name", 60, ttl_s=TTL_S),
+}
+
+
+def watches(node):
+    return sum(len(connection.watches) for connection in node.connections)
+
+
+@pytest.mark.parametrize("make", HOLDINGS.values(), ids=HOLDINGS)
+async def test_a_holder_is_told_at_once(node, kv, other, make):
+    holding = make(kv)
+    await holding.acquire()
+    await other.delete_range("name/")
+    await asyncio.wait_for(holding.lost.wait(), PATIENCE_S)
+    assert (holding.is_lost, holding.is_held, holding.left_s) == (True, False, 0)
+    for call in (holding.check, holding.release):
+        with pytest.raises(LeaseLost, match="its key was deleted"):
+            await call()
+    await eventually(lambda: (node.store.machine.leases, watches(node)) == (0, 0), PATIENCE_S)
+
+
+@pytest.mark.usefixtures("unwatched")
+@pytest.mark.parametrize("make", [HOLDINGS["lock"], lambda kv: Barrier(kv, "name", 1)], ids=["lock", "barrier"])
+async def test_a_block_that_ends_before_the_watch_starts_is_told_too(kv, make):
+    with pytest.raises(LeaseLost, match="its key was deleted"):
+        async with make(kv):
+            await kv.delete_range("name/")
+
+
+@pytest.mark.usefixtures("unwatched")
+async def test_a_brief_lock_takes_four_requests(node, kv):
+    await kv.put("name/1", "data")
+    before = len(node.payloads)
+    async with Lock(kv, "name", ttl_s=TTL_S):
+        pass
+    assert [name for name, _ in node.payloads[before:]] == ["grant", "put", "range", "revoke"]
+
+
+async def test_a_released_lock_leaves_no_watch(node, kv):
+    async with Lock(kv, "name", ttl_s=TTL_S):
+        await eventually(lambda: watches(node) == 1, PATIENCE_S)
+        node.always["revoke"] = refuse(protocol.DENIED)  # so that no deletion ends the watch
+    await eventually(lambda: watches(node) == 0, PATIENCE_S)
+
+
+@pytest.mark.parametrize("status", [protocol.DENIED, protocol.TOO_MANY_WATCHES, None])
+async def test_a_holder_that_cannot_watch_polls(node, frozen, other, monkeypatch, status):
+    kv, _ = frozen
+    monkeypatch.setattr(held_keys, "RENEWALS_PER_TTL", 100 * TTL_S)
+    monkeypatch.setattr(held_keys, "WATCHES_MAX", 1 if status else 0)
+    node.always["watch"] = refuse(status)
+    lock = Lock(kv, "name", ttl_s=TTL_S)
+    await lock.acquire()
+    await eventually(lambda: len(node.received("lease")) > 1, PATIENCE_S)
+    assert lock.is_held
+    await other.delete(lock.key)
+    await asyncio.wait_for(lock.lost.wait(), PATIENCE_S)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_a_compaction_hides_no_deletion_and_invents_none(node, kv, other, is_deleted):
+    lock = Lock(kv, "name", ttl_s=TTL_S)
+    await lock.acquire()
+    node.told_revision = lock.token
+    await eventually(lambda: watches(node) == 1, PATIENCE_S)
+    if is_deleted:
+        await other.delete(lock.key)
+    for _ in range(3):
+        revision = (await other.put("data", "")).revision
+    await other.compact(revision)
+    node.told_revision = None
+    node.feed()
+    if not is_deleted:
+        await eventually(lambda: node.received("lease") and watches(node) == 1, PATIENCE_S)
+        assert lock.is_held
+        await other.delete(lock.key)
+    await asyncio.wait_for(lock.lost.wait(), PATIENCE_S)
+
+
+async def test_a_leader_stops_its_work_and_campaigns_again(kv, other):
+    terms = asyncio.Queue()
+
+    async def work():
+        terms.put_nowait("began")
+        try:
+            await asyncio.Event().wait()
+        finally:
+            terms.put_nowait("ended")
+
+    leading = asyncio.create_task(Election(kv, "name", ttl_s=TTL_S).lead(work))
+    async with asyncio.timeout(PATIENCE_S):
+        assert await terms.get() == "began"
+        await other.delete_range("name/")
+        assert [await terms.get(), await terms.get()] == ["ended", "began"]
+    leading.cancel()
+    await asyncio.wait([leading])
+
+
+async def test_a_registration_registers_again(node, kv, other):
+    async with Registration(kv, "web", "10.0.0.7:80", ttl_s=TTL_S) as registration:
+        for _ in range(2):
+            await other.delete_range("web/")
+            await eventually(lambda: node.store.machine.get(registration.key), PATIENCE_S)
+        assert node.store.machine.leases == 1
+
+
+async def test_a_claim_is_lost_with_its_key_also_after_a_refused_finish(kv, other):
+    queue = Queue(kv, "name", ttl_s=TTL_S)
+    await queue.put("job")
+    await kv.put("text", "no number")
+    claim = queue.claim()
+    await claim.__aenter__()
+    with pytest.raises(NotANumber):
+        await claim.finish([ops.incr("text")])
+    assert not claim.is_lost
+    await other.delete_range("name/.queue/claims/")
+    await asyncio.wait_for(claim.lost.wait(), PATIENCE_S)
+    with pytest.raises(LeaseLost):
+        await claim.__aexit__(None, None, None)
+    assert await queue.get(0) == b"job"
+
+
+async def test_a_finished_claim_is_not_lost(node, kv):
+    queue = Queue(kv, "name", ttl_s=TTL_S)
+    await queue.put("job")
+    claim = queue.claim()
+    async with claim:
+        await eventually(lambda: watches(node) == 1, PATIENCE_S)
+        await claim.finish()
+        await eventually(lambda: watches(node) == 0, PATIENCE_S)
+        assert not claim.is_lost
+
+
+@pytest.mark.parametrize("deleted", ["name/", "name/.partitioner/members/", "name/.partitioner/parts/b"])
+async def test_a_partitioner_loses_its_share_and_takes_it_again(kv, other, deleted):
+    async with Partitioner(kv, "name", ["a", "b"], ttl_s=TTL_S) as member:
+        for _ in range(2):
+            assert (await member.share(), member.is_lost) == (["a", "b"], False)
+            await other.delete_range(deleted)
+            await eventually(lambda: member.is_lost, PATIENCE_S)
+        await member.share()
+        await other.delete_range(deleted)
+        assert await member.changed(0)
+
+
+async def test_a_part_that_is_handed_over_is_not_lost(node, kv, other):
+    async with Partitioner(kv, "name", ["a", "b"], ttl_s=TTL_S) as first:
+        await first.share()
+        await eventually(lambda: watches(node) == 1, PATIENCE_S)
+        async with Partitioner(other, "name", ["a", "b"], ttl_s=TTL_S) as second:
+            assert (await first.share(), await second.share()) == (["a"], ["b"])
+            await eventually(lambda: watches(node) == 2, PATIENCE_S)
+            assert not first.is_lost
+            assert not node.received("keep_alive"), "a lease that counted as lost would have been taken over"
+
+
+def test_blocking_holders_are_told_too(free_node):
+    with paxoskv.sync.connect(free_node.endpoint, timeout_s=PATIENCE_S) as kv:
+        queue = paxoskv.sync.Queue(kv, "name", ttl_s=TTL_S)
+        queue.put("job")
+        for holder in (queue.claim(), paxoskv.sync.Lock(kv, "name", ttl_s=TTL_S)):
+            holder.__enter__()
+            kv.delete_range("name/")
+            assert holder.lost.wait(PATIENCE_S)
+            assert holder.is_lost
+            with pytest.raises(LeaseLost):
+                holder.__exit__(None, None, None)
