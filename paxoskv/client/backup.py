@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future
+from functools import partial
 from pathlib import Path
+from queue import SimpleQueue
+from threading import Thread
 from typing import Any, NamedTuple, Self, TypeVar
 
 from paxoskv.backup.draft import Draft, StateDamaged
@@ -29,11 +32,15 @@ BYTES_PER_S_MAX = 64 << 20
 
 
 class _Drafting:
-    """Writes a draft in a separate thread, so that it does not block the event loop. For `async with`."""
+    """Writes a draft in a separate thread, so that it does not block the event loop. For `async with`.
+
+    The thread is its own, because Python's thread pools refuse work in an `atexit` handler.
+    """
 
     def __init__(self, path: Path, overwrite: bool) -> None:
         self._draft = Draft(path, overwrite)
-        self._pool = ThreadPoolExecutor(1, "paxoskv-backup")
+        self._jobs: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
+        Thread(target=self._work, name="paxoskv-backup", daemon=True).start()
 
     async def __aenter__(self) -> Self:
         try:
@@ -48,7 +55,7 @@ class _Drafting:
         try:
             await self._do(self._draft.discard)
         finally:
-            self._pool.shutdown(wait=False)
+            self._jobs.put(None)
 
     async def take(self, data: bytes) -> None:
         """Write the next part of a state. Raises: StateDamaged, OSError."""
@@ -60,7 +67,17 @@ class _Drafting:
 
     async def _do(self, work: Callable[..., T], *args: Any) -> T:
         """Run `work` after all earlier work. It completes even if the caller is cancelled."""
-        return await asyncio.shield(asyncio.get_running_loop().run_in_executor(self._pool, work, *args))
+        outcome: Future[T] = Future()
+        outcome.set_running_or_notify_cancel()
+        self._jobs.put((partial(work, *args), outcome))
+        return await asyncio.shield(asyncio.wrap_future(outcome))
+
+    def _work(self) -> None:
+        for job, outcome in iter(self._jobs.get, None):
+            try:
+                outcome.set_result(job())
+            except Exception as error:  # noqa: BLE001 - `_do` raises it
+                outcome.set_exception(error)
 
 
 class Source(NamedTuple):

@@ -18,7 +18,7 @@ The client never reads ahead of an iteration. Its thread runs no user code excep
 the function passed to `update`.
 
 Where to start reading: `client` (connecting), `store`, `recipes` and `mirrors` (one line per call), `facade` (wraps
-coroutines), `thread` (the loop, and cleanup after an interrupt).
+coroutines), `thread` (the loop, and cleanup after an interrupt), `exiting` (closing at the end).
 """
 
 from __future__ import annotations

@@ -12,6 +12,7 @@ from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 from paxoskv.client import client as aio, probe
+from paxoskv.sync.exiting import call_at_exit
 from paxoskv.sync.facade import blocking
 from paxoskv.sync.store import Store
 from paxoskv.sync.thread import SHARED, Acquisition, left
@@ -69,10 +70,8 @@ class OpenClients:
     def add(self, client: Client) -> None:
         """Make sure that a client is closed when this process exits."""
         if self._process != os.getpid():  # a forked child needs its own handler; two threads may race here
-            from multiprocessing.util import Finalize  # unlike `atexit`, this also runs in its child processes
-
             self._process = os.getpid()
-            Finalize(None, self.close, exitpriority=0)
+            call_at_exit(self.close)
         self._clients.add(client)
 
     def close(self) -> None:
