@@ -15,7 +15,7 @@ import msgspec
 
 from paxoskv.net.peering import Announcement, Hello
 from paxoskv.storage.errors import DiskFull
-from paxoskv.storage.records import PeerRecord
+from paxoskv.storage.records import ANNOUNCEMENTS, PeerRecord
 
 RETRY_S = 5.0
 """The pause after a save has failed on a full disk."""
@@ -26,15 +26,15 @@ log = logging.getLogger(__name__)
 class Storage(Protocol):
     """The part of the journal that this module uses."""
 
-    announcements: bytes | None
+    notes: dict[str, bytes]
     seq: int
 
     @property
     def peers(self) -> dict[int, PeerRecord]:
         """The saved records of the peers."""
 
-    async def save_announcements(self, payload: bytes) -> None:
-        """Save the announcements durably."""
+    async def save_note(self, name: str, payload: bytes) -> None:
+        """Save an optional row durably."""
 
     async def save_peers(self, peers: Mapping[int, PeerRecord]) -> None:
         """Save the records of some peers durably."""
@@ -65,8 +65,8 @@ class Announcements:
         self._progress = {node: peer.seq for node, peer in storage.peers.items()}
         self._is_unsaved = asyncio.Event()
         self._is_unsaved.set()
-        if storage.announcements is not None:
-            self._load(storage.announcements)
+        if ANNOUNCEMENTS in storage.notes:
+            self._load(storage.notes[ANNOUNCEMENTS])
 
     def _load(self, payload: bytes) -> None:
         """Adopt a saved row. If an earlier version has run here since, members may have changed versions unnoticed."""
@@ -121,4 +121,4 @@ class Announcements:
             (node, one.seq, sorted(one.features), one.client_endpoint, one.etcd_url) for node, one in self.of.items()
         ]
         saved = _Saved(sorted(self.features), self.is_uniform, self._progress, members)
-        await self._storage.save_announcements(msgspec.msgpack.encode(saved))
+        await self._storage.save_note(ANNOUNCEMENTS, msgspec.msgpack.encode(saved))

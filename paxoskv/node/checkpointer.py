@@ -21,6 +21,7 @@ from paxoskv.storage.errors import DiskFull, JournalCorrupt, Shortage
 from paxoskv.storage.folder import HeldFile
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.pieces import Head
+from paxoskv.storage.records import CONFIRMED
 from paxoskv.untrusted import shown
 
 FEATURE = "replies apart"
@@ -42,6 +43,11 @@ the replay at startup and the disk usage. Checkpoints write at most two more byt
 
 UNCONFIRMED_MAX = 3
 """After this many unconfirmed checkpoints in a row, the journal is trimmed anyway: the other members may be gone."""
+
+WAITING_BYTES = 32 << 20
+"""A checkpoint that is due waits for this many more bytes while the newest one is not known to be right. It would
+replace the one that is, which a member that is far behind needs in order to break a tie between two states (P49).
+"""
 
 PUT_OFF_MAX = 2
 """How often a peer has to repeat its request for a checkpoint that no other member has confirmed."""
@@ -147,17 +153,36 @@ class Checkpointer:
         """Write and verify checkpoints when they are due, until cancelled. Raises: StorageError."""
         while True:
             await asyncio.sleep(LOOK_S)
+            await self._confirm()
             if self._digests.is_suspect:
                 continue
             growth = max(GROWTH_BYTES_MIN, self._size // 2)
             if self._clock() - self._served_s < SERVED_S:
                 growth *= SERVED_GROWTH
+            if self._confirmed_slot != self._checkpoints.slot and len(self._checkpoints.heads) == 2:
+                growth += WAITING_BYTES
             if self._clock() < self._not_before_s:
                 continue
             if self.written_bytes >= growth or self._has_one_state or self._is_needed:
                 await self.save()
             elif self._scrub_s and self._clock() - self._verified_s > self._scrub_s:
                 await self.verify()
+
+    @property
+    def _confirmed_slot(self) -> Slot:
+        """The slot of the newest checkpoint that is known to be right, or 0. The digests for that are soon gone."""
+        slot = int.from_bytes(self._journal.notes.get(CONFIRMED, b""))
+        return slot if any(head.slot == slot for _, head in self._checkpoints.heads) else 0
+
+    async def _confirm(self) -> None:
+        """Record durably which checkpoint is known to be right (P49). Raises: StorageError."""
+        if self._confirmed_slot == self._checkpoints.slot:
+            return
+        async with self._checkpoints.saving:
+            slots = [head.slot for _, head in self._checkpoints.heads if head.slot > self._confirmed_slot]
+            if not self._checkpoints.wrong and (slot := next(filter(self._digests.is_undisputed, slots), 0)):
+                with suppress(DiskFull):  # it is tried again
+                    await self._journal.save_note(CONFIRMED, slot.to_bytes(8))
 
     @property
     def _has_one_state(self) -> bool:
@@ -201,6 +226,8 @@ class Checkpointer:
         head, snapshot = self._begin(self._form())
         try:
             await self._check_room(1)
+            if head.slot == self._confirmed_slot:  # faulty memory may have changed the state without a command
+                await self._journal.save_note(CONFIRMED, b"")
             self._size = await self._checkpoints.save(head, self._throttled(snapshot), self._check)
         except DiskFull as error:
             if self._clock() >= self._not_before_s:
@@ -247,6 +274,7 @@ class Checkpointer:
 
     def _begin(self, form: Form) -> tuple[Head, Snapshot]:
         machine, replica = self._engine.machine, self._engine.replica
+        machine.mark()  # an earlier digest of this slot would confirm a state that is not the one being written
         return Head(machine.applied_slot, max(replica.promised, replica.log.chosen_ballot)), machine.snapshot(form)
 
     def _trimmable_slot(self, slot: Slot) -> Slot:
@@ -306,26 +334,32 @@ class Checkpointer:
     async def serve(self) -> None:
         """Answer the requests of peers one at a time, until cancelled. Raises: StorageError.
 
-        A wrong state must not spread, or a majority would soon have it. So a suspect node answers that it has no
-        checkpoint, and a peer has to ask again while the checkpoint is unconfirmed.
+        A wrong state must not spread, or a majority would soon have it. So a peer has to ask again while the
+        checkpoint is unconfirmed, and a suspect node sends only a checkpoint from before the difference. The peer then
+        applies the log from there, and its state breaks the tie.
         """
         while True:
             peer, slot, offset = await self._asked.get()
-            if self._digests.is_suspect:
-                self._mesh.send_state(peer, StatePart(0, 0, 0, b""))
-                continue
-            if not offset and self._is_deferred(peer):
+            if not offset and not self._digests.is_suspect and self._is_deferred(peer):
                 continue
             if not offset and self._clock() - self._verified_s > VERIFIED_S:
                 await self.verify()
             try:
-                part = await self._checkpoints.part(slot, offset, PART_BYTES_MAX)
+                part = await self._part(slot, offset)
             except CheckpointDamaged:
                 await self.verify()  # this writes a new one, and the peer asks again
             except Shortage:
                 continue  # the peer asks again
             else:
-                self._mesh.send_state(peer, StatePart(*part))
+                self._mesh.send_state(peer, part)
+
+    async def _part(self, slot: Slot, offset: int) -> StatePart:
+        """Return a part of a checkpoint that peers may have, or an empty one. Raises: as `Checkpoints.part`."""
+        if not self._digests.is_suspect:
+            return StatePart(*await self._checkpoints.part(slot, offset, PART_BYTES_MAX))
+        right = self._confirmed_slot
+        part = StatePart(*await self._checkpoints.part(right, offset if slot == right else 0, PART_BYTES_MAX))
+        return part if part.slot == right else StatePart(0, 0, 0, b"")
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
         """Return the fields of a status."""

@@ -44,8 +44,7 @@ class Digests:
 
     confirmed_slot: another member is known to have the same state up to this slot.
     is_suspect: this node's state differs from the majority's, or there is no majority. Until that is resolved, the
-    state must not be written as a checkpoint, replace one, or be sent to anyone, and the journal must not be trimmed on
-    its account.
+    state must not be written as a checkpoint or be sent to anyone, and the journal must not be trimmed on its account.
     """
 
     def __init__(
@@ -103,6 +102,19 @@ class Digests:
     def is_confirmed(self, slot: Slot) -> bool:
         """Return whether another member had the same state at `slot`, or there is no other member."""
         return slot <= self.confirmed_slot or not set(self._members()) - {self._node}
+
+    def is_undisputed(self, slot: Slot) -> bool:
+        """Return whether this node's state at `slot` was right, however a dispute about a later slot may end.
+
+        That is so if a majority had the same state, or if another member had it and so did every member that differs.
+        """
+        own, members = self.own, set(self._members())
+        agreeing = {one for one in members if one == self._node or self.agreed_slot(one) >= slot}
+        if 2 * len(agreeing) > len(members):
+            return True
+        told = {peer: self._told.get(peer, {}) for peer in members - agreeing}
+        is_disputed = any(own.get(at, mark) != mark for marks in told.values() for at, mark in marks.items())
+        return bool(agreeing - {self._node}) and not is_disputed
 
     def agreed_slot(self, peer: NodeId) -> Slot:
         """Return the last slot at which a peer is known to have had the same state as this node, or 0."""

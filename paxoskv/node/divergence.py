@@ -46,8 +46,8 @@ class Peers(Protocol):
 class Divergence:
     """Sends and receives digests, and acts on differences.
 
-    fetch: starts copying the state of a peer, unless a copy is in progress. on_wrong: called when this node's state is
-    found to be wrong; clients that have seen it must be disconnected. clock: monotonic seconds.
+    fetch: starts copying a peer's state of a slot or a later one, unless a copy is in progress. on_wrong: called when
+    this node's state is found to be wrong; clients that have seen it must be disconnected. clock: monotonic seconds.
     A message holds recent digests and 0. From a node whose state is wrong, it holds no digests and the oldest slot of
     which that node can use a checkpoint.
     """
@@ -59,7 +59,7 @@ class Divergence:
         checkpoints: Checkpoints,
         checkpointer: Checkpointer,
         peers: Peers,
-        fetch: Callable[[NodeId], None],
+        fetch: Callable[[NodeId, Slot], None],
         on_wrong: Callable[[str], None],
         clock: Callable[[], float],
         founders: Founders,
@@ -78,6 +78,7 @@ class Divergence:
         self._disputed_s = 0.0
         self._told: tuple[NodeId, ...] = ()
         self._right: Collection[NodeId] = ()
+        self._wrong_slot = 0
         self._turn = 0
         self._is_noted = False
 
@@ -170,12 +171,16 @@ class Divergence:
         """Take this node out of service."""
         log.error("the state here is wrong", extra={"reason": reason})
         self._is_noted = False
+        self._wrong_slot = self._engine.machine.applied_slot
         self._digests.is_suspect = True
         self._engine.distrust(reason)
         self._on_wrong(reason)
 
     async def _recover(self) -> None:
-        """Durably mark the local checkpoints as wrong, and ask the peers in turn for a correct one."""
+        """Durably mark the local checkpoints as wrong, and ask the peers in turn for a correct one.
+
+        It must be from after the difference. Otherwise this node would apply the same slots, and may repeat its error.
+        """
         if not self._is_noted:
             try:
                 await self._checkpoints.condemn(self._engine.distrusted or "")
@@ -183,8 +188,9 @@ class Divergence:
                 log.error("cannot record on disk that this node's state is wrong", extra={"reason": str(error)})
                 return
             self._is_noted = True
-        self._peers.tell_digests({}, max(1, self._engine.replica.log.compacted_slot))
+        needed_slot = max(1, self._wrong_slot, self._engine.replica.log.compacted_slot)
+        self._peers.tell_digests({}, needed_slot)
         sources = [peer for peer in self._peers.connected if not self._right or peer in self._right]
         if sources:
             self._turn += 1
-            self._fetch(sources[self._turn % len(sources)])
+            self._fetch(sources[self._turn % len(sources)], needed_slot)

@@ -72,11 +72,16 @@ class StateTransfer:
         self._on_taken = on_taken
         self._behind: asyncio.Queue[NodeId] = asyncio.Queue(1)
         self._peer: NodeId | None = None
+        self._needed_slot = 0
         self._parts: asyncio.Queue[StatePart] = asyncio.Queue()
 
-    def on_behind(self, peer: NodeId) -> None:
-        """Fetch the state of `peer`, because it has trimmed the slots that we need or because our state is wrong."""
+    def on_behind(self, peer: NodeId, needed_slot: Slot = 0) -> None:
+        """Fetch the state of `peer`, because it has trimmed the slots that we need or because our state is wrong.
+
+        needed_slot: an older state is of no use.
+        """
         if self._peer is None and self._behind.empty():
+            self._needed_slot = needed_slot
             self._behind.put_nowait(peer)
 
     def on_part(self, peer: NodeId, part: StatePart) -> None:
@@ -168,6 +173,8 @@ class StateTransfer:
         slot, offset, size = 0, 0, 1
         while offset < size:
             part = await self._part(peer, slot, offset)
+            if part.slot < self._needed_slot:
+                raise _Unusable(f"node {peer} has no checkpoint of slot {self._needed_slot} or later yet")
             if part.slot != slot:
                 await self._folder.remove(FETCHED)
                 slot, offset = part.slot, 0

@@ -75,7 +75,7 @@ class Journal:
 
     identity:          its cluster, node and incarnation.
     recovered:         what it held when it was opened.
-    announcements:     what `save_announcements` had saved by then, or None.
+    notes:             the optional rows (see `records.NOTES`), by name.
     seq:               the durable sequence number, +1 per transaction of promises or votes (P4).
     commit_slot:       the durable commit slot: every vote up to it is the chosen one. If a chosen vote was damaged at
                        startup, it begins below that vote, at `recovered.commit_slot`.
@@ -95,7 +95,7 @@ class Journal:
     ) -> None:
         self.identity = identity
         self.recovered = recovered
-        self.announcements: bytes | None = None
+        self.notes: dict[str, bytes] = {}
         self.seq = recovered.seq
         self.commit_slot = recovered.commit_slot
         self.compacted_slot = recovered.compacted_slot
@@ -182,7 +182,7 @@ class Journal:
         identity = decode_identity(await reader.meta("identity"), str(path))
         check_identity(identity, cluster, node, str(path))
         self = cls(directory, identity, connection, await reader.recover(), await reader.peers())
-        self.announcements = await reader.announcements()
+        self.notes = await reader.notes()
         return self
 
     async def close(self) -> None:
@@ -262,10 +262,10 @@ class Journal:
             await self._write_peers(peers)
             self._peers.update(peers)
 
-    async def save_announcements(self, payload: bytes) -> None:
-        """Store what the members have announced, durably. Raises: StorageError, as `write`."""
-        checksum = self._seal.checksum(b"announcements", payload)
-        await self._connection.query(SAVE_META, ("announcements", payload, checksum))
+    async def save_note(self, name: str, payload: bytes) -> None:
+        """Store an optional row durably. Raises: StorageError, as `write`."""
+        await self._connection.query(SAVE_META, (name, payload, self._seal.checksum(name.encode(), payload)))
+        self.notes[name] = payload
 
     async def checkpoint(self) -> None:
         """Move the write-ahead log into the database, so that the log is reused from its beginning (P8).

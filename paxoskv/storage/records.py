@@ -23,10 +23,10 @@ Row = tuple[Any, ...]
 """Columns as SQLite returns them, not yet validated."""
 
 META = "CREATE TABLE meta(name TEXT PRIMARY KEY, payload BLOB, checksum INTEGER) WITHOUT ROWID"
-"""Holds the rows `identity`, `promise` and `compaction`, which are created with the journal.
+"""Holds the rows `identity`, `promise` and `compaction`, which are created with the journal, and the NOTES."""
 
-The row `announcements` is added later. It may be lost without harm, and earlier versions ignore it.
-"""
+ANNOUNCEMENTS, CONFIRMED = NOTES = ("announcements", "confirmed")
+"""The names of optional rows in `meta`. They may be lost without harm, and earlier versions ignore them."""
 
 PEERS = "CREATE TABLE peers(node INTEGER PRIMARY KEY, incarnation BLOB, seq INTEGER, checksum INTEGER)"
 """`seq`: the highest sequence number of that incarnation that was seen; written at a low rate (P4)."""

@@ -11,6 +11,7 @@ from paxoskv.paxos.ballot import Slot, Vote
 from paxoskv.storage.connection import Connection, corrupt
 from paxoskv.storage.errors import VoteDamaged
 from paxoskv.storage.records import (
+    NOTES,
     PEER_COLUMNS,
     VOTE_COLUMNS,
     PeerRecord,
@@ -30,6 +31,7 @@ SLOT_MIN, SLOT_MAX = -(1 << 63), (1 << 63) - 1
 
 log = logging.getLogger(__name__)
 
+_META = "SELECT payload, checksum FROM meta WHERE name = ?"
 _SIZES = "SELECT slot, length(value) FROM votes WHERE slot BETWEEN ? AND ? ORDER BY slot LIMIT ?"
 _ROWS = f"SELECT {VOTE_COLUMNS} FROM votes WHERE slot BETWEEN ? AND ? ORDER BY slot"
 
@@ -65,15 +67,19 @@ class Reader:
 
     async def meta(self, name: str) -> Row:
         """Return (payload, checksum) of a row of `meta`. Raises: JournalCorrupt, if it is not there."""
-        rows = await self._connection.query("SELECT payload, checksum FROM meta WHERE name = ?", (name,))
+        rows = await self._connection.query(_META, (name,))
         if len(rows) != 1:
             raise corrupt(self._path, f"the {name} row is missing")
         return rows[0]
 
-    async def announcements(self) -> bytes | None:
-        """Return the saved announcements of the members, or None if they are missing or damaged."""
-        rows = await self._connection.query("SELECT payload, checksum FROM meta WHERE name = 'announcements'")
-        return checked_payload(self._seal, b"announcements", rows[0]) if rows else None
+    async def notes(self) -> dict[str, bytes]:
+        """Return the optional rows of `meta` by name, without those that are missing or damaged."""
+        notes = {}
+        for name in NOTES:
+            for row in await self._connection.query(_META, (name,)):
+                if (payload := checked_payload(self._seal, name.encode(), row)) is not None:
+                    notes[name] = payload
+        return notes
 
     async def peers(self) -> dict[int, PeerRecord]:
         """Return the records of the peers met so far. Raises: JournalCorrupt."""

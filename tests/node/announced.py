@@ -8,11 +8,11 @@ class Shelf:
 
     def __init__(self, seq=2):
         self.seq = seq
-        self.announcements = None
+        self.notes = {}
         self.peers = {}
 
-    async def save_announcements(self, payload):
-        self.announcements = payload
+    async def save_note(self, name, payload):
+        self.notes[name] = payload
 
     async def save_peers(self, peers):
         self.peers.update(peers)

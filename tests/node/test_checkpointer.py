@@ -293,7 +293,7 @@ async def test_older_versions_can_read_the_states_here(
     d.put(b"k", b"v")
     d.cas(b"k", b"w", commands.ABSENT, None)
     checkpoints = Checkpoints(Folder(tmp_path))
-    journal = SimpleNamespace(value_bytes=0, compacted_slot=0)
+    journal = SimpleNamespace(value_bytes=0, compacted_slot=0, notes={})
     checkpointer = checkpointer_of(checkpoints, journal, d.machine, all_understand=lambda feature: is_known)
     assert await checkpointer.save()
     kinds = [msgpack.unpackb(piece)[0] async for piece in checkpoints.read(NEWEST)]

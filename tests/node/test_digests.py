@@ -150,6 +150,25 @@ def test_milestones_come_with_a_state():
         reloaded(one, milestones=(("1", 2),))
 
 
+@pytest.mark.parametrize(
+    ("members", "told", "undisputed"),
+    [
+        (1, {}, [8, 16]),
+        (3, {}, []),
+        (3, {"node2": OTHER}, [8]),
+        (3, {"node2": {16: "x"}}, []),
+        (3, {"node2": SAME, "node3": OTHER}, [8, 16]),
+        (5, {"node2": SAME}, [8, 16]),
+        (5, {"node2": SAME, "node3": OTHER, "node4": OTHER}, [8]),
+        (3, {"node4": SAME}, []),
+    ],
+)
+def test_a_state_is_undisputed_if_a_majority_had_it_or_all_who_differ_later(members, told, undisputed):
+    desk = Desk(members, SAME)
+    desk.judge(**told)
+    assert [slot for slot in SAME if desk.digests.is_undisputed(slot)] == undisputed
+
+
 def test_a_few_slow_slots_leave_digests_that_all_nodes_have():
     machine = Machine(KvLimits())
     for slot in range(1, 11):

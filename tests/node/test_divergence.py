@@ -55,7 +55,7 @@ class Patient:
             self.checkpoints,
             self.checkpointer,
             self,
-            self.asked.append,
+            lambda peer, needed_slot: self.asked.append(peer),
             self.sent_away.append,
             self.lab.clock,
             self.founders,
@@ -94,13 +94,14 @@ async def patient(tmp_path, monkeypatch, request):
 
 async def test_a_node_against_a_majority_answers_and_leads_no_more_and_asks_them_for_their_state(patient, tmp_path):
     assert set(patient.answers().values()) == {protocol.OK}
+    wrong_slot = patient.engine.machine.applied_slot
     patient.hear(node2="x" * 16, node3="x" * 16)
     await eventually(lambda: set(patient.asked) == {2, 3})
     assert not patient.engine.leads
     assert set(patient.answers().values()) == {protocol.UNAVAILABLE}
     assert "differs from that of nodes 2, 3 at slot" in patient.divergence.error()
     assert patient.sent_away == [patient.divergence.error()], "who was told of it goes"
-    assert patient.told[-1] == ({}, 1), "it tells no digests, and what would help it"
+    assert patient.told[-1] == ({}, wrong_slot), "it tells no digests, and asks for a state from after the difference"
     assert (tmp_path / WRONG).read_text() == patient.divergence.error()
     for _ in range(300):
         patient.lab.now_s += 0.01
@@ -228,6 +229,50 @@ async def test_a_state_that_may_be_wrong_is_given_to_nobody(patient):
     serving.cancel()
 
 
+async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(tmp_path):
+    """The newest checkpoint holds the disputed state. The member that could break the tie gets the one before."""
+    async with opened(tmp_path) as journal:
+        first = Patient(tmp_path, journal)
+        await first.checkpointer.save()
+        right_slot = first.checkpoints.slot
+        first.hear(node2="")
+        first.engine.propose(encode_batch(0, [OPEN]))
+        first.lab.settle()
+        await first.checkpointer.save()
+        first.hear(node2="x" * 16)
+        await first.checkpointer._confirm()
+    async with opened(tmp_path) as journal:
+        second, sent = Patient(tmp_path, journal), []
+        await second.checkpoints.look()
+        second.digests.is_suspect = True
+        second.send_state = lambda peer, part: sent.append((part.slot, part.offset))
+        serving = asyncio.create_task(second.checkpointer.serve())
+        for slot, offset in ((0, 0), (right_slot, 10), (right_slot + 1, 10)):
+            second.checkpointer.on_asked(3, slot, offset)
+        await eventually(lambda: len(sent) == 3)
+        serving.cancel()
+    assert sent == [(right_slot, 0), (right_slot, 10), (right_slot, 0)]
+
+
+async def test_a_checkpoint_that_is_known_to_be_right_stays_until_the_next_one_is(patient, monkeypatch):
+    monkeypatch.setattr("paxoskv.node.checkpointer.LOOK_S", 0)
+    monkeypatch.setattr("paxoskv.node.checkpointer.GROWTH_BYTES_MIN", 1)
+    for _ in range(2):
+        patient.engine.propose(encode_batch(0, [OPEN]))
+        patient.lab.settle()
+        await patient.checkpointer.save()
+    patient.checkpointer._journal.value_bytes += 1 << 20
+    running = asyncio.create_task(patient.checkpointer.run())
+    for _ in range(10):
+        await asyncio.sleep(0)
+        assert not patient.checkpoints.saving.locked()
+    patient.hear(node2="")
+    await eventually(lambda: not patient.checkpointer.written_bytes)
+    running.cancel()
+    with suppress(asyncio.CancelledError):
+        await running
+
+
 async def test_a_peer_in_need_gets_a_checkpoint_written(patient, monkeypatch):
     """Also in a young cluster, whose journals still have everything."""
     monkeypatch.setattr("paxoskv.node.checkpointer.LOOK_S", 0.001)
@@ -260,14 +305,16 @@ async def test_votes_go_up_to_what_was_confirmed_and_all_of_them_when_nobody_spe
         snapshot=lambda form: snapshot,
         snapshot_bytes=1,
         reply_bytes=0,
+        mark=lambda: None,
     )
     engine = SimpleNamespace(
         machine=machine,
         replica=SimpleNamespace(promised=1, log=SimpleNamespace(chosen_ballot=1)),
         on_trim=lambda slot: None,
     )
-    checkpoints = SimpleNamespace(save=save, safe_slot=40, saving=asyncio.Lock(), folder=SimpleNamespace(space=space))
-    journal = SimpleNamespace(trim=trim, compacted_slot=0, value_bytes=0)
+    folder = SimpleNamespace(space=space)
+    checkpoints = SimpleNamespace(save=save, safe_slot=40, heads=[], saving=asyncio.Lock(), folder=folder)
+    journal = SimpleNamespace(trim=trim, compacted_slot=0, value_bytes=0, notes={})
     digests = Digests(1, lambda: [1, 2, 3], machine, lambda: 0.0)
     digests.hear(2, {20: "a"})
     digests.judge()

@@ -230,10 +230,11 @@ async def test_a_wrong_state_is_replaced_and_the_log_after_the_right_one_applied
     lab.elect()
 
 
-async def test_a_state_that_ends_before_the_journal_begins_cannot_replace_a_wrong_one(
-    peer: Peer, tmp_path: Path, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize(("slot", "needed_slot"), [(3, 0), (5, 6)])
+async def test_a_state_from_before_the_journal_or_the_difference_cannot_replace_a_wrong_one(
+    peer: Peer, tmp_path: Path, caplog: pytest.LogCaptureFixture, slot: int, needed_slot: int
 ) -> None:
-    await peer.save(3)
+    await peer.save(slot)
     checkpoints = await directory(tmp_path / "laggard", states=(4, 7), trimmed=4)
     await checkpoints.condemn("wrong")
     engine = Lab(3).engine
@@ -241,7 +242,7 @@ async def test_a_state_that_ends_before_the_journal_begins_cannot_replace_a_wron
     async with opened(tmp_path / "laggard") as journal:
         peer.transfer = StateTransfer(peer, engine, journal, checkpoints, KvLimits(), lambda: None)
         running = asyncio.create_task(peer.transfer.run())
-        peer.transfer.on_behind(2)
+        peer.transfer.on_behind(2, needed_slot)
         await eventually(lambda: "could not copy the state" in caplog.text)
         running.cancel()
     assert engine.distrusted == checkpoints.wrong == "wrong"

@@ -64,9 +64,25 @@ class Ending:
         goals = {program: program.completed + OPERATIONS_MIN for program in self._scene.programs}
         for program in goals:
             program.go_on()
-        if not self._wait(PROGRESS_S, lambda: all(one.completed >= goal for one, goal in goals.items())):
+
+        def has_progressed() -> bool:
+            self._calm_leader(core)
+            return all(one.completed >= goal for one, goal in goals.items())
+
+        if not self._wait(PROGRESS_S, has_progressed):
             late = {one.host: f"{one.completed - goals[one] + OPERATIONS_MIN} done" for one in goals}
             self._world.fail("I11", f"no progress within {PROGRESS_S} s after healing {_roles(core)}: {late}")
+
+    def _calm_leader(self, core: list[SimulatedNode]) -> None:
+        """End the losses and delays on the links of a leader that was not healed. Its cuts remain.
+
+        The healed nodes keep a leader that they hear, however poor its links are. That is slow, but not a violation.
+        """
+        scene = self._scene
+        if (leader := scene.leader()) is not None and leader not in core:
+            hosts = [node.node for node in (leader, *core)] + [program.host for program in scene.programs]
+            for link in scene.network.links(hosts):
+                link.calm()
 
     def _demand_followers(self, core: list[SimulatedNode]) -> None:
         """A node that exchanges heartbeats with the leader follows it. Otherwise it could serve no client (I11)."""
@@ -122,7 +138,7 @@ class Ending:
             are_right = all(machine is not None and machine.digest() in right for machine in machines)
             return is_even and (are_right or not _can_tell(trusted))
 
-        if not self._wait(LEVEL_S, is_level) and not _is_tied(trusted):
+        if not self._wait(LEVEL_S, is_level):
             slots = {node.node: node.machine.applied_slot if node.machine else "down" for node in trusted}
             wrong = [node.node for node in trusted if node.disk.has_wrong_state]
             told = f"{LEVEL_S} s after everything was healed nodes have applied {slots}, the state of {wrong} is wrong"
@@ -226,18 +242,6 @@ def _can_tell(nodes: list[SimulatedNode]) -> bool:
     voters = {voter for node in nodes if node.replica is not None for voter in node.replica.members}
     right = [node for node in nodes if node.node in voters and not node.disk.has_wrong_state]
     return len(right) > len(voters) // 2
-
-
-def _is_tied(nodes: list[SimulatedNode]) -> bool:
-    """Whether states differ, and the members that could break the tie are behind a trimmed journal (P49).
-
-    They need a checkpoint, but no node serves one while its state is disputed. An operator has to decide.
-    """
-    logs = {node: node.replica.log for node in nodes if node.replica is not None}
-    compacted_slot = max((log.compacted_slot for log in logs.values()), default=0)
-    current = [node for node, log in logs.items() if log.commit_slot >= compacted_slot]
-    is_even = len(logs) == len(nodes) and len({logs[node].commit_slot for node in current}) == 1
-    return is_even and any(node.disk.has_wrong_state for node in current) and not _can_tell(current)
 
 
 def _roles(nodes: list[SimulatedNode]) -> dict[int, str]:
