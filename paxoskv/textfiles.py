@@ -10,6 +10,7 @@ from __future__ import annotations
 import codecs
 import io
 import json
+import re
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Protocol
@@ -79,6 +80,18 @@ def quotes_hint(text: str) -> str:
     """Return a hint for a parse error if `text` contains typographic quotes, and otherwise ""."""
     found = next((char for char in text if char in TYPOGRAPHIC_QUOTES), None)
     return "" if found is None else f'; it has typographic quotes ({found}): replace them with "'
+
+
+def json_hint(error: json.JSONDecodeError) -> str:
+    """Return a hint for what people and chat programs commonly add to JSON, or "" for any other error."""
+    before, rest = error.doc[: error.pos].rstrip(), error.doc[error.pos : error.pos + 100]
+    if rest.startswith("```"):
+        return "; remove the lines with ```"
+    if rest.startswith(("#", "//", "/*")):
+        return "; JSON has no comments"
+    if re.match(r",\s*[]}]", before[-1:] + rest) or re.match(r",\s*[]}]", rest):  # Pythons differ in the position
+        return "; remove the comma before the closing bracket"
+    return quotes_hint(error.doc)
 
 
 def unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

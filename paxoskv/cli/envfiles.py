@@ -43,6 +43,8 @@ def _problems(environ: Mapping[str, str]) -> Iterator[str]:
         elif value != value.strip() and not _ignores_space(name):
             what = "a carriage return, as in files with Windows line endings" if value.endswith("\r") else "white space"
             yield f"The value of {name} begins or ends with {what}: {value!r}."
+        elif f"\r{_PREFIX}" in value:
+            yield f"The value of {name} has a carriage return, as in files with old Mac line endings: {value!r}."
         elif len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
             yield f"The value of {name} is in quotes, which Docker and other tools do not remove: {value}."
 

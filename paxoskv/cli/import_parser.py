@@ -12,7 +12,7 @@ from paxoskv.cli import import_formats
 from paxoskv.cli.import_formats import CONSUL, ETCD, NOTHING, OURS
 from paxoskv.cli.import_remarks import Remarks, from_base64
 from paxoskv.errors import BadRequest
-from paxoskv.textfiles import quotes_hint, unique_fields, utf8_lines
+from paxoskv.textfiles import json_hint, unique_fields, utf8_lines
 from paxoskv.untrusted import shown
 
 LINE_BYTES_MAX = 256 << 20
@@ -139,8 +139,8 @@ def _parsed(text: str, begins: int, is_whole: bool = False) -> Any:
         if error.pos >= len(text) and not is_whole:
             raise _Unfinished from None
         if error.lineno == 1:
-            raise BadLine(begins, f"invalid JSON ({error}){quotes_hint(text)}") from None
-        problem = f"the document that begins in line {begins} cannot be read ({error.msg}){quotes_hint(text)}"
+            raise BadLine(begins, f"invalid JSON ({error}){json_hint(error)}") from None
+        problem = f"the document that begins in line {begins} cannot be read ({error.msg}){json_hint(error)}"
         raise BadLine(begins + error.lineno - 1, problem) from None
     except (RecursionError, ValueError) as error:
         raise BadLine(begins, f"invalid JSON ({error})") from None

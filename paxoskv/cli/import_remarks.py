@@ -40,7 +40,7 @@ class Remarks:
         """Look at the fields beside the list of entries `name`, in the document that begins in line `number`."""
         self.note_unused(field for field in document if field != name and field not in _OF_LISTS)
         found = len(document.get(name) or ())
-        total = str(document.get("total", document.get("count")))  # etcd's gateway writes numbers as strings
+        total = str(document.get("total", document.get("count"))).removesuffix(".0")  # a number or a string
         if total.isdecimal() and float(total) > found:
             self._incomplete = self._incomplete or f"line {number} has {found} of {total:.20} keys"
         elif document.get("more") in (True, "true"):

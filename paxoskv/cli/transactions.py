@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
 from pathlib import Path
 
@@ -16,6 +17,9 @@ from paxoskv.cli.txn.fields import Plan
 from paxoskv.errors import BadRequest, TooLarge
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 from paxoskv.textfiles import NotText, to_utf8, utf8_lines
+
+_JSON = re.compile(rb"\s*+(?:(?:#|//|```).*+\s*+)*+\{")
+"""JSON has no comments or fences, but its parser knows best what to say about them."""
 
 _ASKED = (
     'comparisons, such as version("key") = 0; finish with an empty line',
@@ -87,7 +91,7 @@ def _plan(file: str, interactive: bool) -> Plan:
         data = to_utf8(read_input("the transaction") if file == "-" else _read(Path(file)))
     except NotText as error:
         raise BadRequest(f"{error}; write binary data as \\xHH in double quotes") from None
-    return document.parse(data) if data.lstrip().startswith(b"{") else text.parse(data)
+    return document.parse(data) if _JSON.match(data) else text.parse(data)
 
 
 def _read(path: Path) -> bytes:

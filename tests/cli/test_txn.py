@@ -143,3 +143,8 @@ async def test_files_that_are_not_there_or_too_long(shell: Shell, tmp_path: Path
     long.write_bytes(bytes(3_000_000))
     outcome = await shell("txn", str(long), "-o", "json")
     assert (outcome.code, outcome.document["code"]) == (2, "too_large")
+
+
+async def test_json_with_a_comment_is_refused_as_json(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    feed(monkeypatch, b'# why\n{"then": [{"op": "get", "key": "k"}]}')
+    assert "JSON has no comments" in (await shell("txn")).err

@@ -217,7 +217,7 @@ WRONG_DOCUMENTS: list[tuple[str, str]] = [
     ('{"then": [{"op": "put", "key": "k"}]}', "then[0]: put needs its value"),
     ('{"then": [{"op": "put", "key": "k", "value": 7}]}', "then[0]: value is text"),
     ('{"then": [{"op": "put", "key": "k", "value": "v", "lease": true}]}', "lease is a number"),
-    ('{"then": [{"op": "incr", "key": "k", "by": 1.5}]}', "by is a number"),
+    ('{"then": [{"op": "incr", "key": "k", "by": 1.5}]}', "by is a number without a decimal point, not 1.5"),
     ('{"then": [{"op": "get", "key": "k", "key_base64": "aw=="}]}', "unexpected or repeated"),
     ('{"then": [{"op": "get", "key_base64": "?"}]}', "is not base64"),
     ('{"then": [{"op": "get", "key": "\\ud800"}]}', "use base64 for binary data"),

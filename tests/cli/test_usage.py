@@ -226,6 +226,7 @@ def test_every_suggestion_exists(call: Call) -> None:
         ("PAXOSKV_CLUSTER_TOKEN", "ours ", "white space"),
         ("PAXOSKV_DIR", "data  # the volume", "ends with a comment"),
         ("PAXOSKV_ENDPOINTS", "127.0.0.1:1\t#ours", "ends with a comment"),
+        ("PAXOSKV_DIR", "data\rPAXOSKV_NODE=1", "old Mac line endings"),
         ("PAXOSKV_USER", '"root"', "is in quotes"),
         ("\ufeffPAXOSKV_DIR", "data", "PAXOSKV_DIR is not set: its file begins with a byte-order mark"),
     ],

@@ -22,7 +22,7 @@ from paxoskv.cli.txn.fields import Plan, Step
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.kv.limits import DEPTH_MAX
-from paxoskv.textfiles import quotes_hint, unique_fields
+from paxoskv.textfiles import json_hint, unique_fields
 from paxoskv.untrusted import shown
 
 _COMPARE = {"key": bytes, "prefix": bytes, "start": bytes, "end": bytes, "target": str, "relation": str}
@@ -34,7 +34,7 @@ def parse(text: bytes) -> Plan:
     try:
         document = json.loads(text, object_pairs_hook=unique_fields)
     except (ValueError, RecursionError) as error:
-        hint = quotes_hint(text.decode(errors="replace"))
+        hint = json_hint(error) if isinstance(error, json.JSONDecodeError) else ""
         raise BadRequest(f"the transaction is not valid JSON: {error}{hint}") from None
     return _plan(document, 0)
 
@@ -101,7 +101,8 @@ def _value(name: str, value: Any, kind: type, is_base64: bool) -> Any:
         return _text(value, is_base64)
     if type(value) is kind or (kind is float and type(value) is int):
         return value
-    raise BadRequest(f"{name} is {_KINDS[kind]}")
+    fraction = " without a decimal point" if kind is int and type(value) is float else ""
+    raise BadRequest(f"{name} is {_KINDS[kind]}{fraction}, not {'null' if value is None else shown(value)}")
 
 
 def _text(value: str, is_base64: bool) -> bytes:
