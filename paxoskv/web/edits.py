@@ -6,13 +6,24 @@ Only logged-in users may edit. Each request carries a header that other sites ca
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
 from paxoskv.kv import commands
-from paxoskv.kv.operations import EQUAL, KEEP_LEASE, MODIFIED, delete, put_with, txn
-from paxoskv.kv.replies import APPLIED, DENIED, Reply
+from paxoskv.kv.operations import (
+    EQUAL,
+    KEEP_LEASE,
+    LESS,
+    MODIFIED,
+    Compare,
+    Operation,
+    delete,
+    delete_range,
+    put_with,
+    txn,
+)
+from paxoskv.kv.replies import APPLIED, DENIED, TOO_MANY_KEYS, Reply
 from paxoskv.kv.rights import READ, WRITE
 from paxoskv.net import protocol
 from paxoskv.node.answers import denial
@@ -45,6 +56,22 @@ async def change(visitor: Visitor, key: bytes, value: bytes | None, modified: in
     """
     operation = delete(key) if value is None else put_with(key, value, options=KEEP_LEASE)
     seen = [] if modified is None else [(MODIFIED, EQUAL, key, None, modified)]
+    return await _if_as_seen(visitor, seen, operation)
+
+
+async def delete_folder(visitor: Visitor, prefix: bytes, revision: int | None) -> int:
+    """Delete all keys with a prefix, at one revision, and return it.
+
+    revision: of the list that the user saw, or None to delete keys that were written later too.
+    Raises: Changed, Failed.
+    """
+    end = protocol.prefix_end(prefix)
+    seen = [] if revision is None else [(MODIFIED, LESS, prefix, end, revision + 1)]
+    return await _if_as_seen(visitor, seen, delete_range(prefix, end))
+
+
+async def _if_as_seen(visitor: Visitor, seen: Sequence[Compare], operation: Operation) -> int:
+    """Run an operation if the compares hold, and return the revision. Raises: Changed, Failed."""
     _, revision, _, is_as_seen, _ = await once(
         visitor, lambda session: commands.write(session, 1, 0, txn(seen, [operation]))
     )
@@ -91,6 +118,8 @@ def _checked(reply: Any, user: str | None) -> Reply:
     """Return the reply if the command was carried out. Raises: Failed."""
     if reply[0] == DENIED:
         raise Failed(protocol.DENIED, denial(user))
+    if reply[0] == TOO_MANY_KEYS:
+        raise Failed(protocol.TOO_LARGE, "too many keys for one change: use `paxoskv delete PREFIX --prefix --limit N`")
     if reply[0] != APPLIED:
         raise Failed(protocol.BAD_REQUEST, f"the store refused the change with status {reply[0]}")
     return tuple(reply)

@@ -26,6 +26,8 @@ from paxoskv.packing import pack
 from paxoskv.untrusted import unpack
 
 LOGIN_S = 12 * 3600
+LEASE_MS = LOGIN_S * 1000 + 137
+"""The time to live of a login's lease. The odd number tells every node that the lease is not an application's."""
 OWN_MAX = 1000
 """The maximum number of logins that are valid only on this node."""
 _PURPOSE = b"logins on the page"

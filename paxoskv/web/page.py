@@ -14,7 +14,8 @@ below a path. The requests are:
     GET  value   id revision                    the bytes of a value, to be saved as a file
     POST key     {id, modified, value}          {revision}; value null: delete the key
     POST key     {id, modified, restore}        {revision}; set the value that the key had at the revision `restore`
-    GET  leases  after                          STATE, leases: [LEASE], next, total
+    POST folder  {id, modified}                 {revision}; delete the keys with a prefix, unless one is newer
+    GET  leases  after                          STATE, leases: [LEASE], next, total; without those of logins
     GET  locks   prefix after text              STATE, locks: [LOCK], next, total
 
     STATE   revision; mark (changes with the revision and the permissions; null if the response has remaining times);
@@ -75,7 +76,7 @@ from paxoskv.node.recent import STEP_S
 from paxoskv.web import edits, history
 from paxoskv.web.entries import from_id, identity
 from paxoskv.web.history import NoValue
-from paxoskv.web.logins import LOGIN_S, Login
+from paxoskv.web.logins import LEASE_MS, Login
 from paxoskv.web.node_view import NodeView
 from paxoskv.web.overview import overview
 from paxoskv.web.read_requests import READS, BadParameter
@@ -115,6 +116,7 @@ class Page:
             web.post("/page/login", self._log_in),
             web.post("/page/logout", self._log_out),
             web.post("/page/key", self._change),
+            web.post("/page/folder", self._delete_folder),
             *(web.get(f"/page/{name}", partial(self._read, name)) for name in READS),
             web.get("/page/{file}", self._file),
         ]
@@ -170,7 +172,7 @@ class Page:
             return _failure(failed)
         visitor, lease, slot = self._visitor_of(connection.user, request), 0, 0
         try:
-            grant = partial(commands.grant, seq=1, acked=0, ttl_ms=LOGIN_S * 1000)
+            grant = partial(commands.grant, seq=1, acked=0, ttl_ms=LEASE_MS)
             _, _, slot, lease, _ = await edits.once(visitor, grant, LOGIN_WRITE_S)
         except Failed:
             lease = 0  # allow the login anyway, so that operators can diagnose the outage
@@ -229,9 +231,7 @@ class Page:
 
     async def _change(self, request: web.Request) -> web.Response:
         """Set, restore or delete a key. This needs a login."""
-        visitor, sent = self._visitor(request), await _sent(request)
-        if visitor.user is None:
-            raise web.HTTPUnauthorized(text="log in first: the page is read-only without a login\n")
+        visitor, sent = await self._edit(request)
         id, modified, value, revision = (sent.get(name) for name in ("id", "modified", "value", "restore"))
         is_sound = (modified is None or type(modified) is int) and isinstance(value, str | None) and "modified" in sent
         if not isinstance(id, str) or not is_sound or ("value" in sent) is (type(revision) is int):
@@ -255,6 +255,28 @@ class Page:
             raise web.HTTPBadRequest(text=f"invalid key or value: {error}\n") from None
         except Failed as failed:
             return _failure(failed)
+
+    async def _delete_folder(self, request: web.Request) -> web.Response:
+        """Delete all keys with a prefix. This needs a login."""
+        visitor, sent = await self._edit(request)
+        id, modified = sent.get("id"), sent.get("modified", "")
+        if not (id and isinstance(id, str)) or not (modified is None or type(modified) is int):
+            raise web.HTTPBadRequest(text="deleting a folder needs its id, and the revision that was seen\n")
+        try:
+            return _json({"revision": await edits.delete_folder(visitor, from_id(id), modified)})
+        except edits.Changed as changed:
+            raise web.HTTPConflict(text=f"{changed}\n") from None
+        except (ValueError, OverflowError) as error:
+            raise web.HTTPBadRequest(text=f"invalid folder: {error}\n") from None
+        except Failed as failed:
+            return _failure(failed)
+
+    async def _edit(self, request: web.Request) -> tuple[Visitor, dict[str, Any]]:
+        """Return the sender of a change, and what was sent. Raises: HTTPUnauthorized without a login."""
+        visitor, sent = self._visitor(request), await _sent(request)
+        if visitor.user is None:
+            raise web.HTTPUnauthorized(text="log in first: the page is read-only without a login\n")
+        return visitor, sent
 
 
 async def _sent(request: web.Request) -> dict[str, Any]:

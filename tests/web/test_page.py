@@ -62,7 +62,7 @@ async def test_what_was_asked_first_does_not_replace_what_was_asked_last(stage: 
         await tab.sees("Members")
         await tab.hold("*page/keys?prefix=" + "c2xvdy8*")  # slow/
         await tab.run("location.hash = '#keys?prefix=slow/'")
-        await tab.sees("Looking")
+        await tab.sees("Loading")
         await tab.run("location.hash = '#keys?prefix=quick/'")
         await tab.until(f"{NAMES}.join() === 'new'")
         await tab.hold("")  # the first answer comes now
@@ -92,6 +92,7 @@ async def test_a_node_that_stands_still_is_not_well(stage: Stage) -> None:
             await tab.sees("This node does not answer", "h1")
             await tab.click("#views a", "Keys")
             await tab.sees("This node has not answered for", "#trouble")
+            assert await tab.until("document.querySelector('#trouble a').href") == stage.address("#keys", node=2)
         finally:
             stage.cluster[1].resume()
         await tab.until("document.querySelector('#trouble').innerText === ''")

@@ -56,7 +56,7 @@ async def test_typed_text_waits_while_people_look_elsewhere(stage: Stage) -> Non
         await tab.until("document.querySelector('#draft textarea').value === 'typed'")
         await tab.click("#who", "Log out")
         await tab.sees("will be lost", "dialog")
-        await tab.click("dialog button", "Stay")
+        await tab.click("dialog button", "Cancel")
         await tab.click("#draft .main")
         await tab.sees("typed", "#entry pre")
         assert await value(stage, "draft/a") == b"typed"
@@ -89,7 +89,7 @@ async def test_what_others_write_is_shown_before_it_can_be_replaced(stage: Stage
         await tab.click("#draft .main", "Save")
         await tab.sees("theirs", "#draft .theirs")
         assert await value(stage, "race/a") == b"theirs"
-        await tab.click("#draft .main", "Replace that")
+        await tab.click("#draft .main", "Overwrite")
         await tab.sees("mine <b>soon</b>", "#entry pre")
 
 
@@ -107,10 +107,10 @@ async def test_a_key_that_always_changes_can_be_edited(stage: Stage) -> None:
             await tab.click("#edit")
             await tab.replace("#draft textarea", "mine")
             await tab.click("#draft .main", "Save")
-            await tab.click("#draft .main", "Replace that")
-            await tab.sees("Replace whatever it holds", "#draft")
+            await tab.click("#draft .main", "Overwrite")
+            await tab.sees("Force overwrite", "#draft")
             changing.cancel()
-            await tab.click("#draft button", "Replace whatever")
+            await tab.click("#draft button", "Force overwrite")
             await tab.sees("mine", "#entry pre")
     finally:
         changing.cancel()
@@ -127,13 +127,13 @@ async def test_a_double_click_deletes_nothing_and_what_is_deleted_comes_back(sta
         await tab.click("#delete")
         await tab.sees("gone/two\\x20\\x20blanks will be deleted", "dialog")
         await tab.press("Escape")
-        await tab.misses("Delete it?", "dialog")
+        await tab.misses("Delete this key?", "dialog")
         await tab.click(".keys a", "a")
         await tab.sees("gone/a", "#entry h2")
         await tab.click("#delete", times=2)
-        await tab.sees("Delete it?", "dialog")
-        await tab.click("dialog button", "Keep it")
-        await tab.misses("Delete it?", "dialog")
+        await tab.sees("Delete this key?", "dialog")
+        await tab.click("dialog button", "Cancel")
+        await tab.misses("Delete this key?", "dialog")
         assert await value(stage, "gone/a") is not None
         await tab.click("#delete")
         await tab.click("dialog button", "Delete")
@@ -146,6 +146,38 @@ async def test_a_double_click_deletes_nothing_and_what_is_deleted_comes_back(sta
         await tab.click(".restore")
         await tab.sees("blue", "#entry > pre")
         assert await value(stage, "gone/a") == b'{"color": "blue", "size": 1}'
+
+
+async def test_json_with_windows_line_ends_stays_so_unless_the_user_insists(stage: Stage) -> None:
+    await stage.kv.put("windows/a", '{\r\n"a": 1\r\n}')
+    async with stage.tab("#keys?prefix=windows/", "ana") as tab:
+        await tab.click(".keys a", "a")
+        await tab.click("#edit")
+        await tab.replace("#draft textarea", '{\n"a": 2,\n}')
+        await tab.click("#draft .main")
+        await tab.sees("Save invalid JSON?", "dialog")
+        await tab.click("dialog button", "Cancel")
+        await tab.misses("invalid JSON", "dialog")
+        assert await value(stage, "windows/a") == b'{\r\n"a": 1\r\n}'
+        await tab.click("#draft .main")
+        await tab.click("dialog button", "Save anyway")
+        await tab.sees('"a": 2,', "#entry pre")
+        assert await value(stage, "windows/a") == b'{\r\n"a": 2,\r\n}'
+
+
+async def test_a_folder_is_deleted_after_a_question_and_another_if_it_has_grown(stage: Stage) -> None:
+    await stage.kv.put_many({"folder/a": "", "folder/b/c": "", "folder0": ""})
+    async with stage.tab("#keys?prefix=folder/", "ana") as tab:
+        await tab.sees("2 keys in all")
+        await tab.click("#delete-folder")
+        await tab.sees("folder/ will be deleted, with all its subfolders: 2 keys", "dialog")
+        await stage.kv.put("folder/new", "")
+        await tab.click("dialog button", "Delete")
+        await tab.sees("This folder has changed", "dialog")
+        assert (await stage.kv.count("folder")).keys == 4
+        await tab.click("dialog button", "Continue")
+        await tab.sees("There are no keys here")
+        assert [entry.key async for entry in stage.kv.scan("folder")] == [b"folder0"]
 
 
 async def test_saving_on_a_node_that_stands_still_says_so_and_can_be_repeated(stage: Stage) -> None:
@@ -170,6 +202,7 @@ async def test_values_are_formatted_copied_and_downloaded_as_they_are(stage: Sta
     await stage.kv.put("json/two  blanks", text)
     async with stage.tab("#keys?prefix=json/") as tab:
         await tab.run("navigator.clipboard.writeText = async (text) => { copied = text; }")  # headless, it has none
+        await tab.sees("read-only, because you are not logged in", "#read-only")
         await tab.click(".keys a")
         await tab.sees('{\n  "number": 12345678901234567890,\n  "a": [\n    1,\n    {}\n  ]\n}', "#entry pre")
         for where, copied in ((".head", "json/two  blanks"), (".actions", text)):

@@ -82,7 +82,7 @@ async def test_all_of_it_works_by_keyboard(stage: Stage) -> None:
         await tab.sees("by keyboard", "#entry > pre")
         assert await tab.run("document.activeElement.id") == "edit"
         await tab.press("Tab", "Tab", "Tab", "Enter")
-        await tab.sees("Delete it?", "dialog")
+        await tab.sees("Delete this key?", "dialog")
         await tab.press("Escape")
         await tab.until("document.activeElement.id === 'delete'")
         await tab.press("Escape")

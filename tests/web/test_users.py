@@ -213,3 +213,22 @@ async def test_a_new_password_logs_out_the_connection_of_a_request(town, monkeyp
     await users.govern(root, (rights.SET_USER, "ana", passwords.make_verifier("another"), b""))
     with pytest.raises(Failed):
         await connections[0].ask(*read)
+
+
+async def test_a_folder_is_deleted_only_by_who_may_write_all_of_it(town: tuple[Visitor, paxoskv.Client, str]) -> None:
+    visitor, root, _ = town
+
+    async def post(path: str, **what: object) -> int:
+        async with visitor.session.post(f"/page/{path}", json=what) as response:
+            return response.status
+
+    jobs = to_id(b"jobs/")
+    assert await post("folder", id=jobs, modified=None) == 401
+    assert await post("login", user="ana", password="password") == 200
+    for wrong in ({"id": ""}, {"id": "?"}, {"modified": "1"}, {"modified": 2**64}, {"modified": -5}):
+        assert await post("folder", **{"id": jobs, "modified": 1, **wrong}) == 400, wrong
+    for others in (b"config/", b"job"):
+        assert await post("folder", id=to_id(others), modified=None) == 403
+    assert await post("folder", id=jobs, modified=0) == 409
+    assert await post("folder", id=jobs, modified=1) == 200
+    assert [entry.key async for entry in root.scan("")] == [b"config/color"]

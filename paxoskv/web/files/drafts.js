@@ -1,7 +1,9 @@
 // Unsaved edits. A draft survives navigation until it is saved or discarded.
 
 import { showChange } from "./answers.js";
+import { confirmed } from "./dialog.js";
 import { toId } from "./ids.js";
+import { isJson, jsonError } from "./json.js";
 import { changed, go, model } from "./model.js";
 import { ask, send } from "./node.js";
 
@@ -62,6 +64,7 @@ export async function save(draft, isForced = false) {
   const id = draft.id === NEW ? toId(draft.name) : draft.id;
   // If the name was edited, the revision that was seen belongs to another key.
   const seen = [draft.theirs, draft.was].find((one) => one?.id === id);
+  if (!(await acceptsJson(seen, value))) return;
   type(draft, { isSaving: true, complaint: null });
   try {
     const { revision } = await send("key", { id, value, modified: isForced ? null : seen?.exists ? seen.modified : 0 });
@@ -73,6 +76,14 @@ export async function save(draft, isForced = false) {
         error.status === 0 ? `${error.message}. Perhaps it was saved: saving again does no harm.` : error.message;
   }
   type(draft, { isSaving: false });
+}
+
+// Ask before valid JSON is replaced with something else. Return whether to save.
+async function acceptsJson(old, value) {
+  const error = old?.exists && isJson(old.value_text) && jsonError(value);
+  if (!error) return true;
+  const text = `The current value is valid JSON, but the new one is not: ${error}`;
+  return confirmed({ title: "Save invalid JSON?", text, yes: "Save anyway", no: "Cancel" });
 }
 
 async function finish(draft, saved) {

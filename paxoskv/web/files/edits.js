@@ -1,33 +1,46 @@
-// Changes to a key that need no typing: deleting it, and bringing an old version back.
+// Changes that need no typing: deleting a key or a folder, and restoring an old version.
 
 import { showChange } from "./answers.js";
 import { confirmed } from "./dialog.js";
-import { bytes } from "./format.js";
+import { h } from "./draw.js";
+import { bytes, many } from "./format.js";
+import { toText } from "./ids.js";
 import { model, say } from "./model.js";
 import { send } from "./node.js";
 
-// Text fields preserve any text, except that they handle "\r" inconsistently.
-export function isEditable({ exists, value_text }) {
-  return !exists || (value_text !== null && !value_text.includes("\r"));
+// A text field turns every line ending into "\n". That can be undone only if all of them were the same.
+export function isEditable({ exists, value_text: text }) {
+  return !exists || (text !== null && (!text.includes("\r") || !/[\r\n]/.test(text.replaceAll("\r\n", ""))));
 }
 
 export async function remove(entry) {
-  const text = [bytes(entry.key), " will be deleted. Its history stays for a while, and can bring it back."];
-  if (!(await confirmed({ title: "Delete it?", text, yes: "Delete", no: "Keep it" }))) return;
-  if (await change(entry, { value: null })) say("Deleted");
+  const text = [bytes(entry.key), " will be deleted. You can restore it from its history for a while."];
+  if (!(await confirmed({ title: "Delete this key?", text, yes: "Delete", no: "Cancel" }))) return;
+  if (await changeKey(entry, { value: null })) say("Deleted");
+}
+
+// Delete all keys with a prefix. total, revision: of the list that the user sees.
+export async function removeFolder(id, { total, revision }) {
+  const text = [h("bdi", {}, toText(id)), ` will be deleted, with all its subfolders: ${many(total, "key")}.`];
+  if (!(await confirmed({ title: "Delete this folder?", text, yes: "Delete", no: "Cancel" }))) return;
+  if (await change("folder", { id, modified: revision })) say("The folder was deleted");
 }
 
 export async function restore(entry, revision) {
-  if (await change(entry, { restore: revision })) say("The old version was restored");
+  if (await changeKey(entry, { restore: revision })) say("The old version was restored");
 }
 
-// Change a key if it is unchanged, or if the user confirms anyway. Return whether it was changed.
-async function change(entry, what) {
-  const request = { id: entry.id, modified: entry.exists ? entry.modified : 0, ...what };
+async function changeKey(entry, what) {
+  const isDone = await change("key", { id: entry.id, modified: entry.exists ? entry.modified : 0, ...what });
+  if (isDone) model.focus = "#entry";
+  return isDone;
+}
+
+// Change a key or a folder if it is unchanged, or if the user confirms anyway. Return whether it was changed.
+async function change(kind, request) {
   try {
-    const { revision } = await send("key", request).catch((error) => again(error, request));
+    const { revision } = await send(kind, request).catch((error) => again(error, kind, request));
     await showChange(revision);
-    model.focus = "#entry";
     return true;
   } catch (error) {
     say(error.message);
@@ -35,14 +48,14 @@ async function change(entry, what) {
   }
 }
 
-async function again(error, request) {
+async function again(error, kind, request) {
   const question = {
-    title: "It has just changed",
-    text: "Somebody else has written to this key meanwhile.",
-    yes: "Do it anyway",
-    no: "Look at it first",
+    title: `This ${kind} has changed`,
+    text: "Somebody else has written to it in the meantime.",
+    yes: "Continue",
+    no: "Cancel",
   };
   if (error.status !== 409) throw error;
   if (!(await confirmed(question))) throw new Error("Nothing was changed");
-  return send("key", { ...request, modified: null });
+  return send(kind, { ...request, modified: null });
 }

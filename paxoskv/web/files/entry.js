@@ -10,6 +10,7 @@ import { showForm } from "./form.js";
 import { historyQuestions, showHistory } from "./history.js";
 import { toText } from "./ids.js";
 import { formatted } from "./json.js";
+import { showHowToAllow, who } from "./login.js";
 import { changed, model } from "./model.js";
 import { address } from "./place.js";
 
@@ -37,7 +38,7 @@ export function showEntry(place) {
     return panel(
       h("h2", {}, name),
       draft && showForm(draft),
-      h("p", { class: "quiet", role: "status" }, error ? error.message : "Looking …"),
+      h("p", { class: "quiet", role: "status" }, error ? error.message : "Loading …"),
     );
   return panel(
     h("h2", {}, bytes(entry.key)),
@@ -70,7 +71,7 @@ function actions(entry) {
     h(
       "p",
       { class: "actions" },
-      may_change && isEditable(entry) && button(exists ? "Edit" : "Make it", () => edit(entry), { id: "edit" }),
+      may_change && isEditable(entry) && button(exists ? "Edit" : "Create", () => edit(entry), { id: "edit" }),
       exists && value_text !== null && button("Copy", () => copy(value_text, "The value is copied")),
       exists && h("a", { class: "button", href: `page/value?id=${id}`, download: true }, "Download"),
       may_change && exists && button("Delete", () => remove(entry), { id: "delete", class: "danger" }),
@@ -81,10 +82,13 @@ function actions(entry) {
       h(
         "p",
         { class: "quiet" },
-        "It is too long to be edited here, or not plain text: ",
+        "This value cannot be edited here: it is too long, is not text, or has mixed line endings. Use ",
         h("code", {}, "paxoskv put"),
-        " takes anything.",
+        ".",
       ),
+    !may_change &&
+      who().may_write &&
+      h("p", { class: "quiet" }, "This key is read-only, because your roles may not write it. ", showHowToAllow()),
   ];
 }
 

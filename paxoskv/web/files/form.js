@@ -19,6 +19,9 @@ export function showForm(draft, entry = null) {
     model.focus = id === NEW ? "#new" : "#edit";
     discard(draft);
   };
+  // The draft has the line endings of the stored value. The field has only "\n".
+  const ending = draft.was.value_text?.includes("\r\n") ? "\r\n" : "\n";
+  const oninput = ({ target }) => type(draft, { value: target.value.replaceAll("\n", ending) });
   const hasMoved =
     !theirs && entry && (entry.exists ? entry.modified : 0) !== (draft.was.exists ? draft.was.modified : 0);
   return h(
@@ -41,21 +44,21 @@ export function showForm(draft, entry = null) {
       "label",
       {},
       "Value",
-      h("textarea", { ...PLAIN, rows: "8", value, oninput: ({ target }) => type(draft, { value: target.value }) }),
+      h("textarea", { ...PLAIN, rows: "8", value: value.replaceAll("\r\n", "\n"), oninput }),
     ),
     hasMoved &&
       h(
         "p",
         { class: "quiet", role: "status" },
-        "It has changed since you began to type. Save shows you how, before anything is replaced.",
+        "This key has changed since you began to edit. Save shows the new value before it overwrites it.",
       ),
     h("p", { class: "complaint", role: "alert" }, complaint),
     h(
       "p",
       { class: "actions" },
-      h("button", { class: "main" }, isSaving ? "Saving …" : theirs?.exists ? "Replace that" : "Save"),
+      h("button", { class: "main" }, isSaving ? "Saving …" : theirs?.exists ? "Overwrite" : "Save"),
       conflicts > 1 &&
-        h("button", { type: "button", class: "danger", onclick: () => save(draft, true) }, "Replace whatever it holds"),
+        h("button", { type: "button", class: "danger", onclick: () => save(draft, true) }, "Force overwrite"),
       h("button", { type: "button", onclick: cancel }, "Cancel"),
     ),
   );
@@ -67,7 +70,7 @@ function conflict(theirs) {
       "p",
       { class: "note", role: "alert" },
       theirs.exists
-        ? "Not saved: meanwhile somebody else has written this. "
+        ? "Not saved: somebody else has changed the value to this. "
         : "Not saved: the key does not exist any more. Save again to recreate it.",
     ),
     theirs.exists && h("pre", { class: "theirs" }, bytes(theirs.value)),

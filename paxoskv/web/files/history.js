@@ -40,7 +40,7 @@ export function showHistory(place, entry) {
         data.changes.map((change) => version(place, entry, change, data.now_s)),
       ),
     data?.changes.length === 0 && h("p", { class: "quiet" }, "No changes remain in the history."),
-    !data && h("p", { class: "quiet" }, error ? error.message : "Looking …"),
+    !data && h("p", { class: "quiet" }, error ? error.message : "Loading …"),
     (older || latest) && h("p", { class: "actions" }, latest, older),
   ];
 }

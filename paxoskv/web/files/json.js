@@ -2,14 +2,24 @@
 
 const PART = /"(?:[^"\\]|\\.)*"|[[\]{},:]|[^\s[\]{},:"]+/gs;
 
-// Returns null unless the text is a JSON object or array.
-export function formatted(text) {
-  if (!/^\s*[[{]/.test(text)) return null;
+// Whether a text is a JSON object or array. A number or a word may be JSON too, but seldom is meant to be.
+export function isJson(text) {
+  return /^\s*[[{]/.test(text) && jsonError(text) === null;
+}
+
+// Why a text is not JSON, or null if it is.
+export function jsonError(text) {
   try {
     JSON.parse(text);
-  } catch {
     return null;
+  } catch (error) {
+    return error.message;
   }
+}
+
+// Returns null unless the text is a JSON object or array.
+export function formatted(text) {
+  if (!isJson(text)) return null;
   const parts = text.match(PART);
   const lines = [""];
   let depth = 0;

@@ -3,10 +3,11 @@
 import { answerTo } from "./answers.js";
 import { h } from "./draw.js";
 import { NEW, unsaved } from "./drafts.js";
+import { removeFolder } from "./edits.js";
 import { entryQuestions, showEntry } from "./entry.js";
 import { ago, below, bytes, many, name } from "./format.js";
 import { toId, toText } from "./ids.js";
-import { mayRead, showLoginFirst, who } from "./login.js";
+import { mayRead, showLoginFirst, showReadOnly, who } from "./login.js";
 import { searchFor } from "./search.js";
 import { address, query } from "./place.js";
 
@@ -24,6 +25,7 @@ export function showKeys(place) {
   if (!mayRead()) return [h("h1", {}, "Keys"), showLoginFirst()];
   return [
     h("div", { class: "title" }, h("h1", {}, "Keys"), order(place), adding(place)),
+    showReadOnly(),
     folders(place),
     h(
       "div",
@@ -94,7 +96,7 @@ function typed(place) {
 
 function list(place) {
   const { data, error } = answerTo(listQuestion(place));
-  if (!data) return h("p", { class: "quiet", role: "status" }, error ? error.message : "Looking …");
+  if (!data) return h("p", { class: "quiet", role: "status" }, error ? error.message : "Loading …");
   const rows =
     place.order === LATEST
       ? data.changes.map((one) => changeRow(place, one, data))
@@ -103,7 +105,20 @@ function list(place) {
     rows.length > 0 && h("ul", { class: "keys" }, rows),
     h("p", { class: "quiet", role: "status" }, told(place, data)),
     pages(place, data),
+    deleting(place, data),
   ];
+}
+
+// Only the unfiltered list shows what would be deleted.
+function deleting({ prefix, text, order }, listing) {
+  const isWhole = toText(prefix)?.endsWith("/") && !text && order !== LATEST;
+  if (!isWhole || !listing.total || !who().may_write) return null;
+  const onclick = () => removeFolder(prefix, listing);
+  return h(
+    "p",
+    { class: "actions" },
+    h("button", { id: "delete-folder", type: "button", class: "danger", onclick }, "Delete folder"),
+  );
 }
 
 function row(place, one, { now_s }) {
@@ -163,7 +178,7 @@ function pages(place, { next }) {
   return h(
     "p",
     { class: "actions" },
-    place.after && h("a", { class: "button", href: address({ ...place, after: null }) }, "To the beginning"),
-    next && h("a", { class: "button", id: "next", href: address({ ...place, after: next }) }, "Go on"),
+    place.after && h("a", { class: "button", href: address({ ...place, after: null }) }, "First page"),
+    next && h("a", { class: "button", id: "next", href: address({ ...place, after: next }) }, "Continue"),
   );
 }

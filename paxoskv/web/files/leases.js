@@ -16,9 +16,9 @@ export function showLeases(place) {
   const { data, error } = answerTo(leasesQuestion(place));
   return [
     h("h1", {}, "Leases"),
-    h("p", { class: "quiet" }, "Keys that are attached to a lease vanish when it ends."),
+    h("p", { class: "quiet" }, "Keys that are attached to a lease are deleted when it ends."),
     !mayRead() && showLoginFirst(),
-    mayRead() && !data && h("p", { class: "quiet", role: "status" }, error ? error.message : "Looking …"),
+    mayRead() && !data && h("p", { class: "quiet", role: "status" }, error ? error.message : "Loading …"),
     data && [
       h("ul", { class: "holders" }, data.leases.map(showLease)),
       h(
@@ -30,7 +30,7 @@ export function showLeases(place) {
         h(
           "p",
           { class: "actions" },
-          h("a", { class: "button", href: address({ ...place, after: data.next }) }, "Go on"),
+          h("a", { class: "button", href: address({ ...place, after: data.next }) }, "Continue"),
         ),
     ],
   ];

@@ -20,7 +20,7 @@ export function showLocks(place) {
     h("p", { class: "quiet" }, "Who holds what, and since when: locks, elections and semaphores."),
     !mayRead() && showLoginFirst(),
     mayRead() && searchFor(place, "Search the names of locks"),
-    mayRead() && !data && h("p", { class: "quiet", role: "status" }, error ? error.message : "Looking …"),
+    mayRead() && !data && h("p", { class: "quiet", role: "status" }, error ? error.message : "Loading …"),
     data && [
       h(
         "ul",
@@ -37,7 +37,7 @@ export function showLocks(place) {
         h(
           "p",
           { class: "actions" },
-          h("a", { class: "button", href: address({ ...place, after: data.next }) }, "Go on"),
+          h("a", { class: "button", href: address({ ...place, after: data.next }) }, "Continue"),
         ),
     ],
   ];

@@ -85,7 +85,7 @@ function form(dialog) {
 async function logOut() {
   const lost = unsaved();
   const text = `What you have typed is not saved (${lost.length} ${lost.length === 1 ? "key" : "keys"}), and will be lost.`;
-  if (lost.length && !(await confirmed({ title: "Log out?", text, yes: "Log out and lose it", no: "Stay" }))) return;
+  if (lost.length && !(await confirmed({ title: "Log out?", text, yes: "Discard and log out", no: "Cancel" }))) return;
   try {
     const told = await send("logout", {});
     lost.forEach(discard);
@@ -104,6 +104,25 @@ export function loginButton() {
     { id: "who", type: "button", onclick: user ? logOut : () => logIn() },
     user ? ["Log out ", h("bdi", {}, user)] : "Log in",
   );
+}
+
+// Why this visitor cannot change any key, and the remedy. Null if the visitor can, or if that is not known yet.
+export function showReadOnly() {
+  const { user, has_users, may_write } = who();
+  if (answerTo("who").data === null || may_write) return null;
+  const note = (...text) => h("p", { id: "read-only", class: "quiet" }, "This page is read-only, because ", text);
+  if (!has_users)
+    return note(
+      "changes need a login and the cluster has no users. Create one with ",
+      h("code", {}, "paxoskv user add NAME"),
+      ", then log in here.",
+    );
+  if (!user) return note("you are not logged in. Log in to change keys.");
+  return note("your roles may not write any key. ", showHowToAllow());
+}
+
+export function showHowToAllow() {
+  return ["An administrator can change that with ", h("code", {}, "paxoskv role allow ROLE KEY"), "."];
 }
 
 export function showLoginFirst() {

@@ -13,12 +13,12 @@ export function showOverview() {
   const verdict = (text) => h("h1", { id: "verdict", role: "status" }, text);
   if (!data)
     return [
-      verdict(silentS() ? "This node does not answer" : "Looking at the cluster …"),
+      verdict(silentS() ? "This node does not answer" : "Loading …"),
       error && h("p", { class: "quiet" }, error.message),
     ];
   return [
     verdict(silentS() ? "This node does not answer" : data.verdict),
-    h("p", { class: "quiet" }, silentS() ? "What is below is what it told last." : `${data.summary} ${survives(data)}`),
+    h("p", { class: "quiet" }, silentS() ? "This is its last known state." : `${data.summary} ${survives(data)}`),
     !silentS() && h("ul", { class: "problems" }, data.problems.map(problem)),
     h("h2", {}, "Members"),
     h(

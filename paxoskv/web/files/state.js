@@ -19,7 +19,7 @@ export function showState() {
   if (!data) return null;
   const severity = silentS() ? "error" : (data.problems[0]?.severity ?? "fine");
   const word = silentS()
-    ? "silent"
+    ? "no answer"
     : leader() === null
       ? "no leader"
       : leader() === data.node
@@ -35,7 +35,15 @@ export function showState() {
 
 export function showTrouble() {
   const text = trouble();
-  return text && h("p", { class: "note" }, text);
+  return text && h("p", { class: "note" }, text, silentS() > 0 && otherNodes());
+}
+
+// Links to the same view on the other members, as this node last knew them.
+function otherNodes() {
+  const { data } = answerTo("overview");
+  const others = data?.members.filter(({ node, http }) => http && node !== data.node) ?? [];
+  const link = ({ node, http }) => h("a", { href: `${http}${location.hash}` }, `node ${node}`);
+  return others.length > 0 && [" Try ", others.map((one, index) => [index > 0 && ", ", link(one)]), "."];
 }
 
 function trouble() {
