@@ -13,6 +13,7 @@ This module exports the client (`paxoskv.client`) and its errors (`paxoskv.error
 - The pure core: `paxos` (the algorithm) and `kv` (the state machine).
 - The server: `storage`, `net`, `node`, `backup`, `web`, and etcd's API in `etcd` and `grpc`.
 - Clients: `client`, `sync` and `cli`.
+- `embedded`, which implements `serve`: a client with a node of its own.
 - Support for users' tests: `testing` and `pytest_plugin`.
 - `proof`, which implements the commands `simulate`, `check` and `verify`.
 - Shared code: `errors`, `packing`, `untrusted`, `textfiles`, `histogram`, `garbage`, `version`, `interpreter`,
@@ -90,6 +91,7 @@ if TYPE_CHECKING:
         ops,
         tls_context,
     )
+    from paxoskv.embedded.client import ConfigError, EmbeddedClient, NodeFailure, serve
     from paxoskv.errors import (
         BadRequest,
         CertificateExpired,
@@ -142,6 +144,7 @@ __all__ = [
     "Client",
     "Codec",
     "Compacted",
+    "ConfigError",
     "Consistency",
     "Contender",
     "Continuation",
@@ -152,6 +155,7 @@ __all__ = [
     "DeleteResult",
     "DiskFull",
     "Election",
+    "EmbeddedClient",
     "Entry",
     "Event",
     "FutureRevision",
@@ -171,6 +175,7 @@ __all__ = [
     "Lock",
     "LoginFailed",
     "NoAnswer",
+    "NodeFailure",
     "NotANumber",
     "NotHeld",
     "NumberOverflow",
@@ -217,6 +222,7 @@ __all__ = [
     "connect",
     "node_status",
     "ops",
+    "serve",
     "sync",
     "tls_context",
 ]
@@ -227,7 +233,8 @@ else:  # a type checker would take every name for one of ours
 
     def __getattr__(name: str) -> Any:
         """Return a name of `__all__`, or a package of ours, imported now."""
-        for home in ("errors", "client") if name in __all__ else ():
+        is_embedded = name in ("ConfigError", "EmbeddedClient", "NodeFailure", "serve")
+        for home in ("embedded.client",) if is_embedded else ("errors", "client") if name in __all__ else ():
             module = import_module(f"{__name__}.{home}")
             if hasattr(module, name):
                 return globals().setdefault(name, getattr(module, name))

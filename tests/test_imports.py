@@ -33,11 +33,12 @@ MAY_IMPORT = {
     "storage": {"histogram", "paxos", "untrusted", "version"},
     "backup": {"packing", "storage", "kv", "paxos"},
     "client": {"backup", "garbage", "net", "kv", "errors", "packing", "untrusted"},
-    "sync": {"client", "errors"},
+    "sync": {"client", "embedded", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"},
     "web": {"etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "storage", "untrusted"},
     "simulator": JUDGING | {"client", "errors", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
+    "embedded": {"client", "errors", "interpreter", "launcher", "net", "node", "storage", "untrusted", "web"},
     "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "storage", "kv"},
     "verifier": JUDGING
     | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "testbed"}
@@ -45,7 +46,7 @@ MAY_IMPORT = {
     "proof": set(),
     "testing": {"", "client", "errors", "node", "sync", "launcher", "testbed"},
     "pytest_plugin": {"", "testing"},
-    "": {"client", "errors", "sync", "testing", "version"},  # paxoskv/__init__.py itself
+    "": {"client", "embedded", "errors", "sync", "testing", "version"},  # paxoskv/__init__.py itself
     "__main__": {"cli", "garbage"},
 }
 """Package -> packages of ours that it may import, itself aside. A new package needs a line, and so a decision.

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import ssl
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
@@ -35,7 +34,7 @@ from paxoskv.node.obsolete import FOLDER_NAME, is_obsolete, set_aside
 from paxoskv.node.ports import is_local
 from paxoskv.node.service_manager import ServiceManager
 from paxoskv.node.settings import ConfigError, Setting, parse_address
-from paxoskv.storage.directory import FILE_MODE, check_quarantine, sync, usable
+from paxoskv.storage.directory import check_quarantine, replace_file
 from paxoskv.storage.errors import StorageError
 from paxoskv.storage.lockfile import DirectoryLock
 from paxoskv.storage.precheck import has_journal
@@ -194,14 +193,7 @@ def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dic
 
 def _keep(directory: Path, joined: Joined) -> None:
     """Save the answer durably, before the node talks to any peer."""
-    draft = directory / f"{FILE_NAME}.new"
-    with usable(directory):
-        fd = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, FILE_MODE)
-        with open(fd, "w") as file:
-            json.dump(joined._asdict(), file, indent=1)
-        sync(draft)
-        draft.rename(directory / FILE_NAME)
-        sync(directory)
+    replace_file(directory / FILE_NAME, json.dumps(joined._asdict(), indent=1).encode())
 
 
 async def _wait(
@@ -245,14 +237,15 @@ async def _wait_for_answer(
                 return None
             if isinstance(error, _NotYet) and error.leader != member:
                 leader = error.leader
-            if not is_early and (problem := _in_words(error)) != told.get(member):
+            if not is_early and (problem := in_words(error)) != told.get(member):
                 told[member] = problem
                 tell(f"waiting to join through {member}: {problem}")
         await asyncio.sleep(RETRY_S)
     return None
 
 
-def _in_words(error: Exception) -> str:
+def in_words(error: Exception) -> str:
+    """Return why a member gave no answer."""
     if isinstance(error, ssl.SSLError):
         return f"TLS: {explain(error)}"
     return "nobody listens there" if isinstance(error, ConnectionRefusedError) else str(error) or "no answer"

@@ -18,12 +18,13 @@ The client never reads ahead of an iteration. Its thread runs no user code excep
 the function passed to `update`.
 
 Where to start reading: `client` (connecting), `store`, `recipes` and `mirrors` (one line per call), `facade` (wraps
-coroutines), `thread` (the loop, and cleanup after an interrupt), `exiting` (closing at the end).
+coroutines), `thread` (the loop, and cleanup after an interrupt), `embedded` (a client with its own node), `exiting` (closing at the end).
 """
 
 from __future__ import annotations
 
 from paxoskv.sync.client import Client, close_all, connect, node_status
+from paxoskv.sync.embedded import EmbeddedClient, serve
 from paxoskv.sync.mirrors import Cache, Settings
 from paxoskv.sync.recipes import (
     Barrier,
@@ -48,6 +49,7 @@ __all__ = [
     "Client",
     "Counter",
     "Election",
+    "EmbeddedClient",
     "Lease",
     "Lock",
     "Lost",
@@ -67,4 +69,5 @@ __all__ = [
     "close_all",
     "connect",
     "node_status",
+    "serve",
 ]

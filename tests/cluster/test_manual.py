@@ -45,6 +45,7 @@ class Reader:
         """Put our ports and directories in the place of the manual's."""
         text = re.sub(r"\b73(\d\d)\b", lambda match: str(self._base + int(match[1])), text)
         text = re.sub(r"\b77(\d\d)\b", lambda match: str(self._five_base + int(match[1])), text)
+        text = text.replace('serve("./data"', f'serve("./data", listen_peer="127.0.0.1:{self._five_base + 101}"')
         text = re.sub(r"/tmp/(\w+)", rf"{self._directory}/\1", text)
         return text.replace("$PWD/.venv/bin", str(BINARIES))
 
@@ -82,7 +83,7 @@ class Reader:
         """Run a block and return what it printed. Raises: AssertionError, if the page promises something else."""
         if block.language == "sh":
             out = self.run_in_shell(self.adapt(block.text))
-        elif "connect(" in block.text:
+        elif "connect(" in block.text or "serve(" in block.text:
             out = self.run(sys.executable, "-c", self.adapt(block.text))
         else:
             out = self.run_with_client(block.text)
@@ -103,12 +104,9 @@ def reader(tmp_path: Path, ports: PortLease) -> Iterator[Reader]:
 
 
 def examples(page: str) -> list[Block]:
-    """Return the blocks of a page that run here: `make` runs already, and tests run in `tests/testing`."""
-    return [
-        block
-        for block in blocks(page)
-        if block.language in {"sh", "python"} and not re.search(r"^make |^(async )?def test_", block.text, re.MULTILINE)
-    ]
+    """Return the blocks of a page that run here: `make` runs already, and tests and servers run elsewhere."""
+    elsewhere = re.compile(r"^make |^(async )?def test_|^kv = paxoskv.serve\(", re.MULTILINE)
+    return [block for block in blocks(page) if block.language in {"sh", "python"} and not elsewhere.search(block.text)]
 
 
 @pytest.mark.parametrize("page", [page for page in PAGES if examples(page)])

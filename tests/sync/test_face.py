@@ -84,7 +84,8 @@ def test_what_makes_clients_has_the_same_arguments(name: str) -> None:
 
 
 def test_the_module_offers_what_it_should() -> None:
-    assert set(sync.__all__) == {*MODULE_NAMES, "Lost", "close_all"}
+    assert set(sync.__all__) == {*MODULE_NAMES, "EmbeddedClient", "serve", "Lost", "close_all"}
+    assert inspect.signature(sync.serve) == inspect.signature(paxoskv.serve)
     assert set(MODULE_NAMES) <= set(aio.__all__)
     assert paxoskv.sync is sync
 

@@ -1,0 +1,13 @@
+"""A node that belongs to an application: `paxoskv.serve`.
+
+The node runs in a process of its own. Each worker of the application keeps a connection to a Unix socket in the data
+directory. A worker that finds no node starts one, and the node stops when its last connection has ended. So no process
+supervises another, and `kill -9` of any of them leaves nothing behind.
+
+Where to start reading: `client` (the call).
+
+- In the application: `attachment` (finds or starts the node, and relays its log).
+- In the node's process: `__main__`, `workers` (the connections), `addresses` (default ports), `identity` (which member
+  a directory is), `founding` (the rule for an empty directory), `founding_port` (its connections).
+- In both: `options`, `control` (the socket and its messages).
+"""

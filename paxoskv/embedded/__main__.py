@@ -1,0 +1,115 @@
+"""The process of an embedded node: `python -m paxoskv.embedded node OPTIONS LISTENER`. Only `attachment` starts it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import signal
+import socket
+import sys
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+import msgspec
+
+from paxoskv.embedded import addresses
+from paxoskv.embedded.control import Greeting
+from paxoskv.embedded.identity import Replica, former_address
+from paxoskv.embedded.options import Options
+from paxoskv.embedded.workers import Workers
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.credentials import Credentials
+from paxoskv.node.exits import USAGE, NodeFailure, as_failure
+from paxoskv.node.logs import structured_logs
+from paxoskv.node.process import run
+from paxoskv.node.server import HAND_OVER_TIMEOUT_S, Door, Node
+from paxoskv.node.settings import ConfigError
+from paxoskv.storage.errors import StorageError
+
+log = logging.getLogger("paxoskv.embedded")
+
+
+def main(options: Options, workers: Workers) -> int:
+    """Run the node, and return its exit code."""
+    with structured_logs(options.given.get("log_level", "info"), "json"):
+        try:
+            me, chosen = addresses.choose(options, former_address(options.path))
+            listen_client = chosen["listen_client"]
+            greet = partial(
+                workers.greet, Greeting(options, listen_client, chosen.get("advertise_client", listen_client))
+            )
+            replica = Replica(options, me, {**options.values, **chosen, "log_format": "json"}, greet)
+            config = replica.config()
+        except ConfigError as error:
+            return _failed(NodeFailure(USAGE, str(error)))
+        except StorageError as error:
+            return _failed(as_failure(error))
+        except NodeFailure as failure:
+            return _failed(failure)
+        if config.insecure and config.tls is None:
+            log.warning("insecure is set: anyone who can reach the node's ports can read and change everything")
+
+    def on_serving(node: Node) -> None:
+        replica.keep(config)
+        _check_members(node, config.node, options)
+        greet()
+
+    doors: list[Door] = [partial(_following, workers, on_serving)]
+    if config.http_address is not None:
+        from paxoskv.web import http_port
+
+        doors.insert(0, http_port)
+    return run(config, doors)
+
+
+def _failed(failure: NodeFailure) -> int:
+    log.critical(str(failure))
+    return failure.code
+
+
+def _check_members(node: Node, number: int, options: Options) -> None:
+    """Warn if the application's code and the cluster disagree about the members."""
+    members = {member.node: member.address for member in node.parts.mesh.handshake.roster.members}
+    if options.me and members.get(number, options.me) != options.me:
+        log.warning(
+            f"other members dial this node at {members[number]}: `paxoskv member move {number}={options.me}` tells them"
+            " its new address"
+        )
+    elif missing := sorted(set(members.values()) - {*options.members, members.get(number, "")}):
+        log.warning(
+            "members is incomplete: list all, so that this replica finds the cluster after a loss of its directory",
+            extra={"missing": missing},
+        )
+
+
+@asynccontextmanager
+async def _following(
+    workers: Workers, on_serving: Callable[[Node], None], config: NodeConfig, credentials: Credentials | None
+) -> AsyncIterator[Callable[[Node], None]]:
+    """Connect the node to its workers. With the first two arguments given, this is a `Door` that opens no port."""
+    loop = asyncio.get_running_loop()
+
+    def hand_over(node: Node) -> None:
+        with suppress(RuntimeError, TimeoutError):  # the node has stopped, or no other member takes over
+            asyncio.run_coroutine_threadsafe(node.service.transfers.give_away(), loop).result(HAND_OVER_TIMEOUT_S)
+
+    def follow(node: Node) -> None:
+        workers.on_absent = partial(hand_over, node)
+        workers.on_present = node.service.transfers.stay
+        node.on_serving.append(partial(on_serving, node))
+
+    yield follow
+
+
+if __name__ == "__main__":
+    # The application may have ignored or blocked the signal by which the node stops.
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    asked = msgspec.convert(json.loads(sys.argv[2]), Options)
+    connected = Workers(socket.socket(fileno=int(sys.argv[3])), asked.path)
+    try:
+        sys.exit(main(asked, connected))
+    finally:
+        connected.remove_socket()

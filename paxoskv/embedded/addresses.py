@@ -1,0 +1,78 @@
+"""Chooses the addresses that an application has not set.
+
+The client port is 100 below the peer port and the HTTP port 100 above it, as in a local cluster. So replicas on one
+host get different ports. A port that is taken is replaced by a free one, because the application did not ask for it.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import random
+import socket
+from collections.abc import Collection
+
+from paxoskv.embedded.options import DEFAULT_ADDRESS, Options
+from paxoskv.launcher.ports import HTTP_PORT_OFFSET, LOOPBACK, PEER_PORT_OFFSET
+from paxoskv.node.config import is_loopback
+from paxoskv.node.settings import parse_address
+
+log = logging.getLogger(__name__)
+
+_SPARE_PORTS = range(10_000, 30_000)
+"""Below the ports that systems give to outgoing connections, one of which could take a port during a restart."""
+_USABLE_PORTS = range(1024, 65_536)
+
+_claims: list[socket.socket] = []
+"""UDP sockets on the chosen ports. They keep other embedded nodes from choosing a port before this node listens."""
+
+
+def choose(options: Options, former: str) -> tuple[str, dict[str, str]]:
+    """Return the node's peer address, and the settings of all its addresses.
+
+    former: the peer address that the directory has had, or "".
+    """
+    given = {key: value for key, value in options.given.items() if key.startswith(("listen_", "advertise_")) and value}
+    avoided = {parse_address(one)[1] for one in (*options.members, *given.values()) if ":" in one}
+    me = options.me or former or given.get("listen_peer", DEFAULT_ADDRESS)
+    if not options.me and "listen_peer" not in given:
+        me = _free(*_split(me), avoided, "peers")
+    listen_peer = given.get("listen_peer", me)
+    (own_host, _), (host, port) = _split(me), _split(listen_peer)
+    chosen = {"listen_peer": listen_peer}
+    if "listen_client" not in given:
+        chosen["listen_client"] = _free(host, port - PEER_PORT_OFFSET, avoided, "clients")
+        chosen["advertise_client"] = f"{own_host}:{_split(chosen['listen_client'])[1]}"
+    if "listen_http" not in given:
+        local = host if is_loopback(host.strip("[]")) else LOOPBACK
+        chosen["listen_http"] = _free(local, port - PEER_PORT_OFFSET + HTTP_PORT_OFFSET, avoided, "HTTP")
+    return me, chosen | given
+
+
+def _split(address: str) -> tuple[str, int]:
+    """Return the host as it is written, and the port."""
+    return address.rpartition(":")[0], parse_address(address)[1]
+
+
+def _free(host: str, usual: int, avoided: Collection[int], whom: str) -> str:
+    """Return an address with the usual port, or with another one if that is taken."""
+    port = usual
+    while port in avoided or port not in _USABLE_PORTS or not _claim(host.strip("[]"), port):
+        port = random.choice(_SPARE_PORTS)
+    if port != usual:
+        log.warning("the usual port is taken", extra={"for": whom, "usual": usual, "address": f"{host}:{port}"})
+    return f"{host}:{port}"
+
+
+def _claim(host: str, port: int) -> bool:
+    """Claim a port, and return False if it is in use. The node reports any other error when it opens the port."""
+    try:
+        family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+        with socket.socket(family) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind(address)
+        _claims.append(socket.socket(family, socket.SOCK_DGRAM))
+        _claims[-1].bind(address)
+    except OSError as error:
+        return error.errno != errno.EADDRINUSE
+    return True

@@ -1,0 +1,297 @@
+"""A worker's hold on its node: finds the node or starts it, starts it again if it ends, and relays its log."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import logging
+import os
+import socket
+import subprocess
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+
+from paxoskv.embedded.control import GREETING, LOCK_NAME, SOCKET_NAME, STAYS, Greeting, socket_path
+from paxoskv.embedded.options import Options
+from paxoskv.interpreter import module_command
+from paxoskv.launcher.process import Child, NodeProcess
+from paxoskv.node.exits import BUG, NOT_YET, USAGE, NodeFailure, as_failure
+from paxoskv.node.logs import render_text
+from paxoskv.node.settings import ConfigError
+from paxoskv.storage.directory import FILE_MODE, make_directory, usable
+from paxoskv.storage.errors import StorageError
+
+log = logging.getLogger(__name__)
+
+RESTART_S_MIN, RESTART_S_MAX = 0.05, 5.0
+"""The pause before a restart. It doubles while the node keeps ending within the longer time."""
+LOCKED_S = 30.0
+"""How long a worker waits for a node that holds the lock but has no socket. Normally that node is stopping."""
+_POLL_S = 0.01
+
+_WORKER_MODULES = ("gunicorn.workers.", "uvicorn._subprocess")
+"""The code in which the main thread of a server's worker process runs."""
+
+_ENVIRONMENT = {"PYTHONOPTIMIZE": "", "NOTIFY_SOCKET": ""}
+"""A node needs its assertions, and must not tell systemd that the application is stopping."""
+
+_descriptors = threading.RLock()
+"""Held while sockets and locks are opened or closed, so that a fork sees each of them in `_attached`, or not at all."""
+_attached: set[Attachment] = set()
+
+
+def _on_forked() -> None:
+    """Close the parent's connections. A child that outlives the application must not keep the node alive."""
+    _descriptors.release()
+    while _attached:
+        _attached.pop().disown()
+
+
+os.register_at_fork(before=_descriptors.acquire, after_in_parent=_descriptors.release, after_in_child=_on_forked)
+
+
+class _EmbeddedProcess(NodeProcess):
+    """A node whose standard error is the connection to its first worker. It inherits the listener and the lock."""
+
+    def __init__(self, options: Options, connection: socket.socket, listener: int, lock: int) -> None:
+        self._connection, self._inherited = connection, (listener, lock)
+        arguments = [json.dumps(msgspec.to_builtins(options)), str(listener)]
+        super().__init__(arguments, Path(os.devnull), module_command("paxoskv.embedded"), _ENVIRONMENT)
+        # The node may outlive this worker's interest in it, and must not remain as a zombie.
+        self.reaper = threading.Thread(target=self.join, name="paxoskv node reaper", daemon=True)
+        self.reaper.start()
+
+    def _spawn(self, command: Sequence[str], environment: Mapping[str, str], output: int) -> Child:
+        return subprocess.Popen(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=self._connection.fileno(),
+            pass_fds=self._inherited,
+            env=environment,
+            start_new_session=True,
+        )
+
+
+@dataclass(slots=True)
+class _Run:
+    """A connection to one run of the node. process: set if this worker started it."""
+
+    connection: socket.socket
+    process: _EmbeddedProcess | None = None
+    stays: bool = False
+    last_words: list[str] = field(default_factory=list)
+
+    def failure(self) -> Exception:
+        """Return the error for a node that has ended by itself."""
+        code = None if self.process is None else self.process.exit_code
+        if self.last_words:
+            words = self.last_words[-1]
+            return ConfigError(words) if code == USAGE else NodeFailure(code or BUG, words)
+        how = "" if code is None else f" by signal {-code}" if code < 0 else f" with code {code}"
+        return NodeFailure(BUG, f"the node's process ended{how}")
+
+
+class Attachment:
+    """Keeps a node running until `release`. It uses a thread, so it also works while the application's loop is blocked.
+
+    started: the node's first greeting, or the reason why it cannot start. ended: done when the node has answered
+    `release`, or has stopped.
+    """
+
+    def __init__(self, options: Options) -> None:
+        self.started: Future[Greeting] = Future()
+        self.ended: Future[None] = Future()
+        for future in (self.started, self.ended):
+            future.set_running_or_notify_cancel()  # a caller that stops waiting must not cancel it
+        self._options = options
+        self._master = _master()
+        self._released = threading.Event()
+        self._run: _Run | None = None
+        with _descriptors:
+            _attached.add(self)
+        threading.Thread(target=self._keep, name="paxoskv node", daemon=True).start()
+
+    def release(self) -> None:
+        """Tell the node that this worker leaves. This does not wait, and may be called from any thread."""
+        with _descriptors:
+            self._released.set()
+            if self._run is not None:
+                with suppress(OSError):  # the node has just ended
+                    self._run.connection.shutdown(socket.SHUT_WR)
+
+    def disown(self) -> None:
+        """Close the connection in a forked child, which has no thread for it."""
+        if self._run is not None:
+            self._run.connection.close()
+        self._run, self._released, self.ended = None, threading.Event(), Future()
+        self.ended.set_result(None)
+
+    def _keep(self) -> None:
+        try:
+            self._restart_until_released()
+        except Exception as error:
+            if self.started.done():
+                log.critical("the node is not restarted any more", exc_info=error)
+            else:
+                self.started.set_exception(error)
+        finally:
+            with _descriptors:
+                _attached.discard(self)
+            self.ended.set_result(None)
+
+    def _restart_until_released(self) -> None:
+        pause_s = RESTART_S_MIN
+        while not self._released.is_set():
+            began_s = time.monotonic()
+            try:
+                self._follow_one_run()
+            except (ConfigError, NodeFailure) as failure:
+                if not self.started.done():
+                    raise
+                if time.monotonic() - began_s > RESTART_S_MAX:
+                    pause_s = RESTART_S_MIN
+                log.warning("the node in %s starts again in %g s: %s", self._options.directory, pause_s, failure)
+                self._released.wait(pause_s)
+                pause_s = min(2 * pause_s, RESTART_S_MAX)
+
+    def _follow_one_run(self) -> None:
+        """Stay with a node until the connection ends. Raises: ConfigError, NodeFailure, if the node has ended."""
+        run = self._reach()
+        if run is None:
+            return
+        try:
+            for line in _lines(run.connection):
+                self._on_line(run, line)
+        finally:
+            with _descriptors:
+                self._run = None
+                run.connection.close()
+        if run.process is not None and not run.stays:
+            run.process.reaper.join()
+        # If another worker's node has failed to start, this worker starts its own, and so gets its own error.
+        if not self._released.is_set() and (run.process is not None or self.started.done()):
+            raise run.failure()
+
+    def _reach(self) -> _Run | None:
+        """Connect to the node, and start it if there is none. Return None after `release`. Raises: NodeFailure."""
+        directory, end_s = self._options.path, time.monotonic() + LOCKED_S
+        while time.monotonic() < end_s:
+            try:
+                make_directory(directory)
+                with _descriptors, usable(directory), socket_path(directory) as path:
+                    if self._released.is_set():
+                        return None
+                    self._run = run = _connect(path) or self._start(path)
+                    if run is not None:
+                        with suppress(OSError):  # the node has ended, and reading will show that
+                            run.connection.sendall(b"%d\n" % self._master)
+                        return run
+            except StorageError as error:
+                raise as_failure(error) from error
+            time.sleep(_POLL_S)
+        raise NodeFailure(
+            NOT_YET, f"a node holds {directory / LOCK_NAME}, but does not answer at {SOCKET_NAME}: stop that process"
+        )
+
+    def _start(self, path: str) -> _Run | None:
+        """Start the node, or return None if one holds the lock. Other workers can connect at once. Raises: OSError."""
+        with ExitStack() as handed_over, ExitStack() as on_error:
+            lock = os.open(self._options.path / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
+            handed_over.callback(os.close, lock)
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return None
+            listener = handed_over.enter_context(socket.socket(socket.AF_UNIX))
+            Path(path).unlink(missing_ok=True)
+            listener.bind(path)
+            os.chmod(path, FILE_MODE)
+            listener.listen(socket.SOMAXCONN)
+            ours, theirs = socket.socketpair()
+            on_error.enter_context(ours)
+            handed_over.enter_context(theirs)
+            for end in (ours, theirs):
+                end.setblocking(True)  # whatever default timeout the application has set
+            process = _EmbeddedProcess(self._options_of_next_start(), theirs, listener.fileno(), lock)
+            on_error.pop_all()
+            return _Run(ours, process)
+
+    def _options_of_next_start(self) -> Options:
+        """Return the options, plus the client address of the earlier runs, which the client keeps dialling."""
+        if not self.started.done():
+            return self._options
+        first = self.started.result()
+        same = {"listen_client": first.listen_client, "advertise_client": first.advertise_client}
+        return msgspec.structs.replace(self._options, given={**self._options.given, **same})
+
+    def _on_line(self, run: _Run, line: bytes) -> None:
+        if line == STAYS:
+            run.stays = True
+        elif line.startswith(GREETING):
+            if not self.started.done():
+                self.started.set_result(msgspec.json.decode(line.removeprefix(GREETING), type=Greeting))
+        elif line.strip():
+            record = _to_record(line.decode(errors="replace"), self._options.given.get("log_format") == "json")
+            if words := getattr(record, "last_words", ""):
+                run.last_words[:] = [words]
+                if not self.started.done() and record.levelno == logging.CRITICAL:
+                    return  # `serve` raises it
+            logger = logging.getLogger(record.name)
+            if logger.isEnabledFor(record.levelno):
+                logger.handle(record)
+
+
+def _connect(path: str) -> _Run | None:
+    """Connect to a running node, or return None if there is none. Raises: OSError."""
+    with ExitStack() as on_error:
+        connection = on_error.enter_context(socket.socket(socket.AF_UNIX))
+        connection.setblocking(True)
+        try:
+            connection.connect(path)
+        except (FileNotFoundError, ConnectionError):
+            return None
+        on_error.pop_all()
+        return _Run(connection)
+
+
+def _lines(connection: socket.socket) -> Iterator[bytes]:
+    """Yield lines until the connection ends. A file object would keep the socket open in a forked child."""
+    rest = b""
+    with suppress(ConnectionError):
+        while data := connection.recv(1 << 16):
+            *lines, rest = (rest + data).split(b"\n")
+            yield from lines
+    yield rest
+
+
+def _to_record(line: str, as_json: bool) -> logging.LogRecord:
+    """Return a line of the node's standard error as a record. Its attribute `fields` holds the node's own fields."""
+    try:
+        fields = json.loads(line)
+        name, level = fields["logger"], logging.getLevelNamesMapping()[fields["level"].upper()]
+        text = line if as_json else render_text(fields).partition(f" {name}: ")[2]
+        last_words = fields["message"] if level == logging.CRITICAL else ""
+    except (ValueError, LookupError, TypeError, AttributeError):  # the interpreter itself has written this line
+        fields, name, level, text, last_words = {}, "paxoskv.node", logging.ERROR, line, line
+    if not name.startswith("paxoskv."):
+        name = f"paxoskv.node.{name}"  # a library in the node is not the application's copy of it
+    record = logging.getLogger(name).makeRecord(name, level, "", 0, text, (), None)
+    vars(record).update(fields=fields, last_words=last_words)
+    return record
+
+
+def _master() -> int:
+    """Return the process id of the server that replaces this worker at a reload, or 0 if there is none."""
+    frame = sys._current_frames().get(threading.main_thread().ident or 0)
+    modules = [] if frame is None else [one.f_globals.get("__name__") for one, _ in traceback.walk_stack(frame)]
+    return os.getppid() if any(str(name).startswith(_WORKER_MODULES) for name in modules) else 0

@@ -1,0 +1,193 @@
+"""Which member of which cluster a directory is, and how an empty directory becomes one.
+
+directory/pledge.json     the cluster that this replica has agreed to found (P59)
+directory/founded.json    the same file, once the journal exists
+directory/joined.json     see `paxoskv.node.joining`; it takes precedence
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from paxoskv.embedded.founding import Outcome
+from paxoskv.embedded.options import Options
+from paxoskv.net.node_names import UNKNOWN_NODE
+from paxoskv.net.tls import BadCertificates
+from paxoskv.node.config import NodeConfig, made, settings
+from paxoskv.node.credentials import check_certificates
+from paxoskv.node.exits import QUARANTINED, NodeFailure
+from paxoskv.node.joining import completed, join, kept
+from paxoskv.node.obsolete import is_obsolete
+from paxoskv.node.preflight import check_settings
+from paxoskv.node.settings import ConfigError
+from paxoskv.storage.creation import create_journal
+from paxoskv.storage.directory import replace_file, sync, usable
+from paxoskv.storage.identity import Identity
+from paxoskv.storage.lockfile import DirectoryLock
+from paxoskv.storage.precheck import has_journal
+
+log = logging.getLogger(__name__)
+
+PLEDGE_NAME = "pledge.json"
+FOUNDED_NAME = "founded.json"
+_TOKEN_PREFIX_CHARS = 60
+"""With the nonce, this stays within the limit of `cluster_token`."""
+
+
+class Charter(msgspec.Struct, frozen=True):
+    """The settings that identify a founding member. They stay the same when `members` changes."""
+
+    node: int
+    cluster: dict[int, str]
+    cluster_token: str
+
+
+def former_address(directory: Path) -> str:
+    """Return the peer address with which a directory became a member, or "". Raises: ConfigError."""
+    if kept(directory) is not None:
+        return str(completed({"directory": directory}, settings())["listen_peer"])
+    charter = _read(directory / FOUNDED_NAME) or _read(directory / PLEDGE_NAME)
+    return "" if charter is None else charter.cluster.get(charter.node, "")
+
+
+class Replica:
+    """The directory of this process. me: its peer address. values: its settings, without those of a `Charter`.
+
+    on_waiting: called when the settings are checked, and the replica begins to wait for others.
+    """
+
+    def __init__(self, options: Options, me: str, values: Mapping[str, Any], on_waiting: Callable[[], None]) -> None:
+        self._directory = options.path
+        self._may_have_peers = bool(options.me)
+        self._me = me
+        self._values = values
+        self._founder = made({**values, **options.as_founder(me)})
+        self._others = [address for address in options.members if address != me]
+        self._on_waiting = on_waiting
+
+    def config(self) -> NodeConfig:
+        """Return the node's configuration, after founding or joining if necessary.
+
+        Raises: ConfigError, NodeFailure, StorageError.
+        """
+        directory = self._directory
+        if self._is_empty() and not (directory / FOUNDED_NAME).exists():
+            with DirectoryLock(directory):
+                self._found()
+        if self._is_empty() or (self._others and is_obsolete(directory)):
+            self._join()
+        if kept(directory) is not None:
+            values = {name: value for name, value in self._values.items() if name != "cluster_token"}
+            return made(completed(values, settings()))
+        if (directory / PLEDGE_NAME).exists() and not (directory / FOUNDED_NAME).exists():
+            with usable(directory):
+                (directory / PLEDGE_NAME).rename(directory / FOUNDED_NAME)
+                sync(directory)
+        charter = _read(directory / FOUNDED_NAME)
+        # Without a charter, `paxoskv restore` or `paxoskv node` has made the journal. The node checks that it fits.
+        return self._founder if charter is None else made({**self._values, **msgspec.structs.asdict(charter)})
+
+    def keep(self, config: NodeConfig) -> None:
+        """Save the charter of a journal that another command has made, once it has proved to fit."""
+        if not config.has_joined and not (self._directory / FOUNDED_NAME).exists():
+            _write(self._directory / FOUNDED_NAME, config)
+
+    def _is_empty(self) -> bool:
+        return kept(self._directory) is None and not has_journal(self._directory)
+
+    def _with_nonce(self, nonce: str) -> NodeConfig:
+        return replace(self._founder, cluster_token=f"{self._founder.cluster_token[:_TOKEN_PREFIX_CHARS]}-{nonce}")
+
+    def _pledge(self, nonce: str) -> None:
+        _write(self._directory / PLEDGE_NAME, self._with_nonce(nonce))
+
+    def _saved_pledge(self) -> str:
+        """Return the nonce of the saved pledge, or "" if there is none for the present member list and number."""
+        charter, founder = _read(self._directory / PLEDGE_NAME), self._founder
+        if charter is None or (charter.node, charter.cluster) != (founder.node, founder.cluster):
+            return ""
+        return charter.cluster_token.rpartition("-")[2]
+
+    def _found(self) -> None:
+        """Create the journal, unless it turns out that the cluster exists without this directory."""
+        asyncio.run(self._check())
+        if not self._may_have_peers:
+            self._pledge(secrets.token_hex(16))
+        elif asyncio.run(self._decide()) is not Outcome.FOUND:
+            return
+        if self._is_empty():  # a disk may have been mounted meanwhile
+            config = self._with_nonce(self._saved_pledge())
+            create_journal(self._directory, Identity.new(config.cluster_id, config.node))
+            log.info("founded", extra={"cluster": config.cluster_id, "members": list(config.cluster.values())})
+
+    async def _decide(self) -> Outcome | None:
+        from paxoskv.embedded.founding_port import FoundingPort  # most starts need none of this
+
+        port = FoundingPort(
+            self._founder, lambda nonce: self._with_nonce(nonce).cluster_id, self._saved_pledge(), self._pledge
+        )
+        if self._others:
+            async with self._probes():
+                outcome = await port.decide(self._on_waiting, self._is_empty)
+        else:
+            outcome = await port.decide(lambda: None, self._is_empty)
+        self._others = port.members
+        return outcome
+
+    def _join(self) -> None:
+        if not self._others:
+            raise NodeFailure(
+                QUARANTINED,
+                f"{self._directory} has lost its journal, and no other member is known. Put the files back, restore a"
+                " backup, or remove the directory to begin with an empty store",
+            )
+        # The cluster sends its own founding list and token. A wildcard in listen_peer would not identify this member.
+        values = {name: value for name, value in self._values.items() if name.startswith(("tls_", "rejoin_"))}
+        values |= {"directory": self._directory, "listen_peer": self._me, "join": ",".join(self._others)}
+        join({"rejoin": True, "rejoin_delay_s": 0.0, **values}, settings(), log.warning, self._joining)
+
+    @asynccontextmanager
+    async def _joining(self, _: Mapping[str, Any]) -> AsyncIterator[None]:
+        await self._check()
+        async with self._probes():
+            self._on_waiting()
+            yield
+
+    @asynccontextmanager
+    async def _probes(self) -> AsyncIterator[None]:
+        from paxoskv.web.joining import waiting_port
+
+        async with waiting_port(self._values):
+            yield
+
+    async def _check(self) -> None:
+        """Check the ports and certificates now. After the wait for others, no caller is left to hear of an error."""
+        founder = self._founder
+        await check_settings({**self._values, "node": founder.node, "cluster": founder.cluster})
+        if founder.tls is not None:
+            try:
+                check_certificates(replace(founder.tls, node=UNKNOWN_NODE))
+            except BadCertificates as error:
+                raise ConfigError(f"no TLS: {error}") from None
+
+
+def _read(file: Path) -> Charter | None:
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=Charter)
+    except FileNotFoundError:
+        return None
+    except (OSError, msgspec.MsgspecError) as error:
+        raise ConfigError(f"{file} cannot be read: {error}. Put the original back, or replace this node") from None
+
+
+def _write(file: Path, config: NodeConfig) -> None:
+    replace_file(file, msgspec.json.encode(Charter(config.node, dict(config.cluster), config.cluster_token)))

@@ -1,0 +1,57 @@
+"""The blocking form of `paxoskv.serve`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from ssl import SSLContext
+from typing import TYPE_CHECKING
+
+from paxoskv.sync.client import Client
+
+if TYPE_CHECKING:
+    from paxoskv.embedded import client as aio
+
+
+def serve(
+    directory: str | os.PathLike[str],
+    *,
+    me: str | None = None,
+    members: str | Iterable[str] | None = None,
+    timeout_s: float = 5.0,
+    max_in_flight: int = 1024,
+    ssl: SSLContext | None = None,
+    user: str | None = None,
+    password: str | None = None,
+    **settings: object,
+) -> EmbeddedClient:
+    """Return a blocking client with a node of its own in `directory`, for use in `with`.
+
+    The arguments and errors are those of `paxoskv.serve`.
+    """
+    from paxoskv.embedded import client as aio  # programs that only connect do not load the node's settings
+
+    return EmbeddedClient(
+        aio.serve(
+            directory,
+            me=me,
+            members=members,
+            timeout_s=timeout_s,
+            max_in_flight=max_in_flight,
+            ssl=ssl,
+            user=user,
+            password=password,
+            **settings,
+        )
+    )
+
+
+class EmbeddedClient(Client):
+    """A `Client` that keeps a node running while it is open. `serve` creates it."""
+
+    _aio: aio.EmbeddedClient
+
+    @property
+    def endpoint(self) -> str:
+        """The client address of this replica's node, for `connect` and `--endpoints`. Raises: RuntimeError."""
+        return self._aio.endpoint

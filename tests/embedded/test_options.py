@@ -1,0 +1,117 @@
+"""The arguments of `serve`, and the addresses that follow from them."""
+
+from __future__ import annotations
+
+import json
+import logging
+import socket
+from pathlib import Path
+
+import pytest
+
+import paxoskv
+from paxoskv.embedded import addresses
+from paxoskv.embedded.attachment import _to_record
+from paxoskv.embedded.options import to_options
+
+A, B = "127.0.0.1:7401", "127.0.0.1:7402"
+TLS = {"tls_ca": "ca.pem", "tls_cert": "node.pem", "tls_key": "node.key"}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [
+        ({"window": 0}, "window must be a whole number from 1 to 64, not 0"),
+        ({"window": "3"}, "window must be a whole number"),
+        ({"heartbeat_s": 1}, "election_timeout_s 0.4 is less than 4 times heartbeat_s 1"),
+        ({"log_levl": "debug"}, "unknown setting 'log_levl': did you mean log_level?"),
+        ({"bootstrap": True}, "serve does not take the setting bootstrap"),
+        ({"members": [A, B]}, "me is not set"),
+        ({"me": A, "members": [B]}, "not in members"),
+        ({"me": A, "members": []}, "not in members"),
+        ({"me": A, "members": [A, B, B]}, "listed twice"),
+        ({"me": "app-1"}, "write HOST:PORT"),
+        ({"me": "0.0.0.0:7401"}, "cannot be dialled"),
+        ({"me": "app-1:7401"}, "app-1:7401 is reachable from other machines, and there is no TLS"),
+        ({"listen_client": "0.0.0.0:7301"}, "there is no TLS"),
+        ({"tls_cert": "node.pem"}, "tls_key is not set"),
+        (TLS, "no TLS: .*ca.pem"),
+        ({**TLS, "tls_client_ca": "clients.pem"}, "pass ssl="),
+    ],
+)
+def test_a_wrong_setting_raises_before_anything_starts(tmp_path: Path, arguments: dict, words: str) -> None:
+    for serve in (paxoskv.serve, paxoskv.sync.serve):
+        with pytest.raises(paxoskv.ConfigError, match=words):
+            serve(tmp_path / "data", **arguments)
+    assert not (tmp_path / "data").exists()
+
+
+def test_the_order_and_the_form_of_members_do_not_matter() -> None:
+    assert to_options("d", B, [A, B], {}) == to_options("d", B, f"{B}, {A}", {})
+    assert to_options("d", B, [B, A], {}).as_founder(B) == {"node": 2, "cluster": {1: A, 2: B}}
+
+
+def test_relative_paths_are_resolved_at_the_call() -> None:
+    options = to_options("d", A, [A, B], {**TLS, "tls_ca": Path("ca.pem"), "routes": {2: "localhost:9"}})
+    assert (options.path, options.values["tls_ca"]) == (Path.cwd() / "d", Path.cwd() / "ca.pem")
+    assert options.values["routes"] == {2: "localhost:9"}
+
+
+@pytest.fixture
+def claims(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(addresses, "_claims", made := [])
+    yield
+    for claim in made:
+        claim.close()
+
+
+@pytest.mark.parametrize(
+    ("me", "given", "chosen"),
+    [
+        (None, {}, (A, "127.0.0.1:7301", "127.0.0.1:7301", "127.0.0.1:7501")),
+        ("[::1]:7402", {}, ("[::1]:7402", "[::1]:7302", "[::1]:7302", "[::1]:7502")),
+        ("app-1:7401", {}, ("app-1:7401", "app-1:7301", "app-1:7301", "127.0.0.1:7501")),
+        (
+            "app-1:7401",
+            {"listen_peer": "0.0.0.0:7401"},
+            ("0.0.0.0:7401", "0.0.0.0:7301", "app-1:7301", "127.0.0.1:7501"),
+        ),
+        (A, {"listen_client": "localhost:9", "listen_http": "none"}, (A, "localhost:9", None, "none")),
+    ],
+)
+def test_ports_follow_from_the_peer_port(monkeypatch: pytest.MonkeyPatch, me, given: dict, chosen: tuple) -> None:
+    monkeypatch.setattr(addresses, "_claim", lambda host, port: True)
+    _, found = addresses.choose(to_options("d", me, None, {**given, "insecure": True}), former="")
+    assert tuple(map(found.get, ("listen_peer", "listen_client", "advertise_client", "listen_http"))) == chosen
+
+
+@pytest.mark.usefixtures("claims")
+def test_a_port_that_is_taken_or_claimed_is_replaced(ports, monkeypatch: pytest.MonkeyPatch) -> None:
+    base, spare = ports.base(1), ports.take(8)
+    monkeypatch.setattr(addresses.random, "choice", lambda _: spare.pop())
+    former, options = f"127.0.0.1:{base + 101}", to_options("d", None, None, {"listen_http": "none"})
+    with socket.create_server(("127.0.0.1", base + 1)):
+        me, first = addresses.choose(options, former)
+    assert me == former
+    assert first["listen_client"] != f"127.0.0.1:{base + 1}"
+    assert addresses.choose(to_options("d", None, None, first | {"listen_peer": ""}), former)[0] != former
+
+
+@pytest.mark.parametrize(
+    ("line", "name", "level", "text"),
+    [
+        (
+            {"logger": "paxoskv.node.x", "message": "50% done", "peer": 2},
+            "paxoskv.node.x",
+            "WARNING",
+            "50% done peer=2",
+        ),
+        ({"logger": "asyncio", "message": "slow"}, "paxoskv.node.asyncio", "WARNING", "slow"),
+        ("Fatal Python error", "paxoskv.node", "ERROR", '"Fatal Python error"'),
+        ([1], "paxoskv.node", "ERROR", "[1]"),
+    ],
+)
+def test_a_line_of_the_node_becomes_a_record(line, name: str, level: str, text: str) -> None:
+    content = {"time": "now", "level": "warning", **line} if isinstance(line, dict) else line
+    record = _to_record(json.dumps(content), as_json=False)
+    assert (record.name, logging.getLevelName(record.levelno), record.getMessage()) == (name, level, text)

@@ -1,0 +1,156 @@
+"""Embedded nodes as a cluster: founding, lost directories, growth, TLS and restoring."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import sys
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+
+import paxoskv
+from paxoskv.cli.authority import Authority
+from tests.embedded.conftest import PATIENCE_S
+from tests.support import eventually
+
+pytestmark = pytest.mark.cluster
+
+
+class Replicas(AsyncExitStack):
+    """Replicas in this process, by their index in `members`."""
+
+    def __init__(self, root: Path, members: list[str]) -> None:
+        super().__init__()
+        self.root, self.members, self.kv = root, members, {}
+        self.settings = {"timeout_s": PATIENCE_S, "listen_http": "none", "ballast_bytes": 0}
+
+    async def start(self, *indexes: int, listed: int = 3) -> None:
+        async def start(index: int) -> None:
+            me, members = self.members[index], self.members[:listed]
+            client = paxoskv.serve(self.root / str(index), me=me, members=members, **self.settings)
+            self.kv[index] = await self.enter_async_context(client)
+
+        await asyncio.gather(*map(start, indexes))
+
+    async def stop(self, *indexes: int, wipe: bool = False) -> None:
+        for index in indexes:
+            await self.kv.pop(index).close()
+            if wipe:
+                shutil.rmtree(self.root / str(index))
+
+    async def voters_become(self, index: int, *nodes: int) -> None:
+        async def is_so() -> bool:
+            members = (await self.kv[index].status())["members"]
+            return [(one["node"], one["part"]) for one in members] == [(node, "voter") for node in nodes]
+
+        await eventually(is_so, PATIENCE_S)
+
+    async def command(self, *words: str | Path) -> None:
+        process = await asyncio.create_subprocess_exec(sys.executable, "-m", "paxoskv", *words)
+        assert await process.wait() == 0
+
+    async def member(self, *words: str) -> None:
+        await self.command("member", *words, "--endpoints", self.kv[0].endpoint, "--timeout", str(PATIENCE_S))
+
+
+@pytest.fixture
+async def replicas(tmp_path: Path, members: list[str]):
+    async with Replicas(tmp_path, members) as replicas:
+        yield replicas
+
+
+async def fails_in_time(kv: paxoskv.Client) -> None:
+    with pytest.raises(paxoskv.Unavailable):
+        await kv.with_timeout(0.3).get("k")
+
+
+async def test_replicas_found_in_any_order_with_tls_and_a_wiped_founder_replaces_itself(replicas: Replicas) -> None:
+    certs = replicas.root / "certs"
+    Authority.found(certs, "test", 100).node("any", ["127.0.0.1"], 100)
+    replicas.settings |= {"tls_ca": certs / "ca.pem", "tls_cert": certs / "node-any.pem"}
+    replicas.settings |= {"tls_key": certs / "node-any.key"}
+    await replicas.start(2, 0)
+    await fails_in_time(replicas.kv[0])
+    assert not list(replicas.root.glob("*/journal.db"))
+    await replicas.start(1)
+    await replicas.kv[2].put("k", "kept")
+    await replicas.kv[1].get("k")
+    await replicas.stop(0, wipe=True)
+    await replicas.start(0)
+    assert (await replicas.kv[0].get("k")).value == b"kept"
+    await replicas.voters_become(0, 2, 3, 4)
+
+
+@pytest.mark.long
+async def test_a_leader_hands_over_when_its_application_exits(replicas: Replicas) -> None:
+    replicas.settings |= {"election_timeout_s": 8, "heartbeat_s": 0.1}
+    await replicas.start(0, 1, 2)
+    for kv in replicas.kv.values():
+        await kv.put("k", "v")
+    leader = (await replicas.kv[0].status())["leader"]
+    await replicas.stop(leader - 1)
+    for kv in replicas.kv.values():
+        assert (await kv.status(kv.endpoint))["leader"] not in (None, leader)
+
+
+@pytest.mark.long
+async def test_a_wiped_majority_waits_and_a_backup_restores_it(replicas: Replicas, caplog) -> None:
+    await replicas.start(0, 1, 2)
+    for kv in replicas.kv.values():
+        await kv.put("k", "kept")
+    await replicas.kv[0].backup(backup := replicas.root / "backup")
+    await replicas.stop(2)
+    await replicas.stop(0, 1, wipe=True)
+    await replicas.start(0, 1)
+    await eventually(lambda: "waiting for all members" in caplog.text, PATIENCE_S)
+    await replicas.start(2)
+    await eventually(lambda: "waiting to join" in caplog.text, PATIENCE_S)
+    for kv in replicas.kv.values():
+        await fails_in_time(kv)
+    assert [path.parent.name for path in replicas.root.glob("*/journal.db")] == ["2"]
+
+    await replicas.stop(0, 1, 2, wipe=True)
+    cluster = ",".join(f"{node}={address}" for node, address in enumerate(replicas.members[:3], start=1))
+    for index in range(3):
+        flags = ("--node", str(index + 1), "--cluster", cluster, "--cluster-token", "second")
+        await replicas.command("restore", backup, "--dir", replicas.root / str(index), *flags)
+    replicas.settings["cluster_token"] = "second"
+    await replicas.start(0, 1, 2)
+    assert (await replicas.kv[1].get("k")).value == b"kept"
+    await replicas.stop(0, wipe=True)
+    await replicas.start(0)
+    await replicas.voters_become(0, 2, 3, 4)
+
+
+@pytest.mark.long
+async def test_one_node_becomes_three_and_then_five(replicas: Replicas, caplog) -> None:
+    members = replicas.members
+    async with paxoskv.serve(replicas.root / "0", listen_peer=members[4], **replicas.settings) as kv:
+        await kv.put("k", "kept")
+    await replicas.start(0, 1, 2)
+    assert f"paxoskv member move 1={members[0]}" in caplog.text
+    await replicas.member("move", f"1={members[0]}")
+    for address in members[1:3]:
+        await replicas.member("add", address)
+    await replicas.start(3, 4, listed=5)
+    for address in members[3:]:
+        await replicas.member("add", address)
+    await replicas.voters_become(4, 1, 2, 3, 4, 5)
+    await replicas.stop(0, 1, 2, 3, 4)
+    await replicas.start(2, 3, 4, listed=5)
+    assert (await replicas.kv[4].get("k")).value == b"kept"
+
+
+@pytest.mark.long
+async def test_a_wiped_replica_whose_list_is_outdated_finds_the_members_that_dial_it(replicas: Replicas) -> None:
+    await replicas.start(0, listed=1)
+    await replicas.kv[0].put("k", "kept")
+    await replicas.start(1, 2)
+    for address in replicas.members[1:3]:
+        await replicas.member("add", address)
+    await replicas.stop(0, wipe=True)
+    await replicas.start(0, listed=1)
+    assert (await replicas.kv[0].get("k")).value == b"kept"
+    await replicas.voters_become(0, 2, 3, 4)
