@@ -5,6 +5,7 @@
     cost       processor time or instructions per put and per get, also in turns with another checkout
     idle       processor time of nodes without requests, and their failover; also with another checkout, and mixed
     start      processor time of a node's start and of a command; also with another checkout
+    serve      from a program's call of paxoskv.serve until its first write, on an existing directory
     overload   elections while the machine stalls or is busy; also with another checkout, and mixed
     latency    one client's puts beside etcd's, in turns of a tenth of a second
     failover   the longest gap in writes after kill -9 of the leader, try by try
@@ -39,7 +40,19 @@ import click
 import uvloop
 
 from scripts.etcd.load import WORKLOADS, run_load
-from scripts.measure import checkpoints, clusters, cost, idle, life, links, overload, queues, replacements, start
+from scripts.measure import (
+    checkpoints,
+    clusters,
+    cost,
+    embedded,
+    idle,
+    life,
+    links,
+    overload,
+    queues,
+    replacements,
+    start,
+)
 from scripts.measure.clusters import cluster, require_proc, secured, standstill
 from scripts.measure.compare import WORKS, load_etcd, load_paxoskv
 from scripts.measure.life_page import page
@@ -123,6 +136,16 @@ def idle_command(parent: Path, beside: Path | None, rounds: int, seconds: float)
 def start_command(parent: Path, beside: Path | None, rounds: int) -> None:
     """Measure the processor time of a node's start, and of `paxoskv get`."""
     in_turns(parent, beside, rounds, start.measure, mixed=False)
+
+
+@main.command("serve")
+@click.option("--keys", type=click.IntRange(0, 1_000_000), default=1000)
+@click.option("--rounds", type=click.IntRange(1, 100), default=9)
+@click.pass_obj
+def serve_command(parent: Path, keys: int, rounds: int) -> None:
+    """Measure how soon `paxoskv.serve` is ready on a directory with --keys keys of 256 bytes."""
+    runs = embedded.measure(parent, keys, rounds)
+    click.echo(json.dumps({"keys": keys, **{name: spread([run[name] for run in runs]) for name in runs[0]}}))
 
 
 @main.command("overload")
