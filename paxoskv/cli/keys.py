@@ -259,20 +259,22 @@ def ttl_command(client: ClientOptions, key: str, is_base64: bool) -> int:
 @click.command("incr", context_settings={"ignore_unknown_options": True})
 @click.argument("key")
 @click.argument("number", type=click.IntRange(-NUMBER_MAX - 1, NUMBER_MAX), default=1, metavar="[N]")
+@_ttl
 @base64_option
 @client_options()
-def incr_command(client: ClientOptions, key: str, number: int, is_base64: bool) -> int:
+def incr_command(client: ClientOptions, key: str, number: int, ttl_s: float | None, is_base64: bool) -> int:
     """Add N (default: 1) to the decimal number in KEY, and print the sum. N may be negative.
 
     A missing key counts as 0. If the value is not a number or the sum overflows 64 bits, nothing changes and the exit
-    code is 1.
+    code is 1. --ttl applies only if the command creates KEY.
 
     \b
       paxoskv incr visits
+      paxoskv incr logins/ann --ttl 60
       paxoskv incr stock/bolts -12
     """
     name = to_bytes(key, is_base64)
-    result = perform(client, lambda kv: kv.incr(name, number))
+    result = perform(client, lambda kv: kv.incr(name, number, ttl_s=ttl_s))
     print_result(client.as_json, {"value": result.value, **place(result)}, result.value)
     return DONE
 

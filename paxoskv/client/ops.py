@@ -119,9 +119,10 @@ def delete(key: Text) -> Operation[bool]:
     return Operation((operations.DELETE, to_key(key)))
 
 
-def incr(key: Text, by: int = 1) -> Operation[int]:
-    """Add to the number in a key. The result is the sum."""
-    return Operation((operations.INCR, to_key(key), to_signed("number to add", by)))
+def incr(key: Text, by: int = 1, *, ttl_s: float | None = None) -> Operation[int]:
+    """Add to the number in a key, like the client's `incr`. The result is the sum."""
+    ttl_ms, _ = attachment(None, ttl_s)
+    return Operation(operations.incr(to_key(key), to_signed("number to add", by), ttl_ms))
 
 
 def append(key: Text, suffix: Text) -> Operation[int]:

@@ -100,8 +100,9 @@ async def _read_many(context: Context, request: RangeRequest, query: Query) -> b
 
 def keys_of(context: Context, query: Query) -> int:
     """Return about how many keys a query looks at."""
-    keys = context.machine.store.count(query.start, query.end)
-    return keys if query.scans_all else min(keys, query.limit or keys)
+    store = context.machine.store
+    keys = store.stored_count(query.start, query.end)
+    return keys if query.scans_all or store.cutoff else min(keys, query.limit or keys)
 
 
 @asynccontextmanager

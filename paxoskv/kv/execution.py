@@ -24,6 +24,7 @@ from paxoskv.kv.operations import (
     IF_ABSENT,
     IF_PRESENT,
     INCR,
+    INCR_WITH,
     KEEP_LEASE,
     KEEP_VALUE,
     MUST_EXIST,
@@ -213,7 +214,8 @@ def _incr(change: Change, operation: schema.Incr) -> int:
     key, delta = operation.key, operation.delta
     record = change.get(key)
     number = incremented(record[VALUE] if record else None, delta)
-    change.write(key, b"%d" % number, record[LEASE] if record else 0)
+    deadline = DEADLINE + change.now_ms + operation.ttl_ms if isinstance(operation, schema.IncrWith) else 0
+    change.write(key, b"%d" % number, record[LEASE] if record else deadline)
     return number
 
 
@@ -295,6 +297,7 @@ _OPERATIONS: dict[int, Callable[[Change, Any], Any]] = {
     DELETE: _delete,
     DELETE_RANGE: _delete_range,
     INCR: _incr,
+    INCR_WITH: _incr,
     APPEND: _append,
     PUT_WITH: _put_with,
     GET: _get,

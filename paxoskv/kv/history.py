@@ -134,6 +134,7 @@ class History:
     events, bytes: the events in the closed segments, and the size of their keys and superseded records. Current records
     count for the store.
     dropped_bytes: the total size of the segments dropped so far.
+    cutoffs: each change of the store's cutoff, and the revision from which it applies.
 
     Every event refers to its key's previous record, which the store already had, so nothing is copied. A key's record
     at a past revision is the one that its next change replaced. `_tombstones`: absent keys, and when they were deleted.
@@ -148,6 +149,7 @@ class History:
         "_tombstones",
         "bytes",
         "compacted_revision",
+        "cutoffs",
         "dropped_bytes",
         "events",
     )
@@ -155,6 +157,7 @@ class History:
     def __init__(self, limits: KvLimits) -> None:
         self.compacted_revision = 0
         self.bytes = 0
+        self.cutoffs: list[tuple[int, int]] = []
         self.dropped_bytes = 0
         self.events = 0
         self._events_max = max(1, limits.history_events_max // _SEGMENTS)
@@ -268,6 +271,7 @@ class History:
         for key, revision in oldest.deleted:
             if self._tombstones.get(key) == revision:
                 del self._tombstones[key]
+        del self.cutoffs[: max(0, self._cutoffs_up_to(self.compacted_revision) - 1)]
 
     # The newest part, for snapshots
 
@@ -314,6 +318,14 @@ class History:
             raise FutureRevision(revision, current)
         if revision < self.compacted_revision:
             raise Compacted(revision, self.compacted_revision)
+
+    def cutoff_at(self, revision: int) -> int:
+        """Return the cutoff that the store had at a revision that passed `check`."""
+        count = self._cutoffs_up_to(revision)
+        return self.cutoffs[count - 1][1] if count else 0
+
+    def _cutoffs_up_to(self, revision: int) -> int:
+        return bisect_right(self.cutoffs, revision, key=itemgetter(0))
 
     def packed_at(self, key: bytes, present: bytes | None, revision: int) -> bytes | None:
         """Return the record of `key` at a revision that passed `check`. present: its current record."""

@@ -137,14 +137,14 @@ class Leases:
         earliest = self._earliest() if self._due and self._due[0][0] < now_ms else None
         return earliest is not None and earliest[0] < now_ms
 
-    def expire(self, now_ms: int) -> None:
+    def expire(self, now_ms: int, ended_max: int) -> None:
         """End the leases that have run out, the earliest first.
 
-        After `expiry_keys_max` leases and keys, the rest wait for the next slot. A lease may expire late but never
+        After `ended_max` leases and keys, the rest wait for the next slot. A lease may expire late but never
         early, and a large number of keys or leases must not stall a node (P42).
         """
         ended = 0
-        while ended < self._limits.expiry_keys_max:
+        while ended < ended_max:
             earliest = self._earliest()
             if earliest is None or earliest[0] >= now_ms:
                 return
@@ -196,7 +196,7 @@ class Leases:
         A key with a value, under a small lease that was not granted through etcd's API, is a program's data.
         """
         for key in self._store.named_after_lease(name):
-            packed = self._store.packed(key, b"")
+            packed = self._store.packed(key) or b""
             lease = header(packed)[LEASE]
             if is_random(lease) or self.is_shared(lease) or len(packed) == HEADER_BYTES:
                 yield key

@@ -36,6 +36,7 @@ from paxoskv.kv.history import Change, KeptEvent, told
 from paxoskv.kv.leases import Leases, LeaseView
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.members import Change as MembersChange, Members
+from paxoskv.kv.operations import PUT_WITH, STRICT_EXPIRY
 from paxoskv.kv.records import MODIFIED, Record, header, unpack, value_head
 from paxoskv.kv.replies import (
     APPLIED,
@@ -52,11 +53,11 @@ from paxoskv.kv.replies import (
     TOO_MANY_SESSIONS,
     Reply,
 )
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import WRITE, Rights
 from paxoskv.kv.schema import Command
 from paxoskv.kv.sessions import Sessions
 from paxoskv.kv.snapshot import EVENT_BYTES_MAX, BadSnapshot, Form, Loading, Snapshot, translated
-from paxoskv.kv.store import Store
+from paxoskv.kv.store import EXPIRY_KEYS_MAX, Store
 from paxoskv.kv.weights import weight_ms
 from paxoskv.untrusted import shown
 
@@ -197,6 +198,8 @@ class Machine:
         head |= {"revision": store.revision, "granted": self._leases.granted, "opened": self._sessions.opened}
         head |= {"beginning": self._beginning(), "founding": self.founding, "features": sorted(self.features)}
         head |= {"milestones": tuple(self.milestones.items()), "cluster": self.cluster}
+        if store.history.cutoffs:
+            head["cutoffs"] = tuple(store.history.cutoffs)
         return Snapshot(head, store, self._leases, self._sessions, self._members, self.rights, form)
 
     def loading(self) -> Loading:
@@ -221,6 +224,7 @@ class Machine:
             self.founding = founding_of(head)
             self.cluster = head.get("cluster", "")
             self.milestones = milestones.of(head)
+            self._store.take_cutoffs(head.get("cutoffs", ()))
 
     def adopt(self, other: Machine) -> None:
         """Take over the state of another machine, which must not be used afterwards."""
@@ -236,7 +240,7 @@ class Machine:
     def get_at(self, key: bytes, revision: int) -> Record | None:
         """Return the record that `key` had at a revision, None if it was absent. Raises: Compacted, FutureRevision."""
         self._store.history.check(revision, self._store.revision)
-        packed = self._store.history.packed_at(key, self._store.packed(key), revision)
+        packed = self._store.packed_at(key, revision)
         return unpack(packed) if packed is not None else None
 
     def prepare_past(self, revision: int) -> bool:
@@ -319,11 +323,15 @@ class Machine:
         if elapsed_ms:
             self.now_ms += elapsed_ms
             self._sessions.expire(self.now_ms)
-        if self._leases.are_due(self.now_ms):
+        if leases_wait := self._leases.are_due(self.now_ms):
             self._end_leases(commands)
-        self._store.expire(self.now_ms, self._limits.expiry_keys_max)
+            leases_wait = self._leases.are_due(self.now_ms)
+        self._expire_keys()
+        held = len(self._store) + len(self._leases) if self._store.cutoff or leases_wait else None
         replies = self._put_leading(commands) if len(commands) >= BULK_MIN and not self.rights.is_enforced else []
         replies += map(self._execute, commands[len(replies) :])
+        if held is not None and STRICT_EXPIRY in self.features:
+            self._keep_up(len(self._store) + len(self._leases) - held)
         if value:
             self.batch_slot = slot
         self._store.history.settle()
@@ -342,12 +350,26 @@ class Machine:
                 self._execute(command)
             elif command.op == RESUME:  # its elapsed time is added when it is executed
                 self._leases.keep_remainders(self.now_ms)
-        self._leases.expire(self.now_ms)
+        self._leases.expire(self.now_ms, self._limits.expiry_keys_max)
+
+    def _expire_keys(self) -> None:
+        keys_max = min(self._limits.expiry_keys_max, EXPIRY_KEYS_MAX)
+        self._store.expire(self.now_ms, keys_max, hides_rest=STRICT_EXPIRY in self.features)
+
+    def _keep_up(self, created: int) -> None:
+        """Remove as much of what has expired as the slot has created, so that no rate of writes outruns expiry."""
+        if created > 0:
+            self._leases.expire(self.now_ms, created)
+            self._store.expire(self.now_ms, created, hides_rest=True)
 
     # Exactly once
 
     def _put_leading(self, commands: list[Any]) -> list[Reply]:
         """Execute the unconditional new puts that a batch begins with, as `_execute` would, but faster."""
+        if self._store.cutoff and any(
+            put.op in (PUT, PUT_WITH) and self._store.is_overdue(put.key) for put in commands
+        ):
+            return []
         replies = self._sessions.accept_puts(commands, self.now_ms, self._store.revision, self.applied_slot)
         self._store.put_all(commands[: len(replies)], self.now_ms)
         return replies
@@ -372,6 +394,9 @@ class Machine:
         if seq != session.acked + 1 and not self._sessions.has_room(session):
             return self._reply(TOO_MANY_REPLIES)
         is_denied = rights.is_enforced and not access.may(rights, self._leases, command)
+        if self._store.cutoff and not is_denied:
+            written = (start for need, start, end in command.needs() if need == WRITE and end == start + b"\0")
+            self._store.remove_overdue(written)
         reply = self._reply(DENIED) if is_denied else _WRITES[op](self, command)
         session.keep(seq, reply)
         return reply
@@ -460,6 +485,8 @@ class Machine:
             self.batch_slot = self.applied_slot
             self.now_ms += command.elapsed_ms
             self._sessions.expire(self.now_ms)
+            if STRICT_EXPIRY in self.features:
+                self._expire_keys()
         return self._reply(APPLIED, self._leases.keep_remainders(self.now_ms))
 
     def _change_members(self, command: schema.ChangeMembers) -> Reply:

@@ -26,6 +26,7 @@ PUT_WITH: Final = 10
 GET: Final = 16
 RANGE: Final = 17
 RANGE_WITH: Final = 20
+INCR_WITH: Final = 23
 
 VALUE, VERSION, CREATED, MODIFIED, LEASE, ABSENT = range(6)
 EQUAL, NOT_EQUAL, LESS, GREATER = range(4)
@@ -62,8 +63,13 @@ EXPIRING = "expiring keys"
 """The feature for keys with a TTL."""
 ETCD = "the operations of etcd"
 """The feature for sorted ranges, chosen and shared leases, and all else that the etcd API needs in the log."""
+EXPIRING_COUNTERS = "expiring counters"
+"""The feature for INCR_WITH."""
 STRICT_EXPIRY = "strict-expiry"
-"""The feature that changes how leases and keys expire. No command needs it: see `paxoskv.node.upgrade`."""
+"""The feature by which an expired key is absent before it is removed, and removal keeps up with writes.
+
+No command needs it: see `paxoskv.node.upgrade`.
+"""
 
 
 class BadCommand(ValueError):
@@ -89,9 +95,9 @@ def delete_range(start: bytes, end: bytes, limit: int = 0, options: int = 0) -> 
     return DELETE_RANGE, start, end, limit, options
 
 
-def incr(key: bytes, delta: int) -> Operation:
-    """Add `delta` to the number that `key` holds."""
-    return INCR, key, delta
+def incr(key: bytes, delta: int, ttl_ms: int = 0) -> Operation:
+    """Add `delta` to the number that `key` holds. ttl_ms: the TTL of the key if this creates it, or 0 for none."""
+    return (INCR_WITH, key, delta, ttl_ms) if ttl_ms else (INCR, key, delta)
 
 
 def append(key: bytes, suffix: bytes) -> Operation:

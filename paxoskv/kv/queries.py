@@ -200,11 +200,12 @@ def _count(store: Store, query: Query) -> Generator[None, None, int]:
     """Return how many keys the interval had at the revision of the query. Yield where the store may change.
 
     It looks at the keys or at the changes since then, whichever are fewer. Kubernetes asks for this with every page.
+    The changes do not show when a key became overdue.
     """
     start, end, revision, present = query.start, query.end, query.revision, store.revision
     store.history.check(revision, present)
     total = store.count(start, end)
-    if total < present - revision:
+    if total < present - revision or (revision < present and (store.cutoff or store.history.cutoff_at(revision))):
         page = read(store, counting := replace(query, shape=Shape.COUNT))
         total = page.count
         while page.resume is not None:
@@ -277,13 +278,12 @@ def scan(store: Store, query: Query) -> tuple[Matches, bytes | None]:
     It stops after `scan_max` keys, or at the limit if nothing is to be sorted. None: it reached the end.
     """
     most = min(query.limit, query.scan_max) if query.limit and query.order == BY_KEY else query.scan_max
-    if query.parts:
-        keys: Iterator[bytes] = chain.from_iterable(
-            store.keys_between(max(start, query.start), end) for start, end in query.parts
-        )
-    else:
-        keys = store.keys_between(query.start, query.end, query.is_backwards)
     is_past = query.revision not in (0, store.revision)
+    between = store.stored_keys if is_past else store.keys_between
+    if query.parts:
+        keys: Iterator[bytes] = chain.from_iterable(between(max(start, query.start), end) for start, end in query.parts)
+    else:
+        keys = between(query.start, query.end, query.is_backwards)
     if not is_past and not query.is_filtered:
         present = list(islice(keys, most))
         return Matches(present, store.packed_of(present)), next(keys, None)
@@ -292,7 +292,7 @@ def scan(store: Store, query: Query) -> tuple[Matches, bytes | None]:
         keys = iter(merge(keys, gone, reverse=query.is_backwards))
     found = Matches([], [])
     for key in islice(keys, query.scan_max):
-        packed = store.history.packed_at(key, store.packed(key), query.revision) if is_past else store.packed(key)
+        packed = store.packed_at(key, query.revision) if is_past else store.packed(key)
         if packed is not None and _passes(packed, query):
             if len(found.keys) == most:
                 return found, key

@@ -60,6 +60,11 @@ def has_expired(lease: int) -> bool:
     return lease & ~_TIME_BITS == DEADLINE | HAS_EXPIRED
 
 
+def is_overdue(packed: bytes, cutoff: int) -> bool:
+    """Whether a packed record has a deadline before `cutoff`, which is DEADLINE plus a log time, or 0 for none."""
+    return bool(DEADLINE <= header(packed)[LEASE] < cutoff)
+
+
 def pack(digest: int, created: int, modified: int, version: int, lease: int, value: bytes) -> bytes:
     """Return a record as the store keeps it."""
     return _pack_header(digest, created, modified, version, lease) + value

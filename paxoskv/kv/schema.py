@@ -86,6 +86,10 @@ class Command(Struct, array_like=True, forbid_unknown_fields=True):
         """Return the leases that it may attach keys to."""
         return ()
 
+    def starts_a_ttl(self) -> bool:
+        """Whether it may grant or renew a lease, or give a key a TTL."""
+        return False
+
 
 class Operation(Command):
     """A command on keys. It has the field `key`, or `start` and `end`.
@@ -194,6 +198,9 @@ class PutWith(Operation, tag=ops.PUT_WITH, kw_only=True):
     def attaches_to(self) -> Iterable[int]:
         return (self.lease,) if self.lease and not self.options & ops.EXPIRES else ()
 
+    def starts_a_ttl(self) -> bool:
+        return bool(self.options & ops.EXPIRES)
+
 
 @register
 class Cas(Operation, tag=commands.CAS, kw_only=True):
@@ -238,6 +245,17 @@ class Incr(Operation, tag=ops.INCR, kw_only=True):
     name, reply = "incr", (Signed,)
     key: Key
     delta: Signed
+
+
+@register
+class IncrWith(Incr, tag=ops.INCR_WITH, kw_only=True):
+    """The same, and give the key a TTL if it was absent."""
+
+    name, feature = "incr with a TTL", ops.EXPIRING_COUNTERS
+    ttl_ms: Annotated[int, Meta(ge=1, le=ops.TTL_MS_MAX)]
+
+    def starts_a_ttl(self) -> bool:
+        return True
 
 
 @register
@@ -326,8 +344,11 @@ class Txn(Operation, tag=ops.TXN, kw_only=True):
     def attaches_to(self) -> Iterable[int]:
         return [lease for one in self.then + self.otherwise for lease in one.attaches_to()]
 
+    def starts_a_ttl(self) -> bool:
+        return any(one.starts_a_ttl() for one in self.then + self.otherwise if type(one) is not Put)
 
-Step = Put | PutWith | Delete | DeleteRange | Incr | Append | Get | Range | RangeWith | Txn
+
+Step = Put | PutWith | Delete | DeleteRange | Incr | IncrWith | Append | Get | Range | RangeWith | Txn
 """What a branch of a transaction may hold."""
 
 
@@ -355,6 +376,9 @@ class Grant(Command, tag=commands.GRANT, kw_only=True):
     name, reply = "grant", (Unsigned, Number)
     ttl_ms: Positive
 
+    def starts_a_ttl(self) -> bool:
+        return True
+
 
 @register
 class GrantWith(Grant, tag=commands.GRANT_WITH, kw_only=True):
@@ -381,6 +405,9 @@ class KeepAlive(Command, tag=commands.KEEP_ALIVE, kw_only=True):
 
     def features(self) -> Iterable[str]:
         return _features_of_lease(max(self.leases))
+
+    def starts_a_ttl(self) -> bool:
+        return True
 
 
 @register

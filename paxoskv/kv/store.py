@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import islice
 from struct import Struct
 from typing import Any
@@ -16,10 +16,12 @@ from paxoskv.kv.lines import etcd_lock_name
 from paxoskv.kv.records import (
     DEADLINE,
     HEADER_BYTES,
+    LEASE,
     Record,
     expired,
     header,
     is_deadline,
+    is_overdue,
     lend,
     pack,
     unpack,
@@ -27,7 +29,7 @@ from paxoskv.kv.records import (
 from paxoskv.kv.schema import Put, PutWith
 
 EXPIRY_KEYS_MAX = 1024
-"""The most keys that expire in one slot. That takes a few milliseconds, so writes can run in between."""
+"""The most keys that a slot removes beyond the number that it creates. That takes a few milliseconds (P42)."""
 EXPIRY_BYTES_MAX = 16 << 20
 """The limit on the size of the records that expire in one slot. The record that exceeds it still expires."""
 
@@ -76,6 +78,9 @@ class Store:
     revision: +1 with every change, never reused (P28). contents: digest of all records, see `paxoskv.kv.digest`.
     history: the changes of the last revisions. size_bytes: of all keys and records, as a snapshot has them.
 
+    cutoff: 0, unless expired keys wait to be removed. It is then DEADLINE plus log time, and the keys with an earlier
+    deadline are overdue. They are still stored, but reads treat them as absent. `remove_overdue` precedes a write.
+
     packed: returns the packed record of a key, or None if the key is absent.
     _deadlines: the sorted deadlines of all keys with a TTL, each followed by its key. _taken: the deadlines of a state
     that is being loaded, which are sorted at the end. _leased_order: the sorted keys of each lease that `next_leased`
@@ -94,6 +99,7 @@ class Store:
         "_taken",
         "_walk",
         "contents",
+        "cutoff",
         "history",
         "packed",
         "revision",
@@ -106,7 +112,8 @@ class Store:
         self.size_bytes = 0
         self.history = History(limits)
         self._packed: dict[bytes, bytes] = {}
-        self.packed = self._packed.get
+        self.cutoff = 0
+        self.packed: Callable[[bytes], bytes | None] = self._packed.get
         self._order: SortedList = SortedList()
         self._leased: dict[int, dict[bytes, None]] = {}
         self._leased_order: dict[int, SortedList] = {}
@@ -120,13 +127,20 @@ class Store:
 
     def get(self, key: bytes) -> Record | None:
         """Return the record of `key`, None if it is absent."""
-        packed = self._packed.get(key)
+        packed = self.packed(key)
         return None if packed is None else unpack(packed)
 
     def lend(self, key: bytes) -> Record | None:
         """Return the record of `key` for a reply, None if it is absent: see `paxoskv.kv.records.lend`."""
-        packed = self._packed.get(key)
+        packed = self.packed(key)
         return None if packed is None else lend(packed)
+
+    def packed_at(self, key: bytes, revision: int) -> bytes | None:
+        """Return the packed record that `key` had at a revision that passed `History.check`."""
+        history = self.history
+        packed = history.packed_at(key, self._packed.get(key), revision)
+        cutoff = history.cutoff_at(revision) if history.cutoffs else 0
+        return None if cutoff and packed is not None and is_overdue(packed, cutoff) else packed
 
     def leased(self, lease: int) -> Collection[bytes]:
         """Return the keys that a lease holds, in no particular order."""
@@ -328,29 +342,57 @@ class Store:
         """The last log time at which the next key to expire still exists, or None if no key has a TTL."""
         return int.from_bytes(self._deadlines[0][:_DUE_BYTES]) - DEADLINE if self._deadlines else None
 
-    def expire(self, now_ms: int, keys_max: int) -> None:
+    def expire(self, now_ms: int, keys_max: int, hides_rest: bool) -> None:
         """Delete expired keys at one revision, earliest first. Those beyond the limits wait for the next slot.
 
-        A key may expire late but never early, and a mass expiry must not stall a node (P42).
+        A key must never expire early, and a mass expiry must not stall a node (P42).
+        hides_rest: the keys that have to wait become overdue. Without it they expire late.
         """
-        if not self._deadlines:
-            return
-        priors: dict[bytes, bytes | None] = {}
-        size = 0
-        for due in list(
-            islice(
-                self._deadlines.irange(None, _due(DEADLINE + now_ms), (True, False)),
-                min(keys_max, EXPIRY_KEYS_MAX),
-            )
-        ):
-            prior = self.replace(due[_DUE_BYTES:], None)
-            assert prior is not None, f"{due!r} is among the deadlines, but has no record"
-            priors[due[_DUE_BYTES:]] = expired(prior)
-            size += len(prior)
-            if size > EXPIRY_BYTES_MAX:
-                break
-        if priors:
-            self.seal(priors)
+        cutoff = DEADLINE + now_ms
+        if self._deadlines:
+            keys, size = [], 0
+            for due in islice(self._deadlines.irange(None, _due(cutoff), (True, False)), keys_max):
+                keys.append(due[_DUE_BYTES:])
+                size += len(self._packed[keys[-1]])
+                if size > EXPIRY_BYTES_MAX:
+                    break
+            self._remove_expired(keys)
+            if keys and hides_rest and self._deadlines and self._deadlines[0] < _due(cutoff):
+                self._set_cutoff(cutoff)
+                return
+        if self.cutoff:
+            self._set_cutoff(0)
+
+    def is_overdue(self, key: bytes) -> bool:
+        """Whether `key` has expired, and waits to be removed."""
+        packed = self._packed.get(key)
+        return packed is not None and is_overdue(packed, self.cutoff)
+
+    def remove_overdue(self, keys: Iterable[bytes]) -> None:
+        """Remove those of the keys that are overdue, at one revision. Watchers then see them expire before a write."""
+        self._remove_expired(list(filter(self.is_overdue, dict.fromkeys(keys))))
+
+    def take_cutoffs(self, cutoffs: Iterable[tuple[int, int]]) -> None:
+        """Load `History.cutoffs`."""
+        self.history.cutoffs = [(int(revision), int(cutoff)) for revision, cutoff in cutoffs]
+        self._hide(self.history.cutoff_at(self.revision))
+
+    def _remove_expired(self, keys: Sequence[bytes]) -> None:
+        if keys:
+            self.seal({key: prior and expired(prior) for key, prior in self.remove(keys).items()})
+
+    def _set_cutoff(self, cutoff: int) -> None:
+        if cutoff != self.cutoff:
+            self.history.cutoffs.append((self.revision, cutoff))
+            self._hide(cutoff)
+
+    def _hide(self, cutoff: int) -> None:
+        """Hide the keys before a cutoff from reads. Without one, a read costs no more than a lookup in a dict."""
+        self.cutoff = cutoff
+        self.packed = self._unless_overdue if cutoff else self._packed.get
+
+    def _unless_overdue(self, key: bytes) -> bytes | None:
+        return None if self.is_overdue(key) else self._packed.get(key)
 
     # All records as they were at one moment
 
@@ -406,11 +448,30 @@ class Store:
 
     def keys_between(self, start: bytes, end: bytes, descending: bool = False) -> Iterator[bytes]:
         """Yield the keys of `start` <= key < `end` in order; end b"" is the end of all keys."""
+        keys = self.stored_keys(start, end, descending)
+        if not self.cutoff:
+            return keys
+        records, cutoff = self._packed, self.cutoff
+        return (key for key in keys if not DEADLINE <= header(records[key])[LEASE] < cutoff)
+
+    def count(self, start: bytes, end: bytes) -> int:
+        """Return how many keys there are of `start` <= key < `end`. It visits none, unless keys are overdue."""
+        stored = self.stored_count(start, end)
+        if not self.cutoff:
+            return stored
+        overdue = self._deadlines.bisect_left(_due(self.cutoff))
+        if stored < overdue:
+            return sum(1 for _ in self.keys_between(start, end))
+        keys = (due[_DUE_BYTES:] for due in self._deadlines.islice(0, overdue))
+        return stored - sum(1 for key in keys if start <= key and (not end or key < end))
+
+    def stored_keys(self, start: bytes, end: bytes, descending: bool = False) -> Iterator[bytes]:
+        """Like `keys_between`, with the overdue keys."""
         keys: Iterator[bytes] = self._order.irange(start, end or None, (True, False), reverse=descending)
         return keys
 
-    def count(self, start: bytes, end: bytes) -> int:
-        """Return how many keys there are of `start` <= key < `end`, without visiting them."""
+    def stored_count(self, start: bytes, end: bytes) -> int:
+        """Like `count`, with the overdue keys. It never visits any."""
         stop = self._order.bisect_left(end) if end else len(self._order)
         return max(0, int(stop - self._order.bisect_left(start)))
 

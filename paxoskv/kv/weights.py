@@ -51,12 +51,13 @@ def _put_with(store: Store, put: schema.PutWith) -> float:
 
 
 def _interval(store: Store, operation: schema.Range | schema.DeleteRange) -> float:
-    found = store.count(operation.start, operation.end)
-    return min(found, operation.limit or found) / VISITS_PER_MS
+    found = store.stored_count(operation.start, operation.end)
+    skipped = found if store.cutoff else 0
+    return min(found, operation.limit or found) / VISITS_PER_MS + skipped / COMPARES_PER_MS
 
 
 def _range(store: Store, operation: schema.Range) -> float:
-    scanned = store.count(operation.start, operation.end) if Query.of(operation).scans_all else 0
+    scanned = store.stored_count(operation.start, operation.end) if Query.of(operation).scans_all else 0
     return _interval(store, operation) + scanned / COMPARES_PER_MS
 
 
@@ -73,7 +74,7 @@ def _transaction(store: Store, txn: schema.Txn) -> float:
     compared = 0
     for _, _, start, end, _ in txn.compares:
         if end is not None:
-            compared += store.count(start, end)
+            compared += store.stored_count(start, end)
     weight = _branch(store, txn.then)
     if txn.otherwise:
         weight = max(weight, _branch(store, txn.otherwise))

@@ -15,7 +15,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import KEYS_ONLY
 from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX, Page, Query
-from paxoskv.kv.records import is_deadline, numbers_of, value_of
+from paxoskv.kv.records import DEADLINE, is_deadline, numbers_of, value_of
 from paxoskv.kv.rights import READ
 from paxoskv.kv.schema import RangeWith
 from paxoskv.net import protocol
@@ -182,7 +182,7 @@ class Reads:
         header = self.header(page.revision)
         found = _columns(page) if getattr(waiter.sink, "reads_columns", False) else page.records
         waiter.sink.answer(waiter.number, *header, found, page.count, page.resume, *self.age(mode))
-        return _looked_at(query, page)
+        return PAGE_KEYS_MAX if self._engine.machine.store.cutoff else _looked_at(query, page)
 
     # Leases
 
@@ -234,7 +234,9 @@ class Reads:
         return PAGE_KEYS_MAX
 
     def _told(self, view: LeaseView) -> tuple[int, int, int, int]:
-        remaining_ms = max(0, view.remaining_ms - self._freshness.since_applied_ms())
+        # A key exists until log time has passed its deadline, so its TTL must not be reported as over before that.
+        key_exists = is_deadline(view.lease) and view.lease >= DEADLINE + self._engine.machine.now_ms
+        remaining_ms = max(int(key_exists), view.remaining_ms - self._freshness.since_applied_ms())
         return view.lease, view.ttl_ms, remaining_ms, view.keys
 
     def _scan(self, mode: Any, least: int, scan: Scan, waiter: Waiter, revision: int = 0) -> None:

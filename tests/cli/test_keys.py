@@ -300,3 +300,11 @@ async def test_append_takes_text_or_standard_input(shell: Shell, monkeypatch: py
     outcome = await shell("append", "k", "-", "-o", "json")
     assert outcome.document["size_bytes"] == 4
     assert shell.value(b"k") == b"abc\n"
+
+
+async def test_incr_gives_a_new_counter_a_ttl(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert (await shell("incr", "alone", "-2", "--ttl", "60")).out == b"-2\n"
+    feed(monkeypatch, b"then\n  incr within 2 --ttl-s 60\n")
+    assert (await shell("txn")).code == 0
+    for key in ("alone", "within"):
+        assert (await shell("ttl", key, "-o", "json")).document["ttl_s"] == pytest.approx(60, abs=30)

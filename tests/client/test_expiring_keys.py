@@ -69,3 +69,13 @@ def test_a_time_to_live_and_a_lease_do_not_go_together(node: testing.Node) -> No
                 kv.put("k", "1", ttl_s=ttl_s, lease=lease)
         with pytest.raises(BadRequest, match="cannot both keep the current lease"):
             kv.put("k", "1", ttl_s=5, keep_lease=True)
+
+
+def test_incr_gives_a_new_counter_its_ttl(node: testing.Node) -> None:
+    with node.client(timeout_s=60) as kv:
+        counters, counted = kv.scoped("counters/"), ops.incr("in a transaction", 3, ttl_s=600)
+        assert [counters.incr("alone", 2, ttl_s=ttl_s).value for ttl_s in (600, 9_000)] == [2, 4]
+        assert counters.txn(then=[counted]).of(counted) == 3
+        assert all(0 < (counters.ttl(key) or 0) <= 600 for key in ("alone", "in a transaction"))
+        with pytest.raises(BadRequest):
+            counters.incr("alone", ttl_s=0)

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
+from random import Random
 
 import pytest
 
-from paxoskv.kv import digest, replies
+from paxoskv.kv import commands, digest, operations as ops, replies
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.leases import LeaseView
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.queries import Query
+from paxoskv.kv.queries import Query, Shape, select
 from paxoskv.kv.records import DEADLINE, is_deadline
 from paxoskv.proof.simulator.model import Model
-from tests.kv.logs import LIMITS, governed_log, random_log
+from tests.kv.logs import LIMITS, command, governed_log, key, random_log
 
 SEEDS = 20
 
@@ -77,6 +78,37 @@ def test_users_get_the_same_from_both(seed: int) -> None:
         assert machine.query(Query(b"", b"", 1000, 1 << 20)).records == model.range_at(slot)
         straight.apply(slot, value)
         assert machine.digest() == straight.digest(), f"slot {slot}"
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_both_agree_while_expired_keys_wait_to_be_removed(seed: int) -> None:
+    """Many keys expire at once, and one is removed in each slot. Strict expiry begins in slot 20."""
+    limits = replace(LIMITS, expiry_keys_max=1, session_idle_ms=10_000, history_events_max=160)
+    machine, model, random, seq = Machine(limits), Model(limits), Random(seed), 0
+    for slot in range(1, 120):
+        batch = [commands.open_session()] if slot == 1 else []
+        for _ in range(12 if slot % 8 == 2 else random.randrange(4)):
+            seq += 1
+            expiring = random.choice(
+                [ops.put_with(key(random), b"7", 9, ops.EXPIRES), ops.incr(key(random), 1, random.choice([5, 9]))]
+            )
+            is_random = slot % 8 != 2 and random.random() < 0.8
+            header = (1, seq, seq - 1)
+            batch.append(command(random, header, slot - 1) if is_random else commands.write(*header, expiring))
+        value = commands.encode_batch(random.choice([0, 2, 10]), batch, [ops.STRICT_EXPIRY] if slot == 20 else [])
+        assert machine.apply(slot, value) == model.apply(slot, value), f"slot {slot}"
+        if slot % 11 == 0:
+            machine = reloaded(machine, limits)
+        assert (machine.revision, machine.keys) == (model.revision, model.keys)
+        for revision in range(max(1, machine.compacted_revision, model.revision - 6), model.revision + 1):
+            expected = model.past.range_in(revision)
+            *_, selection = select(machine.store, Query(b"", b"", revision=revision, scan_max=5))
+            assert (selection.total, selection.records) == (len(expected), expected), f"revision {revision}"
+        for start, end in ((b"", b""), (b"key-1", b"key-2"), (b"key-5", b"key-6")):
+            counted = machine.query(Query(start, end, shape=Shape.COUNT)).count
+            assert counted == sum(start <= one < (end or b"z") for one, _ in model.range_at(slot))
+    assert model.beside_overdue > 10
+    assert_same_past(machine, model)
 
 
 def reloaded(machine: Machine, limits: KvLimits) -> Machine:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import count
 
 import pytest
 
@@ -12,7 +13,9 @@ from paxoskv.kv.gate import admit, features_needed
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import EXPIRES, IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, TTL_MS_MAX
-from paxoskv.kv.records import DEADLINE, HAS_EXPIRED, LEASE, VALUE
+from paxoskv.kv.queries import Query
+from paxoskv.kv.records import DEADLINE, HAS_EXPIRED, LEASE, VALUE, VERSION, has_expired
+from paxoskv.kv.replies import APPLIED, COMPARE_FAILED
 from tests.kv.driver import Driver
 
 
@@ -94,6 +97,7 @@ def test_only_who_expired_is_said_to_have_expired() -> None:
 
 
 def test_many_expire_in_several_slots_the_earliest_first() -> None:
+    """Without strict expiry, as in the logs of release 0.2.0, the others can be read until then."""
     driver = Driver(replace(KvLimits(), expiry_keys_max=3))
     for number in range(8):
         expiring(driver, b"%d" % number, 100 - number)
@@ -152,3 +156,109 @@ def test_expiring_keys_wait_until_all_members_know_them() -> None:
         assert features_needed(admit(commands.write(1, 1, 0, operation), KvLimits())[1]) == features
         nested = admit(commands.write(1, 1, 0, ops.txn((), [operation])), KvLimits())
         assert features_needed(nested[1]) == features
+
+
+# Counters
+
+
+def test_incr_gives_a_ttl_only_to_a_counter_that_it_creates() -> None:
+    driver = Driver()
+    driver.put(b"old", b"5")
+    driver.do(ops.txn([], [ops.incr(b"old", 1, 100), ops.incr(b"new", 1, 100)]))
+    driver.advance(100)
+    assert driver.do(ops.incr(b"new", 1, 100))[3] == 2
+    driver.advance(1)
+    assert keys(driver) == [b"old"]
+    assert driver.do(ops.incr(b"new", 1, 100))[3] == 1
+
+
+def test_only_an_incr_with_a_ttl_needs_the_newer_release() -> None:
+    plain, expiring = (admit(commands.write(1, 1, 0, ops.incr(b"k", 1, ms)), KvLimits())[1] for ms in (0, 5))
+    assert (features_needed(plain), features_needed(expiring)) == (set(), {ops.EXPIRING_COUNTERS})
+
+
+# Keys that have expired, and wait to be removed
+
+
+def strict(**limits: int) -> Driver:
+    """Return a machine with strict expiry, which removes one key in each slot."""
+    driver = Driver(replace(KvLimits(), expiry_keys_max=1, **limits))
+    driver.machine.apply(2, commands.encode_batch(0, [], [ops.STRICT_EXPIRY]))
+    return driver
+
+
+@pytest.fixture
+def overdue() -> Driver:
+    """The keys a to h have expired, and only a has been removed. The key z has no TTL."""
+    driver = strict()
+    for key in b"abcdefgh":
+        expiring(driver, bytes([key]), 10, b"7")
+    driver.put(b"z", b"stays")
+    driver.advance(11)
+    assert driver.machine.keys == 8
+    return driver
+
+
+def test_no_read_finds_an_overdue_key(overdue: Driver) -> None:
+    machine = overdue.machine
+    assert (machine.get(b"h"), machine.store.packed(b"h"), machine.get_at(b"h", machine.revision)) == (None,) * 3
+    assert (keys(overdue), machine.store.count(b"", b""), machine.store.count(b"h", b"i")) == ([b"z"], 1, 0)
+
+
+def test_a_revision_reads_the_same_before_and_after_the_removal(overdue: Driver) -> None:
+    """The later pages of a scan read the revision of the first page."""
+    machine, revision = overdue.machine, overdue.machine.revision
+    for _ in range(9):
+        assert [key for key, _ in machine.query(Query(b"", b"", revision=revision)).records] == [b"z"]
+        assert machine.get_at(b"h", revision - 1) is not None
+        overdue.advance(0)
+    assert machine.keys == 1
+
+
+@pytest.mark.parametrize(
+    ("operation", "result"),
+    [
+        (ops.put_with(b"h", b"", 600, EXPIRES | KEEP_VALUE | IF_PRESENT), (COMPARE_FAILED, None)),
+        (ops.put_with(b"h", b"new", 0, IF_ABSENT), (APPLIED, None)),
+        (ops.incr(b"h", 1), (APPLIED, 1)),
+        (ops.append(b"h", b"new"), (APPLIED, 3)),
+        (ops.delete(b"h"), (APPLIED, 0)),
+        (ops.delete_range(b"a", b"y"), (APPLIED, 0, 0, ())),
+        (ops.txn([ops.compare(ops.ABSENT, ops.EQUAL, b"a", None, b"y")], [ops.get(b"h")]), (APPLIED, 1, (None,))),
+    ],
+    ids=["touch", "if absent", "incr", "append", "delete", "delete range", "compare"],
+)
+def test_no_write_finds_an_overdue_key(overdue: Driver, operation: ops.Operation, result: tuple) -> None:
+    code, _, _, *rest = overdue.do(operation)
+    assert (code, *rest) == result
+
+
+@pytest.mark.parametrize("puts", [1, 5], ids=["alone", "in bulk"])
+def test_watchers_see_an_overdue_key_expire_before_it_is_put_again(overdue: Driver, puts: int) -> None:
+    revision = overdue.machine.revision
+    overdue.slot(*[commands.put(1, 10 + n, 9, b"h" if n == 0 else b"x%d" % n, b"new") for n in range(puts)])
+    expiry, put = [event for _, events in overdue.changes(revision + 1) for event in events if event[0] == b"h"]
+    assert (expiry[1], has_expired(expiry[2][LEASE])) == (None, True)
+    assert (put[1][VERSION], put[2]) == (1, None)
+
+
+def test_the_time_that_a_new_leader_adds_expires_keys_at_once() -> None:
+    driver = strict()
+    expiring(driver, b"k", 10)
+    driver.one(commands.resume(driver.machine.batch_slot, 11))
+    assert keys(driver) == []
+
+
+@pytest.mark.parametrize("has_lease", [False, True], ids=["keys with a TTL", "keys on leases"])
+def test_removal_keeps_up_with_writes(has_lease: bool) -> None:
+    driver, seqs = strict(), count(1)
+    for slot in range(30):
+        batch = []
+        for number in range(20 * slot + 1, 20 * slot + 21):
+            key = b"%d" % number
+            if has_lease:
+                batch.append(commands.grant(1, seq := next(seqs), seq - 1, 10))
+            put = ops.put(key, b"v", number) if has_lease else ops.put_with(key, b"v", 10, EXPIRES)
+            batch.append(commands.write(1, seq := next(seqs), seq - 1, put))
+        assert {reply[0] for reply in driver.slot(*batch, elapsed_ms=11)} == {APPLIED}
+        assert 20 <= driver.machine.keys <= 40

@@ -46,7 +46,7 @@ singles = (
     st.builds(ops.put, keys, values, numbers)
     | st.builds(ops.delete, keys)
     | st.builds(ops.get, keys)
-    | st.builds(ops.incr, keys, st.integers(-(2**63), NUMBER_MAX))
+    | st.builds(ops.incr, keys, st.integers(-(2**63), NUMBER_MAX), st.sampled_from([0, 1, ops.TTL_MS_MAX]))
     | st.builds(ops.append, keys, values)
     | st.builds(ops.put_with, keys, values, st.just(0), st.sampled_from([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]))
     | st.builds(ops.delete_range, bounds, bounds, numbers, st.integers(0, 1))
@@ -56,7 +56,7 @@ singles = (
 
 def test_whoever_adds_an_operation_learns_what_else_has_to_know_it() -> None:
     steps = [kind for op, kind in OPERATIONS.items() if op not in (commands.CAS, TXN)]
-    calls = [kind.name.replace(" ", "_") for kind in steps if kind.op != PUT_WITH]
+    calls = [kind.name.replace(" ", "_") for kind in steps if kind.op not in (PUT_WITH, ops.INCR_WITH)]
     lacking = {
         "Step in paxoskv/kv/schema.py": [one.name for one in steps if one not in get_args(Step)],
         "paxoskv/kv/execution.py": [one.name for one in steps if one.op not in execution._OPERATIONS],

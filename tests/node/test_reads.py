@@ -10,6 +10,7 @@ from paxoskv.client.client import SILENCE_S_MAX
 from paxoskv.kv import commands, operations
 from paxoskv.kv.history import Segment
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.records import DEADLINE
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node import read_gates, reads
@@ -355,6 +356,17 @@ def test_what_remains_of_a_lease_shrinks_though_the_log_is_idle() -> None:
     assert ask(theatre, L, LIN, lease)[4] == (lease, 5_000, 3_000, 0)
     theatre.lab.now_s += 20
     assert ask(theatre, LS, LIN, 0, 0)[4][0] == (lease, 5_000, 0, 0)
+
+
+def test_the_ttl_of_a_key_is_not_reported_as_over_while_the_key_exists() -> None:
+    theatre = Theatre()
+    now_ms = theatre.lab.engine.machine.now_ms
+    theatre.lab.now_s += 20
+    remaining_ms = [ask(theatre, L, LIN, DEADLINE + now_ms + more_ms)[4][2] for more_ms in (0, 5_000)]
+    assert remaining_ms == [1, 1]
+    theatre.lab.engine.propose(commands.encode_batch(1, []))
+    theatre.lab.settle()
+    assert ask(theatre, L, LIN, DEADLINE + now_ms)[4][2] == 0
 
 
 # Under a lease of the leader

@@ -92,7 +92,7 @@ OPERATIONS: dict[str, Form] = {
     "get": Form(ops.get, {"key": bytes}, 1, 1),
     "delete": Form(_delete, {"key": bytes, **_SPAN, "limit": int, "previous": bool}, 1, 0),
     "range": Form(_range, {**_SPAN, "limit": int, **_flags(ops.sorted_range), "count": bool, "sort_by": bytes}, 1, 0),
-    "incr": Form(ops.incr, {"key": bytes, "by": int}, 2, 1),
+    "incr": Form(ops.incr, {"key": bytes, "by": int, "ttl_s": float}, 2, 1),
     "append": Form(lambda key, text: ops.append(key, text), {"key": bytes, "text": bytes}, 2, 2, "size_bytes"),
 }
 """Every operation that a text or a document may name."""

@@ -191,13 +191,14 @@ class KeyCalls(Calls):
         current = self._entry(name, found[0]) if code else None
         return CasResult(code == replies.APPLIED, at, slot, ballot, current)
 
-    async def incr(self, key: Text, by: int = 1) -> CountResult:
+    async def incr(self, key: Text, by: int = 1, *, ttl_s: float | None = None) -> CountResult:
         """Add `by`, which may be negative, to the decimal number in `key`. An absent key counts as 0.
 
+        ttl_s: the TTL of the key if this call creates it. An existing key keeps its TTL or lease.
         Raises: NotANumber, NumberOverflow beyond 64 bits.
         """
         try:
-            return CountResult(*await self._number(ops.incr(key, by)))
+            return CountResult(*await self._number(ops.incr(key, by, ttl_s=ttl_s)))
         except (NotANumber, NumberOverflow) as error:
             name = to_key(key).decode(errors="backslashreplace")
             error.args = (f"the key {shown(name)}: {error}",)

@@ -18,7 +18,7 @@ from paxoskv.proof.simulator.electorate import Electorate
 from paxoskv.proof.simulator.key_leases import KeyLeases
 from paxoskv.proof.simulator.model_history import Past, Record
 from paxoskv.proof.simulator.model_operations import DEADLINES, EXPIRES_BY_ITSELF, GONE_BY_ITSELF, Refusal, Trial
-from paxoskv.proof.simulator.permissions import Permissions
+from paxoskv.proof.simulator.permissions import Permissions, written_keys
 
 _EXPIRY_KEYS_MAX = 1024
 _EXPIRY_BYTES_MAX = 16 << 20
@@ -54,6 +54,7 @@ class Model:
     repeats: retries answered from the kept reply. txn_repeats: the transactions among them.
     expired: expired sessions. late: copies of settled writes. refused: transactions refused for a limit.
     lapsed: keys that expired by themselves. extended: leases that a new leader has extended.
+    beside_overdue: writes that ran while expired keys waited to be removed.
     resumed: leases that have kept their remaining time under a new leader.
     compactions: (slot, revision) of each. forgotten: the oldest readable revisions that any node has had.
     electorate: the members of each slot. limits: those of the machines.
@@ -69,7 +70,7 @@ class Model:
         self.twice: list[bytes] = []
         self.compactions: list[tuple[int, int]] = [(0, 0)]
         self.forgotten: set[int] = {0}
-        self.lapsed = 0
+        self.lapsed = self.beside_overdue = 0
         self.repeats = self.txn_repeats = self.expired = self.late = self.refused = self.extended = self.resumed = 0
         self.electorate = Electorate()
         self._batch_slot = 0
@@ -79,6 +80,8 @@ class Model:
         self.permissions = Permissions(self._keys_of_shared)
         self._shared: dict[int, bool] = {}
         self._keys: dict[bytes, Record] = {}
+        self._is_strict = False
+        self._overdue = range(0)
 
     @property
     def revision(self) -> int:
@@ -93,14 +96,21 @@ class Model:
     def apply(self, slot: int, value: bytes) -> list[Reply]:
         """Execute the next slot; return the expected reply to each command."""
         assert slot == self.applied_slot + 1, f"slot {slot} after {self.applied_slot}"
-        elapsed_ms, batch, _ = commands.decode_batch(value)
+        elapsed_ms, batch, features = commands.decode_batch(value)
+        self._is_strict |= ops.STRICT_EXPIRY in features
         decoded = [decode_command(command) for command in batch]
         self.applied_slot = slot
         self.now_ms += elapsed_ms
         self._end_sessions()
-        self._end_leases(decoded)
-        self._end_keys()
+        self._save_leases(decoded)
+        self._end_leases(self.limits.expiry_keys_max)
+        self._end_keys(min(self.limits.expiry_keys_max, _EXPIRY_KEYS_MAX))
+        held, is_behind = len(self._keys) + len(self.leases.alive), self._is_behind()
         answers = [self._execute(command) for command in decoded]
+        created = len(self._keys) + len(self.leases.alive) - held
+        if self._is_strict and is_behind and created > 0:
+            self._end_leases(created)
+            self._end_keys(created)
         self._batch_slot = slot if value else self._batch_slot
         self.past.end_slot()
         self.electorate.on_applied(slot)
@@ -135,29 +145,42 @@ class Model:
             del self._sessions[number]
         self.expired += len(gone)
 
-    def _end_leases(self, batch: list[schema.Command]) -> None:
-        """End overdue leases, unless this batch keeps them alive. Those beyond the limit of a slot end later."""
+    def _is_behind(self) -> bool:
+        """Whether a lease or a key has expired, and is still there."""
+        has_keys = any(record[4] in self._overdue for record in self._keys.values())
+        return has_keys or any(lease.expires_ms < self.now_ms for lease in self.leases.alive.values())
+
+    def _save_leases(self, batch: list[schema.Command]) -> None:
+        """Renew the leases that this batch keeps alive, before any lease ends."""
         for command in batch:
             if command.op == commands.RESUME:
                 self.leases.keep(self.now_ms, self.applied_slot)
             if command.op in (commands.KEEP_ALIVE, commands.EXTEND):
                 self._renew(self._own(command) if isinstance(command, schema.KeepAlive) else self.leases.alive)
+
+    def _end_leases(self, ended_max: int) -> None:
+        """End overdue leases. Those beyond a limit of leases and keys end later."""
         ended = 0
         for lease in self.leases.overdue(self.now_ms, self.applied_slot):
-            if ended >= self.limits.expiry_keys_max:
+            if ended >= ended_max:
                 return
             self.leases.expire(lease, self.applied_slot)
             ended += 1 + self._delete_held(lease)
 
-    def _end_keys(self) -> None:
-        """Delete expired keys, the earliest first, up to the limits of a slot in keys and bytes."""
+    def _end_keys(self, keys_max: int) -> None:
+        """Delete expired keys, the earliest first, up to limits in keys and bytes."""
+        if self._is_strict:
+            self._overdue = range(EXPIRES_BY_ITSELF, EXPIRES_BY_ITSELF + self.now_ms)
         over = sorted((one[4], key) for key, one in self._keys.items() if one[4] in DEADLINES)
         gone: set[bytes] = set()
         size = 0
-        for deadline, key in over[: min(self.limits.expiry_keys_max, _EXPIRY_KEYS_MAX)]:
+        for deadline, key in over[:keys_max]:
             if deadline - EXPIRES_BY_ITSELF < self.now_ms and size <= _EXPIRY_BYTES_MAX:
                 gone.add(key)
                 size += 40 + len(self._keys[key][0])
+        self._lapse(gone)
+
+    def _lapse(self, gone: set[bytes]) -> None:
         if gone:
             self._keep({key: record for key, record in self._keys.items() if key not in gone}, have_expired=True)
         self.lapsed += len(gone)
@@ -221,6 +244,8 @@ class Model:
             self.now_ms += elapsed_ms
             self._batch_slot = self.applied_slot
             self._end_sessions()
+            if self._is_strict:
+                self._end_keys(min(self.limits.expiry_keys_max, _EXPIRY_KEYS_MAX))
         self.resumed += len(self.leases.alive)
         return self._reply(replies.APPLIED, self.leases.keep(self.now_ms, self.applied_slot))
 
@@ -256,14 +281,19 @@ class Model:
     def _try(self, deed: Deed) -> tuple[Any, ...]:
         """Carry out an operation or a transaction, or nothing of it; return code and rest of the reply."""
         room = {one: 50_000 if self._shared[one] else self.limits.lease_keys_max for one in self.leases.alive}
-        trial = Trial(self._keys, self.revision, room, self.limits, self.now_ms)
+        overdue = {key: record for key, record in self._keys.items() if record[4] in self._overdue}
+        self._lapse(overdue.keys() & written_keys(deed))
+        overdue = {key: record for key, record in overdue.items() if key in self._keys}
+        self.beside_overdue += bool(overdue)
+        live = {key: record for key, record in self._keys.items() if key not in overdue}
+        trial = Trial(live, self.revision, room, self.limits, self.now_ms)
         try:
             outcome = trial.run(deed)
         except Refusal as refusal:
             self.refused += deed[0] == ops.TXN
             return refusal.outcome
         if trial.wrote:
-            self._keep(trial.keys)
+            self._keep(overdue | trial.keys)
         for value in trial.values:
             if value in self.written:
                 self.twice.append(value)
@@ -312,7 +342,7 @@ class Model:
         changed = [key for key in {**before, **keys} if before.get(key) != keys.get(key)]
         if have_expired:
             before = {key: (*before[key][:4], before[key][4] + GONE_BY_ITSELF) for key in changed}
-        self.past.add(self.applied_slot, [(key, keys.get(key), before.get(key)) for key in changed])
+        self.past.add(self.applied_slot, [(key, keys.get(key), before.get(key)) for key in changed], self._overdue)
 
     def _reply(self, code: int, *extra: Any) -> Reply:
         return (code, self.revision, self.applied_slot, *extra)

@@ -27,17 +27,16 @@ EVERYTHING = Interval(b"", b"")
 
 
 class _Key:
-    """The versions of one key, with the slot and the revision at which each begins."""
+    """The versions of one key, with the revision at which each begins."""
 
-    __slots__ = ("records", "revisions", "slots")
+    __slots__ = ("records", "revisions")
 
     def __init__(self) -> None:
-        self.slots: list[int] = []
         self.revisions: list[int] = []
         self.records: list[Record | None] = []
 
-    def at(self, places: list[int], place: int) -> Record | None:
-        found = bisect_right(places, place)
+    def at(self, revision: int) -> Record | None:
+        found = bisect_right(self.revisions, revision)
         return self.records[found - 1] if found else None
 
 
@@ -48,19 +47,23 @@ class Past:
         self.changes: list[tuple[int, tuple[Event, ...]]] = []
         self._keys: dict[bytes, _Key] = {}
         self._revisions: list[int] = [0]
+        self._overdue = [range(0)]
 
     @property
     def revision(self) -> int:
         """The newest revision."""
         return len(self.changes)
 
-    def add(self, slot: int, events: Iterable[Event]) -> None:
-        """Add the next revision, made in `slot`. events: all of its events, one for each key."""
+    def add(self, slot: int, events: Iterable[Event], overdue: range = range(0)) -> None:
+        """Add the next revision, made in `slot`. events: all of its events, one for each key.
+
+        overdue: a key with one of these deadlines counts as absent at this revision.
+        """
+        self._overdue.append(overdue)
         ordered = tuple(sorted(events))
         self.changes.append((slot, ordered))
         for key, record, _ in ordered:
             versions = self._keys.setdefault(key, _Key())
-            versions.slots.append(slot)
             versions.revisions.append(self.revision)
             versions.records.append(record)
 
@@ -74,13 +77,13 @@ class Past:
 
     def record_at(self, key: bytes, slot: int) -> Record | None:
         """Return what a key held after a slot."""
-        versions = self._keys.get(key)
-        return None if versions is None else versions.at(versions.slots, slot)
+        return self.record_in(key, self.revision_at(slot))
 
     def record_in(self, key: bytes, revision: int) -> Record | None:
         """Return what a key held at a revision."""
         versions = self._keys.get(key)
-        return None if versions is None else versions.at(versions.revisions, revision)
+        record = None if versions is None else versions.at(revision)
+        return None if record is None or record[4] in self._overdue[min(revision, self.revision)] else record
 
     def range_at(self, slot: int) -> list[tuple[bytes, Record]]:
         """Return all keys that existed after a slot, in their order."""

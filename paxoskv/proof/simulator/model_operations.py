@@ -138,8 +138,10 @@ class Trial:
     def _get(self, key: bytes) -> Record | None:
         return self._tell(key, self.keys.get(key))
 
-    def _incr(self, key: bytes, delta: int) -> int:
+    def _incr(self, key: bytes, delta: int, ttl_ms: int = 0) -> int:
         value, lease = self._held(key, b"0")
+        if ttl_ms and key not in self.keys:
+            lease = EXPIRES_BY_ITSELF + self._now_ms + ttl_ms
         if not _NUMBER.fullmatch(value) or not -(2**63) <= int(value) < 2**63:
             raise Refusal(replies.NOT_A_NUMBER)
         total = int(value) + delta
@@ -257,6 +259,7 @@ _OPERATIONS: dict[int, Callable[..., Any]] = {
     ops.DELETE: Trial._delete,
     ops.GET: Trial._get,
     ops.INCR: Trial._incr,
+    ops.INCR_WITH: Trial._incr,
     ops.APPEND: Trial._append,
     ops.PUT_WITH: Trial._put_with,
     ops.DELETE_RANGE: Trial._delete_range,

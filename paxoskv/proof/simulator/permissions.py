@@ -122,6 +122,11 @@ class Permissions:
         return replies.APPLIED
 
 
+def written_keys(deed: Deed) -> set[bytes]:
+    """Return the single keys that a deed may write, in any branch."""
+    return {key for access, key, end in _touched(deed) if access == WRITE and end in (None, key + b"\0")}
+
+
 def _touched(deed: Deed) -> list[Touch]:
     """Return what a deed writes, and what its reply could reveal."""
     op, *arguments = deed

@@ -36,6 +36,9 @@ def as_client_op(operation: raw.Operation) -> client_ops.Operation[Any]:
         case raw.PUT_WITH:
             key, value, lease, options = arguments
             return client_ops.put(key, value, **put_options(lease, options))
+        case raw.INCR_WITH:
+            key, delta, ttl_ms = arguments
+            return client_ops.incr(key, delta, ttl_s=ttl_ms / 1000)
         case raw.DELETE_RANGE:
             start, end, limit, options = arguments
             return client_ops.delete_range(start=start, end=end, limit=limit, previous=bool(options))

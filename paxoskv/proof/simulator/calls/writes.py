@@ -129,7 +129,7 @@ def _any_operation(desk: Desk, depth: int) -> raw.Operation:
             is_sorted = order <= raw.BY_VALUE and not plain[4] & raw.COUNT_ONLY
             return (raw.RANGE_WITH, *plain[1:], order, 0, 0, 0, 0) if is_sorted else plain
         case _:
-            return raw.incr(rng.choice((key, b"x0", b"x0")), rng.choice((1, -3, _HUGE)))
+            return raw.incr(rng.choice((key, b"x0", b"x0")), rng.choice((1, -3, _HUGE)), sum(desk.mark) % 2 * 200)
 
 
 def _any_compare(desk: Desk) -> raw.Compare:
