@@ -6,7 +6,7 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from itertools import repeat
+from itertools import chain, repeat
 from operator import itemgetter
 
 from paxoskv.histogram import Histogram
@@ -20,7 +20,7 @@ from paxoskv.net import protocol
 from paxoskv.node.answers import Sink, Waiter
 from paxoskv.node.commit_delay import CommitDelay
 from paxoskv.node.engine import Engine
-from paxoskv.node.log_time import ELAPSED_MS_MAX, TELL_S, LogTime
+from paxoskv.node.log_time import TELL_S, LogClock, LogTime
 from paxoskv.node.turns import CallLater, CallSoon
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot
 
@@ -65,10 +65,9 @@ class Proposals:
 
     bytes_in_flight: the size of the commands accepted and not yet answered. Beyond `bytes_max` the answer is OVERLOADED
     (P33). So is the answer to a command that the links do not take within WAIT_S_MAX.
-    Log time: a batch carries the milliseconds since the previous batch of the same leadership, and the first carries 0.
-    So neither a clock jump nor a failover makes anything expire early (P26, P30). If there are leases or keys with a
-    TTL, the first batch begins with a command that gives the log's age and extends leases, since they could not be
-    renewed without a leader (P18).
+    Log time: see `paxoskv.node.log_time`. If there are leases or keys with a TTL, the first batch of a leadership
+    begins with a command that gives the log's age and extends leases, since they could not be renewed without a leader
+    (P18).
     call_soon: runs a function at the end of this turn of the event loop. call_later: runs it after some seconds.
     times: from the arrival of a command to its answer.
     full_disks: why no quorum can vote, or None (P9).
@@ -94,6 +93,7 @@ class Proposals:
         self._clock = clock
         self._call_soon = call_soon
         self._log_time = log_time
+        self._log_clock = LogClock(engine, clock)
         self._tell_s = 0.0
         self.bytes_in_flight = 0
         self.closing = False
@@ -110,7 +110,6 @@ class Proposals:
         self._commit_delay = CommitDelay(call_later, self._flush)
         self._ballot: Ballot | None = None
         self._opening: Slot | None = None
-        self._batch_s = self._counted_s = 0.0
         self._is_heavy = False
         self._may_be_heavy = False
         self._flush_is_due = False
@@ -189,6 +188,8 @@ class Proposals:
 
     async def drain(self) -> None:
         """Refuse new commands, and return when those accepted are answered."""
+        if self._engine.machine.has_time_limits:
+            self.advance()  # or the next start would give the time since the last batch back to every TTL
         self.closing = True
         self._drained.clear()
         if not self.is_idle:
@@ -200,17 +201,20 @@ class Proposals:
             self._propose([])
 
     def on_timer(self) -> None:
-        """Propose a bare advance of log time once something is due to expire by it; an idle log stays idle."""
+        """Propose a bare advance of log time when it is due. Without TTLs, an idle log stays idle."""
         self._check_full_disks()
         self._reject_overdue()
         if self._queue or self._large:  # the core accepts proposals again after a failed transfer
             self._flush_soon()
-        elapsed_ms = self._elapsed_ms()  # at every tick, so that no time without a quorum goes unnoticed
-        machine = self._engine.machine
+        clock, machine = self._log_clock, self._engine.machine
+        elapsed_ms = clock.elapsed_ms()  # at every tick, so that no time without a quorum goes unnoticed
         expiry_ms = machine.next_expiry_ms
         if expiry_ms is None or not self.is_idle or not self._engine.replica.can_propose():
             return
-        if self._ballot is None or machine.now_ms + elapsed_ms >= expiry_ms:
+        if not clock.may_advance:
+            if machine.now_ms >= expiry_ms and not clock.is_needed_by(()):  # each slot removes more expired keys
+                self._propose([])
+        elif not clock.is_running or clock.is_due():
             self._propose([])
         elif machine.has_time_limits and self._clock() >= self._tell_s:
             self._tell_s = self._clock() + TELL_S
@@ -222,7 +226,7 @@ class Proposals:
             return 0.0
         machine = self._engine.machine
         expiry_ms = machine.next_expiry_ms if self._engine.leads else None
-        return math.inf if expiry_ms is None else (expiry_ms - machine.now_ms - self._elapsed_ms()) / 1000
+        return math.inf if expiry_ms is None else (expiry_ms - machine.now_ms - self._log_clock.elapsed_ms()) / 1000
 
     def _check_full_disks(self) -> None:
         """While full disks prevent a quorum, fail the waiting commands and stop log time (P9, P18).
@@ -232,7 +236,8 @@ class Proposals:
         self.full_disks = self._engine.why_starved()
         if self.full_disks is None:
             return
-        now = self._batch_s = self._clock()
+        now = self._clock()
+        self._log_clock.discard()
         self._drop_queue(protocol.DISK_FULL, self.full_disks)
         for slot, commands in list(self._pending.items()):
             if commands[0][3] < now - WAIT_S_MAX:
@@ -249,6 +254,7 @@ class Proposals:
         if self._engine.leads and self._ballot == self._engine.ballot:
             return
         self._ballot = None
+        self._log_clock.is_running = False
         self._opening = None
         pending, self._pending = self._pending, {}
         self._in_flight.clear()
@@ -330,16 +336,20 @@ class Proposals:
     def _flush(self) -> None:
         """Propose what is queued, as far as the window and the links allow."""
         self._flush_is_due = self._waits_for_room = False
+        has_time = self._log_clock.may_advance  # the first batch then carries it for all that follow in this call
         while (self._queue or self._large) and self._engine.replica.can_propose():
             if self._is_heavy and (self._in_flight or self._large_in_flight):
                 return  # otherwise several slots would be applied in one turn of the loop
             if self._large_is_next():
-                self._propose(self._take_large())
+                take = self._take_large
             elif self._queue and self._is_worth_a_slot() and self._has_room(1.0):
-                self._propose(self._take_batch())
+                take = self._take_batch
             else:
                 self._waits_for_room = bool(self._large) or not self._has_room(1.0)
                 return
+            if not has_time and self._log_clock.is_needed_by(map(itemgetter(1), chain(self._queue, self._large))):
+                return  # until the open slots are chosen
+            self._propose(take())
 
     def _large_is_next(self) -> bool:
         """Whether a large command goes before the small ones: it came first, and links and disks have room for it."""
@@ -392,8 +402,10 @@ class Proposals:
 
     def _propose(self, commands: list[Submitted]) -> None:
         own = self._own_commands()
-        elapsed_ms = self._advance_ms()
         fields = list(map(itemgetter(1), (*own, *commands)))
+        elapsed_ms = self._log_clock.advance()
+        if self._ballot is None:
+            self._ballot = self._engine.ballot
         features = _features_of(fields) if FEATURES else ()
         features = self.add_features(fields, features)
         encoded = list(map(itemgetter(0), (*own, *commands)))
@@ -445,28 +457,6 @@ class Proposals:
         self._is_heavy = weight_ms > BATCH_WEIGHT_MS_MAX
         self._may_be_heavy = bool(queue)
         return commands
-
-    def _elapsed_ms(self) -> int:
-        """Return the whole milliseconds since the last batch of this leadership, or 0 before its first.
-
-        Time without a quorum is left out, because no lease could be renewed then (P18). The time before it still
-        counts: otherwise nothing would ever expire under a leader that stalls often (P57).
-        """
-        now = self._clock()
-        if self._ballot is None:
-            self._batch_s = now
-        elif not self._engine.is_in_touch():
-            self._batch_s += now - max(self._counted_s, self._batch_s)
-        self._counted_s = now
-        return min(int((now - self._batch_s) * 1000), ELAPSED_MS_MAX)
-
-    def _advance_ms(self) -> int:
-        """Return the log time that the next batch adds, and begin the next interval right where this one ends."""
-        elapsed_ms = self._elapsed_ms()
-        self._batch_s += elapsed_ms / 1000
-        if self._ballot is None:
-            self._ballot = self._engine.ballot
-        return elapsed_ms
 
 
 def _features_of(batch: Iterable[Command]) -> tuple[str, ...]:

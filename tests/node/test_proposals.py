@@ -15,7 +15,7 @@ from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
 from paxoskv.node import proposals
 from paxoskv.node.commit_delay import COMMANDS_MIN, WAIT_S
-from paxoskv.node.log_time import ELAPSED_MS_MAX, FEATURE, LogTime
+from paxoskv.node.log_time import ELAPSED_MS_MAX, FEATURE, LATE_MS, RECORD_MS, LogTime
 from paxoskv.node.proposals import (
     LARGE_AGE_S,
     LARGE_BACKLOG_BYTES,
@@ -25,7 +25,7 @@ from paxoskv.node.proposals import (
     WAIT_S_MAX,
     Proposals,
 )
-from paxoskv.paxos.messages import Promise
+from paxoskv.paxos.messages import Accept, Promise
 from tests.node.lab import OPEN, TICK_S, Answers, Lab
 
 IDLE_MS = 1_000
@@ -558,6 +558,95 @@ def test_a_new_leader_starts_the_clock_of_sessions_that_it_found() -> None:
     assert desk.lab.engine.machine.sessions == 0
 
 
+def proposed(desk: Desk) -> list[commands.Batch]:
+    """Return the batches that were sent to node 2 since the last call."""
+    sent = [event[2] for event in desk.lab.seat.take() if event[:2] == ("send", 2)]
+    return [commands.decode_batch(message.value) for message in sent if isinstance(message, Accept)]
+
+
+def submit_after(desk: Desk, seconds: float, command: bytes) -> None:
+    """Submit a command and end the turn. No message arrives."""
+    desk.lab.now_s += seconds
+    desk.submit(command)
+    desk.lab.end_turn()
+
+
+@pytest.fixture
+def pipelining(monkeypatch: pytest.MonkeyPatch) -> Desk:
+    """A leader with session 1, to which every command is worth a slot."""
+    monkeypatch.setattr(proposals, "PIPELINED_COMMANDS", 1)
+    desk = Desk(nodes=3)
+    desk.session()
+    proposed(desk)
+    return desk
+
+
+def test_a_batch_behind_an_open_slot_carries_no_time(pipelining: Desk) -> None:
+    """I8: another leader may grant a lease in the open slot, and a third may get this batch chosen after it."""
+    for seq in (1, 2, 3):
+        submit_after(pipelining, 1 / 64, commands.put(1, seq, 0, b"k", b"v"))
+    assert [batch.elapsed_ms for batch in proposed(pipelining)] == [15, 0, 0]
+    pipelining.settle()
+    submit_after(pipelining, 1 / 64, commands.put(1, 4, 0, b"k", b"v"))
+    assert [batch.elapsed_ms for batch in proposed(pipelining)] == [47], "no time is lost"
+
+
+_EXPIRING = operations.put_with(b"k", b"v", 900, operations.EXPIRES)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        commands.grant(1, 2, 0, 900),
+        commands.grant(1, 2, 0, 900, lease=7),
+        commands.keep_alive([1]),
+        commands.write(1, 2, 0, _EXPIRING),
+        commands.write(1, 2, 0, operations.put_with(b"k", bytes(LARGE_BYTES), 900, operations.EXPIRES)),
+        commands.write(1, 2, 0, operations.incr(b"k", 1, 900)),
+        commands.write(1, 2, 0, operations.txn([], [], [operations.txn([], [_EXPIRING])])),
+    ],
+    ids=["grant", "chosen lease", "keep alive", "put", "large put", "incr", "transaction"],
+)
+def test_a_ttl_starts_only_after_the_time_before_it_is_in_the_log(pipelining: Desk, command: bytes) -> None:
+    """I8: otherwise the next batch would count that time against it."""
+    pipelining.proposals.who_lacks = lambda feature: None
+    submit_after(pipelining, 0, commands.put(1, 1, 0, b"k", b"v"))
+    proposed(pipelining)
+    submit_after(pipelining, 1 / 32, command)
+    assert proposed(pipelining) == []
+    pipelining.settle()
+    assert [(batch.elapsed_ms, batch.commands) for batch in proposed(pipelining)] == [(31, (command,))]
+
+
+def test_a_full_pipeline_does_not_keep_a_lease_alive(pipelining: Desk) -> None:
+    """Batches stop following one another when an expiry is due, so that one of them can carry the time."""
+    lease = lease_of(pipelining, 1, LATE_MS)
+    submit_after(pipelining, 0, commands.put(1, 2, 0, b"k", b"v"))
+    submit_after(pipelining, LATE_MS / 1000 + 0.005, commands.put(1, 3, 0, b"k", b"v"))
+    pipelining.settle()
+    assert pipelining.lab.engine.machine.lease(lease) is None
+
+
+def test_an_idle_leader_writes_the_time_to_the_log_while_there_are_ttls() -> None:
+    """A restart or a backup knows only the log, and would give the rest back to every TTL."""
+    desk = Desk()
+    lease = lease_of(desk, desk.session(), 60_000)
+    desk.pass_time(2)
+    machine, slot = desk.lab.engine.machine, desk.lab.engine.machine.applied_slot
+    desk.pass_time(9)
+    assert 49_000 <= machine.lease(lease).remaining_ms <= 49_000 + RECORD_MS
+    assert machine.applied_slot - slot <= 5
+
+
+async def test_a_leader_that_shuts_down_writes_the_time_to_the_log() -> None:
+    desk = Desk()
+    lease = lease_of(desk, desk.session(), 60_000)
+    desk.pass_time(0.5)
+    await desk.proposals.drain()
+    desk.settle()
+    assert desk.lab.engine.machine.lease(lease).remaining_ms == pytest.approx(59_500, abs=2)
+
+
 # Leases (P18, P26)
 
 
@@ -611,8 +700,8 @@ def test_a_lease_that_nobody_renews_ends_in_time_whoever_leads() -> None:
         assert view.remaining_ms == pytest.approx(max(60_000 - failover_s * 1000, 2_000), abs=1_000)
     slot, elapsed_ms = desk.told[-1]
     assert slot < machine.applied_slot
-    assert elapsed_ms == pytest.approx(28_500, abs=1_000), "what its peers know"
-    desk.lab.now_s += 2.1
+    assert 0 < elapsed_ms <= RECORD_MS, "its peers know the time since the last batch"
+    desk.lab.now_s += view.remaining_ms / 1000 + 0.1
     desk.on_timer()
     assert machine.lease(lease) is None
 

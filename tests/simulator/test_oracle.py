@@ -318,6 +318,14 @@ def test_a_lease_that_ends_before_its_time_by_any_clock_is_seen() -> None:
     assert bench.verdict == "I8"
 
 
+def test_time_from_before_a_grant_is_seen_although_the_lease_lives_on() -> None:
+    """I8: the lease was granted 0.1 s ago."""
+    bench = LeaseOwner()
+    bench.go_on(B1, 0, *GRANT)
+    bench.go_on(B1, 200, pass_s=0.1)
+    assert (bench.verdict, bench.leases) == ("I8", 1)
+
+
 def test_a_new_leader_that_counts_time_twice_is_seen() -> None:
     """I8: the lease was granted 0.3 s ago, and the log resumes with more."""
     bench = LeaseOwner()

@@ -10,6 +10,7 @@ import pytest
 
 from paxoskv.kv.sessions import Session
 from paxoskv.node.engine import Engine
+from paxoskv.node.log_time import LogClock
 from paxoskv.paxos.acceptor import Acceptor
 from paxoskv.paxos.candidate import Candidate
 from paxoskv.paxos.learner import Learner
@@ -92,6 +93,16 @@ def with_reads_that_nobody_confirmed(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(LeaderReads, "finish_round", hasty)
 
 
+def with_time_behind_open_slots(patch: pytest.MonkeyPatch) -> None:
+    """P26, as in release 0.2.0."""
+    patch.setattr(LogClock, "may_advance", True)
+
+
+def with_ttls_that_do_not_wait_for_the_time(patch: pytest.MonkeyPatch) -> None:
+    """P26."""
+    patch.setattr(LogClock, "is_needed_by", lambda self, commands: False)
+
+
 class Bug(NamedTuple):
     """break_it: patches production code. rules: which of them may be found broken. kinds: the faults that it takes.
 
@@ -116,6 +127,8 @@ BUGS = {
     ),
     "replies are not kept": Bug(without_kept_replies, {"I5", "I6"}, ("reset", "kill")),
     "reads are not confirmed": Bug(with_reads_that_nobody_confirmed, {"I4", "P29"}, ("zombie leader",)),
+    "batches behind open slots carry time": Bug(with_time_behind_open_slots, {"I8"}, ("overtaken leader",)),
+    "TTLs start before the log has the time": Bug(with_ttls_that_do_not_wait_for_the_time, {"I8"}),
 }
 
 

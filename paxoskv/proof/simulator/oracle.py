@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -20,6 +21,7 @@ from paxoskv.proof.simulator.agreement import Agreement
 from paxoskv.proof.simulator.disk import Disk
 from paxoskv.proof.simulator.model import Model
 from paxoskv.proof.simulator.model_history import EVERYTHING
+from paxoskv.proof.simulator.model_operations import DEADLINES
 from paxoskv.proof.simulator.world import World
 from paxoskv.storage.scan import Recovered
 
@@ -52,6 +54,7 @@ class Oracle(Agreement):
         self._replies: dict[Slot, tuple[list[Reply], str]] = {0: ([], Machine(model.limits).digest())}
         self._origins: dict[Slot, dict[Value, _Origin]] = defaultdict(dict)
         self._expiries_seen = 0
+        self._batch_proposed_s = self._ttl_started_s = -math.inf
 
     # A process starts
 
@@ -113,8 +116,10 @@ class Oracle(Agreement):
         self.check_chosen(slot, value, f"node {node} applied")
         digest = machine.digest()
         if slot > self.model.applied_slot:
+            before_ms = self.model.now_ms
             expected = self.model.apply(slot, value)
             self._replies[slot] = (expected, "")
+            self._check_time(slot, self.model.now_ms - before_ms)
             self._check_expiries(slot)
             if self.model.twice:
                 self._fail("I6", f"slot {slot} executes the write of {self.model.twice} a second time")
@@ -166,6 +171,32 @@ class Oracle(Agreement):
             self._fail("P29", f"node {node} reports {told!r:.300} for slot {slot}, expected {expected!r:.300}")
 
     # Rules
+
+    def _check_time(self, slot: Slot, elapsed_ms: int) -> None:
+        """The time that a slot adds must have passed after the start of every TTL in an earlier slot (I8, P26).
+
+        An expiry seldom shows such an error: the lease is usually renewed first, or a new leader extends it.
+        Any batch may start a TTL, so none may be younger than a later one that adds time, whatever the clocks say.
+        """
+        proposed_s = self._origins[slot][self.chosen[slot]].time
+        if elapsed_ms and proposed_s < self._batch_proposed_s:
+            self._fail("I8", f"slot {slot} adds {elapsed_ms} ms that had passed before an earlier slot was proposed")
+        early_s = self._ttl_started_s - (proposed_s - elapsed_ms / 1000)
+        if elapsed_ms and early_s > _TICK_S and not self._world.clocks_differ:
+            self._fail("I8", f"slot {slot} adds {elapsed_ms} ms that began {early_s:.3f} s before an earlier TTL did")
+        if self.chosen[slot]:
+            self._batch_proposed_s = max(self._batch_proposed_s, proposed_s)
+        if self._has_started_a_ttl(slot):
+            self._ttl_started_s = max(self._ttl_started_s, proposed_s)
+
+    def _has_started_a_ttl(self, slot: Slot) -> bool:
+        """Whether the slot that the model has just applied granted or renewed a lease, or gave a key a deadline."""
+        past = self.model.past
+        events = [event for _, some in past.changes[past.revision_at(slot - 1) :] for event in some]
+        leases = [(record[4], before and before[4]) for _, record, before in events if record]
+        return any(lease in DEADLINES and lease != former for lease, former in leases) or any(
+            lease.renewed_slot == slot for lease in self.model.leases.alive.values()
+        )
 
     def _check_expiries(self, slot: Slot) -> None:
         """No lease may end early, by log or real time, or under a leader that never gave it time (I8, P18, P26)."""

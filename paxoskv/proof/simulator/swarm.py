@@ -27,7 +27,7 @@ _RUINOUS = tuple(name for name, one in CATALOGUE.items() if RUINOUS & {*one.ids.
 _EASILY_SEEN = ("kill", "power loss", "isolate", "one way", "duel")
 """The faults that the diagram of a small run can show."""
 
-_INTRICATE = ("late promises", "rotten votes")
+_INTRICATE = ("late promises", "rotten votes", "overtaken leader")
 
 SAFETY_S = (4.0, 8.0, 12.0)
 """The possible lengths of the fault phase."""
@@ -54,7 +54,7 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         settings=settings,
         forced=forced,
         limits=_limits(rng) if tiny else {},
-        knobs={TICK: tick_s, **knobs, **_life(seed)},
+        knobs={TICK: tick_s, **knobs, **_life(seed), **_pipelining(seed)},
         mood={"base_s": rng.choice((0.00005, 0.0005)), "delay_s": rng.choice((0.0001, 0.001, 0.005))},
         habits=_habits(rng, safety_s / programs),
         programs=programs,
@@ -63,6 +63,7 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         kernel_bytes=rng.choice((200, 4_000) if forced else (200, 4_000, 1 << 16, 1 << 16)),
         ending=rng.getrandbits(32),
         users=bool(kinds) and users.are_wanted(seed),  # enabling them ends sessions; a calm run must lose none
+        upgraded=Random(f"{seed}/upgraded").random() < 0.3,
         events=_events(rng, safety_s, _theme(rng, kinds)),
     )
     plan = perhaps_with_bulk(perhaps_with_leases(plan, () if tuple(kinds) == ALL else kinds), kinds)
@@ -121,6 +122,11 @@ def _life(seed: int) -> dict[str, float]:
     rng = Random(f"{seed}/life")
     growth = "paxoskv.node.checkpointer.GROWTH_BYTES_MIN"
     return {growth: rng.choice(KNOBS[growth])} if rng.random() < 0.7 else {}
+
+
+def _pipelining(seed: int) -> dict[str, float]:
+    """Let half of the runs keep several batches in flight, which otherwise takes hundreds of clients."""
+    return {"paxoskv.node.proposals.PIPELINED_COMMANDS": 1} if Random(f"{seed}/pipelining").random() < 0.5 else {}
 
 
 def _habits(rng: Random, seconds: float) -> dict[str, Any]:

@@ -7,9 +7,12 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from paxoskv.kv import commands
+from paxoskv.kv.gate import admit_own
 from paxoskv.net import codec, protocol
 from paxoskv.node.answers import Waiter
 from paxoskv.paxos.messages import Accepted, Ask, Learn, Prepare, Promise
+from paxoskv.paxos.replica import Role
 from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.faults.disks import flipped
 from paxoskv.proof.simulator.links import Link
@@ -17,6 +20,8 @@ from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
 
 _PAUSES = 4
+_STRANDED_WRITES = 12
+_NO_SESSION = 1 << 40
 _ACCEPTED = codec.TAGS[Accepted]
 _ASK = codec.TAGS[Ask]
 _PREPARE = codec.TAGS[Prepare]
@@ -89,6 +94,54 @@ def hasty_restart(scene: Scene, rng: Random) -> None:
         scene.later(strike_s, node.kill)
         scene.later(strike_s + 0.001, partial(scene.cluster.start_again, node))
     scene.later(strike_s + timeout_s * rng.uniform(1.0, 4.0), lambda: scene.restore(around))
+
+
+@fault("overtaken leader", "S5", "a leader is cut off, and returns just as its successor is cut off", per_minute=30)
+def overtaken_leader(scene: Scene, rng: Random) -> None:
+    """The third leader finds what the first one proposed alone, in slots after those of the second (P26).
+
+    The first leader keeps getting writes, and the second one gets a renewal of all leases.
+    """
+    first, links = scene.leader(), scene.network.links(scene.ids)
+    if first is None or any(link.cut for link in links):
+        return
+    around_first = [link for link in links if first.node in (link.frm, link.to)]
+    scene.cut(around_first, "drop")
+    timeout_s, model = first.config.election_timeout_s, scene.judge.model
+    for turn in range(_STRANDED_WRITES):
+        write = commands.delete(_NO_SESSION, turn + 1, 0, b"k")
+        scene.later(turn * timeout_s / _STRANDED_WRITES, partial(_submit, first, write))
+
+    def await_successor(polls_left: int) -> None:
+        others = (node for node in scene.cluster.nodes.values() if node is not first)
+        second = next((node for node in others if node.replica and node.replica.role is Role.LEADER), None)
+        if second is not None:
+            _submit(second, commands.keep_alive(list(model.leases.alive)[:9] or [1]))
+            scene.later(rng.choice((0.02, 0.05)), partial(swap, second))
+        elif polls_left:
+            scene.later(timeout_s / 40, partial(await_successor, polls_left - 1))
+        else:
+            scene.restore(around_first)
+
+    def swap(second: SimulatedNode) -> None:
+        around_second = [link for link in links if second.node in (link.frm, link.to)]
+        scene.restore(around_first)
+        scene.cut(around_second, "drop")
+        scene.later(3 * timeout_s, partial(scene.restore, around_second))
+
+    await_successor(160)
+
+
+def _submit(at: SimulatedNode, command: bytes) -> None:
+    """Hand a command to a node if it leads, as a client that ignores the answer."""
+    if at.process is not None and at.server is not None:
+        replica, proposals = at.replica, at.server.service.proposals
+
+        def submit() -> None:
+            if replica is not None and replica.role is Role.LEADER:
+                proposals.submit(admit_own(command), Waiter(_Careless(), 1))
+
+        at.process.report(submit)
 
 
 @fault("transfers", "P37", "several leadership transfers are requested in a row", per_minute=30)
