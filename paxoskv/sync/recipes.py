@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, ItemsView, Iterable, Iterator, ValuesView
+from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
 from paxoskv import client as aio
 from paxoskv.client.calls.base import Text
 from paxoskv.client.ops import Compare
-from paxoskv.client.recipes.cache import EntriesByKey
 from paxoskv.client.recipes.locks import Holding as AioHolding
 from paxoskv.client.recipes.partitioner import NameT
 from paxoskv.client.recipes.terms import check_work
 from paxoskv.errors import LeaseLost
 from paxoskv.sync.facade import Part, acquiring, blocking, entering, iterating, making
-from paxoskv.sync.store import Lost, Store
+from paxoskv.sync.mirrors import Cache as Cache  # a released import path
+from paxoskv.sync.store import Lost, Store, asyncio_store
 from paxoskv.sync.thread import left
 
 H_co = TypeVar("H_co", bound=AioHolding, covariant=True)
@@ -85,7 +85,7 @@ class Lock(Holding[aio.Lock]):
     def __init__(
         self, kv: Store, name: Text, *, ttl_s: float = 10.0, value: Text = b"", timeout_s: float | None = None
     ) -> None:
-        super().__init__(aio.Lock(_asyncio(kv), name, ttl_s=ttl_s, value=value, timeout_s=timeout_s), kv)
+        super().__init__(aio.Lock(asyncio_store(kv), name, ttl_s=ttl_s, value=value, timeout_s=timeout_s), kv)
 
     holder = blocking(aio.Lock.holder)
 
@@ -103,14 +103,16 @@ class Semaphore(Holding[aio.Semaphore]):
         value: Text = b"",
         timeout_s: float | None = None,
     ) -> None:
-        super().__init__(aio.Semaphore(_asyncio(kv), name, limit, ttl_s=ttl_s, value=value, timeout_s=timeout_s), kv)
+        super().__init__(
+            aio.Semaphore(asyncio_store(kv), name, limit, ttl_s=ttl_s, value=value, timeout_s=timeout_s), kv
+        )
 
 
 class RWLock(Part[aio.RWLock]):
     """A lock for many readers or one writer: `paxoskv.RWLock`, blocking."""
 
     def __init__(self, kv: Store, name: Text, *, ttl_s: float = 10.0, timeout_s: float | None = None) -> None:
-        super().__init__(aio.RWLock(_asyncio(kv), name, ttl_s=ttl_s, timeout_s=timeout_s), kv)
+        super().__init__(aio.RWLock(asyncio_store(kv), name, ttl_s=ttl_s, timeout_s=timeout_s), kv)
 
     read = making(aio.RWLock.read, Holding)
     write = making(aio.RWLock.write, Holding)
@@ -122,7 +124,7 @@ class Election(Holding[aio.Election]):
     def __init__(
         self, kv: Store, name: Text, *, value: Text = b"", ttl_s: float = 10.0, timeout_s: float | None = None
     ) -> None:
-        super().__init__(aio.Election(_asyncio(kv), name, value=value, ttl_s=ttl_s, timeout_s=timeout_s), kv)
+        super().__init__(aio.Election(asyncio_store(kv), name, value=value, ttl_s=ttl_s, timeout_s=timeout_s), kv)
 
     campaign = acquiring(aio.Election.campaign, _given_back)
     resign = blocking(aio.Election.resign)
@@ -164,7 +166,7 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
         timeout_s: float | None = None,
     ) -> None:
         super().__init__(
-            aio.PeriodicJob(_asyncio(kv), name, period_s, ttl_s=ttl_s, value=value, timeout_s=timeout_s), kv
+            aio.PeriodicJob(asyncio_store(kv), name, period_s, ttl_s=ttl_s, value=value, timeout_s=timeout_s), kv
         )
 
     is_done = blocking(aio.PeriodicJob.is_done)
@@ -203,7 +205,7 @@ class RateLimiter(Part[aio.RateLimiter]):
     """Allows `limit` hits per key and period, across all hosts: `paxoskv.RateLimiter`, blocking."""
 
     def __init__(self, kv: Store, name: Text, limit: int, period_s: float) -> None:
-        super().__init__(aio.RateLimiter(_asyncio(kv), name, limit, period_s), kv)
+        super().__init__(aio.RateLimiter(asyncio_store(kv), name, limit, period_s), kv)
 
     hit = blocking(aio.RateLimiter.hit)
     reset = blocking(aio.RateLimiter.reset)
@@ -215,7 +217,7 @@ class Barrier(Part[aio.Barrier]):
     def __init__(
         self, kv: Store, name: Text, parties: int, *, ttl_s: float = 10.0, timeout_s: float | None = None
     ) -> None:
-        super().__init__(aio.Barrier(_asyncio(kv), name, parties, ttl_s=ttl_s, timeout_s=timeout_s), kv)
+        super().__init__(aio.Barrier(asyncio_store(kv), name, parties, ttl_s=ttl_s, timeout_s=timeout_s), kv)
 
     __enter__ = entering(aio.Barrier.__aenter__)
     __exit__ = blocking(aio.Barrier.__aexit__)
@@ -227,7 +229,7 @@ class Partitioner(Part[aio.Partitioner[NameT]], Generic[NameT]):
     """Divides parts of a job evenly among all members: `paxoskv.Partitioner`, blocking."""
 
     def __init__(self, kv: Store, name: Text, parts: Iterable[NameT], *, ttl_s: float = 10.0) -> None:
-        super().__init__(aio.Partitioner(_asyncio(kv), name, parts, ttl_s=ttl_s), kv)
+        super().__init__(aio.Partitioner(asyncio_store(kv), name, parts, ttl_s=ttl_s), kv)
 
     __enter__ = entering(aio.Partitioner.__aenter__)
     __exit__ = blocking(aio.Partitioner.__aexit__)
@@ -248,7 +250,7 @@ class Queue(Part[aio.Queue]):
     """A first-in, first-out queue that delivers each item once: `paxoskv.Queue`, blocking."""
 
     def __init__(self, kv: Store, name: Text, *, ttl_s: float = 10.0) -> None:
-        super().__init__(aio.Queue(_asyncio(kv), name, ttl_s=ttl_s), kv)
+        super().__init__(aio.Queue(asyncio_store(kv), name, ttl_s=ttl_s), kv)
 
     put = blocking(aio.Queue.put)
     size = blocking(aio.Queue.size)
@@ -287,59 +289,18 @@ class Counter(Part[aio.Counter]):
     """A 64-bit counter for concurrent use: `paxoskv.Counter`, blocking."""
 
     def __init__(self, kv: Store, name: Text) -> None:
-        super().__init__(aio.Counter(_asyncio(kv), name), kv)
+        super().__init__(aio.Counter(asyncio_store(kv), name), kv)
 
     add = blocking(aio.Counter.add)
     value = blocking(aio.Counter.value)
     set = blocking(aio.Counter.set)
 
 
-class Cache(Part[aio.Cache], EntriesByKey):
-    """A dict that is kept fresh by a watch: `paxoskv.Cache`, blocking."""
-
-    def __init__(self, kv: Store, prefix: Text = b"", *, begin_empty: bool = False) -> None:
-        super().__init__(aio.Cache(_asyncio(kv), prefix, begin_empty=begin_empty), kv)
-
-    __enter__ = entering(aio.Cache.__aenter__)
-    __exit__ = blocking(aio.Cache.__aexit__)
-    changes = iterating(aio.Cache.changes)
-
-    def refreshed(self) -> Cache:
-        """Wait until the cache includes every write that completed before this call. Raises: Unavailable."""
-        self._running().call(self._aio.refreshed())
-        return self
-
-    @property
-    def revision(self) -> int:
-        """The revision that the cache shows."""
-        return self._aio.revision
-
-    def __getitem__(self, key: Text) -> aio.Entry:
-        return self._aio[key]
-
-    def __iter__(self) -> Iterator[bytes]:
-        return iter(self._copy())
-
-    def __len__(self) -> int:
-        return self._running().call(_size(self._aio))
-
-    def items(self) -> ItemsView[bytes, aio.Entry]:
-        """Return all keys with their entries, as of one revision."""
-        return self._copy().items()
-
-    def values(self) -> ValuesView[aio.Entry]:
-        """Return all entries, as of one revision."""
-        return self._copy().values()
-
-    def _copy(self) -> dict[bytes, aio.Entry]:
-        return self._running().call(_copy(self._aio))
-
-
 class Registration(Part[aio.Registration]):
     """Lists a service while the block runs: `paxoskv.Registration`, blocking."""
 
     def __init__(self, kv: Store, name: Text, value: Text, *, ttl_s: float = 10.0) -> None:
-        super().__init__(aio.Registration(_asyncio(kv), name, value, ttl_s=ttl_s), kv)
+        super().__init__(aio.Registration(asyncio_store(kv), name, value, ttl_s=ttl_s), kv)
 
     __enter__ = entering(aio.Registration.__aenter__)
     __exit__ = blocking(aio.Registration.__aexit__)
@@ -352,21 +313,5 @@ class Registration(Part[aio.Registration]):
     @staticmethod
     def members(kv: Store, name: Text) -> list[aio.Entry]:
         """Return the services listed under a name."""
-        client = _asyncio(kv)
+        client = asyncio_store(kv)
         return kv._running().call(aio.Registration.members(client, name))
-
-
-def _asyncio(kv: Store) -> aio.Store:
-    """Return the asyncio client behind a recipe's blocking client. Raises: TypeError."""
-    if not isinstance(kv, Store):
-        raise TypeError(f"this recipe needs a client from `paxoskv.sync.connect`, or a view of one, not {type(kv)}")
-    return kv._aio
-
-
-async def _copy(cache: aio.Cache) -> dict[bytes, aio.Entry]:
-    """Copy the entries on the loop's thread, where they cannot change during the copy."""
-    return dict(cache.items())
-
-
-async def _size(cache: aio.Cache) -> int:
-    return len(cache)

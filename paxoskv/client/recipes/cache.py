@@ -78,8 +78,6 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
         self._prefix = to_bytes("prefix", prefix)
         self._may_begin_empty = begin_empty
         self._mirror = Mirror(self._kv, self._prefix, "cache")
-        self._apply = self._mirror._apply
-        self._mirror._apply = lambda batch: self._apply(batch)  # type: ignore[method-assign]
         self._scope = b""
         """What the keys of the mirror have before the keys of this view."""
 

@@ -151,7 +151,7 @@ async def test_a_cache_that_was_left_behind_begins_anew(
 async def test_a_cache_that_cannot_go_on_says_so(kv: client.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """P38: never show for ever what was true once."""
     async with Cache(kv, "a/") as cache:
-        monkeypatch.setattr(cache, "_apply", lambda batch: 1 / 0)
+        monkeypatch.setattr(cache._mirror, "_apply", lambda batch: 1 / 0)
         await kv.put("a/1", "x")
         with pytest.raises(ZeroDivisionError):
             await asyncio.wait_for(cache.refreshed(), PATIENCE_S)
