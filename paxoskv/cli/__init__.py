@@ -8,7 +8,7 @@ Where to start reading: `app` (the list of commands), then `keys` (the simplest 
 
 - Shared code: `options`, `access`, `runner`, `output`, `progress`, `atomic_files`, `failures`, `signals`, `envfiles`.
 - Suggestions for unknown commands: `hints`.
-- Data: `ranges`, `delete`, `transactions` and `txn` (their syntax), `watch`, `leases`.
+- Data: `ranges`, `browsing`, `delete`, `transactions` and `txn` (their syntax), `watch`, `leases`.
 - Running a command under a lock: `locks`, `child`, `supervise`.
 - The shell and the manual: `shell`, `prompt`, `docs`.
 - Diagnostics: `surveys` (queries all nodes), `status`, `doctor`, `top`, `sysdump`.

@@ -9,7 +9,7 @@ COMMANDS = {
         **dict.fromkeys(("set", "write", "create", "update", "getset"), "put"),
         **dict.fromkeys(("read", "cat", "show"), "get"),
         **dict.fromkeys(("del", "rm", "remove", "unset", "unlink"), "delete"),
-        **dict.fromkeys(("ls", "list", "keys", "scan", "prefix", "mget"), "range"),
+        **dict.fromkeys(("list", "keys", "scan", "prefix", "mget"), "range"),
         **dict.fromkeys(("multi", "transaction", "mset", "exec"), "txn"),
         **dict.fromkeys(("subscribe", "monitor"), "watch"),
         **dict.fromkeys(("health", "ping", "info", "endpoint", "alarm"), "status"),

@@ -51,6 +51,9 @@ RangeAnswer = tuple[Any, ...]
 
 T = TypeVar("T")
 
+_TIME_MS_MAX = 10**14
+"""A time within the range of `datetime`."""
+
 
 class SyncAnswer(NamedTuple):
     """The store's current position."""
@@ -132,6 +135,34 @@ class _Lease(_Read):
 class _Leases(_Read):
     views: tuple[_View, ...]
     more: Any
+
+
+class _Child(_Array):
+    name: bytes
+    keys: Number
+    is_folder: bool
+
+
+class LsAnswer(_Read):
+    """A page of children. resume: where the next page starts, or None."""
+
+    rows: tuple[_Child, ...]
+    resume: bytes | None
+
+
+class _Change(_Array):
+    revision: Number
+    record: Any
+    has_expired: bool
+    time_ms: Annotated[int, Meta(ge=0, le=_TIME_MS_MAX)] | None
+
+
+class HistoryAnswer(_Read):
+    """A page of changes. compacted: the revision after which the history begins."""
+
+    rows: tuple[_Change, ...]
+    more: bool
+    compacted: Number
 
 
 class _Backup(_Answer):
@@ -239,6 +270,24 @@ def leases_answer(answer: tuple[Any, ...]) -> tuple[tuple[LeaseInfo, ...], bool]
     if read.more and not read.views:
         raise ProtocolError("an empty page of leases says that more follow")
     return tuple(view.info() for view in read.views), bool(read.more)
+
+
+def ls_answer(answer: tuple[Any, ...]) -> LsAnswer:
+    """Check the answer to an LS."""
+    page = _checked(answer, LsAnswer)
+    if page.resume is not None and not (page.rows and page.rows[-1].name < page.resume):
+        raise ProtocolError("a page of children does not lead to the next one")
+    return page
+
+
+def history_answer(answer: tuple[Any, ...]) -> HistoryAnswer:
+    """Check the answer to a HISTORY."""
+    page = _checked(answer, HistoryAnswer)
+    if page.more and not page.rows:
+        raise ProtocolError("an empty page of changes says that more follow")
+    for row in page.rows:
+        row.record = None if row.record is None else record_fields(row.record)
+    return page
 
 
 def backup_answer(answer: tuple[Any, ...]) -> tuple[int, int]:

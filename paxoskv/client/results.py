@@ -213,6 +213,62 @@ class RangeResult(NamedTuple):
         return self.continuation is not None
 
 
+class Child(NamedTuple):
+    """A key or a folder. name: includes the prefix, and ends with "/" for a folder. keys: how many, 1 for a key."""
+
+    name: bytes
+    keys: int
+    is_folder: bool
+
+
+class LsResult(NamedTuple):
+    """One level of keys. more: the limit left children out."""
+
+    children: tuple[Child, ...]
+    more: bool
+    revision: int
+    slot: int
+    ballot: Ballot
+
+    def __bool__(self) -> bool:
+        return bool(self.children)
+
+
+class Change(NamedTuple):
+    """A change in the history of a key.
+
+    time_s: Unix time by the node's clock, or None if the node does not know it. entry: None if the key was deleted.
+    has_expired: its TTL deleted it.
+    """
+
+    revision: int
+    time_s: float | None
+    entry: Entry | None
+    has_expired: bool
+
+    @property
+    def value(self) -> bytes | None:
+        """The new value, or None if the key was deleted."""
+        return None if self.entry is None else self.entry.value
+
+
+class HistoryResult(NamedTuple):
+    """The changes of a key, the newest first.
+
+    more: the limit left changes out. compacted_revision: changes up to this revision may be missing.
+    """
+
+    changes: tuple[Change, ...]
+    more: bool
+    compacted_revision: int
+    revision: int
+    slot: int
+    ballot: Ballot
+
+    def __bool__(self) -> bool:
+        return bool(self.changes)
+
+
 class SortedResult(NamedTuple):
     """A sorted range, read at one revision.
 

@@ -9,6 +9,7 @@ from paxoskv.client import answers, observing, ops, outcomes
 from paxoskv.client.answers import WriteAnswer
 from paxoskv.client.arguments import Interval, interval, to_bytes, to_key, to_revision, to_timeout_s
 from paxoskv.client.calls.base import Text
+from paxoskv.client.calls.browsing import BrowsingCalls
 from paxoskv.client.calls.cluster import ClusterCalls
 from paxoskv.client.calls.keys import KeyCalls
 from paxoskv.client.calls.leases import LeaseCalls
@@ -30,7 +31,7 @@ Work = Callable[[Transaction], Awaitable[T]]
 """What `transact` does."""
 
 
-class Store(KeyCalls, RangeCalls, LeaseCalls, ClusterCalls):
+class Store(KeyCalls, RangeCalls, BrowsingCalls, LeaseCalls, ClusterCalls):
     """A view of a cluster through a client: the client itself is one, and the methods below make others.
 
     Keys and values are bytes; str is sent as UTF-8. Besides the errors named, every call may raise Unavailable,

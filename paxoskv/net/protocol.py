@@ -37,6 +37,8 @@ reused while open. Fields in braces may be omitted from the right, and default t
     [TRANSFER, number, node]                                              let `node` lead
     [MEMBERS, number, mode]                                               list them, LINEARIZABLE or STALE
     [CHANGE, number, wish, node, address, other, rehearse]                see below
+    [LS,     number, mode, prefix, start, limit]                          one level of keys, from `start` on
+    [HISTORY, number, mode, key, before, limit]                           changes before a revision; 0: up to now
     [LOGIN,  number, user, secret]                                        secret: a password, or a token for one
     [RIGHTS, number]                                                      users and roles, for administrators
 
@@ -70,6 +72,9 @@ Answers come in any order. The first item is the request's number, and the secon
     TRANSFER  [number, OK, ballot]                                        the new leader's ballot
     MEMBERS, CHANGE  [number, OK, ballot, revision, slot, node, phase2, settled,
                                     [[node, part, address, endpoint, behind], ...]]       as they are, or are to be
+    LS      [number, OK, ballot, revision, slot, [[name, keys, is_folder], ...], resume]      resume: nil or next start
+    HISTORY [number, OK, ballot, revision, slot, [[revision, record, has_expired, time_ms], ...], more, compacted]
+                                                                          newest first; time_ms: Unix time, or nil
     LOGIN   [number, OK, token]                                           from now on the connection is the user's
             [number, DENIED, message, 0, 1]                               1: every other node will deny it too
     RIGHTS  [number, OK, ballot, revision, slot, enforced, [[user, has_password, [role, ...]], ...],
@@ -145,6 +150,8 @@ PART = 11
 TRANSFER = 12
 MEMBERS = 13
 CHANGE = 14
+LS = 18
+HISTORY = 19
 LOGIN = 20
 RIGHTS = 21
 KINDS = {
@@ -162,6 +169,8 @@ KINDS = {
     TRANSFER: "transfer",
     MEMBERS: "members",
     CHANGE: "change members",
+    LS: "ls",
+    HISTORY: "history",
     LOGIN: "login",
     RIGHTS: "rights",
 }

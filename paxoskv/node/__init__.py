@@ -10,11 +10,12 @@ parts that serve clients).
 - Requests: `clients`, `requests`, `bundles` (many at once), `answers`, `logins`, `audit`, `local_connection` (for the
   HTTP port).
 - Writes: `proposals`, `commit_delay` and `log_time` on the leader, `forwards` on a follower.
-- Reads: `reads`, `read_gates`.
+- Reads: `reads`, `read_gates`, `browsing` (folders, and a key's history), `revision_times`.
 - Watches: `watches` (scheduling), `watch_groups` (positions in the history), `watch_index` (lookup by key).
 - Peer connections: `mesh`, `inbound`, `redial`, `peer_events`, `catch_up` (sends missing slots), `commits` (announces
   chosen slots early).
 - Peer identity: `handshake`, `founders` (initial states), `liveness`, `credentials` (TLS).
+- Features: `announcements`, `upgrade`.
 - Membership: `membership`, `member_changes`, `roster` (addresses), `joining` and `newcomers` (the two sides of a join),
   `preflight` (checks before a join), `obsolete` (directories of replaced members), `transfers` (of leadership),
   `tolerance` (how many nodes can fail).

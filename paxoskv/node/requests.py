@@ -94,6 +94,10 @@ class Requests:
             {kind: partial(self._understand_restricted, may, handler) for kind, handler in handlers.items()}
         )
 
+    def add_reads(self, handlers: Mapping[int, Handler]) -> None:
+        """Register handlers that check the user's permissions themselves, and need no audit."""
+        self._handlers.update(handlers)
+
     def when_fresh(self, work: Callable[[Waiter], object], waiter: Waiter) -> None:
         """Call `work(waiter)` once this node has applied every write acknowledged so far, or fail the waiter."""
         self._reads.read(protocol.LINEARIZABLE, 0, work, waiter)

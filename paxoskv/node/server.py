@@ -137,6 +137,7 @@ async def serve(
             await node.start(client_socket, peer_socket, credentials)
             supervisor.inform(node.watchdog.run, "watchdog")
             supervisor.inform(node.recent.run, "samples")
+            supervisor.inform(partial(node.service.timekeeper.run, config.directory), "times of revisions")
             supervisor.spawn(guard(config.directory), "guard of the files")
             try:
                 await supervisor.wait(stop)

@@ -11,6 +11,7 @@ from paxoskv.kv.replies import Reply
 from paxoskv.kv.rights import Rights
 from paxoskv.net import protocol
 from paxoskv.node import audit
+from paxoskv.node.browsing import Browsing
 from paxoskv.node.checkpointer import Checkpointer
 from paxoskv.node.commits import Commits
 from paxoskv.node.counts import Counts
@@ -25,6 +26,7 @@ from paxoskv.node.proposals import HasRoom, Proposals
 from paxoskv.node.read_gates import ReadGate, RevisionWaits, Scans
 from paxoskv.node.reads import Reads
 from paxoskv.node.requests import Requests
+from paxoskv.node.revision_times import Timekeeper
 from paxoskv.node.state_transfer import StateTransfer
 from paxoskv.node.transfers import Links, Transfers
 from paxoskv.node.turns import Turns
@@ -85,9 +87,12 @@ class Service:
         self._trail = audit.RightsAudit(engine.machine, self.freshness.age_ms)
         self.transfers = Transfers(engine, links, clock)
         self.watches = Watches(engine.machine, self.freshness, turns, clock, *watches_max)
-        self.reads = reads = Reads(engine, self.gate, self.waits, Scans(call_soon), self.freshness, limits)
+        scans = Scans(call_soon)
+        self.reads = reads = Reads(engine, self.gate, self.waits, scans, self.freshness, limits)
         ways = self.proposals, self.forwards, reads, self.watches
         self.requests = Requests(engine, *ways, limits, status)
+        self.timekeeper = Timekeeper(engine, self.freshness)
+        self.requests.add_reads(Browsing(engine, reads, scans, self.timekeeper, limits).handlers)
         self.requests.add({protocol.TRANSFER: self.transfers.understand})
 
     @property

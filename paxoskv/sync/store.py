@@ -218,6 +218,8 @@ class Store(Facade[aio.Store]):
     scan = iterating_pages(aio.Store.scan, aio.Store._pages)
     count = blocking(aio.Store.count)
     sorted_range = blocking(aio.Store.sorted_range)
+    ls = blocking(aio.Store.ls)
+    history = blocking(aio.Store.history)
     delete_range = blocking(aio.Store.delete_range)
     compact = blocking(aio.Store.compact)
     txn = blocking(aio.Store.txn)

@@ -10,12 +10,12 @@ Where to start reading: `server` (the port) and `site` (the routes).
 - Monitoring: `health`, `metrics`.
 - The page: `page` (its API), `files` (HTML and scripts), `overview` (the cluster summary).
 - Its reads: `read_requests` (parsing), `reading` (permissions), `slices` (scheduling), `folders`, `history`, `holders`.
-- Formatting: `entries`, `text`, `times`.
+- Formatting: `entries`, `text`.
 - Logins and changes: `logins`, `edits`.
 
 The port also serves `paxoskv.etcd`: `switch` finds the gRPC connections, and `gateway` translates JSON.
 
-aiohttp (`http1`) and the site are imported for the first HTTP/1 request. Only `times` runs before that.
+aiohttp (`http1`) and the site are imported for the first HTTP/1 request.
 """
 
 from __future__ import annotations

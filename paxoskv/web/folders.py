@@ -5,8 +5,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any
 
-from paxoskv.kv.store import Store
 from paxoskv.net.protocol import prefix_end
+from paxoskv.node.browsing import children, counts
 from paxoskv.web.entries import PREVIEW_BYTES, entry, identity, to_id
 from paxoskv.web.reading import State, Work
 from paxoskv.web.slices import Steps
@@ -17,8 +17,6 @@ NAMES_BYTES_MAX = 64 << 10
 """The total size of the names in one answer. Long names reduce the number of rows, to a minimum of one."""
 _CHUNK = 1000
 
-SEPARATOR = b"/"
-
 
 def rows(prefix: bytes, after: bytes, is_flat: bool) -> Work:
     """Return the work that lists the folders and keys below a prefix, starting at `after`."""
@@ -26,22 +24,17 @@ def rows(prefix: bytes, after: bytes, is_flat: bool) -> Work:
     def work(state: State) -> Steps[dict[str, Any]]:
         store, size_bytes, following = state.machine.store, 0, None
         found: list[dict[str, Any]] = []
-        for start, end in state.readable.within(max(prefix, after), prefix_end(prefix)):
-            key = _first(store, start, end)
-            while key is not None and following is None:
-                size_bytes += len(key)
-                slash = -1 if is_flat else key.find(SEPARATOR, len(prefix))
+        for child in children(store, state.readable, prefix, after, is_flat):
+            if child is not None:
+                size_bytes += len(child.name)
                 if found and (len(found) == ROWS or size_bytes > NAMES_BYTES_MAX):
-                    following = to_id(key)
-                elif slash < 0:
-                    found.append(entry(state, key, store.lend(key), PREVIEW_BYTES))
-                    key = _first(store, key + b"\0", end)
+                    following = to_id(child.name)
+                    break
+                if child.is_folder:
+                    found.append({"folder": name(child.name), **identity(child.name), "count": child.keys})
                 else:
-                    folder = key[: slash + 1]
-                    count = yield from _count(state, folder)
-                    found.append({"folder": name(folder), **identity(folder), "count": count})
-                    key = _first(store, prefix_end(folder), end)
-                yield
+                    found.append(entry(state, child.name, store.lend(child.name), PREVIEW_BYTES))
+            yield
         total = yield from _count(state, prefix)
         return {"rows": found, "next": following, "total": total, "is_partial": False}
 
@@ -83,15 +76,10 @@ def search(prefix: bytes, after: bytes, text: str) -> Work:
     return work
 
 
-def _first(store: Store, start: bytes, end: bytes) -> bytes | None:
-    """Return the first key of an interval, None if it has none."""
-    return next(store.keys_between(start, end), None) if not end or start < end else None
-
-
 def _count(state: State, prefix: bytes) -> Steps[int]:
     """Return how many keys with a prefix the visitor may read."""
     count = 0
-    for start, end in state.readable.within(prefix, prefix_end(prefix)):
-        count += state.machine.store.count(start, end)
+    for part in counts(state.machine.store, state.readable, prefix):
+        count += part
         yield
     return count

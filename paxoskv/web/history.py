@@ -5,8 +5,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any
 
-from paxoskv.kv.history import KeptEvent
-from paxoskv.kv.records import LEASE, VALUE, Record, has_expired, lend
+from paxoskv.kv.records import LEASE, VALUE, Record, lend
+from paxoskv.node.browsing import Change, changes_of
 from paxoskv.web.edits import may_change
 from paxoskv.web.entries import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
 from paxoskv.web.reading import State, Work
@@ -53,13 +53,12 @@ def changes(wanted: bytes, before: int) -> Work:
 
     def work(state: State) -> Steps[dict[str, Any]]:
         yield from prepare(state, 0)
-        kept = state.machine.store.history
-        found = list(islice(kept.changes_of(wanted, before or state.machine.revision + 1), CHANGES + 1))
+        found = list(islice(changes_of(state.machine.store, wanted, before), CHANGES + 1))
         described = []
-        for revision, event in found[:CHANGES]:
-            described.append(_change(state, event, revision))
+        for change in found[:CHANGES]:
+            described.append(_described(state, wanted, change))
             yield
-        return {"changes": described, "next": found[CHANGES - 1][0] if len(found) > CHANGES else None}
+        return {"changes": described, "next": found[CHANGES - 1].revision if len(found) > CHANGES else None}
 
     return work
 
@@ -76,7 +75,7 @@ def recent(prefix: bytes) -> Work:
             visible = (change for change in below if state.readable.covers(change[1][0], change[1][0] + b"\0"))
             found = list(islice(visible, CHANGES - len(described)))
             for revision, event in found:
-                described.append(_change(state, event, revision))
+                described.append(_described(state, event[0], Change.of(revision, event)))
                 yield
             before = first
             yield
@@ -85,11 +84,9 @@ def recent(prefix: bytes) -> Work:
     return work
 
 
-def _change(state: State, event: KeptEvent, revision: int) -> dict[str, Any]:
-    changed, packed, before = event
-    described = version(state, changed, None if packed is None else lend(packed), PREVIEW_BYTES)
-    is_expired = packed is None and before is not None and has_expired(lend(before)[LEASE])
-    return described | {"revision": revision, "time_s": state.time_s(revision), "has_expired": is_expired}
+def _described(state: State, changed: bytes, change: Change) -> dict[str, Any]:
+    when = {"revision": change.revision, "time_s": state.time_s(change.revision), "has_expired": change.has_expired}
+    return version(state, changed, change.record, PREVIEW_BYTES) | when
 
 
 def _record_at(state: State, wanted: bytes, revision: int) -> Steps[Record | None]:

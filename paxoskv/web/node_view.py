@@ -8,10 +8,10 @@ from typing import Any
 
 from paxoskv.client.survey import ASK_TIMEOUT_S_MAX, Survey, answered, ask_one, silent
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.revision_times import Times
 from paxoskv.node.server import Node
 from paxoskv.web.logins import Logins
 from paxoskv.web.slices import Slices
-from paxoskv.web.times import Timekeeper, Times
 
 
 class NodeView:
@@ -20,19 +20,18 @@ class NodeView:
     logins: the page's logins. slices: schedules the page's reads.
     """
 
-    def __init__(self, node: Node, config: NodeConfig, dialling: SSLContext | None, timekeeper: Timekeeper) -> None:
+    def __init__(self, node: Node, config: NodeConfig, dialling: SSLContext | None) -> None:
         self.node = node
         self.number = config.node
         self.directory = config.directory
         self.members = Members(node, config.node, dialling)
         self.logins = Logins(node.parts.engine.machine, node.status.cluster)
         self.slices = Slices()
-        self._timekeeper = timekeeper
 
     @property
     def times(self) -> Times:
         """The wall-clock times of revisions."""
-        return self._timekeeper.times
+        return self.node.service.timekeeper.times
 
 
 FRESH_S = 0.5

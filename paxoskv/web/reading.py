@@ -6,14 +6,13 @@ These are stale reads, like `paxoskv get --consistency stale`, because operators
 from __future__ import annotations
 
 import time
-from bisect import bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.rights import READ, Interval
 from paxoskv.net import protocol
 from paxoskv.node.answers import denial
+from paxoskv.node.browsing import Readable
 from paxoskv.node.local_connection import Failed
 from paxoskv.web.node_view import NodeView
 from paxoskv.web.slices import Steps
@@ -21,32 +20,6 @@ from paxoskv.web.visitor import Visitor
 
 SEARCH_S = 1.0
 """After this time, a search returns what it has found so far."""
-
-
-class Readable:
-    """The keys that a visitor may read, as sorted intervals that do not touch. An end of b"" is unbounded."""
-
-    def __init__(self, intervals: list[Interval]) -> None:
-        self._intervals = intervals
-
-    def within(self, start: bytes, end: bytes) -> Iterator[Interval]:
-        """Yield the parts of them that lie in an interval."""
-        first = max(0, bisect_right(self._intervals, start, key=_start) - 1)
-        for at in range(first, len(self._intervals)):
-            low, high = self._intervals[at]
-            if end and low >= end:
-                return
-            low, high = max(low, start), min(filter(None, (high, end)), default=b"")
-            if not high or low < high:
-                yield low, high
-
-    def covers(self, start: bytes, end: bytes) -> bool:
-        """Whether all keys of an interval may be read."""
-        return next(self.within(start, end), None) == (start, end)
-
-
-def _start(interval: Interval) -> bytes:
-    return interval[0]
 
 
 class State(NamedTuple):
@@ -124,10 +97,8 @@ def _readable(view: NodeView, visitor: Visitor, asked: ReadRequest) -> Readable:
     if distrusted is not None:
         raise Failed(protocol.UNAVAILABLE, distrusted)
     rights, user, (start, end, _, is_for_admins) = view.node.service.rights, visitor.present_user, asked
-    if rights.allows(user, READ, start, end) and (not is_for_admins or not rights.is_enforced or rights.is_admin(user)):
-        return Readable([(start, end)])
-    readable = Readable(rights.readable_by(user) if user is not None and not is_for_admins else [])
-    if next(readable.within(start, end), None) is None:
+    readable = Readable.of(rights, user, start, end)
+    if readable is None or (is_for_admins and rights.is_enforced and not rights.is_admin(user)):
         raise Failed(protocol.DENIED, denial(user))
     return readable
 

@@ -23,7 +23,6 @@ from paxoskv.node.server import BACKLOG, Node
 from paxoskv.node.settings import parse_address
 from paxoskv.web.allowed_hosts import AllowedHosts
 from paxoskv.web.switch import Switch
-from paxoskv.web.times import Timekeeper
 
 if TYPE_CHECKING:
     from paxoskv.web.http1 import Http1
@@ -58,7 +57,7 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
         return
 
     url = f"{'http' if credentials is None else 'https'}://{address}/"
-    started: asyncio.Future[tuple[Node, Api, Timekeeper]] = asyncio.get_running_loop().create_future()
+    started: asyncio.Future[tuple[Node, Api]] = asyncio.get_running_loop().create_future()
     api: Api | None = None
 
     def open_site(node: Node) -> None:
@@ -66,10 +65,8 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
         api = Api(node, "" if config.etcd_url else ETCD_IS_OFF)
         node.parts.mesh.handshake.etcd_url = config.etcd_url
         node.status.gauges["http"] = lambda: url
-        timekeeper = Timekeeper(node, config.directory)
-        stack.push_async_callback(timekeeper.close)
         stack.push_async_callback(api.close)
-        started.set_result((node, api, timekeeper))
+        started.set_result((node, api))
 
     wants_certificate = credentials is not None and config.tls_client_auth == "required"
 

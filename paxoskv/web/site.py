@@ -18,7 +18,6 @@ from paxoskv.web import health, metrics
 from paxoskv.web.gateway import Gateway, failure, json_response
 from paxoskv.web.node_view import NodeView
 from paxoskv.web.page import Page
-from paxoskv.web.times import Timekeeper
 
 
 class Site:
@@ -30,10 +29,10 @@ class Site:
         self.view: NodeView | None = None
         self.gateway: Gateway | None = None
 
-    def open(self, node: Node, api: Api, timekeeper: Timekeeper) -> None:
+    def open(self, node: Node, api: Api) -> None:
         """Answer for `node` from now on."""
         self.gateway = Gateway(api)
-        self.view = NodeView(node, self._config, self._dialling, timekeeper)
+        self.view = NodeView(node, self._config, self._dialling)
 
     async def close(self) -> None:
         """Stop querying the other members."""

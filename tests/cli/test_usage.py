@@ -158,7 +158,7 @@ def test_every_command_has_help_that_says_all_in_full(call: Call) -> None:
     [
         ("set k v", "paxoskv put"),
         ("del k", "paxoskv delete"),
-        ("ls", "paxoskv range"),
+        ("list", "paxoskv range"),
         ("help", "paxoskv --help"),
         ("exists k", "paxoskv get KEY, which exits with code 1 if the key does not exist"),
         ("expire k 10", "paxoskv touch KEY SECONDS"),

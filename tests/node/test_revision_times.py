@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.web.times import LOOK_S, PRECISE_S, PRECISION, THIN_EVERY, Times
+from paxoskv.node.revision_times import LOOK_S, PRECISE_S, PRECISION, THIN_EVERY, Times
 
 NEW_S = 0.0
 

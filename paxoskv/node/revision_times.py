@@ -17,7 +17,8 @@ from typing import NamedTuple
 
 from zlib_ng.zlib_ng import crc32
 
-from paxoskv.node.server import Node
+from paxoskv.node.engine import Engine
+from paxoskv.node.freshness import Freshness
 from paxoskv.storage.directory import FILE_MODE
 
 LOOK_S = 1.0
@@ -112,48 +113,35 @@ def _is_precise(from_s: float, until_s: float, now_s: float) -> bool:
 
 
 class Timekeeper:
-    """Samples a node until it is closed, and saves the samples in the node's directory.
+    """Samples a node's state, and saves the samples in the node's directory."""
 
-    It starts with the node, long before the page is first opened.
-    """
-
-    def __init__(self, node: Node, directory: Path) -> None:
-        self._node = node
-        self._path = directory / NAME
+    def __init__(self, engine: Engine, freshness: Freshness) -> None:
+        self._engine = engine
+        self._freshness = freshness
         self.times = Times()
-        self._task = asyncio.create_task(self._run(), name="times of revisions")
-        self._task.add_done_callback(_log_failure)
 
-    async def close(self) -> None:
-        """Stop, and save the times."""
-        self._task.cancel()
-        await asyncio.gather(self._task, return_exceptions=True)
-
-    async def _run(self) -> None:
-        self.times = await asyncio.to_thread(_read, self._path)
+    async def run(self, directory: Path) -> None:
+        """Load the earlier samples, and take new ones until cancelled."""
+        path = directory / NAME
+        self.times = await asyncio.to_thread(_read, path)
         saved_s = time.monotonic()
         try:
             while True:
-                self._sample()
+                self.sample()
                 if time.monotonic() - saved_s > SAVE_S:
                     saved_s = time.monotonic()
-                    await asyncio.to_thread(_write, self._path, self.times.dump())
+                    await asyncio.to_thread(_write, path, self.times.dump())
                 await asyncio.sleep(LOOK_S)
         finally:
-            _write(self._path, self.times.dump())
+            self.sample()
+            _write(path, self.times.dump())
 
-    def _sample(self) -> None:
+    def sample(self) -> None:
         """Record the current revision, unless this node may be missing later ones."""
-        machine, freshness = self._node.parts.engine.machine, self._node.service.freshness
-        age_ms = freshness.age_ms()
+        machine, age_ms = self._engine.machine, self._freshness.age_ms()
         if age_ms is not None and age_ms <= AGE_MS_MAX:
-            self.times.look(machine.revision, (machine.now_ms + freshness.since_applied_ms()) / 1000, time.time())
-
-
-def _log_failure(task: asyncio.Task[None]) -> None:
-    """Log an error of the task. The node continues without the times (P38)."""
-    if not task.cancelled() and task.exception() is not None:
-        log.error("times of changes are lost: please report this", exc_info=task.exception())
+            log_s = (machine.now_ms + self._freshness.since_applied_ms()) / 1000
+            self.times.look(machine.revision, log_s, time.time())
 
 
 def _read(path: Path) -> Times:
