@@ -15,19 +15,26 @@ async def add(cluster: Cluster, within_s: float, old: int = 0) -> int:
     within_s: the timeout of each step. old: the node that it replaces, which may be dead, or 0.
     Raises: ValueError if the cluster cannot take more nodes; PaxoskvError, and a node that was added stays a learner.
     """
+    node = await add_learner(cluster, within_s, old)
+    async with connect(cluster.endpoints, timeout_s=within_s) as kv:
+        await _change(cluster, kv, within_s, PROMOTE, node, old)
+    return node
+
+
+async def add_learner(cluster: Cluster, within_s: float, old: int = 0) -> int:
+    """Start a new node as a learner, and return its number once it has caught up. See `add`."""
     planned = cluster.next_address()
     if planned is None:
         raise ValueError(f"{LATER_MAX} nodes have joined this cluster, which is the limit: create a new cluster")
     node, addresses = planned
     async with connect(cluster.endpoints, timeout_s=within_s) as kv:
         await members.change(kv, ADD, node, f"{LOOPBACK}:{addresses.peer}", old)
-        await cluster.let_in(node, addresses)
-        await cluster.start(node)
-        for wait in (cluster.wait_until_it_answers, cluster.wait_until_caught_up):
-            if not await wait(node, within_s):
-                words = cluster.member(node).last_words()
-                raise Unavailable(f"node {node} has not caught up within {within_s:g} s: {words}")
-        await _change(cluster, kv, within_s, PROMOTE, node, old)
+    await cluster.let_in(node, addresses)
+    await cluster.start(node)
+    for wait in (cluster.wait_until_it_answers, cluster.wait_until_caught_up):
+        if not await wait(node, within_s):
+            words = cluster.member(node).last_words()
+            raise Unavailable(f"node {node} has not caught up within {within_s:g} s: {words}")
     return node
 
 

@@ -114,6 +114,11 @@ class Cluster:
         return [node for node, member in self._members.items() if not member.was_removed]
 
     @property
+    def founders(self) -> list[int]:
+        """The nodes that did not join later, without those that were removed."""
+        return [node for node in self.nodes if node <= self._number_max - LATER_MAX]
+
+    @property
     def minority(self) -> int:
         """How many nodes may be broken permanently at the same time."""
         return (len(self.nodes) - 1) // 2
@@ -144,19 +149,27 @@ class Cluster:
         """How many more nodes can join."""
         return self._number_max - max(self._members)
 
+    @property
+    def next_number(self) -> int:
+        """The number of the next node."""
+        return max(self._members) + 1
+
     def next_address(self) -> tuple[int, Addresses] | None:
         """Return the number and the ports of the next node, or None if no more can join."""
-        node = max(self._members) + 1
+        node = self.next_number
         has_http = self._members[node - 1].addresses.http is not None
         return None if node > self._number_max else (node, _addresses(self._ports, has_http))
 
-    async def let_in(self, node: int, addresses: Addresses) -> None:
-        """Create the files and links of a node that will join, without starting it."""
+    async def let_in(self, node: int, addresses: Addresses, rejoins: bool = False) -> None:
+        """Create the files and links of a node that will join, without starting it.
+
+        rejoins: it has the addresses of a member that has lost its disk, and replaces that member by itself.
+        """
         root = next(iter(self._members.values())).config_file.parent
         member = Member(root, node, addresses, _page(root, node, self._shim), self.build)
         known = {number: other.addresses for number, other in self._members.items() if not other.was_removed}
         await self.network.let_in(node, {**known, node: addresses})
-        member.config_file.write_text(self._text_of_newcomer(member))
+        member.config_file.write_text(self._text_of_newcomer(member, rejoins))
         self._members[node] = member
 
     def let_go(self, node: int) -> None:
@@ -286,12 +299,14 @@ class Cluster:
         cluster = ",".join(f"{node}={address}" for node, address in listed.items())
         return self._config_text(member, {"node": member.number, "cluster": cluster, "cluster_token": "testbed"})
 
-    def _text_of_newcomer(self, member: Member) -> str:
-        """Return a configuration that joins through any running node, bypassing the proxies."""
+    def _text_of_newcomer(self, member: Member, rejoins: bool) -> str:
+        """Return a configuration that joins through running nodes, bypassing the proxies."""
         running = [other for other in self._members.values() if other.runs and not other.is_paused]
-        asked = (running or list(self._members.values()))[-1]
-        own = f"{LOOPBACK}:{member.addresses.peer}"
-        return self._config_text(member, {"join": f"{LOOPBACK}:{asked.addresses.peer}", "listen_peer": own})
+        through = [f"{LOOPBACK}:{other.addresses.peer}" for other in running or self._members.values()]
+        values: dict[str, object] = {"join": through[-1], "listen_peer": f"{LOOPBACK}:{member.addresses.peer}"}
+        if rejoins:
+            values |= {"join": ",".join(through), "rejoin": True, "rejoin_delay_s": 0}
+        return self._config_text(member, values)
 
     def _config_text(self, member: Member, values: Mapping[str, object]) -> str:
         number = member.number

@@ -35,12 +35,16 @@ class Stage:
 
     # Choosing
 
-    def victim(self, random: Random) -> int:
-        """Return a random node. In half of the cases, return the leader if there is one."""
-        leader = self.observer.leader
-        if leader in self.cluster.nodes and random.random() < 0.5:
+    def victim(self, random: Random, among: Sequence[int] = ()) -> int:
+        """Return a random node, of all unless some are named. In half of the cases, return the leader if it is one."""
+        leader, among = self.observer.leader, among or self.cluster.nodes
+        if leader is not None and leader in among and random.random() < 0.5:
             return leader
-        return random.choice(self.cluster.nodes)
+        return random.choice(among)
+
+    def founder(self, random: Random) -> int:
+        """Return a victim that did not join later. Only its number and its cluster are in its configuration."""
+        return self.victim(random, self.cluster.founders)
 
     def leader_or_any(self, random: Random) -> int:
         """Return the leader; any node if none is known."""

@@ -68,7 +68,7 @@ async def _copy_chunk(stage: Stage, random: Random) -> AsyncIterator[str]:
     hold_s=(0, 0),
 )
 async def _emptied_directory(stage: Stage, random: Random) -> AsyncIterator[str]:
-    node = stage.victim(random)
+    node = stage.founder(random)
     arguments = random.choice(((), ("--bootstrap",)))
     await stage.cluster.kill(node)
     directory = stage.cluster.member(node).directory
@@ -84,7 +84,8 @@ async def _emptied_directory(stage: Stage, random: Random) -> AsyncIterator[str]
 
 @fault("swapped-directories", "start two nodes on each other's directory", "R14 P34", Lane.NODES, hold_s=(0, 0))
 async def _swapped_directories(stage: Stage, random: Random) -> AsyncIterator[str]:
-    nodes = random.sample(stage.cluster.nodes, 2)
+    founders = stage.cluster.founders
+    nodes = random.sample(founders if len(founders) > 1 else stage.cluster.nodes, 2)
     await asyncio.gather(*(stage.cluster.kill(node) for node in nodes))
     first, second = (stage.cluster.member(node).directory for node in nodes)
     _swap(first, second)
@@ -103,7 +104,7 @@ async def _swapped_directories(stage: Stage, random: Random) -> AsyncIterator[st
     hold_s=(0, 0),
 )
 async def _stale_backup(stage: Stage, random: Random) -> AsyncIterator[str]:
-    node = stage.victim(random)
+    node = stage.founder(random)
     directory = stage.cluster.member(node).directory
     backup = directory.with_suffix(".backup")
     await stage.cluster.kill(node)
@@ -126,7 +127,7 @@ async def _stale_backup(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 @fault("late-at-boot", "start a node before its disk or its certificate is available", "R34", Lane.NODES, hold_s=(0, 0))
 async def _late_at_boot(stage: Stage, random: Random) -> AsyncIterator[str]:
-    node = stage.victim(random)
+    node = stage.founder(random)
     what = random.choice(("disk", "certificate"))
     await stage.cluster.kill(node)
     directory = stage.cluster.member(node).directory
@@ -146,7 +147,7 @@ async def _late_at_boot(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 @fault("foreign-directory", "start a node on the directory of another cluster", "R14 P34", Lane.NODES, hold_s=(0, 0))
 async def _foreign_directory(stage: Stage, random: Random) -> AsyncIterator[str]:
-    node = stage.victim(random)
+    node = stage.founder(random)
     await stage.cluster.kill(node)
     directory = stage.cluster.member(node).directory
     kept = _set_aside(directory)
@@ -163,7 +164,7 @@ async def _foreign_directory(stage: Stage, random: Random) -> AsyncIterator[str]
 )
 async def _copied_member(stage: Stage, random: Random) -> AsyncIterator[str]:
     """The copy may be refused and exit, or keep running alone. The others must accept only the real member."""
-    member = stage.cluster.member(stage.victim(random))
+    member = stage.cluster.member(stage.founder(random))
     await stage.cluster.kill(member.number)
     with tempfile.TemporaryDirectory() as root:
         copied, ports = Path(root, "copy"), Ports()
@@ -236,7 +237,7 @@ def _pick(directory: Path, random: Random) -> Path:
 
 async def _damage_and_restart(stage: Stage, random: Random, damage: Damage) -> str:
     """Damage one stopped node, start it, and make sure that it serves again in the end."""
-    node = stage.victim(random)
+    node = stage.founder(random)
     await stage.cluster.kill(node)
     directory = stage.cluster.member(node).directory
     kept = directory.with_suffix(".kept")

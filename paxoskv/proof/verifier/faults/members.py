@@ -1,4 +1,4 @@
-"""Membership faults: nodes are added and removed under load, and some are killed meanwhile."""
+"""Membership faults: nodes are added and removed under load, some are killed meanwhile, and some lose their disks."""
 
 from __future__ import annotations
 
@@ -7,12 +7,17 @@ from functools import partial
 from random import Random
 
 from paxoskv.errors import PaxoskvError
+from paxoskv.launcher.process import THIS
 from paxoskv.proof.testbed import changes
+from paxoskv.proof.testbed.builds import NEXT
 from paxoskv.proof.verifier.faults.base import Lane, fault
 from paxoskv.proof.verifier.stage import CATCH_UP_TIMEOUT_S, Stage
 
 NEWCOMERS = 3
 """The new nodes that one such fault needs."""
+
+FOUNDERS_KEPT = 2
+"""Faults in files need founders, because a node that joined asks to join again if its directory is empty."""
 
 
 @fault(
@@ -39,6 +44,73 @@ async def _members(stage: Stage, random: Random) -> AsyncIterator[str]:
         if not await _change(stage, partial(changes.remove, stage.cluster, leaving, CATCH_UP_TIMEOUT_S)):
             return
         await _kill_and_start(stage, random)
+
+
+@fault("rejoin", "a voter loses its disk and rejoins; another is killed once it is ready", "S38 P3 P17", Lane.NODES)
+async def _rejoin(stage: Stage, random: Random) -> AsyncIterator[str]:
+    cluster = stage.cluster
+    spared = cluster.founders if len(cluster.founders) <= FOUNDERS_KEPT else []
+    if not _can_rejoin(stage, newcomers=1) or not cluster.minority:
+        yield ""
+        return
+    old = stage.victim(random, stage.others(*spared))
+    new = await _lose_disk(stage, old, "voter")
+    if new is None:
+        yield f"node {old}, in vain"
+        return
+    other = stage.victim(random, stage.others(new))
+    await cluster.kill(other)
+    yield f"node {old} as node {new}, then node {other} killed"
+    await stage.bring_back(other)
+
+
+@fault("rejoin-learner", "a learner is added, loses its disk, rejoins, and is removed", "S38 P3 P17", Lane.NODES)
+async def _rejoin_learner(stage: Stage, random: Random) -> AsyncIterator[str]:
+    old = stage.cluster.next_number
+    adding = partial(changes.add_learner, stage.cluster, CATCH_UP_TIMEOUT_S)
+    if not _can_rejoin(stage, newcomers=2) or not await _change(stage, adding):
+        yield ""
+        return
+    await _wait_until_all_have_met(stage, old)
+    new = await _lose_disk(stage, old, "learner")
+    yield f"node {old}, in vain" if new is None else f"node {old} as node {new}"
+    await _change(stage, partial(changes.remove, stage.cluster, new or old, CATCH_UP_TIMEOUT_S))
+
+
+def _can_rejoin(stage: Stage, newcomers: int) -> bool:
+    """Return whether enough numbers are left, and the nodes report when they have rejoined."""
+    return stage.cluster.room >= newcomers and stage.cluster.build in (THIS, NEXT)
+
+
+async def _wait_until_all_have_met(stage: Stage, node: int) -> None:
+    """Wait until a learner is known. A member that has never met it would give its number out again."""
+    for other in stage.others(node):
+        await stage.cluster.member(other).wait_for(CATCH_UP_TIMEOUT_S, lambda status: node in status["peers"])
+
+
+async def _lose_disk(stage: Stage, old: int, part: str) -> int | None:
+    """Start a node's machine on an empty directory, and return its new number as soon as it is ready.
+
+    If it does not get there, that is a surprise, and the old disk is put back.
+    """
+    cluster, new = stage.cluster, stage.cluster.next_number
+    lost = cluster.member(old)
+    await cluster.kill(old)
+    await cluster.let_in(new, lost.addresses, rejoins=True)
+    cluster.let_go(old)
+    await cluster.start(new)
+    status = await cluster.member(new).wait_for(CATCH_UP_TIMEOUT_S, lambda status: status["predecessor"] is None)
+    if status is None:
+        stage.surprise(f"node {old} has not rejoined after it lost its disk: {cluster.member(new).last_words()}")
+        await cluster.kill(new)
+        cluster.let_go(new)
+        lost.was_removed = False
+        await stage.bring_back(old)
+        return None
+    parts = {member["node"]: member["part"] for member in status["members"]}
+    if status["node"] != new or parts.get(new) != part or old in parts:
+        stage.surprise(f"node {status['node']} is ready in the place of {part} {old}, but the members are {parts}")
+    return new
 
 
 async def _kill_and_start(stage: Stage, random: Random) -> None:
