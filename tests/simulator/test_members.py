@@ -6,11 +6,12 @@ import pytest
 
 from paxoskv.kv.members import ALPHA, VOTER
 from paxoskv.kv.replies import APPLIED, MEMBERS_CHANGED
+from paxoskv.node.member_changes import MemberChanges
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.lease import Hold
 from paxoskv.paxos.quorum import Quorums
-from paxoskv.proof.simulator import draw, run_plan, swarm
-from paxoskv.proof.simulator.changing_members import MADE, MEMBERS, REPLACEMENT, RIVALS
+from paxoskv.proof.simulator import draw, ending, run_plan, swarm
+from paxoskv.proof.simulator.changing_members import MADE, MEMBERS, REJOIN, REPLACEMENT, RIVALS
 from paxoskv.proof.simulator.electorate import Electorate
 from tests.simulator.test_oracle import Bench
 
@@ -39,6 +40,11 @@ def test_a_share_of_all_seeds_has_each_kind_of_changes() -> None:
                 "heartbeat of a leader of former members",
             },
         ),
+        pytest.param(
+            REJOIN,
+            {"voter rejoined", "learner rejoined", "late disk keeps its member", "obsolete directory rejoined"},
+            marks=pytest.mark.long,
+        ),
         (
             REPLACEMENT,
             {
@@ -60,6 +66,21 @@ def test_what_such_lives_are_made_for_happens(kind: str, marks: set[str], monkey
         if marks <= seen:
             return
     raise AssertionError(f"never seen: {marks - seen}")
+
+
+@pytest.mark.parametrize(
+    ("name", "broken", "complaint"),
+    [
+        ("renew", lambda self, node: ("never", 0), "no rejoin of"),
+        ("predecessor", None, "is ready in the place of a voter"),
+    ],
+)
+def test_a_rejoin_that_never_ends_or_ends_too_early_is_seen(name, broken, complaint, monkeypatch) -> None:
+    monkeypatch.setattr(swarm, "SAFETY_S", (2.0,))
+    monkeypatch.setattr(ending, "REJOIN_S", 2.0)
+    monkeypatch.setattr(MemberChanges, name, broken)
+    results = (run_plan(draw(seed, nodes=3, kinds=(REJOIN,))) for seed in range(1, 41))
+    assert complaint in next(result.violation for result in results if not result.passed)
 
 
 def with_one_hold_for_all_leaders(patch: pytest.MonkeyPatch) -> None:

@@ -27,6 +27,7 @@ async def test_a_learner_rejoins_and_is_removed(live):
     await live.is_sound()
 
 
+@pytest.mark.long
 async def test_a_node_that_does_not_rejoin_is_a_surprise_and_gets_its_disk_back(live, monkeypatch):
     monkeypatch.setattr(members, "CATCH_UP_TIMEOUT_S", 0)
     monkeypatch.setattr(live.cluster, "_text_of_newcomer", lambda *_, **__: "")

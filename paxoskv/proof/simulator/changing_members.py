@@ -30,8 +30,17 @@ PER_S = (0.5, 2.0, 8.0)
 REPLACEMENT = "replacement"
 """The name of the fault that replaces a node. A minority stays one under it, so such runs may also lose disks."""
 
-MADE = (MEMBERS, RIVALS, REPLACEMENT)
+REJOIN = "rejoin"
+"""The name of the fault that takes a disk away from a node with `rejoin`. Such runs lose no other disks."""
+
+REJOINS_SHARE = 0.12
+"""The share of the runs without other changes in which nodes rejoin."""
+
+MADE = (MEMBERS, RIVALS, REPLACEMENT, REJOIN)
 """These faults are drawn here, because each needs a special plan."""
+
+FEW_KINDS = 4
+"""If `rejoin` is one of at most this many requested kinds, every run has it."""
 
 RIVAL_NODES = 5
 """Two of these nodes are not members, and one of the two becomes a member."""
@@ -49,9 +58,11 @@ def perhaps_with_members(plan: Plan, kinds: Sequence[str], ruinous: Sequence[str
     ruinous: the faults that such a run must not have.
     """
     rng = Random(f"{plan.seed}/members")
-    made = [kind for kind in MADE if kind in kinds]
+    made = [kind for kind in MADE if kind in kinds and kind != REJOIN]
     if not made or (rng.random() >= SHARE and len(made) < len(kinds)):
-        return plan
+        is_only_change = not made and len(kinds) <= FEW_KINDS
+        has_rejoins = REJOIN in kinds and (is_only_change or rng.random() < REJOINS_SHARE)
+        return _with_rejoins(plan, ruinous, rng) if has_rejoins else plan
     if REPLACEMENT in made and (len(made) == 1 or rng.random() < REPLACEMENTS_SHARE):
         alpha = rng.choice((2, 4, 16, 64))
         return _with(replace(plan, forced={}), REPLACEMENT, rng.choice((0.5, 2.0)), alpha, rng)
@@ -60,6 +71,14 @@ def perhaps_with_members(plan: Plan, kinds: Sequence[str], ruinous: Sequence[str
         return with_rivals(plan, rng)
     alpha = rng.choice((1, 2, 4, 16, 64))
     return _with(plan, MEMBERS, rng.choice(PER_S), alpha, rng)
+
+
+def _with_rejoins(plan: Plan, ruinous: Sequence[str], rng: Random) -> Plan:
+    """Return the plan with disks that are lost, and with newcomers that repeat their requests soon."""
+    knobs = {**plan.knobs, "paxoskv.node.joining.RETRY_S": rng.choice((0.05, 0.2))}
+    events = tuple(event for event in plan.events if event.kind not in ruinous)
+    plan = replace(plan, forced={}, knobs=knobs, events=events)
+    return _with(plan, REJOIN, rng.choice((1.0, 3.0)), rng.choice((2, 4, 16, 64)), rng)
 
 
 def _with(plan: Plan, kind: str, per_s: float, alpha: int, rng: Random) -> Plan:

@@ -8,6 +8,7 @@ from random import Random
 
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.exits import BUG, JOURNAL_FAILED, NOT_YET, OK, QUARANTINED
+from paxoskv.node.joining import Joined
 from paxoskv.proof.simulator.disk import Disk, Image
 from paxoskv.proof.simulator.instrumented import Watcher
 from paxoskv.proof.simulator.marks import Marks
@@ -84,18 +85,20 @@ class Cluster:
         if not node.is_up and not node.retired:
             node.start()
 
-    def let_in(self, address: str = "") -> SimulatedNode:
+    def let_in(self, address: str = "", joined: Joined | None = None) -> SimulatedNode:
         """Start a node with an empty disk, which waits until it is added to the cluster.
 
-        address: where peers reach it, if it takes over the address of another node.
+        address: where peers reach it, if it takes over the address of another node. joined: the cluster's answer, if
+        the node has it already.
         """
-        some, number = next(iter(self.nodes.values())), max(self.disks) + 1
+        some, number = next(iter(self.nodes.values())), max(self.disks) + 1 if joined is None else joined.node
         join = ",".join(f"127.0.0.1:{PEER_PORT + node}" for node in self.nodes)
         address = address or f"127.0.0.1:{PEER_PORT + number}"
         config = replace(
             some.config, node=number, join=join, listen_peer=address, listen_client="", advertise_client=""
         )
         node = self._add(config)
+        node.told = None if joined is None else joined.roll
         self.on_node(node)
         node.start()
         return node

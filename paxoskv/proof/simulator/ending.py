@@ -30,6 +30,9 @@ TOLD_S = 20.0
 EXPIRY_S = 20.0
 """Every lease must have ended within this time after that. None lives longer than a few seconds."""
 
+REJOIN_S = 60.0
+"""Every machine that has lost its disk must have taken its place this long after everything was healed."""
+
 LOOK_S = 0.1
 SAFE_HALT_S = 3.0
 OPERATIONS_MIN = 3
@@ -45,6 +48,7 @@ class Ending:
 
     def run(self) -> None:
         """Heal, wait, and judge. Raises: Violation."""
+        self._demand_rejoins()
         core = self._choose_core()
         self._heal(core)
         if not core:
@@ -58,6 +62,18 @@ class Ending:
         self._demand_level()
         self._demand_told()
         self._demand_expiry()
+
+    def _demand_rejoins(self) -> None:
+        """With everything healed, a machine that has lost its disk becomes a member again without an operator (P17)."""
+        scene, unready = self._scene, self._scene.rejoins.unready
+        if not unready:
+            return
+        for link in scene.network.links(scene.ids):
+            link.set_bandwidth(0)
+        self._heal(list(scene.cluster.nodes.values()))
+        if not self._wait(REJOIN_S, lambda: not unready):
+            roles = _roles(list(scene.cluster.nodes.values()))
+            self._world.fail("P17", f"{REJOIN_S} s after everything was healed, no rejoin of {unready}; {roles}")
 
     def _demand_progress(self, core: list[SimulatedNode]) -> None:
         """Every program makes progress with only the healed nodes (I11)."""

@@ -194,6 +194,7 @@ class Run(Watcher):
             self._users.end()
         for program in self._programs:
             program.kill()
+        self._scene.rejoins.close()
         self._cluster.close()
 
     def result(self, violation: Violation | None, wall_s: float) -> Result:

@@ -14,6 +14,7 @@ from paxoskv.proof.simulator.links import Link
 from paxoskv.proof.simulator.network import Network
 from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.process import Process
+from paxoskv.proof.simulator.rejoins import Rejoins
 from paxoskv.proof.simulator.replacement import Replacement
 from paxoskv.proof.simulator.rude import RudeClient
 from paxoskv.proof.simulator.world import Act, World
@@ -36,6 +37,7 @@ class Scene:
         self.judge = judge
         self.sync_s = sync_s
         self.anything_goes = True
+        self.rejoins = Rejoins(cluster, judge.model)
         self._rude = 0
         self._replacement: Replacement | None = None
 

@@ -49,7 +49,7 @@ class Stage:
     def leader_or_any(self, random: Random) -> int:
         """Return the leader; any node if none is known."""
         leader = self.observer.leader
-        return random.choice(self.cluster.nodes) if leader is None else leader
+        return leader if leader is not None and leader in self.cluster.nodes else random.choice(self.cluster.nodes)
 
     def others(self, *nodes: int) -> list[int]:
         """Return all nodes but these."""

@@ -14,7 +14,7 @@ from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter
 from paxoskv.node.server import Node
 from paxoskv.paxos.ballot import NodeId, Slot
-from paxoskv.proof.simulator.changing_members import MEMBERS, REPLACEMENT
+from paxoskv.proof.simulator.changing_members import MEMBERS, REJOIN, REPLACEMENT
 from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
@@ -60,6 +60,17 @@ def replacement(scene: Scene, rng: Random) -> None:
         old.kill(reset=False)
         old.retired = old.disk.ruined = "its machine has broken down"
     scene.replace(old, rng)
+
+
+@fault(REJOIN, "S38 P3 P17", "a voter or a learner loses its disk, or gets it late, and rejoins by itself")
+def rejoin(scene: Scene, rng: Random) -> None:
+    """Often the next disk is lost at the very moment when the node reports that it is ready."""
+    if rng.random() < 0.2:
+        scene.rejoins.add_learner(rng)
+    late_s = rng.choice((None, None, None, 0.1, 0.4, 1.5))
+    machine = scene.rejoins.lose_disk(scene.victim(rng), rng, late_s)
+    if machine is not None and rng.random() < 0.4:
+        machine.on_ready = lambda: scene.later(0.0, lambda: rejoin(scene, rng))
 
 
 def propose(scene: Scene, leader: SimulatedNode, voters: Collection[NodeId], phase2: int) -> bool:
