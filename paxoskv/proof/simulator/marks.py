@@ -147,6 +147,7 @@ MARKS: dict[str, str] = {
     "leader of former members beside a lease": "while the leader of the current members has a lease (P24)",
     "heartbeat of a leader of former members": "it reaches a follower of the current leader (P17)",
     "key expired by itself": "it was put with a time to live",
+    "write beside overdue keys": "expired keys wait to be removed, and have to count as absent",
     "lease expired": "the time of a lease is over",
     "lease gone while its owner asked for more time": "a lease ends while a renewal is under way",
     "lease lost by its owner": "an owner that keeps its lease alive has to give it up",
