@@ -16,6 +16,7 @@ from paxoskv.kv.rights import Rights
 from paxoskv.net.protocol import prefix_end
 from paxoskv.web.entries import PREVIEW_BYTES, identity, to_id
 from paxoskv.web.history import prepare
+from paxoskv.web.logins import LEASE_MS as LOGIN_LEASE_MS
 from paxoskv.web.reading import State, Work
 from paxoskv.web.slices import Steps
 from paxoskv.web.text import name, readable, unrounded
@@ -35,11 +36,13 @@ SHOWN_MAX = 10
 
 
 def leases(after: int) -> Work:
-    """Return the work that lists the leases with numbers above `after`."""
+    """Return the work that lists the leases with numbers above `after`, except those of logins."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
         machine, owners = state.machine, state.machine.rights.owners
-        views, described = machine.list_leases(after, LEASES + 1), []
+        logins = yield from _logins(state)
+        views = [view for view in machine.list_leases(after, LEASES + 1 + len(logins)) if view.lease not in logins]
+        total, described = max(machine.leases - len(logins), 0), []
         for view in views[:LEASES]:
             described.append(
                 {
@@ -55,9 +58,19 @@ def leases(after: int) -> Work:
             )
             yield
         following = unrounded(views[LEASES - 1].lease) if len(views) > LEASES else None
-        return {"leases": described, "next": following, "total": machine.leases, "mark": None}
+        return {"leases": described, "next": following, "total": total, "mark": None}
 
     return work
+
+
+def _logins(state: State) -> Steps[set[int]]:
+    """Return the leases that stand for logins on the page."""
+    machine, found, last = state.machine, set[int](), 0
+    while machine.rights.users and (views := machine.list_leases(last, _CHUNK)):
+        found.update(view.lease for view in views if view.ttl_ms == LOGIN_LEASE_MS and not view.keys)
+        last = views[-1].lease
+        yield
+    return found
 
 
 def locks(prefix: bytes, after: bytes, text: str) -> Work:

@@ -17,6 +17,7 @@ from paxoskv.net import passwords, protocol
 from paxoskv.node.local_connection import Failed, LocalConnection
 from paxoskv.web import slices
 from paxoskv.web.entries import to_id
+from paxoskv.web.logins import LOGIN_S
 from paxoskv.web.page import BODY_BYTES_MAX
 from tests.support import PortLease
 from tests.web.nodes import Visitor, config_in, running
@@ -232,3 +233,13 @@ async def test_a_folder_is_deleted_only_by_who_may_write_all_of_it(town: tuple[V
     assert await post("folder", id=jobs, modified=0) == 409
     assert await post("folder", id=jobs, modified=1) == 200
     assert [entry.key async for entry in root.scan("")] == [b"config/color"]
+
+
+async def test_logins_are_not_listed_as_leases(town: tuple[Visitor, paxoskv.Client, str]) -> None:
+    visitor, root, _ = town
+    async with visitor.session.post("/page/login", json={"user": "root", "password": "password"}) as response:
+        assert response.status == 200
+    lease = (await root.grant(LOGIN_S)).lease
+    async with visitor.session.get("/page/leases") as response:
+        listed = await response.json()
+    assert ([one["lease"] for one in listed["leases"]], listed["total"]) == ([lease], 1)
