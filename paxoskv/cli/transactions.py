@@ -68,6 +68,8 @@ def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
        "then": [{"op": "put", "key": "k", "value": "w", "previous": true}],
        "else": [{"op": "txn", "compare": [], "then": [{"op": "get", "key": "k"}]}]}
     """
+    if interactive and file != "-":
+        raise click.UsageError("Give FILE or --interactive, not both.")
     plan = _plan(file, interactive)
     if not (plan.compare or plan.then or plan.otherwise):
         raise BadRequest("the transaction is empty: see paxoskv txn --help")
