@@ -13,10 +13,10 @@ import pytest
 
 import paxoskv
 from paxoskv.cli import app, failures
-from paxoskv.cli.local.choices import HOST
 from paxoskv.cli.local.layout import plan
 from paxoskv.cli.local.startup import check_ports
 from paxoskv.client import recipes
+from paxoskv.environment.choices import HOST
 from paxoskv.node import config, exits
 from scripts.measure import __main__ as measure
 from tests.manual import PAGES, ROOT, blocks, read

@@ -6,14 +6,14 @@ code. The exit codes are defined in `failures` and `paxoskv.node.exits`, and exp
 
 Where to start reading: `app` (the list of commands), then `keys` (the simplest family).
 
-- Shared code: `options`, `access`, `runner`, `output`, `progress`, `atomic_files`, `failures`, `signals`, `envfiles`.
+- Shared code: `options`, `runner`, `output`, `progress`, `atomic_files`, `failures`, `signals`, `envfiles`.
 - Suggestions for unknown commands: `hints`.
 - Data: `ranges`, `browsing`, `delete`, `transactions` and `txn` (their syntax), `watch`, `leases`.
 - Running a command under a lock: `locks`, `child`, `supervise`.
 - The shell and the manual: `shell`, `prompt`, `docs`.
 - Diagnostics: `surveys` (queries all nodes), `status`, `doctor`, `top`, `sysdump`.
 - Nodes and members: `node`, `cluster` and `local`, `transfer`, `member` and `member_changes`.
-- Security: `users`, `roles`, `saved_logins`, `certs`, `authority`.
+- Security: `users`, `roles`, `certs`, `authority`.
 - Backups: `backup`, `restore`, `recover`, `inspect`.
 - Export and import: `exporting`, `importing`, `import_parser`, `import_formats`, `import_remarks`, `from_etcd`.
 - Benchmarks: `bench`, `load`.

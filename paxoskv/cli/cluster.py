@@ -13,11 +13,9 @@ from typing import Any
 import click
 
 from paxoskv.cli import status
-from paxoskv.cli.access import Access
 from paxoskv.cli.failures import DONE, NOT_MET, UNAVAILABLE, Failure, UsageFailure
 from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.local import environment, layout as files, members, processes, startup, waiting
-from paxoskv.cli.local.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX, NUMBER_MAX
 from paxoskv.cli.local.foreground import Narrator, follow
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, with_processes
@@ -25,6 +23,8 @@ from paxoskv.cli.options import as_user, output_option
 from paxoskv.cli.output import OutputLost, print_message, print_result
 from paxoskv.client import survey
 from paxoskv.client.survey import Survey
+from paxoskv.environment.access import Access
+from paxoskv.environment.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX, NUMBER_MAX
 from paxoskv.launcher import detached
 from paxoskv.node.config import ConfigError
 

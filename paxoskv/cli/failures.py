@@ -12,6 +12,8 @@ from click.exceptions import NoArgsIsHelpError
 from paxoskv import errors
 from paxoskv.cli.hints import option_hint
 from paxoskv.cli.output import OutputLost, print_document, print_message
+from paxoskv.environment.access import BadEnvironment
+from paxoskv.environment.choices import DamagedChoices
 
 DONE = 0
 NOT_MET = 1
@@ -31,6 +33,8 @@ UNREAD = 141
 TRACEBACK_VARIABLE = "PAXOSKV_TRACEBACK"
 
 _KINDS: tuple[tuple[type[Exception], int, str], ...] = (
+    (DamagedChoices, CORRUPT, "corrupt"),
+    (BadEnvironment, USAGE, "usage"),
     (errors.TooLarge, USAGE, "too_large"),
     (errors.BadRequest, USAGE, "bad_request"),
     (errors.TlsRequired, USAGE, "tls_required"),

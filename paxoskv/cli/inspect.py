@@ -16,9 +16,9 @@ from paxoskv.backup.reader import open_backup
 from paxoskv.cli.atomic_files import STANDARD_STREAM, FileName, read_from
 from paxoskv.cli.backup import explained
 from paxoskv.cli.failures import CORRUPT, DONE, UsageFailure
-from paxoskv.cli.local.choices import FILE_NAME
 from paxoskv.cli.options import output_option
 from paxoskv.cli.output import print_document, print_result, table
+from paxoskv.environment.choices import FILE_NAME
 from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.node.offline import Found, examine
 from paxoskv.proof.checker.words import count_text

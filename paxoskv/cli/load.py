@@ -21,9 +21,9 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from paxoskv.cli.access import Access
 from paxoskv.cli.runner import run_fast
 from paxoskv.client import Client, Event, Watch, connect, ops
+from paxoskv.environment.access import Access
 from paxoskv.errors import PaxoskvError
 from paxoskv.garbage import collect_seldom
 from paxoskv.histogram import Histogram

@@ -9,20 +9,15 @@ import os
 import re
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any, NamedTuple, TextIO, TypeVar, get_args
 
 import click
 
-from paxoskv.cli.access import VARIABLES, Access
-from paxoskv.cli.failures import Failure
-from paxoskv.cli.local import choices
-from paxoskv.cli.saved_logins import remembered
+from paxoskv.environment.access import VARIABLES, Access
+from paxoskv.environment.defaults import ENDPOINTS_VARIABLE, completed
+from paxoskv.environment.saved_logins import remembered
 from paxoskv.errors import TooLarge
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
-
-LOCAL_ENDPOINTS = "127.0.0.1:7301,127.0.0.1:7302,127.0.0.1:7303"
-"""The default client addresses of `paxoskv cluster up`."""
 
 TIMEOUT_S_MIN = 0.05
 TIMEOUT_S_MAX = 3600.0
@@ -101,14 +96,14 @@ def client_options(timeout_s: float = 5.0) -> Callable[[Callable[..., int]], Cal
             before = click.get_current_context().find_root().params
             given_s = before["timeout"] if timeout is None else timeout
             named = before["endpoints"] if endpoints is None else endpoints
-            named = _local_endpoints() if named is None else named
-            access = Access(ca or before["ca"], cert or before["cert"], key_file or before["key_file"])
-            access = access if any(access) else _local_access(named)
+            user = user or before["user"] or None
+            access = Access(ca or before["ca"], cert or before["cert"], key_file or before["key_file"], user)
+            named, access = completed(named, access, "--endpoints")
             client = ClientOptions(
                 as_json=(output or before["output"]) == "json",
                 endpoints=named,
                 timeout_s=timeout_s if given_s is None else given_s,
-                access=as_user(access, user, named),
+                access=access,
             )
             return command(client=client, **others)
 
@@ -134,27 +129,6 @@ def output_option(command: Callable[..., int]) -> Callable[..., int]:
     return _output(wrapper)
 
 
-def _local_endpoints() -> str:
-    """Return the endpoints of the cluster in the default directory, or the default ports if there is none.
-
-    Raises: Failure if the cluster's file cannot be read.
-    """
-    try:
-        cluster = choices.read(choices.DEFAULT_DIRECTORY)
-    except Failure as error:
-        raise Failure(error.code, error.kind, f"{error}. Pass --endpoints to ignore this file") from None
-    return LOCAL_ENDPOINTS if cluster is None else ",".join(cluster.endpoints)
-
-
-def _local_access(endpoints: str) -> Access:
-    """Return the certificates of the cluster in the default directory, if the endpoints belong to it."""
-    with suppress(Failure):  # a damaged file there must not affect commands for other clusters
-        cluster = choices.read(choices.DEFAULT_DIRECTORY)
-        if cluster is not None and set(endpoints.split(",")) <= set(cluster.endpoints):
-            return cluster.access(choices.DEFAULT_DIRECTORY)
-    return Access()
-
-
 def _add(command: Command, is_root: bool = False) -> Command:
     options = (
         click.option(
@@ -165,7 +139,7 @@ def _add(command: Command, is_root: bool = False) -> Command:
         ),
         click.option(
             "--endpoints",
-            envvar="PAXOSKV_ENDPOINTS" if is_root else None,
+            envvar=ENDPOINTS_VARIABLE if is_root else None,
             metavar="HOST:PORT,...",
             help="Client addresses of nodes (default: PAXOSKV_ENDPOINTS, else the cluster in ./.paxoskv, else"
             " 127.0.0.1:7301 to 7303).",

@@ -16,10 +16,10 @@ from paxoskv.cli.atomic_files import FileName, read_from
 from paxoskv.cli.backup import explained
 from paxoskv.cli.failures import DONE, UsageFailure
 from paxoskv.cli.local import layout as files, startup
-from paxoskv.cli.local.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
 from paxoskv.cli.options import output_option
 from paxoskv.cli.output import print_document
 from paxoskv.cli.signals import interruptible
+from paxoskv.environment.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
 from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.proof.checker.words import count_text
 

@@ -10,14 +10,14 @@ from typing import NamedTuple
 
 import click
 
-from paxoskv.cli.access import Access
-from paxoskv.cli.failures import Failure
-from paxoskv.cli.local import choices, layout as files
+from paxoskv.cli.local import layout as files
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import with_processes
 from paxoskv.cli.options import ClientOptions
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.survey import Survey, look
+from paxoskv.environment import choices
+from paxoskv.environment.access import Access, BadEnvironment
 
 
 def directory_option(command: Callable[..., int]) -> Callable[..., int]:
@@ -59,7 +59,7 @@ def find_target(client: ClientOptions, directory: Path | None) -> Target:
 
 def _local(endpoints: list[str]) -> Layout | None:
     """Return the cluster in the default directory if it is the one that is asked."""
-    with suppress(Failure):  # a damaged file there must not affect commands for other clusters
+    with suppress(BadEnvironment):  # a damaged file there must not affect commands for other clusters
         found = choices.read(choices.DEFAULT_DIRECTORY)
         if found is not None and found.endpoints == endpoints:
             return Layout(Path(choices.DEFAULT_DIRECTORY), found)

@@ -8,14 +8,14 @@ import sys
 
 import click
 
-from paxoskv.cli.access import PASSWORD_VARIABLE
 from paxoskv.cli.failures import DONE, UsageFailure
 from paxoskv.cli.hints import HelpfulGroup
 from paxoskv.cli.options import ClientOptions, client_options
 from paxoskv.cli.output import print_document, print_result, table
 from paxoskv.cli.runner import perform
-from paxoskv.cli.saved_logins import forget, remember
 from paxoskv.client import Client, users
+from paxoskv.environment.access import PASSWORD_VARIABLE
+from paxoskv.environment.saved_logins import forget, remember
 from paxoskv.errors import LoginFailed
 from paxoskv.kv import rights
 from paxoskv.kv.rights import Action

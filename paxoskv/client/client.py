@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import weakref
 from collections.abc import AsyncGenerator, Callable, Sequence
 from os import PathLike
@@ -23,6 +24,8 @@ from paxoskv.client.session import Writer
 from paxoskv.client.store import Store
 from paxoskv.client.tls import to_context
 from paxoskv.client.wire import WatchKeepalive, Wire
+from paxoskv.environment.access import VARIABLES, Access
+from paxoskv.environment.defaults import ENDPOINTS_VARIABLE, completed
 from paxoskv.errors import BadRequest
 from paxoskv.garbage import expect_buffers
 from paxoskv.net import protocol
@@ -41,7 +44,7 @@ _LARGE_ANSWER_BYTES = 2 << 20
 
 
 def connect(
-    endpoints: str | Sequence[str],
+    endpoints: str | Sequence[str] | None = None,
     *,
     timeout_s: float = 5.0,
     max_in_flight: int = 1024,
@@ -50,9 +53,12 @@ def connect(
     password: str | None = None,
     wait: bool = True,
 ) -> Client:
-    """Return a client for the cluster at `endpoints`, for use in `async with`. Does no I/O yet.
+    """Return a client for the cluster at `endpoints`, for use in `async with`. Contacts no node yet.
 
     endpoints: "host:port,host:port", or a sequence of "host:port". The client discovers other nodes from any one.
+    Without endpoints, the client is configured like the command line: by PAXOSKV_ENDPOINTS, PAXOSKV_CA, PAXOSKV_CERT,
+    PAXOSKV_KEY, PAXOSKV_USER and PAXOSKV_PASSWORD, and otherwise by the local cluster and `paxoskv login`. The other
+    arguments take precedence.
     timeout_s: the time limit for each call, including retries.
     max_in_flight: the limit on unanswered requests. Further calls wait, within their timeout. Nodes allow 1,024 by
     default.
@@ -61,10 +67,16 @@ def connect(
     the password for a token, and renews it automatically.
     wait: whether opening the client waits for a node. With False it returns at once, and the client connects in the
     background. Until then, calls fail within their timeout, as in any outage.
-    Raises: BadRequest, TypeError.
+    Raises: BadRequest, TypeError; LoginFailed if the environment names a user without a password.
     """
     if to_int("max_in_flight", max_in_flight) < 1:
         raise BadRequest(f"max_in_flight is {max_in_flight}: it must be at least 1")
+    if endpoints is None:
+        named = {field: os.environ.get(variable) or None for field, variable in VARIABLES.items()}
+        given = Access(**named | ({"user": user} if user else {}))
+        endpoints, access = completed(os.environ.get(ENDPOINTS_VARIABLE) or None, given, "endpoints")
+        ssl = access.tls()["ssl"] if ssl is None else ssl
+        user, password = access.user, access.password() if password is None else password
     security = Security(to_context(ssl), to_login(user, password))
     return Client(endpoints, to_timeout_s(timeout_s), max_in_flight, security, wait=wait)
 

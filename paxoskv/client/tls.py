@@ -1,13 +1,12 @@
-"""TLS for clients: creates a context from files, and explains failed handshakes."""
+"""TLS for clients: checks the context, and explains failed handshakes."""
 
 from __future__ import annotations
 
-import os
 import ssl
 
 from paxoskv.client.arguments import Endpoint
+from paxoskv.environment.access import tls_context as tls_context
 from paxoskv.errors import (
-    BadRequest,
     CertificateExpired,
     CertificateRefused,
     TlsError,
@@ -15,7 +14,7 @@ from paxoskv.errors import (
     UnknownAuthority,
     WrongHostName,
 )
-from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain, is_plain_text
+from paxoskv.net.tls import explain, is_plain_text
 
 _NOT_YET_VALID, _EXPIRED = 9, 10
 _OTHER_HOST, _OTHER_ADDRESS = 62, 64
@@ -28,25 +27,6 @@ _REFUSALS = {
     "UNKNOWN_CA": "it does not trust the authority of the client's certificate",
     "CERTIFICATE_EXPIRED": "the client's certificate has expired",
 }
-
-
-def tls_context(
-    ca: str | os.PathLike[str], cert: str | os.PathLike[str] | None = None, key: str | os.PathLike[str] | None = None
-) -> ssl.SSLContext:
-    """Return a context for the `ssl` argument of `connect`, created from PEM files.
-
-    ca: the authorities to trust. cert, key: the client's own certificate, if the nodes require one.
-    New connections use the new files after a renewal. Raises: BadRequest, TypeError.
-    """
-    from pathlib import Path  # imported late, so that commands without TLS start faster
-
-    if (cert is None) != (key is None):
-        raise BadRequest("give both a certificate and its key, or neither")
-    files = Files(Path(ca), None if cert is None else Path(cert), None if key is None else Path(key))
-    try:
-        return LiveClient(ReloadingContext(files))
-    except BadCertificates as error:
-        raise BadRequest(str(error)) from None
 
 
 def to_context(given: ssl.SSLContext | None) -> ssl.SSLContext | None:

@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 def connect(
-    endpoints: str | Sequence[str],
+    endpoints: str | Sequence[str] | None = None,
     *,
     timeout_s: float = 5.0,
     max_in_flight: int = 1024,
@@ -31,7 +31,7 @@ def connect(
     password: str | None = None,
     wait: bool = True,
 ) -> Client:
-    """Return a blocking client for the cluster at `endpoints`, for use in `with`. Does no I/O yet.
+    """Return a blocking client for the cluster at `endpoints`, for use in `with`. Contacts no node yet.
 
     The arguments are those of `paxoskv.connect`. Raises: BadRequest.
     """

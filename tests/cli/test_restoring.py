@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from paxoskv.backup.founding import found_node
-from paxoskv.cli.local.choices import read
+from paxoskv.environment.choices import read
 from paxoskv.node.config import NodeConfig
 from paxoskv.storage.directory import mark_finished, mark_unfinished
 from paxoskv.storage.errors import DirectoryUnfinished

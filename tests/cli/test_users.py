@@ -10,10 +10,10 @@ from typing import NoReturn
 import pytest
 
 import paxoskv.testing
-from paxoskv.cli.access import Access
 from paxoskv.cli.failures import Failure
 from paxoskv.cli.local import members, processes
-from paxoskv.cli.saved_logins import forget, remember, remembered
+from paxoskv.environment.access import Access
+from paxoskv.environment.saved_logins import forget, remember, remembered
 from paxoskv.net import passwords
 from tests.cli.conftest import Call, Outcome
 from tests.cli.test_local import born

@@ -124,7 +124,7 @@ async def test_a_scan_with_a_wrong_type_says_what_it_expects(node: FakeNode) -> 
 
 @pytest.mark.parametrize("connect", [client.connect, sync.connect])
 def test_connecting_with_wrong_types_says_what_it_expects(connect: Callable[..., Any]) -> None:
-    for endpoints in (b"127.0.0.1:7301", None, 7301, [b"127.0.0.1:7301"]):
+    for endpoints in (b"127.0.0.1:7301", 7301, [b"127.0.0.1:7301"]):
         with pytest.raises(TypeError, match=r"endpoints must be a str like 127\.0\.0\.1:7301, or a list"):
             connect(endpoints)
     for timeout_s in ("x", None):

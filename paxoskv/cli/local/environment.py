@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from paxoskv.cli.failures import UsageFailure
-from paxoskv.cli.local.choices import HOST
+from paxoskv.environment.choices import HOST
 from paxoskv.node.config import NO_HTTP, ConfigError, NodeConfig, load, misspelt, settings
 from paxoskv.node.settings import Setting
 

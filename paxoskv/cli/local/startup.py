@@ -10,10 +10,10 @@ from typing import Any
 
 from paxoskv.cli.failures import CORRUPT, USAGE, Failure, UsageFailure
 from paxoskv.cli.local import layout as files
-from paxoskv.cli.local.choices import HOST
 from paxoskv.cli.local.environment import initial_settings
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.output import print_message
+from paxoskv.environment.choices import HOST
 from paxoskv.launcher.ports import why_taken
 from paxoskv.node.config import NO_HTTP, ConfigError, NodeConfig
 from paxoskv.node.exits import as_failure

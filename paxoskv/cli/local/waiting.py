@@ -9,12 +9,12 @@ import click
 
 from paxoskv.cli.failures import CORRUPT, UNAVAILABLE, Failure
 from paxoskv.cli.local import processes
-from paxoskv.cli.local.choices import HOST
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started
 from paxoskv.cli.output import print_message
 from paxoskv.client import survey
 from paxoskv.client.survey import Survey
+from paxoskv.environment.choices import HOST
 from paxoskv.launcher.nodes import poll
 
 READY_TIMEOUT_S = 30.0

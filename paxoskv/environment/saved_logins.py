@@ -8,7 +8,7 @@ import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from paxoskv.cli.access import PASSWORD_VARIABLE, Access
+from paxoskv.environment.access import PASSWORD_VARIABLE, Access
 from paxoskv.textfiles import to_utf8
 
 

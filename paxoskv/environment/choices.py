@@ -10,8 +10,7 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from paxoskv.cli.access import Access
-from paxoskv.cli.failures import CORRUPT, Failure, UsageFailure
+from paxoskv.environment.access import Access, BadEnvironment
 from paxoskv.textfiles import to_utf8
 
 if TYPE_CHECKING:
@@ -29,6 +28,15 @@ NUMBER_MAX = 99
 """The highest node number. A node's port is the base port plus its number, and peer ports start 100 higher."""
 BASE_PORT_MIN = 1024
 BASE_PORT_MAX = 65_000
+
+
+class DamagedChoices(BadEnvironment):
+    """The file is not what `write` wrote."""
+
+    @classmethod
+    def of(cls, file: str, problem: str) -> DamagedChoices:
+        """Return the error for a problem in a file."""
+        return cls(f"{file} is damaged: {problem}. Restore it, or remove the directory with the data in it")
 
 
 class Choices(NamedTuple):
@@ -73,7 +81,7 @@ class Choices(NamedTuple):
 
 
 def read(directory: str | Path) -> Choices | None:
-    """Read cluster.json in `directory`, or return None if there is none. Raises: Failure if it is damaged."""
+    """Read cluster.json in `directory`, or return None if there is none. Raises: BadEnvironment."""
     file = os.path.join(directory, FILE_NAME)
     try:
         with open(file, "rb") as stream:
@@ -81,9 +89,9 @@ def read(directory: str | Path) -> Choices | None:
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
-        raise UsageFailure(f"cannot read {file}: {error.strerror or error}") from None
+        raise BadEnvironment(f"cannot read {file}: {error.strerror or error}") from None
     except ValueError as error:
-        raise _damaged(file, f"not JSON ({error})") from None
+        raise DamagedChoices.of(file, f"not JSON ({error})") from None
     return _checked(file, stored)
 
 
@@ -108,12 +116,12 @@ def write_whole(file: Path, text: str) -> None:
 
 
 def _checked(file: str, stored: Any) -> Choices:
-    """Validate the contents of cluster.json. Raises: Failure."""
+    """Validate the contents of cluster.json. Raises: DamagedChoices."""
     if not isinstance(stored, dict) or stored.pop("format", None) != FORMAT:
-        raise _damaged(file, f"not of format {FORMAT}")
+        raise DamagedChoices.of(file, f"not of format {FORMAT}")
     stored = {"lease_reads": False, "settings": {}, "tls": False, "joined": [], "removed": [], **stored}
     if stored.keys() != set(Choices._fields):
-        raise _damaged(file, f"its fields are {sorted(stored)}")
+        raise DamagedChoices.of(file, f"its fields are {sorted(stored)}")
     choices = Choices(**stored)
     quorum = choices.phase2_quorum
     plausible = (
@@ -134,15 +142,9 @@ def _checked(file: str, stored: Any) -> Choices:
         and choices.members
     )
     if not plausible:
-        raise _damaged(file, f"its values are {stored}")
+        raise DamagedChoices.of(file, f"its values are {stored}")
     return choices
 
 
 def _is_within(value: object, least: int, most: int) -> bool:
     return type(value) is int and least <= value <= most
-
-
-def _damaged(file: str, problem: str) -> Failure:
-    return Failure(
-        CORRUPT, "corrupt", f"{file} is damaged: {problem}. Restore it, or remove the directory with the data in it"
-    )

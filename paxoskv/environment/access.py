@@ -1,4 +1,4 @@
-"""The certificates and login that a command connects with. Every client command imports this, so it loads little."""
+"""The certificates and login that a client connects with."""
 
 from __future__ import annotations
 
@@ -7,14 +7,16 @@ from functools import cache
 from ssl import SSLContext
 from typing import Any, NamedTuple
 
-import click
-
-from paxoskv.errors import LoginFailed
+from paxoskv.errors import BadRequest, LoginFailed
 
 VARIABLES = {"ca": "PAXOSKV_CA", "cert": "PAXOSKV_CERT", "key": "PAXOSKV_KEY", "user": "PAXOSKV_USER"}
 """The environment variable for each field of `Access`."""
 PASSWORD_VARIABLE = "PAXOSKV_PASSWORD"
 """There is no password flag, because all users of a machine can see command lines."""
+
+
+class BadEnvironment(BadRequest):
+    """The options, variables or files that name a cluster and its credentials cannot be used."""
 
 
 class Access(NamedTuple):
@@ -31,18 +33,28 @@ class Access(NamedTuple):
     token: str | None = None
 
     def arguments(self) -> dict[str, Any]:
-        """Return the TLS and login arguments of `connect`. Raises: BadRequest, LoginFailed, UsageError."""
+        """Return the TLS and login arguments of `connect`. Raises: BadRequest, LoginFailed."""
         if self.user is None:
             return self.tls()
+        password = self.password()
+        return {**self.tls(), "user": self.user, "password": password}
+
+    def password(self) -> str | None:
+        """Return the user's token or password, or None without a user. Raises: LoginFailed if there is neither."""
+        if self.user is None:
+            return None
         password = self.token or os.environ.get(PASSWORD_VARIABLE)
         if not password:
             raise LoginFailed(f"{self.user} must log in: run `paxoskv login`, or set {PASSWORD_VARIABLE}")
-        return {**self.tls(), "user": self.user, "password": password}
+        return password
 
     def tls(self) -> dict[str, Any]:
-        """Return the arguments for `node_status`, which needs no login. Raises: BadRequest, UsageError."""
+        """Return the arguments for `node_status`, which needs no login. Raises: BadRequest."""
         if self.ca is None and (self.cert or self.key):
-            raise click.UsageError("--cert and --key need --ca, the CA that issued the nodes' certificates.")
+            raise BadEnvironment(
+                "--cert and --key need --ca, the CA that issued the nodes' certificates. In the environment they are"
+                " PAXOSKV_CERT, PAXOSKV_KEY and PAXOSKV_CA"
+            )
         return {"ssl": None if self.ca is None else _context(self.ca, self.cert, self.key)}
 
     def variables(self) -> dict[str, str]:
@@ -64,9 +76,26 @@ class Access(NamedTuple):
         return {name: value for name, value in self._replace(token=None)._asdict().items() if value is not None}
 
 
-@cache
-def _context(ca: str, cert: str | None, key: str | None) -> SSLContext:
-    """Return the TLS context for these files. It reloads them when they change."""
-    from paxoskv.client import tls_context  # imported late, so that nodes start faster
+def tls_context(
+    ca: str | os.PathLike[str], cert: str | os.PathLike[str] | None = None, key: str | os.PathLike[str] | None = None
+) -> SSLContext:
+    """Return a context for the `ssl` argument of `connect`, created from PEM files.
 
-    return tls_context(ca, cert, key)
+    ca: the authorities to trust. cert, key: the client's own certificate, if the nodes require one.
+    New connections use the new files after a renewal. Raises: BadRequest, TypeError.
+    """
+    from pathlib import Path  # imported late, so that commands without TLS start faster
+
+    from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext
+
+    if (cert is None) != (key is None):
+        raise BadRequest("give both a certificate and its key, or neither")
+    files = Files(Path(ca), None if cert is None else Path(cert), None if key is None else Path(key))
+    try:
+        return LiveClient(ReloadingContext(files))
+    except BadCertificates as error:
+        raise BadRequest(str(error)) from None
+
+
+_context = cache(tls_context)
+"""One context for the same files is enough, because it reloads them when they change."""
