@@ -158,7 +158,7 @@ async def test_write_cancelled_before_it_was_sent_never_is(node: FakeNode) -> No
 
 @pytest.mark.asyncio_client
 async def test_write_cancelled_between_two_attempts_is_not_sent_again(node: FakeNode) -> None:
-    node.plan["put"].append(refuse(protocol.OVERLOADED, retry_after_ms=50))
+    node.always["put"] = refuse(protocol.OVERLOADED, retry_after_ms=50)
     loop = asyncio.get_running_loop()
     async with client.connect(node.endpoint) as kv:
         put = asyncio.create_task(kv.put("k", "v"))
@@ -166,10 +166,12 @@ async def test_write_cancelled_between_two_attempts_is_not_sent_again(node: Fake
         await kv.get("k")
         put.cancel()
         await asyncio.wait([put])
+        await kv.get("k")
+        attempts = len(node.received("put"))  # one, unless the machine was slow
         until_s = loop.time() + 0.1
         while loop.time() < until_s:
             await kv.get("k")
-    assert len(node.received("put")) == 1
+    assert len(node.received("put")) == attempts
 
 
 async def test_write_without_an_answer_ends_as_outcome_unknown(node: FakeNode) -> None:

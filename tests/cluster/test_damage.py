@@ -23,7 +23,8 @@ async def test_damaged_and_lost_votes_are_repaired_from_the_peers(cluster: Clust
         await load.progress(CHANGES)
         victim = (await cluster.followers())[0]
         assert await victim.stop() == 0
-        hurt(victim.directory, "UPDATE votes SET value = zeroblob(length(value)) WHERE slot IN (2, 20, 21)")
+        # After a change of leader a slot may hold the empty value of a no-op.
+        hurt(victim.directory, "UPDATE votes SET value = zeroblob(max(length(value), 1)) WHERE slot IN (2, 20, 21)")
         hurt(victim.directory, "UPDATE votes SET round = round + 1 WHERE slot = 30")
         hurt(victim.directory, "DELETE FROM votes WHERE slot BETWEEN 40 AND 44")
         victim.start()
