@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import logging
 from collections.abc import AsyncGenerator
 from types import TracebackType
@@ -38,7 +39,7 @@ class _SettingsMirror(Mirror, Generic[T]):
         self.current: T | None = None
         self.error: PaxoskvError | None = None
         self._fields = fields
-        self._has_stored_values = False
+        self._values: dict[str, bytes] | None = None
         self._unknown: set[bytes] = set()
 
     async def open(self, may_begin_empty: bool) -> None:
@@ -55,20 +56,31 @@ class _SettingsMirror(Mirror, Generic[T]):
                 await super()._follow()
             except _REFUSALS as error:
                 self._report(error)
+                self._moved.set()
                 await asyncio.sleep(_REFUSED_PAUSE_S)
+
+    async def reach(self, revision: int) -> None:
+        while self.revision < revision:
+            if isinstance(self.error, _REFUSALS):
+                raise copy.copy(self.error)  # each raise would lengthen the traceback of the original
+            await self.move_on()
 
     def _on_change(self) -> None:
         stored = self._by_field()
+        values = {name: entry.value for name, entry in stored.items()}
+        if values == self._values and not isinstance(self.error, _REFUSALS):
+            return
         try:
             settings = self._build(stored)
             self.error = None
         except InvalidValue as error:
-            if self._has_stored_values:
+            if self._values is not None:
+                self._values = values
                 self._report(error)
                 return
             settings = self._build_without_faults(stored, error)
-            self._report(error)
-        self._has_stored_values = True
+            self._report(error, "the default is used instead")
+        self._values = values
         if settings != self.current:
             self.current = settings
 
@@ -112,9 +124,9 @@ class _SettingsMirror(Mirror, Generic[T]):
                 culprit = further.key
         raise error
 
-    def _report(self, error: PaxoskvError) -> None:
+    def _report(self, error: PaxoskvError, effect: str = "the last good settings stay in use") -> None:
         if str(error) != str(self.error):
-            log.error("%s; the last good settings stay in use", error)
+            log.error("%s; %s", error, effect)
         self.error = error
 
 

@@ -7,7 +7,7 @@ import enum
 import subprocess
 import sys
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 import pydantic
@@ -118,6 +118,14 @@ async def test_a_field_without_a_default_needs_a_value(kv):
         assert (await settings.refreshed()).url == "here"
 
 
+async def test_other_keys_do_not_renew_a_default(kv):
+    kind = dataclasses.make_dataclass("Stamped", [("stamp", Any, dataclasses.field(default_factory=object))])
+    async with Settings(kv, "config/", kind) as settings:
+        before = settings.current
+        await kv.put("config/other", "x")
+        assert await settings.refreshed() is before
+
+
 async def test_only_new_settings_end_a_wait(kv, caplog):
     async with Settings(kv, "config/", Plain) as settings:
         before = settings.current
@@ -154,6 +162,8 @@ async def test_settings_outlast_a_loss_of_permission(kv, node, monkeypatch):
         await eventually(lambda: isinstance(settings.error, PermissionDenied), PATIENCE_S)
         await kv.put("config/low", "2")
         assert settings.current == Plain()
+        with pytest.raises(PermissionDenied):
+            await settings.refreshed()
         node.always.clear()
         assert await settings.changed(timeout_s=PATIENCE_S) == Plain(low=2)
         assert settings.error is None
