@@ -151,6 +151,8 @@ class Lease:
         return limit_s if patience_s is None else min(patience_s, limit_s)
 
     def _why_lost(self) -> str:
+        if self._entered().has_lost_key:
+            return f"lease {self.id} was lost: its key was deleted, or it was revoked"
         lost = f"lease {self.id} was lost: its {self.ttl_s:g} s ran out without a renewal"
         problem = self._entered().problem
         return f"{lost} ({problem})" if problem else f"{lost}, or it was revoked"
