@@ -21,7 +21,7 @@
 # A node that loses its volume rejoins automatically as a new member with a new number, provided that a majority is
 # still running. To replace a volume on purpose, one node at a time:
 #   kubectl delete pvc/data-paxoskv-1 pod/paxoskv-1
-# Do the same if an old volume reappears after its node was replaced. The pod then logs that it was removed.
+# Wait until that pod is ready before you replace the next volume.
 
 apiVersion: v1
 kind: Service

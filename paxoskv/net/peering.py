@@ -41,6 +41,10 @@ gets the answer above:
 
     request  newcomer -> member     [PEER_MAGIC, REJOIN, address]
     not yet  member -> newcomer     [PEER_MAGIC, REJOIN, reason, leader]    leader: whom to ask instead, "" if not known
+
+A node that listens on a wildcard address gets the members' addresses with its port, and asks again with its own:
+
+    which    member -> newcomer     [PEER_MAGIC, ADDRESSES, [address, ...]]
 """
 
 from __future__ import annotations
@@ -62,6 +66,10 @@ PEER_PROTOCOL = 2
 
 JOIN = "join"
 REJOIN = "rejoin"
+ADDRESSES = "addresses"
+
+NO_MEMBER = "no member has"
+"""How the refusal of a request begins if the cluster has no place for the node."""
 
 NAME_CHARS_MAX = 64
 """The limit for cluster ids, incarnations and feature names. The first two have at most 32 characters."""

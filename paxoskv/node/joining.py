@@ -25,7 +25,7 @@ from paxoskv.net.addresses import is_wildcard
 from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.node_names import names_a_node
-from paxoskv.net.peering import JOIN, PEER_MAGIC, REJOIN, Refused, Roll, decode_hello, decode_roll
+from paxoskv.net.peering import ADDRESSES, JOIN, NO_MEMBER, PEER_MAGIC, REJOIN, Refused, Roll, decode_hello, decode_roll
 from paxoskv.net.protocol import ProtocolError, decode, encode
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
@@ -42,11 +42,6 @@ from paxoskv.storage.precheck import has_journal
 FILE_NAME = "joined.json"
 ANSWER_BYTES_MAX = 1 << 18
 RETRY_S = 0.5
-
-ADDRESSES = "addresses"
-"""The answer to a request with a wildcard address: [PEER_MAGIC, ADDRESSES, the members' addresses with that port]."""
-NO_MEMBER = "no member has"
-"""How a refusal begins if the cluster has no place for the node."""
 
 
 class Joined(NamedTuple):
@@ -175,6 +170,8 @@ def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dic
     if joined is None:
         return {name: value for name, value in values.items() if name != "join" or not own_number}
     values = {name: value for name, value in values.items() if name not in own_number}
+    if own_number and "routes" in values:  # they may name numbers that are still to be given out
+        values["routes"] = {node: address for node, address in values["routes"].items() if node != joined.node}
     told = {"node": joined.node}
     names = {setting.key: name for name, setting in settings.items()}
     for key, value in joined.birth.items():

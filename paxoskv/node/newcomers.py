@@ -9,10 +9,9 @@ from typing import Any
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
 from paxoskv.net.addresses import is_wildcard
-from paxoskv.net.peering import JOIN, PEER_MAGIC, REJOIN, Refused, Request
+from paxoskv.net.peering import ADDRESSES, JOIN, NO_MEMBER, PEER_MAGIC, REJOIN, Refused, Request
 from paxoskv.node.handshake import Handshake
 from paxoskv.node.inbound import Inbound
-from paxoskv.node.joining import ADDRESSES, NO_MEMBER
 from paxoskv.paxos.ballot import NodeId
 
 OnLost = Callable[[NodeId], tuple[str, NodeId]]
@@ -44,6 +43,7 @@ def _answer_unknown(inbound: Inbound, request: Request, handshake: Handshake) ->
         address = f"HOST{port}"
         candidates = sorted({member.address for member in roster.members if member.address.endswith(port)})
         if candidates and not request.node:
+            # The certificate must fit a node that rejoins, or the one that was added last.
             if stranger := inbound.is_not(roster.latest.highest + 1) and inbound.is_not(roster.latest.highest):
                 inbound.refuse_peer(stranger)
                 return

@@ -94,8 +94,10 @@ async def announced(config: NodeConfig, credentials: Credentials | None) -> Asyn
             node = await started
             is_served = await _is_served(node)
         async with manager.extended_timeout("taking the place of a member whose directory is lost"):
-            while node.status.gauges["predecessor"]() is not None:  # noqa: ASYNC110 - nothing signals it
+            # Without a quorum the node counts as started, so that the operator can start the others.
+            while node.status.gauges["predecessor"]() is not None and (is_served or node.status.engine.replica.leader):
                 await asyncio.sleep(LOOK_S)
+                is_served = await _is_served(node)
         manager.tell(READY=1, STATUS=_status_line(is_served))
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(manager.watch())

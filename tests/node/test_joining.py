@@ -6,13 +6,14 @@ import asyncio
 import os
 import socket
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.peering import Refused, Roll
-from paxoskv.node import joining
+from paxoskv.node import joining, service_manager
 from paxoskv.node.config import settings
 from paxoskv.node.handshake import REMOVED_REMEDY
 from paxoskv.node.joining import Joined, JoinRequest, join, kept
@@ -153,6 +154,12 @@ def test_a_node_that_was_just_added_waits_for_no_disk(tmp_path, monkeypatch):
     assert join(values, settings(), print)["node"] == 4
 
 
+def test_a_route_to_the_number_that_a_node_gets_is_ignored(tmp_path):
+    joining._keep(tmp_path, NODE_4)
+    values = {**FOUNDER, "directory": tmp_path, "routes": {1: "proxy:1", 4: "proxy:4"}}
+    assert join(values, settings(), print)["routes"] == {1: "proxy:1"}
+
+
 NODE_4 = Joined(4, {}, Roll(9, 4, ((4, 2, "host2:7401", ""),)))
 
 
@@ -236,3 +243,22 @@ def test_who_could_ask_nobody_says_so(tmp_path: Path) -> None:
     values = {**FOUNDER, "cluster": {2: "host2:7401"}, "directory": tmp_path / "data"}
     with pytest.raises(ConfigError, match="set cluster"):
         join(values, settings(), print)
+
+
+@pytest.mark.parametrize(("has_quorum", "looks"), [(True, 3), (False, 1)])
+async def test_systemd_waits_for_the_vote_of_a_rejoined_node_only_with_a_quorum(monkeypatch, has_quorum, looks):
+    """Without a quorum, `systemctl start` has to return, so that the other nodes can be started."""
+    predecessors, told = [3, 3, None], []
+
+    async def is_served(node):
+        return has_quorum
+
+    monkeypatch.setenv("NOTIFY_SOCKET", "@nobody")
+    monkeypatch.setattr(service_manager, "_is_served", is_served)
+    monkeypatch.setattr(service_manager.ServiceManager, "tell", lambda self, **fields: told.extend(fields))
+    engine = SimpleNamespace(replica=SimpleNamespace(leader=None))
+    status = SimpleNamespace(gauges={"predecessor": lambda: predecessors.pop(0)}, engine=engine)
+    async with service_manager.announced(None, None) as on_started:
+        on_started(SimpleNamespace(status=status))
+        await eventually(lambda: "READY" in told, 60)
+    assert len(predecessors) == 3 - looks
