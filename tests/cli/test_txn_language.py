@@ -93,6 +93,11 @@ def test_an_operation(line: str, operation: operations.Operation) -> None:
     assert sent(text.parse(f"then\n{line}\n".encode())) == [[], [operation], []]
 
 
+def test_digits_after_a_zero_byte_are_octal_only_in_a_file_for_etcdctl() -> None:
+    assert sent(text.parse(b'then\nput k "a\\012"'))[1] == [operations.put(b"k", b"a\x0012")]
+    assert sent(text.parse(b'\nput k "a\\012"'))[1] == [operations.put(b"k", b"a\n")]
+
+
 def test_headings_and_empty_lines_end_sections_alike() -> None:
     headed = text.parse(b"if:\n\n  version(a) = 0\n\n# none\nthen\n  put a 1\n  put b 1\nelse\n\n  get a\n")
     spaced = text.parse(b'ver("a") = "0"\n\nput a 1\nput b 1\n\nget a\n\n')
@@ -109,6 +114,7 @@ WRONG_LINES = [
     ("then\nput k # none", "put needs its value"),
     ("then\ndelete a c", "unexpected 'c'"),
     ("then\ndel a c --prefix", "give only one of"),
+    ("then\ndel --from-key", "--from-key needs a key"),
     ("then\nget --prefix", "get needs its key"),
     ("then\nget k --rev=3", "--rev is not possible in a transaction"),
     ("then\nget k --prefix=maybe", "must be true or false"),

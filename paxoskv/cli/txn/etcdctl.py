@@ -51,6 +51,8 @@ def _select(ours: dict[str, Any]) -> None:
         ours.pop("prefix", None)
     if sum((is_from_key, bool(end), "prefix" in ours or "end" in ours)) > 1:
         raise BadRequest("give only one of a second key, --prefix, --from-key and --end")
+    if is_from_key and "key" not in ours:
+        raise BadRequest("--from-key needs a key")
     if is_from_key or end:
         ours["end"] = b"" if end == b"\0" else end
 

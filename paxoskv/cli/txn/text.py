@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from itertools import takewhile
 from typing import Any
 
@@ -55,17 +56,17 @@ class Word:
         return not self.is_quoted and self.text.startswith(text)
 
 
-def split(line: bytes, *, punctuated: bool = False) -> list[Word]:
+def split(line: bytes, *, punctuated: bool = False, is_etcdctl: bool = False) -> list[Word]:
     """Return the words of a line up to its comment, which a word that starts with # begins. Raises: BadRequest."""
-    words = takewhile(lambda word: not word.starts(b"#"), _words(line, punctuated))
+    words = takewhile(lambda word: not word.starts(b"#"), _words(line, punctuated, is_etcdctl))
     return [part for word in words for part in (_parts(word) if punctuated else [word])]
 
 
-def _words(line: bytes, punctuated: bool) -> Iterator[Word]:
+def _words(line: bytes, punctuated: bool, is_etcdctl: bool) -> Iterator[Word]:
     """Yield the words of a compare, which is `punctuated`, or of an operation. Raises: BadRequest.
 
     Between double quotes a backslash escapes as in Go. Single quotes keep everything as it is. The caller stops at a
-    comment, which may contain anything.
+    comment, which may contain anything. is_etcdctl: \\012 is a newline. In our own files it is a zero byte and 12.
     """
     place, end = 0, len(line.rstrip())
     while place < end:
@@ -74,7 +75,7 @@ def _words(line: bytes, punctuated: bool) -> Iterator[Word]:
         if found["open"]:
             raise BadRequest("a quote is opened and never closed")
         if found["bare"] is None:
-            yield Word(_unescape(found["double"]) if found["single"] is None else found["single"], True)
+            yield Word(_unescape(found["double"], is_etcdctl) if found["single"] is None else found["single"], True)
         else:
             yield _bare(found["bare"])
         place = found.end()
@@ -93,11 +94,13 @@ def _bare(text: bytes) -> Word:
     return Word(text, False)
 
 
-def _unescape(text: bytes) -> bytes:
-    return _ESCAPE.sub(_unescaped, text)
+def _unescape(text: bytes, is_etcdctl: bool) -> bytes:
+    return _ESCAPE.sub(partial(_unescaped, is_etcdctl), text)
 
 
-def _unescaped(found: re.Match[bytes]) -> bytes:
+def _unescaped(is_etcdctl: bool, found: re.Match[bytes]) -> bytes:
+    if found[0].startswith(b"\\0") and not is_etcdctl:
+        return b"\0" + found[0][2:]
     if found["hex"] or found["octal"]:
         return bytes([int(found["hex"], 16) if found["hex"] else int(found["octal"], 8)])
     if found["unicode"]:
@@ -131,6 +134,7 @@ def parse(text: bytes) -> Plan:
     lines = text.splitlines()
     plan = Plan()
     has_headings = any(_heading(line) is not None for line in lines)
+    is_etcdctl = not any(_label(line) in SECTIONS for line in lines)
     section = 0
     for number, line in enumerate(lines, start=1):
         with _line(number):
@@ -140,26 +144,32 @@ def parse(text: bytes) -> Plan:
             elif not line.strip():
                 section += not has_headings
             else:
-                add(plan, section, line)
+                add(plan, section, line, is_etcdctl)
     return plan
 
 
-def add(plan: Plan, section: int, line: bytes) -> None:
+def add(plan: Plan, section: int, line: bytes, is_etcdctl: bool = False) -> None:
     """Add a line to a section of a plan: 0 compares, 1 then, 2 else. Raises: BadRequest."""
     if not line.strip() or line.lstrip().startswith(b"#"):
         return
     if section == 0:
-        plan.compare.append(_compare(split(line, punctuated=True)))
+        plan.compare.append(_compare(split(line, punctuated=True, is_etcdctl=is_etcdctl)))
     elif section < len(SECTIONS):
-        (plan.then if section == 1 else plan.otherwise).append(_step(_words(line, punctuated=False)))
+        (plan.then if section == 1 else plan.otherwise).append(
+            _step(_words(line, punctuated=False, is_etcdctl=is_etcdctl))
+        )
     else:
         raise BadRequest("a transaction has three sections, and this is a fourth: an empty line ends a section")
 
 
 def _heading(line: bytes) -> str | None:
     """Return which section a line begins, if it is a heading."""
-    word = line.strip().removesuffix(b":").decode(errors="replace")
+    word = _label(line)
     return word if word in SECTIONS else _PROMPTS.get(word)
+
+
+def _label(line: bytes) -> str:
+    return line.strip().removesuffix(b":").decode(errors="replace")
 
 
 def _next_section(section: int, heading: str) -> int:
