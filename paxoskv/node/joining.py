@@ -62,6 +62,8 @@ def kept(directory: Path) -> Joined | None:
         return Joined(number(content["node"]), dict(content["birth"]), roll)
     except FileNotFoundError:
         return None
+    except (PermissionError, NotADirectoryError) as error:
+        raise ConfigError(f"{file} cannot be read: {error.strerror}. Check the path and its permissions") from None
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise ConfigError(f"{file} cannot be read: {error}. Put the original back, or replace this node") from None
 

@@ -128,3 +128,4 @@ def test_a_folder_that_cannot_be_written_is_named(call: Call, tmp_path: Path, po
         if one.code not in (failures.USAGE, exits.NOT_YET) or "file/folder" not in one.err or not is_plain(one)
     }
     assert wrong == {}
+    assert [line for line, one in outcomes.items() if "replace this node" in one.err] == []
