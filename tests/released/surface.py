@@ -73,6 +73,12 @@ CALLS = (
     "bench --op put --seconds 0.1 --clients 1",
     "put k",
     "get k --endpoints 127.0.0.1:1 --timeout 0.1",
+    "put session ann --ttl 60",
+    "ttl session",
+    "touch session 120",
+    "ttl nothing",
+    "role allow-backup nightly",
+    "role forbid-backup nightly",
 )
 """Command lines for a new node, in this order. Those that a released commit was asked stay as they are."""
 

@@ -14,25 +14,28 @@ from paxoskv.net import codec
 from paxoskv.net.peering import decode_hello
 from paxoskv.net.protocol import decode
 
+RELEASES = ("d7ebf96", "d556886b")
 WORDS = {
-    name: bytes.fromhex(word)
-    for name, word in json.loads((Path(__file__).parent / "d7ebf96" / "words.json").read_text()).items()
+    (release, name): bytes.fromhex(word)
+    for release in RELEASES
+    for name, word in json.loads((Path(__file__).parent / release / "words.json").read_text()).items()
 }
-HELLO = WORDS.pop("Card")
+HELLOS = {release: WORDS.pop((release, "Card")) for release in RELEASES}
 
 
-@pytest.mark.parametrize("name", WORDS)
-def test_a_message_is_what_it_was(name: str) -> None:
-    message, announced = codec.decode(WORDS[name])
+@pytest.mark.parametrize(("release", "name"), WORDS)
+def test_a_message_is_what_it_was(release: str, name: str) -> None:
+    message, announced = codec.decode(WORDS[release, name])
     assert type(message).__name__ == name
-    assert codec.encode(message, *[announced] * isinstance(message, codec.ANNOUNCING)) == WORDS[name]
+    assert codec.encode(message, *[announced] * isinstance(message, codec.ANNOUNCING)) == WORDS[release, name]
 
 
-def test_a_hello_begins_as_it_did() -> None:
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_hello_begins_as_it_did(release: str) -> None:
     """Fields that were appended later are ignored by a reader of that time."""
-    hello = decode_hello(HELLO)
+    hello = decode_hello(HELLOS[release])
     assert (hello.node, hello.to_node, hello.seq, len(hello.known)) == (1, 2, 7, 2)
     assert hello.roll is not None
     assert hello.roll.highest == 3
-    before = decode(HELLO)
+    before = decode(HELLOS[release])
     assert decode(hello.encode())[: len(before)] == before

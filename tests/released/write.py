@@ -12,6 +12,7 @@ import asyncio
 import json
 import os
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ from paxoskv.cli.app import run
 from paxoskv.kv import commands
 from paxoskv.kv.machine import Machine
 from paxoskv.net import codec, protocol
-from paxoskv.net.peering import Hello, Life, Roll
+from paxoskv.net.peering import Hello, InitialState, Life, Roll
 from paxoskv.node import checkpointer
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.server import recover, serve
@@ -59,6 +60,7 @@ SAMPLES = (
     messages.ReadAsk(5),
     messages.ReadAnswer(5, HIGH, 900, 899),
     messages.TakeOver(HIGH, 12, 900, 2),
+    messages.Full(HIGH),
 )
 """One of each message of the core."""
 
@@ -97,11 +99,32 @@ async def write_everything(kv: paxoskv.Client) -> None:
     await kv.compact(40)
 
 
+async def write_time_limits(kv: paxoskv.Client, client: PlainClient, name: str, lease: int) -> None:
+    """Keys with a TTL, and a lease as etcd's API grants it: shared, and with a number that the client has chosen."""
+    await kv.put(f"{name}/ttl", "for a day", ttl_s=86_400)
+    await kv.put_many({f"{name}/touched": "", f"{name}/kept": ""}, ttl_s=60)
+    await kv.touch(f"{name}/touched", 7_200)
+    await kv.touch(f"{name}/kept", None)
+    session = (await client.request(protocol.WRITE, commands.open_session()))[-1][-1]
+    for write in (commands.first_revision(), commands.grant(session, 1, 0, 3_600_000, lease, commands.SHARED)):
+        assert (await retry(client, write))[0] == protocol.OK
+    await kv.put(f"{name}/etcd", "by a shared lease", lease=lease)
+
+
+async def let_many_expire(kv: paxoskv.Client) -> None:
+    """Let more keys expire at once than one slot removes."""
+    await kv.put_all({f"e{number}": "" for number in range(1_100)}, ttl_s=1.0)
+    time.sleep(1.5)  # noqa: ASYNC251 - the node, on this loop, must not remove the first ones earlier
+    while await kv.count("e"):
+        await kv.incr("count/looks")
+
+
 GOVERN = (
     "user add ann",
     "user add machine --no-password",
     "role allow readers --prefix config --access read",
     "user grant ann readers",
+    "role allow-backup readers",
     "member add 127.0.0.1:7398 --learner",
     "member remove 2",
 )
@@ -133,7 +156,8 @@ def words() -> dict[str, str]:
     """Return what peers say: each message of the core, and how nodes introduce themselves."""
     lives = {1: Life("a" * 32, 7), 2: Life("b" * 32, 9)}
     roll = Roll(40, 3, ((1, 0, "127.0.0.1:7401", "a" * 32), (2, 0, "node-2.example:7402", "")))
-    card = Hello("c" * 32, 1, "a" * 32, "127.0.0.1:7301", 2, lives, 7, frozenset({"digests", "users"}), roll)
+    more = frozenset({"digests", "users"}), roll, InitialState(0, "d" * 16, True), "http://127.0.0.1:7501"
+    card = Hello("c" * 32, 1, "a" * 32, "127.0.0.1:7301", 2, lives, 7, *more)
     said = {type(one).__name__: codec.encode(one, *[8] * isinstance(one, codec.ANNOUNCING)) for one in SAMPLES}
     return {name: payload.hex() for name, payload in {**said, "Card": card.encode()}.items()}
 
@@ -166,6 +190,7 @@ async def fill(target: Path, config: NodeConfig) -> list[list[Any]]:
                 replies = await leave_session(client)
                 async with paxoskv.connect(config.listen_client) as kv:
                     await write_everything(kv)
+                    await write_time_limits(kv, client, "checkpoint", 2**63 + 5)
                     await asyncio.to_thread(carry_out, config.listen_client)
                     changed_slot = (await kv.status())["applied_slot"]
                     while not await has("compacted_slot", changed_slot):  # two checkpoints have all that
@@ -174,6 +199,10 @@ async def fill(target: Path, config: NodeConfig) -> list[list[Any]]:
                     await back_up(kv, target)
             else:
                 assert await retry(client, bytes.fromhex(replies[0][0])) == replies[0][1]
+                checkpointer.GROWTH_BYTES_MIN = 1 << 30  # the rest stays in the journal, and has to be replayed
+                async with paxoskv.connect(config.listen_client) as kv:
+                    await let_many_expire(kv)
+                    await write_time_limits(kv, client, "journal", 4_711)
         stop.set()
         await node
     return replies
