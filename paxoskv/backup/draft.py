@@ -15,10 +15,11 @@ from typing import Any
 from paxoskv.backup import rights, schema
 from paxoskv.backup.reader import Backup, open_backup
 from paxoskv.backup.schema import APPLICATION_ID, FORMAT, NEWER_FORMAT, STATEMENTS, Facts, is_text
-from paxoskv.backup.seal import seal
+from paxoskv.backup.seal import BackupDamaged, seal
+from paxoskv.kv.gate import FEATURES
 from paxoskv.kv.records import header, is_deadline, unpack
 from paxoskv.kv.rights import Rights
-from paxoskv.kv.snapshot import LEASES, MEMBERS, RECORDS, RIGHTS, BadSnapshot, Reading, translated
+from paxoskv.kv.snapshot import LEASES, MEMBERS, RECORDS, RIGHTS, BadSnapshot, NewerSnapshot, Reading, translated
 from paxoskv.storage.directory import FILE_MODE, drop_cache, sync
 from paxoskv.storage.folder import FLUSH_BYTES
 from paxoskv.storage.identity import software
@@ -42,6 +43,10 @@ _BEGIN = (
 
 class StateDamaged(Exception):
     """The state that a node has sent is incomplete or invalid. The message gives the reason."""
+
+
+class StateTooNew(StateDamaged):
+    """The state cannot be read, and a newer version wrote it."""
 
 
 class Draft:
@@ -84,7 +89,7 @@ class Draft:
         """Take the next bytes of a checkpoint. Raises: StateDamaged, OSError."""
         if self._row.at // FLUSH_BYTES < (self._row.at + len(data)) // FLUSH_BYTES and self._lock is not None:
             os.fsync(self._lock)
-        with _understood():
+        with self._understood():
             for piece in self._pieces(data):
                 kind, items = self._reading.open(piece)
                 if kind == RECORDS:
@@ -116,7 +121,7 @@ class Draft:
 
         cluster, node: the source of the state. Raises: StateDamaged, BackupDamaged, FileExistsError, OSError.
         """
-        with _understood():
+        with self._understood():
             self._reading.end()
             self._add("facts", self._facts(cluster, node).rows())
             if self._rights.changes:
@@ -128,7 +133,11 @@ class Draft:
             self._close()
         _write_through(self._draft)
         seal(self._draft, self._check_running)
-        backup = open_backup(self._draft, self._check_running)
+        try:
+            backup = open_backup(self._draft, self._check_running)
+        except BackupDamaged:
+            self._check_version()
+            raise
         self._check_name()
         self._draft.rename(self._path)
         backup.path = self._path
@@ -144,6 +153,27 @@ class Draft:
                     self._draft.unlink()
             os.close(self._lock)
             self._lock = None
+
+    @contextmanager
+    def _understood(self) -> Iterator[None]:
+        """Translate decoding errors into StateDamaged."""
+        try:
+            with translated():
+                yield
+        except NewerSnapshot as error:
+            raise StateTooNew(str(error)) from error
+        except BadSnapshot as error:
+            self._check_version()
+            raise StateDamaged(str(error)) from error
+        except PiecesDamaged as error:
+            raise StateDamaged(str(error)) from error
+
+    def _check_version(self) -> None:
+        """After a failure, raise StateTooNew if the state has unknown features. Most of those do not change backups."""
+        head = self._reading.head
+        features = head.get("features") if isinstance(head, dict) else None
+        if isinstance(features, tuple) and not FEATURES.issuperset(map(str, features)):
+            raise StateTooNew("it has features that this version does not know")
 
     def _check_running(self) -> None:
         """Raises: InterruptedError after `give_up`."""
@@ -201,16 +231,6 @@ class Draft:
             users=len(self._rights.users),
             shared_leases=" ".join(map(str, self._shared)),
         )
-
-
-@contextmanager
-def _understood() -> Iterator[None]:
-    """Translate decoding errors into StateDamaged."""
-    try:
-        with translated():
-            yield
-    except (PiecesDamaged, BadSnapshot) as error:
-        raise StateDamaged(str(error)) from error
 
 
 def _row(key: bytes, packed: bytes) -> tuple[Any, ...]:

@@ -12,7 +12,7 @@ Where to start reading: `app` (the list of commands), then `keys` (the simplest 
 - Running a command under a lock: `locks`, `child`, `supervise`.
 - The shell and the manual: `shell`, `prompt`, `docs`.
 - Diagnostics: `surveys` (queries all nodes), `status`, `doctor`, `top`, `sysdump`.
-- Nodes and members: `node`, `cluster` and `local`, `transfer`, `member` and `member_changes`.
+- Nodes and members: `node`, `cluster` and `local`, `transfer`, `upgrade`, `member` and `member_changes`.
 - Security: `users`, `roles`, `certs`, `authority`.
 - Backups: `backup`, `restore`, `recover`, `inspect`.
 - Export and import: `exporting`, `importing`, `import_parser`, `import_formats`, `import_remarks`, `from_etcd`.

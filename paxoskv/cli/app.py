@@ -66,6 +66,7 @@ COMMANDS = {
     "transfer": Verb("paxoskv.cli.transfer", "Transfer leadership to another node."),
     "ttl": Verb("paxoskv.cli.keys", "Print when a key expires."),
     "txn": Verb("paxoskv.cli.transactions", "Run an atomic if-then-else transaction."),
+    "upgrade": Verb("paxoskv.cli.upgrade", "Finish an upgrade of the cluster."),
     "user": Verb("paxoskv.cli.users", "Manage users and enforce permissions."),
     "verify": Verb("paxoskv.cli.verify", "Inject faults into a real cluster and check the results."),
     "watch": Verb("paxoskv.cli.watch", "Print every change to a key or a range of keys."),

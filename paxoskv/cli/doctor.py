@@ -28,7 +28,8 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     found = advice.problems(survey)
     if client.as_json:
         problems = [problem._asdict() for problem in found]
-        print_document({"verdict": advice.verdict(survey, found), "problems": problems, **survey.document()})
+        verdict, notes = advice.verdict(survey, found), _notes(survey)
+        print_document({"verdict": verdict, "problems": problems, "notes": notes, **survey.document()})
     else:
         click.echo(text_of(survey, found))
     if not survey.serves:
@@ -37,7 +38,12 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
 
 
 def text_of(survey: Survey, found: list[Problem]) -> str:
-    """Return the verdict and key facts, followed by two lines for each problem."""
-    return "\n".join(
-        [advice.heading(survey, found), *(f"{one.severity}: {one.what}\n    {one.remedy}" for one in found)]
-    )
+    """Return the verdict and key facts, followed by two lines for each problem, and the notes."""
+    problems = [f"{one.severity}: {one.what}\n    {one.remedy}" for one in found]
+    return "\n".join([advice.heading(survey, found), *problems, *(f"note: {note}" for note in _notes(survey))])
+
+
+def _notes(survey: Survey) -> list[str]:
+    """Return what the operator should know although it is no problem."""
+    way_back = advice.way_back(survey)
+    return [] if way_back is None else [way_back]

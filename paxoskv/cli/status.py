@@ -52,6 +52,8 @@ def _summary(survey: Survey) -> list[str]:
     lines = []
     if different := advice.versions(survey):
         lines.append(f"mixed versions: {different}")
+    if way_back := advice.way_back(survey):
+        lines.append(way_back)
     if survey.serves and (tolerated := advice.tolerated(survey)):
         lines.append(tolerated)
     return [*lines, "no leader is known" if survey.leader is None else f"node {survey.leader} leads"]

@@ -46,6 +46,7 @@ __all__ = [
     "problems",
     "tolerated",
     "versions",
+    "way_back",
 ]
 
 
@@ -125,6 +126,24 @@ def versions(survey: Survey) -> str | None:
         for version, nodes in running.items()
     )
     return "; ".join(each)
+
+
+def way_back(survey: Survey) -> str | None:
+    """Return whether the nodes can go back to the previous release, or None if they do not report it.
+
+    An open way back is not among the problems, because an operator may want to keep it open for a while.
+    """
+    if survey.can_downgrade is None:
+        return None
+    way = "the way back to the previous release is"
+    if not survey.can_downgrade:
+        return f"{way} closed: no downgrade"
+    if not any(row.get("was_upgraded") is True for row in survey.rows):
+        return f"{way} open until the first lease or TTL"
+    return (
+        f"{way} open: you can downgrade. When all members are upgraded, run `paxoskv upgrade finish` to close it and"
+        " turn on strict expiry"
+    )
 
 
 def _running(survey: Survey) -> dict[str, list[int]]:

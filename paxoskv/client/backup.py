@@ -11,7 +11,7 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import Any, NamedTuple, Self, TypeVar
 
-from paxoskv.backup.draft import Draft, StateDamaged
+from paxoskv.backup.draft import Draft, StateDamaged, StateTooNew
 from paxoskv.backup.reader import Backup
 from paxoskv.client import answers
 from paxoskv.client.arguments import Endpoint
@@ -108,6 +108,8 @@ async def fetch(source: Source, mode: int, path: Path, overwrite: bool, progress
                 backup = await draft.finish(probe.connection)
             facts = backup.facts
             return BackupResult(facts.revision, facts.slot, facts.node, facts.keys, backup.size_bytes)
+        except StateTooNew as problem:
+            problems.append(BadRequest(f"{endpoint} has a state of a newer version ({problem}): upgrade this client"))
         except StateDamaged as problem:
             problems.append(Unavailable(f"{endpoint}: the state that it sent is damaged: {problem}"))
         except PaxoskvError as problem:

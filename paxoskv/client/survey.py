@@ -132,6 +132,12 @@ class Survey:
         """The failure tolerance if all members were healthy and connected."""
         return None if self.witness is None else _number(self.witness, "failure_tolerance_max")
 
+    @property
+    def can_downgrade(self) -> bool | None:
+        """Whether the nodes can go back to the previous release. None if no node reports it."""
+        told = [row["can_downgrade"] for row in self.rows if type(row.get("can_downgrade")) is bool]
+        return all(told) if told else None
+
     def document(self) -> dict[str, Any]:
         """Return the document that `paxoskv status` prints."""
         cluster = next((row["cluster"] for row in self.rows if row.get("cluster")), None)
@@ -140,6 +146,7 @@ class Survey:
             "leader": self.leader,
             "failure_tolerance": self.failure_tolerance,
             "failure_tolerance_max": self.failure_tolerance_max,
+            "can_downgrade": self.can_downgrade,
             "nodes": [dict(row) for row in self.rows],
         }
 

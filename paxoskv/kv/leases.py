@@ -166,6 +166,11 @@ class Leases:
 
     # Snapshots
 
+    @property
+    def are_plain(self) -> bool:
+        """Whether no lease is shared, and none has a number that a client has chosen above those granted."""
+        return not any(lease.is_shared or one > self.granted for one, lease in self._by_id.items())
+
     def held(self) -> Iterator[tuple[int, ...]]:
         """Yield the current id, TTL and expiry of every lease, unaffected by later changes."""
         ids = list(self._by_id)

@@ -56,7 +56,7 @@ from paxoskv.kv.replies import (
 from paxoskv.kv.rights import WRITE, Rights
 from paxoskv.kv.schema import Command
 from paxoskv.kv.sessions import Sessions
-from paxoskv.kv.snapshot import EVENT_BYTES_MAX, BadSnapshot, Form, Loading, Snapshot, translated
+from paxoskv.kv.snapshot import EVENT_BYTES_MAX, BadSnapshot, Form, Loading, NewerSnapshot, Snapshot, translated
 from paxoskv.kv.store import EXPIRY_KEYS_MAX, Store
 from paxoskv.kv.weights import weight_ms
 from paxoskv.untrusted import shown
@@ -179,6 +179,11 @@ class Machine:
         return bool(self._leases) or self._store.next_deadline_ms is not None
 
     @property
+    def is_plain(self) -> bool:
+        """Whether a version without TTLs, etcd's leases and roles that take backups can read a backup of this state."""
+        return self._store.next_deadline_ms is None and self._leases.are_plain and not self.rights.copiers
+
+    @property
     def compacted_revision(self) -> int:
         """The oldest revision that can still be read; watches begin after it."""
         return self._store.history.compacted_revision
@@ -218,7 +223,7 @@ class Machine:
             self._history = head["history"]
             self.features = frozenset(head.get("features", ()))
             if unknown := sorted(self.features - FEATURES):
-                raise BadSnapshot(f"it requires a newer version, which understands {', '.join(map(shown, unknown))}")
+                raise NewerSnapshot(f"it requires a newer version, which understands {', '.join(map(shown, unknown))}")
             if self.digest() != head["digest"]:
                 raise BadSnapshot(f"its digest is {shown(head['digest'])}, that of its contents {self.digest()}")
             self.founding = founding_of(head)

@@ -72,6 +72,10 @@ class BadSnapshot(ValueError):
     """The pieces are not a whole state, or this version cannot read them. The message gives the reason."""
 
 
+class NewerSnapshot(BadSnapshot):
+    """A newer version wrote the state. Nothing suggests that it is damaged."""
+
+
 @contextmanager
 def translated() -> Iterator[None]:
     """Turn any error that malformed pieces cause into BadSnapshot."""
@@ -165,7 +169,7 @@ class Reading:
         kind, *items = msgpack.unpackb(piece, use_list=False, max_ext_len=0)
         if not self.head:
             if kind != HEAD or len(items) != 2 or items[0] != FORMAT:
-                raise BadSnapshot(f"it does not begin with a head of format {FORMAT}: a newer version may know it")
+                raise NewerSnapshot(f"it does not begin with a head of format {FORMAT}: a newer version may know it")
             self.head = items[1]
         elif self._is_whole:
             raise BadSnapshot("something follows its end")
@@ -174,7 +178,7 @@ class Reading:
         elif kind == END:
             self._is_whole = items == [self.records]
         elif kind not in (LEASES, SESSIONS, REPLIES, EVENTS, MEMBERS, RIGHTS):
-            raise BadSnapshot(f"it has a piece of kind {kind}: a newer version may know it")
+            raise NewerSnapshot(f"it has a piece of kind {kind}: a newer version may know it")
         return kind, items
 
     def end(self) -> None:

@@ -39,6 +39,7 @@ reused while open. Fields in braces may be omitted from the right, and default t
     [CHANGE, number, wish, node, address, other, rehearse]                see below
     [LS,     number, mode, prefix, start, limit]                          one level of keys, from `start` on
     [HISTORY, number, mode, key, before, limit]                           changes before a revision; 0: up to now
+    [UPGRADE, number, rehearse]                                           finish an upgrade; ask again until it is
     [LOGIN,  number, user, secret]                                        secret: a password, or a token for one
     [RIGHTS, number]                                                      users and roles, for administrators
 
@@ -75,6 +76,7 @@ Answers come in any order. The first item is the request's number, and the secon
     LS      [number, OK, ballot, revision, slot, [[name, keys, is_folder], ...], resume]      resume: nil or next start
     HISTORY [number, OK, ballot, revision, slot, [[revision, record, has_expired, time_ms], ...], more, compacted]
                                                                           newest first; time_ms: Unix time, or nil
+    UPGRADE [number, OK, finished]                                        1 if the log requires this release already
     LOGIN   [number, OK, token]                                           from now on the connection is the user's
             [number, DENIED, message, 0, 1]                               1: every other node will deny it too
     RIGHTS  [number, OK, ballot, revision, slot, enforced, [[user, has_password, [role, ...]], ...],
@@ -150,6 +152,7 @@ PART = 11
 TRANSFER = 12
 MEMBERS = 13
 CHANGE = 14
+UPGRADE = 15
 LS = 18
 HISTORY = 19
 LOGIN = 20
@@ -169,6 +172,7 @@ KINDS = {
     TRANSFER: "transfer",
     MEMBERS: "members",
     CHANGE: "change members",
+    UPGRADE: "upgrade",
     LS: "ls",
     HISTORY: "history",
     LOGIN: "login",
@@ -221,7 +225,7 @@ NOT_TRANSFERRED = 11
 """The node did not take over, and another node remains the leader."""
 
 NOT_CHANGED = 12
-"""The membership was not changed, because the change would make the cluster unavailable now."""
+"""The members were not changed, or the upgrade was not finished, because the cluster is not ready for it."""
 
 DENIED = 20
 """The client has not logged in, or lacks the permission. Nothing was done."""

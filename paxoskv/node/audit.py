@@ -159,6 +159,8 @@ def administering(waiter: Waiter, request: tuple[Any, ...]) -> Waiter:
         return asked(waiter, "transfer", more, is_write=False)
     if kind == protocol.BACKUP:
         return asked(waiter, "backup", (), is_write=False)
+    if kind == protocol.UPGRADE and more == [0]:  # not a dry run
+        return asked(waiter, "finish upgrade", (), is_write=False)
     if kind != protocol.CHANGE or len(more) != _CHANGE_ITEMS or more[-1]:  # a dry run
         return waiter
     wish, *whom = more[:-1]

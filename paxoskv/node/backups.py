@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
+from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot
 from paxoskv.net import protocol
 from paxoskv.net.checks import number
@@ -27,6 +28,10 @@ BACKUPS_MAX = 4
 PATIENCE_S = 60.0
 """A backup is abandoned when its client has requested no part for this long."""
 
+_TOO_OLD = (
+    "this client cannot back up keys with a TTL, leases of etcd's API or roles that take backups: upgrade the client"
+)
+
 log = logging.getLogger(__name__)
 
 
@@ -38,10 +43,12 @@ class Backups:
 
     def __init__(
         self,
+        machine: Machine,
         reads: Reads,
         copy: Callable[[], Coroutine[Any, Any, HeldFile]],
         spawn: Callable[[Coroutine[Any, Any, None], str], None],
     ) -> None:
+        self._machine = machine
         self._reads = reads
         self._copy = copy
         self._spawn = spawn
@@ -52,14 +59,19 @@ class Backups:
             protocol.PART: self._part,
         }
 
-    def _backup(self, request: Request, waiter: Waiter, _: object) -> Act:
+    def _backup(self, request: Request, waiter: Waiter, connection: object) -> Act:
         if len(request) != 3:
             raise ProtocolError(f"a request for a backup has 3 items, not {len(request)}")
-        return partial(self._reads.read, request[2], 0, self._begin, waiter)
+        # Columns came with the first release that reads every state. An earlier client would report some as damaged.
+        is_old_client = not getattr(connection, "reads_columns", True)
+        return partial(self._reads.read, request[2], 0, partial(self._begin, is_old_client), waiter)
 
-    def _begin(self, waiter: Waiter) -> None:
+    def _begin(self, is_old_client: bool, waiter: Waiter) -> None:
         """Start a backup. The state is now as fresh as the client requested."""
         if not self._reads.may_copy(waiter):  # the rights may have changed since the request arrived
+            return
+        if is_old_client and not self._machine.is_plain:
+            waiter.unavailable(_TOO_OLD)
             return
         if len(self._asked) == BACKUPS_MAX:
             waiter.fail(protocol.OVERLOADED, f"{BACKUPS_MAX} backups of this node are under way: wait for one")

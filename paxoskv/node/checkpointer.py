@@ -11,13 +11,13 @@ from typing import Any, Protocol
 
 from paxoskv.histogram import Histogram
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.snapshot import BadSnapshot, Form, Snapshot, Verification, translated
+from paxoskv.kv.snapshot import BadSnapshot, Form, NewerSnapshot, Snapshot, Verification, translated
 from paxoskv.node.digests import Digests
 from paxoskv.node.engine import Engine
 from paxoskv.node.peer_events import StatePart
 from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.storage.checkpoints import CheckpointDamaged, Checkpoints
-from paxoskv.storage.errors import DiskFull, JournalCorrupt, Shortage
+from paxoskv.storage.errors import DiskFull, JournalCorrupt, Shortage, UnknownFormat
 from paxoskv.storage.folder import HeldFile
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.pieces import Head
@@ -390,7 +390,7 @@ async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Mac
     """Return a machine loaded from the newest intact checkpoint, and let the journal continue from it.
 
     A journal that was never trimmed needs no checkpoint. Without one, the machine is empty.
-    Raises: JournalCorrupt, if the journal continues a checkpoint that is missing; StorageError.
+    Raises: JournalCorrupt, if the journal continues a checkpoint that is missing; UnknownFormat; StorageError.
     """
     await checkpoints.look()
     problems = []
@@ -401,6 +401,8 @@ async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Mac
         machine = new()
         try:
             await read(checkpoints, name, machine, journal.identity.cluster)
+        except NewerSnapshot as error:
+            raise UnknownFormat(f"cannot read {name}: {error}. Upgrade this node") from error
         except (CheckpointDamaged, BadSnapshot) as error:
             problems.append(str(error))
             log.error("a checkpoint is damaged", extra={"file": name, "reason": str(error)})

@@ -44,7 +44,7 @@ REMOVED_REMEDY = (
     " member add` and start it with an empty directory"
 )
 
-UPGRADE_REMEDY = "upgrade it, because the log contains commands that need this"
+UPGRADE_REMEDY = "upgrade it, because the cluster has closed the way back to that version"
 
 log = logging.getLogger(__name__)
 

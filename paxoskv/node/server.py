@@ -169,7 +169,7 @@ class Node:
     read leases it also counts the time in which the machine is suspended, which log time does not. told: the member
     list that the node received if it joined later.
     watchdog, recent: measure the event loop and the node's activity; the caller runs them. service: serves the clients.
-    status: answers STATUS.
+    status: answers STATUS. upgrade: answers UPGRADE.
     on_state_replaced, before_retiring: callbacks for other ports, whose clients have to reconnect at these moments.
     on_serving: called when the ports are open.
     """
@@ -223,9 +223,9 @@ class Node:
             LogTime(machine, handshake.all_understand, mesh.tell_idle),
             lambda: self._clients.on_leader(),
         )
-        service.proposals.who_lacks = handshake.who_lacks
-        service.proposals.add_features = Upgrade(machine, handshake).added_to
-        backups = Backups(service.reads, self._checkpointer.copy, supervisor.spawn)
+        self.upgrade = Upgrade(engine, handshake, service)
+        self.status.gauges.update(self.upgrade.gauges())
+        backups = Backups(machine, service.reads, self._checkpointer.copy, supervisor.spawn)
         service.requests.add(backups.handlers, service.reads.may_copy)
         self._changes = self._member_changes(journal)
         self._clients = self._serve_clients(journal)

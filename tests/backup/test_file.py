@@ -12,10 +12,10 @@ from random import Random
 import pytest
 
 from paxoskv.backup import draft
-from paxoskv.backup.draft import Draft, StateDamaged
+from paxoskv.backup.draft import Draft, StateDamaged, StateTooNew
 from paxoskv.backup.reader import open_backup
 from paxoskv.backup.seal import SEAL_BYTES, BackupDamaged, NotABackup, seal
-from paxoskv.kv import operations, rights
+from paxoskv.kv import operations, rights, snapshot
 from paxoskv.kv.queries import Query
 from paxoskv.kv.records import unpack
 from paxoskv.storage import pieces
@@ -58,6 +58,20 @@ def test_nodes_of_older_versions_may_send_large_pieces(tmp_path: Path, monkeypat
     monkeypatch.setattr(draft, "LARGE_BYTES_MAX", 100)
     with pytest.raises(StateDamaged, match="has a piece of"):
         write(tmp_path / "other", state)
+
+
+def test_a_state_of_a_newer_version_is_not_called_damaged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    machine = machine_of(1)
+    machine.features = frozenset({"of the next release"})
+    assert write(tmp_path / "backup", sent(machine)).facts.digest == machine.digest(), "a name alone changes nothing"
+    with monkeypatch.context() as patch:
+        patch.setattr(type(machine), "digest", lambda self: "0" * 16)
+        other_digest = sent(machine)
+        patch.setattr(snapshot, "LEASES", 99)
+        other_piece = sent(machine)
+    for state, why in ((other_digest, "features that this version"), (other_piece, "a piece of kind 99")):
+        with pytest.raises(StateTooNew, match=why):
+            write(tmp_path / "other", state)
 
 
 def test_people_read_it_with_sqlite(tmp_path: Path) -> None:

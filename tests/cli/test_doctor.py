@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 from tests.cli.conftest import Shell
-from tests.cli.test_status import play
+from tests.cli.test_status import play, tells
 
 
 async def test_all_is_well_in_one_line(shell: Shell) -> None:
     play(shell.nodes, "leader", "follower", "follower")
     outcome = await shell("doctor")
     assert (outcome.code, outcome.out) == (0, b"All is well: node 1 leads, 3 of 3 nodes answer\n")
+
+
+async def test_an_open_way_back_is_a_note_and_no_problem(shell: Shell) -> None:
+    for node, role in zip(shell.nodes, ("leader", "follower", "follower"), strict=True):
+        node.always["status"] = tells(role=role, leader=1, can_downgrade=True, was_upgraded=True)
+    outcome = await shell("doctor", "-o", "json")
+    assert (outcome.code, outcome.document["problems"], outcome.document["can_downgrade"]) == (0, [], True)
+    assert "paxoskv upgrade finish" in outcome.document["notes"][0]
 
 
 async def test_a_node_that_is_gone_is_named_with_what_to_do(shell: Shell) -> None:

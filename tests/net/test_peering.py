@@ -18,6 +18,7 @@ from paxoskv.net.peering import (
     PEER_MAGIC,
     PEER_PROTOCOL,
     REJOIN,
+    Announcement,
     Hello,
     Life,
     Refused,
@@ -28,7 +29,9 @@ from paxoskv.net.peering import (
 )
 from paxoskv.net.protocol import ProtocolError, encode
 
-HELLO = Hello("c1", 1, "life-1", "127.0.0.1:7301", to_node=2, known={1: Life("life-1", 8), 3: Life("life-3", 5)}, seq=9)
+LIVES = {1: Life("life-1", 8), 3: Life("life-3", 5)}
+THIRD = Announcement(5, frozenset({"b", "c"}), "127.0.0.1:7303", "http://127.0.0.1:7503")
+HELLO = Hello("c1", 1, "life-1", "127.0.0.1:7301", 2, LIVES, 9, frozenset({"a", "b"}), announcements={3: THIRD})
 FIELDS = protocol.decode(HELLO.encode())
 NUMBERS = st.integers(0, NUMBER_MAX)
 
@@ -48,6 +51,12 @@ NUMBERS = st.integers(0, NUMBER_MAX)
 )
 def test_a_hello_survives_the_way(hello: Hello) -> None:
     assert decode_hello(hello.encode()) == hello
+
+
+def test_announcements_are_passed_on_unless_they_do_not_fit() -> None:
+    assert decode_hello(HELLO.encode()) == HELLO
+    many = replace(HELLO, announcements=dict.fromkeys(range(3, 200), THIRD))
+    assert decode_hello(many.encode()) == replace(HELLO, announcements={})
 
 
 def test_the_order_in_which_lives_were_met_means_nothing() -> None:

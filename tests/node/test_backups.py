@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from paxoskv.kv import commands, rights
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
@@ -17,7 +18,7 @@ from paxoskv.node import backups
 from paxoskv.node.backups import BACKUPS_MAX, Backups
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.folder import Folder, HeldFile
-from tests.node.lab import Answers, Lab, do, serve
+from tests.node.lab import OPEN, Answers, Lab, do, serve
 from tests.support import eventually
 
 CONTENT = bytes(range(256)) * 4
@@ -35,7 +36,8 @@ class Desk:
         self._numbers = count(1)
         lab, limits = Lab(1), KvLimits()
         service = serve(lab, limits, lambda *_: False)
-        self.backups = Backups(service.reads, self._copy, self._spawn)
+        self.machine = lab.engine.machine
+        self.backups = Backups(self.machine, service.reads, self._copy, self._spawn)
 
     async def _copy(self) -> HeldFile:
         if self.failure is not None:
@@ -67,6 +69,26 @@ async def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
     for task in one.tasks:
         task.cancel()
     await asyncio.gather(*one.tasks, return_exceptions=True)
+
+
+@pytest.mark.parametrize(
+    ("command", "is_refused"),
+    [
+        (commands.grant(1, 1, 0, 60_000), False),
+        (commands.grant(1, 1, 0, 60_000, options=commands.SHARED), True),
+        (commands.grant(1, 1, 0, 60_000, lease=2**63 + 5), True),
+        (commands.put_expiring(1, 1, 0, b"k", b"v", 60_000), True),
+        (commands.govern(1, 1, 0, (rights.COPY, "nightly", 1)), True),
+    ],
+    ids=["lease", "shared lease", "chosen lease", "TTL", "role that backs up"],
+)
+async def test_a_client_that_cannot_read_the_state_is_told_to_upgrade(desk: Desk, command, is_refused) -> None:
+    desk.machine.apply(desk.machine.applied_slot + 1, commands.encode_batch(0, [OPEN, command]))
+    desk.answers.reads_columns = False
+    answer = await desk.answer(protocol.BACKUP, protocol.STALE)
+    assert ("upgrade the client" in str(answer[1])) == is_refused
+    desk.answers.reads_columns = True
+    assert (await desk.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.OK
 
 
 async def test_a_copy_is_sent_in_parts_and_then_forgotten(desk: Desk) -> None:

@@ -25,7 +25,7 @@ from paxoskv.node.digests import Digests
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage import pieces
 from paxoskv.storage.checkpoints import DRAFT, NEWEST, OLDER, Checkpoints
-from paxoskv.storage.errors import DiskFull, JournalCorrupt
+from paxoskv.storage.errors import DiskFull, JournalCorrupt, UnknownFormat
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.pieces import Head
 from tests.kv.driver import Driver
@@ -97,6 +97,20 @@ async def test_a_trimmed_journal_alone_is_no_beginning(tmp_path: Path) -> None:
         (tmp_path / name).unlink()
     async with opened(tmp_path) as journal:
         with pytest.raises(JournalCorrupt, match="there is none"):
+            await load(checkpoints, journal, new)
+
+
+async def test_a_state_of_a_newer_version_is_not_called_damaged(tmp_path: Path) -> None:
+    checkpoints, machine = await directory(tmp_path, states=()), new()
+    machine.features = frozenset({"of the next release"})
+
+    async def pieces() -> AsyncIterator[bytes]:
+        for piece in machine.snapshot():
+            yield piece
+
+    await checkpoints.save(Head(1, HIGH), pieces())
+    async with opened(tmp_path) as journal:
+        with pytest.raises(UnknownFormat, match=r"understands 'of the next release'\. Upgrade this node"):
             await load(checkpoints, journal, new)
 
 

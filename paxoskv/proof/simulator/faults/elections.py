@@ -170,6 +170,14 @@ def _want(at: SimulatedNode, successor: int) -> None:
         at.process.report(wish)
 
 
+@fault("finish upgrade", "P35", "the upgrade is finished, which changes how keys and leases expire", per_minute=10)
+def finish_upgrade(scene: Scene, rng: Random) -> None:
+    """All nodes change their behavior at the same slot, whatever happens to the leader meanwhile."""
+    leader = scene.leader()
+    if leader is not None and leader.process is not None and leader.server is not None:
+        leader.process.report(leader.server.upgrade.understand((protocol.UPGRADE, 1, 0), Waiter(_Careless(), 1), None))
+
+
 class _Careless:
     """A client that ignores the answer to its request."""
 
