@@ -9,6 +9,7 @@ import signal
 import socket
 import sys
 from collections.abc import AsyncIterator, Callable
+from concurrent import futures
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -92,8 +93,10 @@ async def _following(
     loop = asyncio.get_running_loop()
 
     def hand_over(node: Node) -> None:
-        with suppress(RuntimeError, TimeoutError):  # the node has stopped, or no other member takes over
-            asyncio.run_coroutine_threadsafe(node.service.transfers.give_away(), loop).result(HAND_OVER_TIMEOUT_S)
+        with suppress(RuntimeError):  # the node has stopped
+            handing = asyncio.run_coroutine_threadsafe(node.service.transfers.give_away(), loop)
+            futures.wait([handing], HAND_OVER_TIMEOUT_S)
+            handing.cancel()  # it must not begin after the next worker has come
 
     def follow(node: Node) -> None:
         workers.on_absent = partial(hand_over, node)

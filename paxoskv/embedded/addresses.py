@@ -10,10 +10,12 @@ import errno
 import logging
 import random
 import socket
+import time
 from collections.abc import Collection
 
 from paxoskv.embedded.options import DEFAULT_ADDRESS, Options
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET, LOOPBACK, PEER_PORT_OFFSET
+from paxoskv.net.addresses import is_wildcard
 from paxoskv.node.config import is_loopback
 from paxoskv.node.settings import parse_address
 
@@ -22,9 +24,11 @@ log = logging.getLogger(__name__)
 _SPARE_PORTS = range(10_000, 30_000)
 """Below the ports that systems give to outgoing connections, one of which could take a port during a restart."""
 _USABLE_PORTS = range(1024, 65_536)
+_PREDECESSOR_S = 5.0
+_POLL_S = 0.02
 
 _claims: list[socket.socket] = []
-"""UDP sockets on the chosen ports. They keep other embedded nodes from choosing a port before this node listens."""
+"""UDP sockets with the numbers of this node's ports. They show other embedded nodes what is taken before it listens."""
 
 
 def choose(options: Options, former: str) -> tuple[str, dict[str, str]]:
@@ -34,15 +38,16 @@ def choose(options: Options, former: str) -> tuple[str, dict[str, str]]:
     """
     given = {key: value for key, value in options.given.items() if key.startswith(("listen_", "advertise_")) and value}
     avoided = {parse_address(one)[1] for one in (*options.members, *given.values()) if ":" in one}
-    me = options.me or former or given.get("listen_peer", DEFAULT_ADDRESS)
-    if not options.me and "listen_peer" not in given:
-        me = _free(*_split(me), avoided, "peers")
-    listen_peer = given.get("listen_peer", me)
-    (own_host, _), (host, port) = _split(me), _split(listen_peer)
+    if listen_peer := given.get("listen_peer", options.me):
+        _wait_for_predecessor(*_split(listen_peer))
+    else:
+        listen_peer = _free(*_split(former or DEFAULT_ADDRESS), avoided, "peers")
+    host, port = _split(listen_peer)
+    me = options.me or (f"{LOOPBACK}:{port}" if is_wildcard(listen_peer) else listen_peer)
     chosen = {"listen_peer": listen_peer}
     if "listen_client" not in given:
         chosen["listen_client"] = _free(host, port - PEER_PORT_OFFSET, avoided, "clients")
-        chosen["advertise_client"] = f"{own_host}:{_split(chosen['listen_client'])[1]}"
+        chosen["advertise_client"] = f"{_split(me)[0]}:{_split(chosen['listen_client'])[1]}"
     if "listen_http" not in given:
         local = host if is_loopback(host.strip("[]")) else LOOPBACK
         chosen["listen_http"] = _free(local, port - PEER_PORT_OFFSET + HTTP_PORT_OFFSET, avoided, "HTTP")
@@ -57,22 +62,42 @@ def _split(address: str) -> tuple[str, int]:
 def _free(host: str, usual: int, avoided: Collection[int], whom: str) -> str:
     """Return an address with the usual port, or with another one if that is taken."""
     port = usual
-    while port in avoided or port not in _USABLE_PORTS or not _claim(host.strip("[]"), port):
+    while (
+        port in avoided
+        or port not in _USABLE_PORTS
+        or _is_taken(host, port, socket.SOCK_STREAM)
+        or not _claim(host, port)
+    ):
         port = random.choice(_SPARE_PORTS)
     if port != usual:
         log.warning("the usual port is taken", extra={"for": whom, "usual": usual, "address": f"{host}:{port}"})
     return f"{host}:{port}"
 
 
+def _wait_for_predecessor(host: str, port: int) -> None:
+    """Wait while another embedded node has the peer port.
+
+    The node of a killed application needs a moment to stop. If its directory was removed, no lock shows that it runs.
+    """
+    end_s = time.monotonic() + _PREDECESSOR_S
+    while not _claim(host, port) and time.monotonic() < end_s:
+        time.sleep(_POLL_S)
+
+
 def _claim(host: str, port: int) -> bool:
-    """Claim a port, and return False if it is in use. The node reports any other error when it opens the port."""
+    """Claim a port for the life of this process. Return False if another process has."""
+    return not _is_taken(host, port, socket.SOCK_DGRAM)
+
+
+def _is_taken(host: str, port: int, kind: socket.SocketKind) -> bool:
+    """Bind a port, and keep the socket if it is a claim. The node reports other errors when it opens the port."""
     try:
-        family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
-        with socket.socket(family) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        family, _, _, _, address = socket.getaddrinfo(host.strip("[]"), port, type=kind)[0]
+        with socket.socket(family, kind) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, kind == socket.SOCK_STREAM)
             probe.bind(address)
-        _claims.append(socket.socket(family, socket.SOCK_DGRAM))
-        _claims[-1].bind(address)
+            if kind == socket.SOCK_DGRAM:
+                _claims.append(probe.dup())
     except OSError as error:
-        return error.errno != errno.EADDRINUSE
-    return True
+        return error.errno == errno.EADDRINUSE
+    return False

@@ -63,9 +63,16 @@ class _EmbeddedProcess(NodeProcess):
     """A node whose standard error is the connection to its first worker. It inherits the listener and the lock."""
 
     def __init__(self, options: Options, connection: socket.socket, listener: int, lock: int) -> None:
-        self._connection, self._inherited = connection, (listener, lock)
-        arguments = [json.dumps(msgspec.to_builtins(options)), str(listener)]
-        super().__init__(arguments, Path(os.devnull), module_command("paxoskv.embedded"), _ENVIRONMENT)
+        self._connection = connection
+        self._inherited: list[int] = []
+        try:
+            for fd in (listener, lock):  # in a daemon, they may have the numbers of closed standard streams
+                self._inherited.append(fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, 3))
+            arguments = [json.dumps(msgspec.to_builtins(options)), str(self._inherited[0])]
+            super().__init__(arguments, Path(os.devnull), module_command("paxoskv.embedded"), _ENVIRONMENT)
+        finally:
+            for fd in self._inherited:
+                os.close(fd)
         # The node may outlive this worker's interest in it, and must not remain as a zombie.
         self.reaper = threading.Thread(target=self.join, name="paxoskv node reaper", daemon=True)
         self.reaper.start()

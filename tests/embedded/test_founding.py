@@ -228,6 +228,14 @@ async def test_a_late_answer_of_a_wiped_founder_does_not_revive_its_cluster(trio
     assert all(trio.clusters)
 
 
+async def test_a_pledge_to_another_cluster_than_the_running_one_founds_nothing(trio: Replicas) -> None:
+    await trio.calm()
+    trio.wipe(2)
+    trio.directories[2].pledge = "other"
+    await trio.calm()
+    assert trio.clusters[1] == trio.clusters[0]
+
+
 async def test_a_replica_that_has_decided_gives_no_ticket(trio: Replicas) -> None:
     await found_at_the_founder_alone(trio)
     trio.act(2)

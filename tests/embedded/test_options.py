@@ -76,11 +76,12 @@ def claims(monkeypatch: pytest.MonkeyPatch):
             {"listen_peer": "0.0.0.0:7401"},
             ("0.0.0.0:7401", "0.0.0.0:7301", "app-1:7301", "127.0.0.1:7501"),
         ),
+        (None, {"listen_peer": "[::]:7405"}, ("[::]:7405", "[::]:7305", "127.0.0.1:7305", "127.0.0.1:7505")),
         (A, {"listen_client": "localhost:9", "listen_http": "none"}, (A, "localhost:9", None, "none")),
     ],
 )
 def test_ports_follow_from_the_peer_port(monkeypatch: pytest.MonkeyPatch, me, given: dict, chosen: tuple) -> None:
-    monkeypatch.setattr(addresses, "_claim", lambda host, port: True)
+    monkeypatch.setattr(addresses, "_is_taken", lambda host, port, kind: False)
     _, found = addresses.choose(to_options("d", me, None, {**given, "insecure": True}), former="")
     assert tuple(map(found.get, ("listen_peer", "listen_client", "advertise_client", "listen_http"))) == chosen
 
@@ -94,7 +95,7 @@ def test_a_port_that_is_taken_or_claimed_is_replaced(ports, monkeypatch: pytest.
         me, first = addresses.choose(options, former)
     assert me == former
     assert first["listen_client"] != f"127.0.0.1:{base + 1}"
-    assert addresses.choose(to_options("d", None, None, first | {"listen_peer": ""}), former)[0] != former
+    assert addresses.choose(options, former)[0] != former
 
 
 @pytest.mark.parametrize(

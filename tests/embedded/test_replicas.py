@@ -96,6 +96,16 @@ async def test_a_leader_hands_over_when_its_application_exits(replicas: Replicas
 
 
 @pytest.mark.long
+async def test_a_directory_that_is_removed_under_a_running_replica_is_replaced(replicas: Replicas) -> None:
+    await replicas.start(0, 1, 2)
+    for kv in replicas.kv.values():
+        await kv.put("k", "kept")
+    (replicas.root / "1").rename(replicas.root / "gone")
+    await replicas.voters_become(0, 1, 3, 4)
+    assert (await replicas.kv[1].get("k")).value == b"kept"
+
+
+@pytest.mark.long
 async def test_a_wiped_majority_waits_and_a_backup_restores_it(replicas: Replicas, caplog) -> None:
     await replicas.start(0, 1, 2)
     for kv in replicas.kv.values():
@@ -124,7 +134,6 @@ async def test_a_wiped_majority_waits_and_a_backup_restores_it(replicas: Replica
     await replicas.voters_become(0, 2, 3, 4)
 
 
-@pytest.mark.long
 async def test_one_node_becomes_three_and_then_five(replicas: Replicas, caplog) -> None:
     members = replicas.members
     async with paxoskv.serve(replicas.root / "0", listen_peer=members[4], **replicas.settings) as kv:

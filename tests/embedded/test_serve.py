@@ -20,6 +20,8 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 import paxoskv
+from paxoskv.embedded import attachment
+from paxoskv.embedded.workers import RELOAD_S
 from paxoskv.launcher.detached import lives
 from paxoskv.storage.lockfile import holder
 from tests.embedded.conftest import PATIENCE_S, port_of
@@ -30,6 +32,7 @@ pytestmark = pytest.mark.cluster
 WORKER = """
 import os, signal, sys, time, paxoskv
 signal.signal(signal.SIGTERM, signal.SIG_IGN)
+os.close(2)  # as in a daemon
 handlers = [signal.getsignal(number) for number in signal.valid_signals()]
 kv = paxoskv.sync.serve(sys.argv[1], listen_peer=sys.argv[2], timeout_s=90).open()
 assert handlers == [signal.getsignal(number) for number in signal.valid_signals()]
@@ -73,7 +76,7 @@ async def test_workers_share_a_node_which_returns_after_a_crash(data, members, c
         await serve(data, members, me=members[0]).open()
     await first.incr("n")
     os.kill(killed := holder(data), signal.SIGKILL)
-    await eventually(lambda: holder(data) not in (None, killed), PATIENCE_S)  # without a turn of a client
+    await eventually(lambda: holder(data) not in (None, killed), PATIENCE_S)
     assert (await second.incr("n")).value == 2
     assert "starts again" in caplog.text
     pid = holder(data)
@@ -99,6 +102,22 @@ def test_the_node_ends_when_its_last_worker_is_killed(data, members) -> None:
         workers[1].kill()
         wait_for(lambda: not lives(pid))
     assert not (data / "journal.open").exists(), "the node has closed its journal"
+
+
+async def test_the_node_waits_for_new_workers_while_their_master_lives(data, members, monkeypatch) -> None:
+    master = await asyncio.create_subprocess_exec("sleep", "600")
+    monkeypatch.setattr(attachment, "_master", lambda: master.pid)
+    try:
+        pids = []
+        for _ in range(2):
+            async with serve(data, members) as kv:
+                await kv.incr("n")
+            pids.append(holder(data))
+        assert pids[0] == pids[1] is not None
+    finally:
+        master.kill()
+        await master.wait()
+    await eventually(lambda: holder(data) is None, RELOAD_S / 2)
 
 
 async def test_every_worker_gets_the_error_of_a_node_that_cannot_start(data, members) -> None:
@@ -143,7 +162,12 @@ async def test_a_lost_journal_is_not_replaced_by_an_empty_store(data, members) -
 
 
 @pytest.mark.long
-async def test_two_applications_without_settings_get_a_node_each(tmp_path: Path) -> None:
-    async with paxoskv.serve(tmp_path / "a") as one, paxoskv.serve(tmp_path / "b") as other:
-        await one.with_timeout(PATIENCE_S).put("whose", "a")
-        assert (await other.with_timeout(PATIENCE_S).get("whose")).value is None
+async def test_two_applications_without_settings_get_a_node_each(tmp_path: Path, members) -> None:
+    """Both directories remember the same port, as two that were made with the default do."""
+    for name in "ab":
+        async with serve(tmp_path / name, members) as kv:
+            await kv.put("whose", name)
+    clients = await asyncio.gather(*(paxoskv.serve(tmp_path / name, timeout_s=PATIENCE_S).open() for name in "ab"))
+    assert [(await kv.get("whose")).value for kv in clients] == [b"a", b"b"]
+    for kv in clients:
+        await kv.close()
