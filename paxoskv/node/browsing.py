@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from bisect import bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -64,6 +64,10 @@ def _start(interval: Interval) -> bytes:
     return interval[0]
 
 
+class Expiring(Exception):
+    """Many keys have expired and are not yet removed, so a count would have to visit them."""
+
+
 class Child(NamedTuple):
     """A key, or a folder: a prefix that ends with the next separator. keys: how many readable ones it has."""
 
@@ -78,12 +82,16 @@ def children(
     """Yield the readable keys and folders directly below a prefix, from `start` on. is_flat: no folders.
 
     Each item takes about one seek, however many keys a folder has. None is a step without a result. The store may
-    change between two steps.
+    change between two steps. Raises: Expiring.
     """
     at = max(prefix, start)
     for low, high in readable.within(at, prefix_end(prefix)):
         at = max(at, low)  # a folder may reach into several intervals
-        while (not high or at < high) and (key := next(store.keys_between(at, high), None)) is not None:
+        while not high or at < high:
+            _check_cost(store, prefix)
+            key = next(store.keys_between(at, high), None)
+            if key is None:
+                break
             slash = -1 if is_flat else key.find(SEPARATOR, len(prefix))
             if slash < 0:
                 at = key + b"\0"
@@ -99,8 +107,16 @@ def children(
 
 
 def counts(store: Store, readable: Readable, prefix: bytes) -> Iterator[int]:
-    """Yield the number of keys in each readable part of a prefix."""
-    return (store.count(start, end) for start, end in readable.within(prefix, prefix_end(prefix)))
+    """Yield the number of keys in each readable part of a prefix. Raises: Expiring."""
+    for start, end in readable.within(prefix, prefix_end(prefix)):
+        _check_cost(store, prefix)
+        yield store.count(start, end)
+
+
+def _check_cost(store: Store, prefix: bytes) -> None:
+    """Raises: Expiring if seeking and counting below a prefix could take longer than a page of a range (P42)."""
+    if store.cutoff and store.stored_count(prefix, prefix_end(prefix)) > PAGE_KEYS_MAX:
+        raise Expiring("many keys are expiring, and cannot be counted until they are removed: try again")
 
 
 class Change(NamedTuple):
@@ -130,7 +146,7 @@ def changes_of(store: Store, key: bytes, before: int) -> Iterator[Change]:
 def _versions(store: Store, key: bytes, before: int) -> Iterator[Change]:
     """Yield `changes_of`, and then the version that the key had where the history begins."""
     yield from changes_of(store, key, before)
-    oldest = store.history.packed_at(key, store.packed(key), store.history.compacted_revision)
+    oldest = store.packed_at(key, store.history.compacted_revision)
     if oldest is not None:
         record = lend(oldest)
         if not before or record[MODIFIED] < before:
@@ -165,8 +181,7 @@ class Browsing:
             return None
         if mode == protocol.LEASE_READ and self._engine.replica.grants_leases:
             mode = protocol.LINEARIZABLE  # the scan may wait for its turn longer than a lease lasts (P24)
-        queue: Callable[[Waiter], None] = partial(self._scans.submit, scan)
-        return partial(self._reads.read, mode, 0, queue, waiter)
+        return partial(self._reads.read, mode, 0, partial(self._scans.submit, scan), waiter)
 
     def _serve_ls(self, prefix: bytes, start: bytes, limit: int, user: str | None, waiter: Waiter) -> int:
         machine = self._engine.machine
@@ -176,17 +191,21 @@ class Browsing:
             return 0
         found: list[Child] = []
         resume, cost, size_bytes = None, 0, 0
-        for child in children(machine.store, readable, prefix, start):
-            cost += SEEK_KEYS
-            if child is None:
-                continue
-            size_bytes += len(child.name)
-            if found and (len(found) == limit or cost > PAGE_KEYS_MAX or size_bytes > PAGE_BYTES_MAX):
-                resume = child.name
-                break
-            found.append(child)
+        try:
+            for child in children(machine.store, readable, prefix, start):
+                cost += SEEK_KEYS
+                if child is None:
+                    continue
+                size_bytes += len(child.name)
+                if found and (len(found) == limit or cost > PAGE_KEYS_MAX or size_bytes > PAGE_BYTES_MAX):
+                    resume = child.name
+                    break
+                found.append(child)
+        except Expiring as error:
+            waiter.fail(protocol.OVERLOADED, str(error))
+            return cost
         waiter.sink.answer(waiter.number, *self._reads.header(), found, resume)
-        return cost
+        return PAGE_KEYS_MAX if machine.store.cutoff else cost
 
     def _serve_history(self, key: bytes, before: int, limit: int, user: str | None, waiter: Waiter) -> int:
         machine = self._engine.machine

@@ -95,7 +95,7 @@ def _record_at(state: State, wanted: bytes, revision: int) -> Steps[Record | Non
     store.history.check(revision, store.revision)
     yield from prepare(state, revision)
     store.history.check(revision, store.revision)
-    packed = store.history.packed_at(wanted, store.packed(wanted), revision)
+    packed = store.packed_at(wanted, revision)
     return None if packed is None else lend(packed)
 
 

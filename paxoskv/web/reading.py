@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from paxoskv.kv.machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.answers import denial
-from paxoskv.node.browsing import Readable
+from paxoskv.node.browsing import Expiring, Readable
 from paxoskv.node.local_connection import Failed
 from paxoskv.web.node_view import NodeView
 from paxoskv.web.slices import Steps
@@ -77,7 +77,10 @@ async def read(view: NodeView, visitor: Visitor, asked: ReadRequest, mark: str |
         about = _about(state, present)
         if present == mark:
             return {"is_same": True, **about}
-        found = await view.slices.run(asked.work(state))
+        try:
+            found = await view.slices.run(asked.work(state))
+        except Expiring as error:
+            raise Failed(protocol.OVERLOADED, str(error)) from None
         if present.startswith(f"{_rights(view, visitor)}-"):  # otherwise permissions changed during the read
             return {**about, **found}
 

@@ -13,6 +13,8 @@ from paxoskv.client import Child, users
 from paxoskv.kv import commands, rights
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import PAGE_KEYS_MAX
+from paxoskv.kv.records import DEADLINE
+from paxoskv.kv.store import Store
 from paxoskv.net import passwords, protocol
 from paxoskv.node import browsing
 from paxoskv.node.browsing import Readable, children
@@ -54,6 +56,18 @@ def test_children_are_the_readable_keys_grouped_by_their_next_slash(keys, bounds
             expected[name] = expected.get(name, 0) + 1
     found = filter(None, children(fake.machine.store, Readable(intervals), prefix, b""))
     assert list(found) == [(name, count, is_folder) for (name, is_folder), count in expected.items()]
+
+
+def test_overdue_keys_are_never_listed_and_never_make_a_long_step(monkeypatch):
+    monkeypatch.setattr(browsing, "PAGE_KEYS_MAX", 3)
+    store = Store(KvLimits())
+    for key in b"a/1", b"a/2", b"a/3", b"b/1", b"b/2":
+        store.seal({key: store.write(key, b"", 0 if key == b"a/3" else DEADLINE + 1)})
+    store.expire(10, 1, hides_rest=True)
+    everything = Readable([(b"", b"")])
+    assert list(filter(None, children(store, everything, b"a", b""))) == [(b"a/", 1, True)]
+    with pytest.raises(browsing.Expiring):
+        next(children(store, everything, b"", b""))
 
 
 async def test_ls_lists_one_level_in_bounded_pages(kv, monkeypatch):
@@ -104,6 +118,7 @@ async def _is_gone(kv, key):
 
 async def test_times_survive_a_restart_of_a_node_without_an_http_port(node, kv, monkeypatch):
     monkeypatch.setattr("paxoskv.node.revision_times.PRECISE_S", 600)  # however slow this machine is
+    monkeypatch.setattr("paxoskv.node.revision_times.AGE_MS_MAX", 600_000)
     began_s = time.time()
     await kv.put("k", "v")
     await node.end()
