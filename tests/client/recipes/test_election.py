@@ -25,7 +25,7 @@ async def value_of(leaders: AsyncIterator[client.Entry | None]) -> bytes | None:
     return None if leader is None else leader.value
 
 
-async def test_one_leads_and_everybody_sees_who(node: FakeNode, kv: client.Client, other: client.Client) -> None:
+async def test_one_leads_and_everybody_sees_who(kv: client.Client, other: client.Client) -> None:
     one, two = Election(kv, "name", value="one"), Election(other, "name", value="two")
     assert await two.leader() is None
     async with aclosing(two.observe()) as leaders:
@@ -38,7 +38,11 @@ async def test_one_leads_and_everybody_sees_who(node: FakeNode, kv: client.Clien
             leader = await two.leader()
             assert leader is not None
             assert (leader.value, leader.created) == (b"uno", one.token)
-            await eventually(lambda: sum(len(each.watches) for each in node.connections) == 2, PATIENCE_S)
+
+            async def is_waiting() -> bool:
+                return len(await one.contenders()) == 2
+
+            await eventually(is_waiting, PATIENCE_S)
         await asyncio.wait_for(campaign, PATIENCE_S)
         assert await value_of(leaders) == b"two"
         assert two.token > 0
