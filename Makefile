@@ -24,10 +24,11 @@ WORKERS ?=
 JOBS := $(or $(WORKERS),2)
 # Work stealing keeps a file's tests together, so that they share their cluster, and leaves no process idle at the end.
 PYTEST := $(BIN)/python -m pytest -n $(or $(WORKERS),4) --dist worksteal
-# What `make test` runs. A new test belongs to it if it is in one of these folders or files.
-CORE := tests/paper tests/paxos tests/kv tests/storage tests/client tests/sync
-CORE += tests/simulator/test_runs.py tests/cluster/test_kills.py
-# Simulated lives per mutant, to count the seeds that it takes; 0 for none.
+# `make test` runs these folders and files, except for the files that try thousands of random or damaged inputs.
+CORE := tests/paper tests/paxos $(wildcard tests/kv/test_*.py tests/storage/test_*.py) tests/client tests/sync \
+	tests/simulator/test_short_run.py tests/cluster/test_kills.py
+CORE := $(filter-out %/test_against_model.py %/test_determinism.py %/test_snapshot.py %/test_flips.py,$(CORE))
+# Simulated runs per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0
 FUZZ_INPUTS ?= 1000000
 # For `make etcd`; empty means all. `python -m scripts.etcd --help` lists them.
@@ -49,7 +50,7 @@ test: $(INSTALLED)  ## the core tests: Paxos, state machine, storage, clients, a
 test-rest: $(INSTALLED)  ## the tests that `make test` leaves out
 	@exec $(PYTEST) $(addprefix --ignore=,$(CORE))
 
-test-all: $(INSTALLED)  ## both of them; 10 minutes
+test-all: $(INSTALLED)  ## all tests; 10 minutes
 	@exec $(PYTEST)
 
 test-deploy: $(INSTALLED)  ## run the unit under systemd in qemu, and the alerts in Prometheus; needs root, and Linux

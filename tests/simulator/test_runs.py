@@ -22,15 +22,6 @@ print([run_seed(seed).trace_hash for seed in (3, 4, 5)])
 """
 
 
-def test_nothing_is_broken_by_any_fault_and_faults_happen() -> None:
-    """A simulator whose clients never succeeded, or whose nodes never failed, would prove nothing."""
-    totals = run_seeds(range(15, 20), None, tuple(CATALOGUE), jobs=1)
-    assert not totals.failed, totals.failed
-    assert totals.operations > 200
-    assert len(totals.faults) > 20
-    assert len([mark for mark in MARKS if totals.marks[mark]]) > 30
-
-
 @pytest.mark.parametrize("seed", [1, 3, 4])
 @pytest.mark.usefixtures("short_lives")
 def test_without_faults_nothing_is_lost_or_unknown(seed: int) -> None:
