@@ -31,6 +31,8 @@ LOAD_S = 360
 """The slowest rules fire after five minutes."""
 WRITES_PER_S = 300
 """Each write takes a slot. Between the scrapes of two nodes, the log grows by thousands of them."""
+MEMORY = Path("/dev/shm")
+"""The nodes keep their data here if they can. On a busy disk the cluster would not be healthy."""
 
 
 def run() -> None:
@@ -40,7 +42,7 @@ def run() -> None:
     BUILD.mkdir(parents=True, exist_ok=True)
     base_port = free_base(len(NODES))
     with (
-        cluster(BUILD, len(NODES), "--tls", base_port=base_port) as made,
+        cluster(MEMORY if MEMORY.is_dir() else BUILD, len(NODES), "--tls", base_port=base_port) as made,
         _prometheus(server, _configuration(rules, made, base_port)) as url,
     ):
         wait_for("a scrape of every node", lambda: len(_query(url, "up == 1")) == len(NODES), 120)

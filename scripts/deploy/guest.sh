@@ -14,11 +14,11 @@ report() {
 trap report EXIT
 
 for_node() { sed "s/2/$1/g" "$2" | bash -e; }  # a node, and a part of the header
-client() { paxoskv --timeout 120 "$@"; }
+client() { paxoskv --timeout 60 "$@"; }
 property() { systemctl show --value --property="$2" "paxoskv@$1"; }
 
 await() {  # a node, a property, and a pattern for its value
-    for _ in {1..300}; do
+    for _ in {1..60}; do
         [[ $(property "$1" "$2") == $3 ]] && return
         sleep 1
     done
@@ -29,8 +29,8 @@ await() {  # a node, a property, and a pattern for its value
 configure() {  # a node, and "plain" or "tls"
     local file=/etc/paxoskv/node$1.toml
     sed -e "s/^node = 1/node = $1/; s/,3=127.0.0.1:7403//" example.toml >"$file"
-    # The emulated processor is too slow for the default timeout.
-    sed -i 's/^# election_timeout_s = .*/election_timeout_s = 5.0/; s/^# heartbeat_s = .*/heartbeat_s = 0.5/' "$file"
+    # The default of twenty heartbeats a second would keep the emulator busy.
+    sed -i 's/^# heartbeat_s = .*/heartbeat_s = 0.5/; s/^# election_timeout_s = .*/election_timeout_s = 2.0/' "$file"
     if [[ $2 == tls ]]; then
         sed -i -E "s/^# (tls_(cert|key|ca) = )/\1/; s/node-1\./node-$1./" "$file"
         (cd certs && for_node "$1" ../tls.sh)
@@ -50,6 +50,7 @@ try() {  # "plain" or "tls"
     [[ $(stat --format=%u "/proc/$(property 2 MainPID)") != 0 ]]
     echo "ok  $1: node 1 starts, both report that they serve, and the bootstrap files are gone"
 
+    [[ $(property 1 NRestarts) == 0 && $(property 2 NRestarts) == 0 ]]
     client put greeting "$1" >/dev/null
     systemctl restart paxoskv@1 paxoskv@2
     [[ $(client get greeting) == "$1" ]]
@@ -59,9 +60,7 @@ try() {  # "plain" or "tls"
     systemctl stop paxoskv@1
     await 2 StatusText '*no quorum'
     systemctl stop paxoskv@2
-    for node in 1 2; do
-        [[ $(property $node Result) == success && $(property $node NRestarts) == 0 ]]
-    done
+    [[ $(property 1 Result) == success && $(property 2 Result) == success ]]
     echo "ok  $1: node 2 reports the loss of its quorum, and both nodes stop cleanly"
 }
 
@@ -69,9 +68,7 @@ try() {  # "plain" or "tls"
 source install.sh
 cp /etc/paxoskv/node2.toml example.toml
 echo "ok  installed under $(systemctl --version | sed -n 1p)"
+PAXOSKV_CA=certs/ca.pem PAXOSKV_CERT=certs/client-admin.pem PAXOSKV_KEY=certs/client-admin.key try tls
+rm -r /var/lib/paxoskv /var/lib/private/paxoskv
 try plain
-
-systemctl clean --what=state paxoskv@1 paxoskv@2
-export PAXOSKV_CA=certs/ca.pem PAXOSKV_CERT=certs/client-admin.pem PAXOSKV_KEY=certs/client-admin.key
-try tls
 echo "all steps passed"

@@ -23,12 +23,11 @@ DEBIAN = BUILD / "debian.tar"
 WHEELS = BUILD / "wheels"
 RELEASE, ITS_PYTHON = "bookworm", "3.11"
 # The cloud kernel mounts ext4 on NVMe without an initial RAM disk. Its package demands a tool to make one all the same.
-PACKAGES = "systemd-sysv,udev,python3-venv,linux-image-cloud-amd64,tiny-initramfs"
+PACKAGES = "systemd-sysv,python3-venv,linux-image-cloud-amd64,tiny-initramfs"
 TRIAL = "trial"
 """The directory in the machine that holds the wheel, the certificates and the scripts."""
 KERNEL_ARGUMENTS = (
-    "root=/dev/nvme0n1 rootwait rw console=ttyS0 panic=-1"
-    " systemd.default_timeout_start_sec=600"  # Python starts twenty times slower under emulation
+    "root=/dev/nvme0n1 rootwait rw console=ttyS0 panic=-1 quiet mitigations=off systemd.show_status=error"
     f" systemd.run=/{TRIAL}/guest.sh systemd.run_success_action=poweroff systemd.run_failure_action=poweroff"
 )
 TIMEOUT_S = 3600
@@ -106,6 +105,8 @@ def _boot(qemu: str, kernel: Path, disk: Path) -> None:
     console = BUILD / "console.log"
     command = [
         *("timeout", "--foreground", str(TIMEOUT_S), qemu, "-accel", "tcg", "-m", "2G", "-no-reboot"),
+        # The machine's clock counts instructions, so that a slow or busy host does not cause timeouts in it.
+        *("-icount", "shift=0"),
         *("-nodefaults", "-display", "none", "-nic", "none"),
         *("-kernel", str(kernel), "-append", KERNEL_ARGUMENTS),
         *("-drive", f"file={disk},format=raw,if=none,id=disk,cache=unsafe", "-device", "nvme,drive=disk,serial=disk"),
