@@ -103,3 +103,9 @@ def after_grace(mark: str) -> dict[int, str]:
     while (leftovers := processes_with(SESSION_VARIABLE, mark)) and time.monotonic() < deadline:
         time.sleep(POLL_S)
     return leftovers
+
+
+@pytest.fixture
+def unwatched(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Holders do not watch their own keys, so that a test can count the watches of waiters."""
+    monkeypatch.setattr("paxoskv.client.recipes.held_keys.DELAY_S", 1e6)

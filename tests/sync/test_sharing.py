@@ -111,6 +111,7 @@ def test_users_whose_locks_are_acquired_by_one_thread_of_a_pool_take_turns(kv: s
     assert not lock.is_held
 
 
+@pytest.mark.usefixtures("unwatched")
 def test_an_interrupt_of_one_thread_leaves_the_lock_of_another_alone(kv: sync.Client, node: FakeNode) -> None:
     lock, may_leave, is_in = sync.Lock(kv, "name"), threading.Event(), threading.Event()
 

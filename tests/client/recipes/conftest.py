@@ -23,12 +23,6 @@ def free_node() -> Iterator[FakeNode]:
 
 
 @pytest.fixture
-def unwatched(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Holders do not watch their own keys, so that a test can count the watches of waiters."""
-    monkeypatch.setattr("paxoskv.client.recipes.held_keys.DELAY_S", 1e6)
-
-
-@pytest.fixture
 async def other(node: FakeNode) -> AsyncIterator[client.Client]:
     """Another program."""
     async with client.connect(node.endpoint) as kv:

@@ -13,6 +13,8 @@ from paxoskv.errors import BadRequest, LeaseLost
 from tests.client.fake import FakeNode, hold
 from tests.support import Clock, eventually
 
+pytestmark = pytest.mark.usefixtures("unwatched")
+
 PATIENCE_S = 30.0
 LIMIT_S = 0.5
 """Long enough to get a place in line: a lease that is being granted when the time is over ends by itself, later."""

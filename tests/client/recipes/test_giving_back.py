@@ -14,6 +14,8 @@ from paxoskv.client import Barrier, Election, Lock, Partitioner, Queue, Registra
 from tests.client.fake import FakeNode, hold
 from tests.support import eventually
 
+pytestmark = pytest.mark.usefixtures("unwatched")
+
 PATIENCE_S = 30.0
 
 BLOCKS: dict[str, Callable[[client.Store], AbstractAsyncContextManager[Any]]] = {

@@ -16,6 +16,8 @@ from paxoskv.net import protocol
 from tests.client.fake import Action, FakeNode, FakeStore, apply_and_drop, drop, hold, refuse
 from tests.support import Clock, eventually
 
+pytestmark = pytest.mark.usefixtures("unwatched")
+
 PATIENCE_S = 30.0
 LIMIT_S = 0.5
 """Long enough to find a value that is there."""
@@ -235,7 +237,6 @@ async def test_many_who_claim_share_the_oldest_values_among_them(node: FakeNode,
     assert (await kv.count("name/.queue/")).keys == 68 + 1, "the values and the last number: nothing else is left"
 
 
-@pytest.mark.usefixtures("unwatched")
 async def test_a_claim_costs_no_more_when_many_are_held(node: FakeNode, kv: client.Client) -> None:
     """Neither more requests, nor longer answers."""
     queue = Queue(kv, "name", ttl_s=600)  # so that no renewal is counted
