@@ -123,10 +123,13 @@ def join(
 
 
 def must_rejoin(values: Mapping[str, Any]) -> bool:
-    """Return whether a node with these settings would ask for a new number, because its directory is of no use."""
+    """Return whether a node that has just stopped has to ask for a new number, because its directory is of no use.
+
+    That holds also if the directory vanished during the first start, with `bootstrap` still set.
+    """
     with suppress(ConfigError, StorageError):  # such a directory needs an operator
-        wanted = _wanted(values)
-        return wanted is not None and wanted.has_lost
+        wanted = _wanted({**values, "bootstrap": False})
+        return wanted is not None and wanted.has_lost and not (wanted.is_obsolete and values.get("bootstrap"))
     return False
 
 

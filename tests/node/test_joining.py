@@ -195,6 +195,14 @@ def test_a_removed_member_without_a_successor_keeps_its_files_and_stays_out(tmp_
     assert (tmp_path / "journal.db").exists()
 
 
+def test_after_a_first_start_a_lost_directory_rejoins_but_a_wrong_bootstrap_does_not(tmp_path):
+    values = {**FOUNDER, "directory": tmp_path, "bootstrap": True}
+    assert joining.must_rejoin(values)
+    (tmp_path / "journal.db").write_text("new")
+    quarantine(tmp_path, "node 2 is known here in another incarnation")
+    assert not joining.must_rejoin(values)
+
+
 def test_another_quarantine_is_left_to_the_operator(tmp_path):
     (tmp_path / "journal.db").write_text("old")
     quarantine(tmp_path, "its state differs")
