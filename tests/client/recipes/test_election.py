@@ -15,6 +15,8 @@ from paxoskv.net import protocol
 from tests.client.fake import FakeNode
 from tests.support import Clock, eventually
 
+pytestmark = pytest.mark.usefixtures("unwatched")
+
 PATIENCE_S = 30.0
 TTL_S = 10.0
 
