@@ -67,7 +67,7 @@ async def _ask(kv: Client, is_rehearsal: bool) -> bool:
     try:
         is_finished: bool = await kv._read(_answer, protocol.UPGRADE, int(is_rehearsal))
     except BadRequest:  # the node does not know the request
-        raise Unavailable("a node runs an older version: upgrade it first. `paxoskv status` shows which") from None
+        raise Unavailable("a node runs an older version: upgrade all members first") from None
     return is_finished
 
 

@@ -57,6 +57,7 @@ def problems(survey: Survey) -> list[Problem]:
         *absences(survey),
         *_strangers(survey),
         *_different(survey),
+        *_shut_out(survey),
         *_versions(survey),
         *_certificates(survey),
         *_slow_disks(survey),
@@ -121,11 +122,7 @@ def versions(survey: Survey) -> str | None:
     running = _running(survey)
     if len(running) < 2:
         return None
-    each = (
-        f"{version} on {'node' if len(nodes) == 1 else 'nodes'} {', '.join(map(str, nodes))}"
-        for version, nodes in running.items()
-    )
-    return "; ".join(each)
+    return "; ".join(f"{version} on {_named(nodes)}" for version, nodes in running.items())
 
 
 def way_back(survey: Survey) -> str | None:
@@ -137,13 +134,27 @@ def way_back(survey: Survey) -> str | None:
         return None
     way = "the way back to the previous release is"
     if not survey.can_downgrade:
-        return f"{way} closed: no downgrade"
+        return f"{way} closed"
+    if older := _older(survey):
+        return f"{way} open. Not upgraded yet: {_named(older)}"
     if not any(row.get("was_upgraded") is True for row in survey.rows):
         return f"{way} open until the first lease or TTL"
-    return (
-        f"{way} open: you can downgrade. When all members are upgraded, run `paxoskv upgrade finish` to close it and"
-        " turn on strict expiry"
-    )
+    return f"{way} open. To close it and turn on strict expiry, run `paxoskv upgrade finish`"
+
+
+def _older(survey: Survey) -> list[int]:
+    """Return the nodes that run an earlier release, which reports nothing about the way back."""
+    return [row["node"] for row in filter(answers, survey.rows) if "can_downgrade" not in row]
+
+
+def _named(nodes: list[int]) -> str:
+    return f"{'node' if len(nodes) == 1 else 'nodes'} {', '.join(map(str, nodes))}"
+
+
+def _shut_out(survey: Survey) -> Iterator[Problem]:
+    if survey.can_downgrade is False and (older := _older(survey)):
+        what = f"The way back to the previous release is closed, so the members refuse {_named(older)}"
+        yield Problem(ERROR, what, f"Upgrade {_named(older)}. No data is lost.", tuple(older))
 
 
 def _running(survey: Survey) -> dict[str, list[int]]:
@@ -168,8 +179,7 @@ def _left_out(running: dict[str, list[int]]) -> list[int]:
 def _versions(survey: Survey) -> Iterator[Problem]:
     if different := versions(survey):
         nodes = _left_out(_running(survey))
-        whom = f"{'node' if len(nodes) == 1 else 'nodes'} {', '.join(map(str, nodes))}"
-        remedy = f"Upgrade {whom}, or continue the upgrade. New features work once every member supports them."
+        remedy = f"Upgrade {_named(nodes)}, or continue the upgrade. New features work once every member supports them."
         yield Problem(WARNING, f"The nodes run different versions: {different}", remedy, tuple(nodes))
 
 

@@ -20,6 +20,14 @@ async def test_an_open_way_back_is_a_note_and_no_problem(shell: Shell) -> None:
     assert "paxoskv upgrade finish" in outcome.document["notes"][0]
 
 
+async def test_a_node_of_the_previous_release_is_named(shell: Shell) -> None:
+    play(shell.nodes, "leader", "follower", "follower")
+    for can_downgrade, code, words in ((True, 0, "Not upgraded yet: nodes 2, 3"), (False, 1, "Upgrade nodes 2, 3.")):
+        shell.nodes[0].always["status"] = tells(role="leader", leader=1, cluster="c1", can_downgrade=can_downgrade)
+        outcome = await shell("doctor")
+        assert (outcome.code, words in outcome.out.decode()) == (code, True)
+
+
 async def test_a_node_that_is_gone_is_named_with_what_to_do(shell: Shell) -> None:
     play(shell.nodes, "leader", "follower", "follower")
     await shell.nodes[2].stop()
