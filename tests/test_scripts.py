@@ -167,3 +167,12 @@ def test_three_nodes_are_measured_and_nothing_is_left(tmp_path, command, figure)
     output = subprocess.check_output([sys.executable, "-m", "scripts.measure", *options], cwd=ROOT, timeout=100)
     assert json.loads(output)["paxoskv"][figure]["median"] > 0
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.cluster
+def test_the_start_of_an_embedded_node_is_measured_and_nothing_is_left(tmp_path: Path) -> None:
+    options = ["--dir", str(tmp_path), "serve", "--rounds", "1", "--keys", "10"]
+    output = subprocess.check_output([sys.executable, "-m", "scripts.measure", *options], cwd=ROOT, timeout=100)
+    document = json.loads(output)
+    assert 0 < document["open_s"]["median"] <= document["first_write_s"]["median"]
+    assert list(tmp_path.iterdir()) == []

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
+import weakref
 from collections.abc import Callable
 from functools import partial
 
@@ -56,6 +57,7 @@ class FoundingPort:
         self._founding = Founding(config.node, list(others), cluster_id, pledge, save, self._ask)
         self._failure: StorageError | None = None
         self._told: dict[int, str] = {}
+        self._connections: weakref.WeakSet[_Connection] = weakref.WeakSet()
 
     async def decide(self, on_listening: Callable[[], None], is_empty: Callable[[], bool]) -> Outcome | None:
         """Return the outcome, or None if the directory is not empty any more. Raises: NodeFailure, StorageError."""
@@ -79,6 +81,8 @@ class FoundingPort:
                         await asyncio.sleep(RETRY_S)
             finally:
                 server.close()
+                for connection in self._connections:  # a peer would wait for an answer before it dials the node
+                    connection.close("the node starts")
         return founding.outcome
 
     def _log_problems(self) -> None:
@@ -91,7 +95,8 @@ class FoundingPort:
                 )
 
     def _connection(self, on_payload: Callable[[_Connection, bytes], None]) -> _Connection:
-        return _Connection(on_payload, is_secure=self._serving is not None)
+        self._connections.add(connection := _Connection(on_payload, is_secure=self._serving is not None))
+        return connection
 
     def _reply(self, connection: _Connection, payload: bytes) -> None:
         """Answer a question. Anything else is not refused, because a node is slow to dial again after a refusal."""

@@ -12,6 +12,8 @@ import pytest
 
 import paxoskv
 from paxoskv.cli.authority import Authority
+from paxoskv.embedded import attachment
+from paxoskv.storage.lockfile import holder
 from tests.embedded.conftest import PATIENCE_S
 from tests.support import eventually
 
@@ -93,6 +95,24 @@ async def test_a_leader_hands_over_when_its_application_exits(replicas: Replicas
     await replicas.stop(leader - 1)
     for kv in replicas.kv.values():
         assert (await kv.status(kv.endpoint))["leader"] not in (None, leader)
+
+
+@pytest.mark.long
+async def test_a_leader_hands_over_during_a_reload_and_can_lead_again(replicas: Replicas, monkeypatch) -> None:
+    master = await asyncio.create_subprocess_exec("sleep", "600")
+    replicas.push_async_callback(master.wait)
+    replicas.callback(master.kill)
+    monkeypatch.setattr(attachment, "_master", lambda: master.pid)
+    await replicas.start(0, 1, 2)
+    for kv in replicas.kv.values():
+        await kv.put("k", "v")
+    leader = (await replicas.kv[0].status())["leader"]
+    endpoint, node = replicas.kv[leader - 1].endpoint, holder(replicas.root / str(leader - 1))
+    await replicas.stop(leader - 1)
+    assert (await paxoskv.node_status(endpoint, timeout_s=PATIENCE_S))["role"] != "leader"
+    await replicas.start(leader - 1)
+    await replicas.command("transfer", str(leader), "--endpoints", endpoint, "--timeout", str(PATIENCE_S))
+    assert holder(replicas.root / str(leader - 1)) == node
 
 
 @pytest.mark.long
