@@ -98,17 +98,18 @@ async def status(context: Context, _: object) -> m.AuthStatusResponse:
 
 
 async def authenticate(context: Context, request: m.AuthenticateRequest) -> m.AuthenticateResponse:
-    """Answer Authenticate with a token that every node accepts."""
+    """Answer Authenticate with a token that every node accepts for as long as the password is valid."""
     await context.fresh()
     if not context.machine.rights.is_enforced:
         raise errors.auth_not_enabled()
+    logins = context.backend.clients.logins
     try:
-        token = await context.connect().log_in(context.backend.clients.logins, request.name, request.password)
+        token = await context.connect().log_in(logins, request.name, request.password)
     except Failed as failure:
         if failure.status == protocol.DENIED:
             raise errors.login_failed() from None
         raise errors.of_status(failure.status, str(failure)) from None
-    return m.AuthenticateResponse(token=token)
+    return m.AuthenticateResponse(token=logins.without_expiry(token))
 
 
 # Users

@@ -30,6 +30,7 @@ TOKEN_PREFIX = "pxt1."
 """The prefix of every token. No password may start with it."""
 TOKEN_S = 12 * 3600
 """How long a token is valid, by the clocks of the nodes. A change of password invalidates it at once."""
+_NEVER_S = 1 << 62
 SECRET_CHARS_MAX = 1024
 
 CHECKING_MAX = 2
@@ -157,8 +158,19 @@ class Logins:
     # A token is [user, epoch, expiry] and a signature. Every node can check it, and none has to store it.
 
     def _token(self, user: str) -> str:
-        rights = self._rights()
-        claim = pack((user, rights.users[user].epoch, int(self._now_s()) + TOKEN_S))
+        return self._signed(user, self._rights().users[user].epoch, int(self._now_s()) + TOKEN_S)
+
+    def without_expiry(self, token: str) -> str:
+        """Return a token for the same login that ends only with its password. token: one that this node just issued.
+
+        Clients of etcd cannot renew a token, and no node knows whether another one has seen it in use. This grants
+        nothing new, because whoever has a valid token can exchange it for a fresh one again and again.
+        """
+        user, epoch, _ = unpack(urlsafe_b64decode(token.removeprefix(TOKEN_PREFIX))[:-_SIGNATURE_BYTES], 3)
+        return self._signed(user, epoch, _NEVER_S)
+
+    def _signed(self, user: str, epoch: int, end_s: int) -> str:
+        claim = pack((user, epoch, end_s))
         return TOKEN_PREFIX + urlsafe_b64encode(claim + self._signature(claim)).decode()
 
     def user_of(self, token: str) -> str | None:

@@ -57,6 +57,17 @@ async def test_without_a_login_only_what_describes_the_cluster_is_served(etcd):
     assert "authentication failed" in await error_of(etcd(methods.AUTHENTICATE, "ana", "wrong"))
 
 
+@pytest.mark.parametrize("change", [(methods.USER_PASSWORD, "ana", "another"), (methods.USER_DELETE, "ana")])
+async def test_a_token_ends_with_its_password_and_not_with_time(etcd, ana, monkeypatch, change):
+    monkeypatch.setattr("paxoskv.node.logins.TOKEN_S", -1)
+    await client.log_in(ana.channel, "ana", "secret")
+    assert (await ana(methods.KEEP_ALIVE, await ana.grant())).TTL == 600
+    await etcd(*change)
+    if change[0] is methods.USER_DELETE:
+        await etcd(methods.USER_ADD, "ana", "secret")
+    assert await error_of(ana.grant()) == "UNAUTHENTICATED invalid auth token"
+
+
 async def test_a_user_has_only_the_keys_of_her_roles_on_both_ports(ana, config):
     await ana.put(b"a/k")
     assert await ana.keys(b"a/", b"a0") == [b"a/k"]
