@@ -194,7 +194,7 @@ class Api:
             for context in list(self._tasks.values()):
                 route = ROUTES[context.call.metadata[b":path"]]
                 if route.method.has_responses and _requires_leader(context.call):
-                    _abort(context, errors.no_leader())
+                    context.abort(errors.no_leader())
         loop = asyncio.get_running_loop()
         self._leader_timer = loop.call_later(_LOOK_S, self._look_for_leader, leaderless_s) if self._tasks else None
 
@@ -203,7 +203,7 @@ class Api:
     def _interrupt(self) -> None:
         """End all calls that wait or stream. Their clients resume them, here or on another node."""
         for context in list(self._tasks.values()):
-            _abort(context, errors.stopped())
+            context.abort(errors.stopped())
 
     async def _drain(self) -> None:
         """Send clients to other nodes, and let their open writes finish: they would not repeat them."""
@@ -227,10 +227,3 @@ class Api:
 
 def _requires_leader(call: Call) -> bool:
     return call.metadata.get(b"hasleader") == b"true"
-
-
-def _abort(context: Context, error: RpcError) -> None:
-    cancel = context.call.on_cancel
-    context.fail(error)
-    if cancel is not None:
-        cancel()

@@ -100,16 +100,24 @@ async def status(context: Context, _: object) -> m.AuthStatusResponse:
 async def authenticate(context: Context, request: m.AuthenticateRequest) -> m.AuthenticateResponse:
     """Answer Authenticate with a token that every node accepts for as long as the password is valid."""
     await context.fresh()
-    if not context.machine.rights.is_enforced:
+    known = context.machine.rights
+    if not known.is_enforced and not (request.name in known.users and _needs_early_token(context)):
         raise errors.auth_not_enabled()
     logins = context.backend.clients.logins
     try:
         token = await context.connect().log_in(logins, request.name, request.password)
     except Failed as failure:
         if failure.status == protocol.DENIED:
-            raise errors.login_failed() from None
+            raise (errors.login_failed if context.machine.rights.is_enforced else errors.auth_not_enabled)() from None
         raise errors.of_status(failure.status, str(failure)) from None
     return m.AuthenticateResponse(token=logins.without_expiry(token))
+
+
+def _needs_early_token(context: Context) -> bool:
+    """Whether this is Go's client before 3.5. If its first login yields no token, it never sends a later one."""
+    metadata = context.call.metadata
+    version = metadata.get(b"client-api-version", b"3.4")
+    return b"grpc-go/" in metadata.get(b"user-agent", b"") and version in (b"3.3", b"3.4")
 
 
 # Users

@@ -18,7 +18,7 @@ from paxoskv.grpc.pacer import Pacer
 from paxoskv.grpc.protobuf import BadMessage, encode, varint
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.history import Compacted, FutureRevision
-from paxoskv.kv.replies import APPLIED, Reply
+from paxoskv.kv.replies import APPLIED, DENIED, Reply
 from paxoskv.kv.rights import READ, is_name
 from paxoskv.net import protocol
 from paxoskv.net.node_names import client_name
@@ -148,6 +148,13 @@ class Context:
             error = errors.own(Code.INTERNAL, f"unexpected {type(error).__name__}: see the log of the node")
         self.call.fail(error)
 
+    def abort(self, error: RpcError) -> None:
+        """End the call from outside its handler, and cancel the handler."""
+        cancel = self.call.on_cancel
+        self.fail(error)
+        if cancel is not None:
+            cancel()
+
     # Permissions
 
     def identify(self) -> bool:
@@ -170,9 +177,14 @@ class Context:
         """Whether the login still counts. A token ends when its user is deleted or gets another password."""
         return self.user is not None and (self._epoch == self.machine.rights.epoch_of(self.user) or not self._token())
 
+    @property
+    def lacks_login(self) -> bool:
+        """Whether a login is required, and that of this call does not count."""
+        return self.machine.rights.is_enforced and not self.is_logged_in
+
     def check_login(self) -> None:
-        """Raise RpcError if a login is required, and that of this call does not count."""
-        if self.machine.rights.is_enforced and not self.is_logged_in:
+        """Raise RpcError if the call lacks a login."""
+        if self.lacks_login:
             raise self.denial()
 
     def check_read(self, start: bytes, end: bytes) -> None:
@@ -248,7 +260,7 @@ class Context:
         """Return the reply to a command that was applied. Raises: RpcError."""
         reply = await self.attempt(command, has_session)
         if reply[0] != APPLIED:
-            raise errors.of_reply(reply[0])
+            raise self.denial() if reply[0] == DENIED else errors.of_reply(reply[0])
         return reply
 
 

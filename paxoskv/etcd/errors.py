@@ -59,6 +59,15 @@ def own(code: Code, text: str) -> RpcError:
     return RpcError(code, f"paxoskv: {text}")
 
 
+def rights_changed() -> RpcError:
+    """Return the error that ends an open stream whose login or permission has ended.
+
+    UNAVAILABLE is the only code after which Go's client logs in and resumes. If it still lacks the permission then, its
+    new request is refused with a reason that the program sees.
+    """
+    return own(Code.UNAVAILABLE, "users or permissions have changed: log in again, and resume")
+
+
 _BY_REPLY = {
     replies.LEASE_NOT_FOUND: lease_not_found,
     replies.LEASE_EXISTS: lease_exists,

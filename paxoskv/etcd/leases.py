@@ -62,12 +62,13 @@ async def _renew(context: Context, leases: list[int]) -> tuple[bytes, dict[int, 
     if not leases:
         await asyncio.sleep(0)
         return context.header(), {}
-    context.check_login()
+    if context.lacks_login:
+        raise errors.rights_changed()
     _, revision, _, ttls_ms = await context.write((KEEP_ALIVE, leases), has_session=False)
     if not all(ttls_ms):  # the store answers the same for a lease that is gone and for one that is not the user's
         for lease in (lease for lease, ttl_ms in zip(leases, ttls_ms, strict=True) if not ttl_ms):
             if context.machine.lease(lease) is not None and not context.machine.may_use_lease(context.user, lease):
-                raise context.denial()
+                raise errors.rights_changed() if context.lacks_login else errors.denied()
     return context.backend.header(revision), dict(zip(leases, ttls_ms, strict=True))
 
 

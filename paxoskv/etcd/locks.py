@@ -80,7 +80,7 @@ async def observe(context: Context, request: m.LeaderRequest) -> None:
     await context.fresh()
     while True:
         revision, first = await _find(context, request.name)
-        with _Events(context) as events:
+        with _Events(context, is_stream=True) as events:
             if first is None:
                 events.watch(_candidates(request.name), revision)
                 await events.next()
@@ -168,10 +168,11 @@ def _leave(context: Context, key: bytes, queued: asyncio.Future[Reply | RpcError
 
 
 class _Events(Watcher):
-    """The events of a few watches, one after the other."""
+    """The events of a few watches, one after the other. is_stream: the call is a stream, which its client resumes."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, is_stream: bool = False) -> None:
         super().__init__(context)
+        self._is_stream = is_stream
         self._events: deque[Event | None] = deque()
         self._arrived = asyncio.Event()
         self._number = 0
@@ -197,7 +198,9 @@ class _Events(Watcher):
 
     def push(self, payload: bytes) -> None:
         number, kind, *rest = protocol.decode(payload)
-        if number:
+        if number and kind == protocol.DENIED and self._is_stream:
+            self.context.abort(errors.rights_changed())
+        elif number:
             self._events.append(None)
         elif kind == protocol.EVENTS:
             self._events.extend(event for _, events in rest[1] for event in events)

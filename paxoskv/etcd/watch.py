@@ -11,7 +11,7 @@ from functools import lru_cache, partial
 from time import monotonic
 from typing import Any, Self
 
-from paxoskv.etcd import responses
+from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
 from paxoskv.etcd.ranges import interval
@@ -91,10 +91,13 @@ class _Watch:
 
 async def watch(context: Context, _: object) -> None:
     """Answer Watch. The watches go on after the client's last request, until it cancels the call."""
+    was_admitted = not context.lacks_login
     with _Stream(context) as stream:
         while (raw := await context.call.receive()) is not None:
             request = decode(WatchRequest, raw, _REQUEST_FIELDS_MAX)
             await context.fresh(is_serializable=True)
+            if was_admitted and context.lacks_login:  # the token of a stream never changes, so it needs a new one
+                raise errors.rights_changed()
             if request.create_request:
                 stream.create(request.create_request)
             elif request.cancel_request:
@@ -167,11 +170,11 @@ class _Stream(Watcher):
             self.watches.cancel(self, number)
             self._end(number)
 
-    def _end(self, number: int, compact_revision: int = 0, reason: str = "") -> None:
+    def _end(self, number: int, compact_revision: int = 0) -> None:
         watch_id = self._by_number.pop(number).id
         del self._numbers[watch_id]
-        response = WatchResponse(None, watch_id, canceled=True, compact_revision=compact_revision, cancel_reason=reason)
-        self._respond(response, 0 if compact_revision or reason else None)  # a revision would pass unsent events
+        response = WatchResponse(None, watch_id, canceled=True, compact_revision=compact_revision)
+        self._respond(response, 0 if compact_revision else None)  # a revision would pass unsent events
 
     def request_progress(self) -> None:
         """Tell the present revision once all watches have been told everything up to it."""
@@ -200,8 +203,8 @@ class _Stream(Watcher):
             self._on_progress(rest[0])
         elif kind == protocol.COMPACTED:
             self._end(number, compact_revision=rest[2] + 1)
-        else:
-            self._end(number, reason=_reason(self.context.denial()))
+        else:  # Go's client would close the channel of a cancelled watch without an error
+            self.context.abort(errors.rights_changed())
 
     def _on_events(self, last: int, changes: tuple[Change, ...], numbers: Sequence[int]) -> None:
         """Send the events up to the revision `last`. A later revision is not complete yet, and waits for its rest."""

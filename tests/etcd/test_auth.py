@@ -1,5 +1,6 @@
 """Users, roles and certificates on the etcd port (P56)."""
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -14,6 +15,7 @@ from tests.etcd.conftest import Etcd, dial, error_of
 from tests.web.nodes import running
 
 DENIED = "PERMISSION_DENIED permission denied"
+RESUME = "UNAVAILABLE paxoskv: users or permissions have changed: log in again, and resume"
 
 
 @pytest.fixture(autouse=True)
@@ -117,7 +119,58 @@ async def test_a_watch_ends_with_its_login_or_its_permission(etcd, ana, change, 
         assert not (await stream.receive()).canceled
         await etcd(*change)
         await etcd.put(b"a/k")
+        assert await error_of(stream.receive()) == RESUME
+    with ana.watch(b"a/k") as stream:
         assert (await stream.receive()).cancel_reason == f"rpc error: code = {reason}"
+
+
+async def test_open_streams_are_told_to_resume_when_authentication_is_enabled(etcd):
+    lease = await etcd.grant()
+    await etcd(methods.CAMPAIGN, b"a/e", lease)
+    with (
+        etcd.watch(b"a/k") as watching,
+        etcd.watch(b"a/k", b"a/k") as unused,
+        client.stream(etcd.channel, methods.KEEP_ALIVE) as renewing,
+        client.stream(etcd.channel, methods.OBSERVE) as observing,
+    ):
+        renewing.send(m.LeaseId(lease))
+        observing.send(m.LeaderRequest(b"a/e"))
+        streams = watching, unused, renewing, observing
+        for stream in streams:
+            await stream.receive()
+        await enable(etcd)
+        renewing.send(m.LeaseId(lease))
+        unused.send(m.WatchRequest(m.WatchCreateRequest(b"a/k")))
+        assert [await error_of(stream.receive()) for stream in streams] == [RESUME] * 4
+
+
+async def test_an_old_go_client_logs_in_before_authentication_is_enabled_and_keeps_its_watch(etcd):
+    await enable(etcd)
+    await client.log_in(etcd.channel, "root", "secret")
+    await etcd(methods.AUTH_DISABLE)
+    for version, password in (b"3.5", "secret"), (b"3.4", "wrong"):
+        etcd.channel.metadata |= {b"user-agent": b"grpc-go/1.33.3", b"client-api-version": version}
+        assert (await error_of(client.log_in(etcd.channel, "ana", password))).endswith("authentication is not enabled")
+    await client.log_in(etcd.channel, "ana", "secret")
+    with etcd.watch(b"a/k") as stream:
+        await stream.receive()
+        await etcd(methods.AUTH_ENABLE)
+        await etcd.put(b"a/k")
+        assert (await stream.receive()).events
+
+
+async def test_a_lock_request_keeps_its_place_when_it_is_repeated_with_a_login(etcd):
+    held, lease = await etcd(methods.LOCK, b"a/job"), await etcd.grant(lease=1)
+    with etcd.watch(b"a/job/1") as stream:
+        await stream.receive()
+        waiting = asyncio.create_task(error_of(etcd(methods.LOCK, b"a/job", lease)))
+        place = (await stream.receive()).header.revision
+    await enable(etcd)
+    assert await waiting == "INVALID_ARGUMENT user name is empty", "clients log in and repeat a call after this"
+    await client.log_in(etcd.channel, "ana", "secret")
+    await etcd(methods.UNLOCK, held.key)
+    key = (await etcd(methods.LOCK, b"a/job", lease)).key
+    assert (await etcd(methods.RANGE, key)).kvs[0].create_revision == place
 
 
 async def test_users_and_roles_are_listed_and_protected(etcd, ana):
