@@ -71,7 +71,11 @@ class Channel(http2.Connection["ClientCall"]):
         if self.closed_because is not None:
             raise RpcError(Code.UNAVAILABLE, self.closed_because)
         self.last_stream = stream = self.last_stream + 1 | 1
-        self.write(frame(HEADERS, END_HEADERS, stream, header_block))
+        kind = HEADERS
+        while len(header_block) > FRAME_BYTES_MAX:
+            self.write(frame(kind, 0, stream, header_block[:FRAME_BYTES_MAX]))
+            kind, header_block = http2.CONTINUATION, header_block[FRAME_BYTES_MAX:]
+        self.write(frame(kind, END_HEADERS, stream, header_block))
         return stream
 
     def send_only(self, call: ClientCall, request: bytes) -> None:

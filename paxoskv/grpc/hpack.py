@@ -10,8 +10,13 @@ Headers = Mapping[bytes, bytes]
 
 TABLE_BYTES_MAX = 4096
 LIST_BYTES_MAX = 16 << 10
-"""The limit for the headers of one block, both encoded and decoded."""
 NAMES_MAX = 100
+"""The limits for the decoded headers of one block."""
+TOO_LARGE: Headers = {}
+"""Stands for headers beyond these limits. Only their stream has to end (RFC 9113, 10.5.1)."""
+BLOCK_BYTES_MAX = 256 << 10
+_DECODED_BYTES_MAX = 1 << 20
+"""Beyond these limits the connection ends, because decoding would hold up the event loop (P42)."""
 _ENTRY_BYTES = 32
 _TWO_SIZES_BYTES = 6
 _CACHED_BLOCKS_MAX = 16
@@ -86,7 +91,7 @@ class Decoder:
         self._cached: dict[bytes, Headers] = {}
 
     def decode(self, block: bytes) -> Headers:
-        """Return the headers of a block. Raises: BadHeaders."""
+        """Return the headers of a block, or TOO_LARGE. Raises: BadHeaders."""
         try:
             return self._cached.get(block) or self._decode(block)
         except IndexError:
@@ -127,10 +132,11 @@ class Decoder:
                     changes_table = True
             headers[name] = value
             list_bytes += size
-            if list_bytes > LIST_BYTES_MAX:
-                raise BadHeaders(f"the headers have more than {LIST_BYTES_MAX} bytes")
-        if len(headers) > NAMES_MAX:
-            raise BadHeaders(f"a block has more than {NAMES_MAX} headers")
+            if list_bytes > _DECODED_BYTES_MAX:
+                raise BadHeaders(f"the headers have more than {_DECODED_BYTES_MAX} bytes")
+        if list_bytes > LIST_BYTES_MAX or len(headers) > NAMES_MAX:
+            self._cached.clear()
+            return TOO_LARGE
         if changes_table or len(self._cached) >= _CACHED_BLOCKS_MAX:
             self._cached.clear()
         else:

@@ -252,8 +252,8 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         self._on_block(stream, first_flags | flags & END_HEADERS, block + payload)
 
     def _on_block(self, stream: int, flags: int, block: bytes) -> None:
-        if len(block) > hpack.LIST_BYTES_MAX:
-            raise Violation(ENHANCE_YOUR_CALM, f"the headers have more than {hpack.LIST_BYTES_MAX} bytes")
+        if len(block) > hpack.BLOCK_BYTES_MAX:
+            raise Violation(ENHANCE_YOUR_CALM, f"the headers have more than {hpack.BLOCK_BYTES_MAX} bytes")
         self._unfinished = None if flags & END_HEADERS else (stream, flags, block)
         if flags & END_HEADERS:
             self.on_headers(stream, self._decoder.decode(block), flags & END_STREAM, len(block))

@@ -46,6 +46,9 @@ _STREAM_WINDOW = MESSAGE_BYTES_MAX + 2 * _WINDOW_STEP
 _SMALL_BYTES = 1 << 10
 """A call's only request or response of at most this size needs no check: `_CALL_BYTES` includes it."""
 _STATUS_CHARS_MAX = 500
+_LARGE_HEADERS = (
+    f"grpc: a call may have {hpack.NAMES_MAX} headers with {hpack.LIST_BYTES_MAX} bytes: send less metadata"
+)
 _UNQUOTED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 
 _RESPONSE = {b":status": b"200", b"content-type": b"application/grpc"}
@@ -176,7 +179,10 @@ class ServerConnection(http2.Connection["ServerCall"]):
             self.count_overhead()
             self.reset(call, http2.REFUSED_STREAM, "too many streams")
         elif headers.get(b":method") != b"POST" or headers.get(b"content-type", b"")[:16] != b"application/grpc":
-            call.fail(RpcError(Code.INTERNAL, "only gRPC is served over HTTP/2: use HTTP/1.1 for the rest"), b"415")
+            if headers is hpack.TOO_LARGE:
+                call.fail(RpcError(Code.RESOURCE_EXHAUSTED, _LARGE_HEADERS))
+            else:
+                call.fail(RpcError(Code.INTERNAL, "only gRPC is served over HTTP/2: use HTTP/1.1 for the rest"), b"415")
         elif call.charge(_CALL_BYTES + size):
             if (path := headers.get(b":path", b"")) in self.server.streaming:
                 call.begin_streaming(path)

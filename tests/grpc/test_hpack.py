@@ -41,8 +41,7 @@ REFUSED = {
     "at most 7 bits": b"\x01\x81\xff",
     "all of them 1": b"\x01\x81\x00",
     "end symbol": b"\x01\x84\xff\xff\xff\xff",
-    "more than 16384 bytes": theirs.Encoder().encode([(b"a", b"x" * 4000)] * 5),
-    "more than 100 headers": encode({b"%d" % number: b"" for number in range(101)}),
+    "more than 1048576 bytes": theirs.Encoder().encode([(b"a", b"x" * 4000)] * 300),
 }
 
 

@@ -163,6 +163,17 @@ async def test_a_compressed_oversized_or_truncated_request_fails_only_its_call(s
     assert peer.status(1) == status
 
 
+@pytest.mark.parametrize("more", [{"big": "x" * 100_000}, {f"x{n}": "v" for n in range(100)}], ids=["bytes", "names"])
+async def test_large_headers_fail_only_their_call_and_still_update_the_table(server, more):
+    peer = Peer(server)
+    for _ in range(2):  # the second block is cached
+        assert await peer.is_served()
+    beside, refused = peer.open(b"/t/wait", b""), peer.open(b"/t/echo", b"", **more)
+    assert await peer.is_served()
+    assert (peer.status(refused), peer.status(beside), server.cancelled) == (8, -1, [])
+    assert b"send less metadata" in peer.headers[refused][b"grpc-message"]
+
+
 async def test_a_server_that_goes_away_finishes_open_calls_and_refuses_new_ones(server):
     raw = await Raw(server).feed(HELLO + opening(1, b"/t/echo"))
     server.go_away("bye")
@@ -190,7 +201,7 @@ VIOLATIONS = {
     "a push": (frame(http2.PUSH_PROMISE, END_HEADERS, 1, bytes(4)), http2.PROTOCOL_ERROR),
     "a lone continuation": (frame(CONTINUATION, END_HEADERS, 1), http2.PROTOCOL_ERROR),
     "an interrupted block": (frame(HEADERS, 0, 1) + opening(3), http2.PROTOCOL_ERROR),
-    "an endless block": (frame(HEADERS, 0, 1) + frame(CONTINUATION, 0, 1, bytes(9000)) * 2, http2.ENHANCE_YOUR_CALM),
+    "an endless block": (frame(HEADERS, 0, 1) + frame(CONTINUATION, 0, 1, bytes(9000)) * 30, http2.ENHANCE_YOUR_CALM),
     "a malformed block": (frame(HEADERS, END_HEADERS, 1, b"\x80"), http2.COMPRESSION_ERROR),
 }
 
