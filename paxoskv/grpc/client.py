@@ -81,7 +81,7 @@ class Channel(http2.Connection["ClientCall"]):
     def send_only(self, call: ClientCall, request: bytes) -> None:
         """Send the only request of a call: in one frame, if it fits."""
         data = MESSAGE_HEAD.pack(0, len(request)) + request
-        if len(data) <= min(FRAME_BYTES_MAX, call.window, self.window) and self.is_writable():
+        if len(data) <= min(FRAME_BYTES_MAX, call.window, self.window) and self.has_room():
             self.window -= len(data)
             self.messages_sent += 1
             self.write(frame(DATA, END_STREAM, call.id, data))

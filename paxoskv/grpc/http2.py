@@ -32,6 +32,11 @@ TURN_WRITE_BYTES_MAX = 1 << 20
 """The work for one connection in one turn of the event loop. The rest waits, so that heartbeats are not late (P42)."""
 BLOCKED_BYTES_MAX = 64 << 20
 """While this much waits for the windows of streams, no stream of the connection is writable (H5)."""
+_QUEUE_BYTES_MAX, _SHARE_BYTES_MAX = 1 << 20, 256 << 10
+"""A queue shorter than the first takes further messages in any case, so that they take turns with a large one.
+
+No message counts as more than the second.
+"""
 
 OVERHEAD_BURST = 10_000
 OVERHEAD_PER_S = 1_000
@@ -109,7 +114,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         self._output_bytes = 0
         self._is_paused = self._has_sent_goaway = False
         self._blocked: dict[S, deque[memoryview | Callable[[], None]]] = {}
-        self.blocked_bytes = 0
+        self.blocked_bytes = self._shares_bytes = 0
         self._held: dict[S, list[Callable[[], object]]] = {}
 
     @abstractmethod
@@ -372,6 +377,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
     def count_blocked(self, more_bytes: int) -> None:
         """Count a message that begins or ceases to wait. All of it stays in memory until its last byte is sent."""
         self.blocked_bytes += more_bytes
+        self._shares_bytes += max(-_SHARE_BYTES_MAX, min(more_bytes, _SHARE_BYTES_MAX))
 
     def after_messages(self, stream: S, work: Callable[[], None]) -> None:
         """Call `work` when the messages of a stream have been sent."""
@@ -380,11 +386,17 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         else:
             work()
 
+    def has_room(self) -> bool:
+        """Whether the socket, this turn and the window of the connection allow more data."""
+        return not self._is_paused and self._output_bytes < TURN_WRITE_BYTES_MAX and self.window > 0
+
     def is_writable(self, stream: S | None = None) -> bool:
-        """Whether a message for a stream would begin to leave at once."""
-        if self._is_paused or self._output_bytes >= TURN_WRITE_BYTES_MAX or self.window <= 0:
+        """Whether a message for a stream would begin to leave at once, or at its turn among a few others."""
+        if not self._blocked:  # `has_room`, without the cost of a call for every read
+            return not self._is_paused and self._output_bytes < TURN_WRITE_BYTES_MAX and self.window > 0
+        if stream in self._blocked:
             return False
-        return not self._blocked or (stream not in self._blocked and self.blocked_bytes < BLOCKED_BYTES_MAX)
+        return self._shares_bytes < _QUEUE_BYTES_MAX or (self.has_room() and self.blocked_bytes < BLOCKED_BYTES_MAX)
 
     def hold(self, stream: S, work: Callable[[], object]) -> None:
         """Call `work` when a stream that is not writable becomes so. It is never called if the stream closes first."""
@@ -402,8 +414,9 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         if self.streams.pop(stream.id, None) is None:
             return
         if self._blocked:
-            queued = self._blocked.pop(stream, ())
-            self.count_blocked(-sum(_whole_bytes(part) for part in queued if isinstance(part, memoryview)))
+            for part in self._blocked.pop(stream, ()):
+                if isinstance(part, memoryview):
+                    self.count_blocked(-_whole_bytes(part))
         if self._held:
             self._held.pop(stream, None)
         stream.on_closed(reason)
@@ -434,8 +447,8 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
     def _unblock(self) -> None:
         """Send what is queued, then call those who wait for room."""
         for stream in [stream for stream in self._blocked if stream.window > 0]:
-            if self._is_paused or self._output_bytes >= TURN_WRITE_BYTES_MAX or self.window <= 0:
-                return
+            if not self.has_room():
+                break
             self._send_queued(stream)
         for stream in list(self._held):
             if not self.is_writable():

@@ -338,7 +338,7 @@ class ServerCall(http2.Stream):
     def finish(self, message: bytes) -> None:
         """Send the only response, and end the call."""
         peer, stream, size = self.peer, self.id, len(message) + 5
-        has_room = size <= _SMALL_BYTES or (size <= FRAME_BYTES_MAX and peer.is_writable())
+        has_room = size <= _SMALL_BYTES or (size <= FRAME_BYTES_MAX and peer.has_room())
         fits = has_room and size <= self.window and size <= peer.window
         if not (fits and self.is_open and self._has_request_ended) or self._has_answered:
             self.send(message)

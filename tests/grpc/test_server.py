@@ -327,6 +327,25 @@ async def test_the_client_that_leaves_the_most_responses_unread_is_disconnected(
     assert (greedy.pipe.is_closing(), modest.pipe.is_closing()) == (True, False)
 
 
+@pytest.mark.parametrize("limit", [16 << 20, 64 << 20], ids=["above the limit", "below it"])
+async def test_other_streams_take_turns_with_a_large_response(server, monkeypatch, limit):
+    monkeypatch.setattr(http2, "BLOCKED_BYTES_MAX", limit)
+    peer = Peer(server, window=1 << 30)
+    peer.open(b"/t/wait", b"")
+    await peer.exchange()
+    peer.open(b"/t/zeros", b"20000000")
+    await peer.feed(peer.h2.data_to_send())
+    call = server.calls[0]
+    for _ in range(3):
+        assert call.is_writable
+        call.send(b"event")
+        assert not call.is_writable
+        for _ in range(2):
+            peer.pipe.read()
+            await peer.feed(b"")
+    assert peer.connection.blocked_bytes == 20_000_000
+
+
 async def test_a_burst_of_responses_waits_for_a_client_that_reads(server):
     peer = Peer(server)
     streams = [peer.open(b"/t/wait", b"") for _ in range(1100)]
