@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -20,7 +21,7 @@ from paxoskv.node.server import Node
 
 REQUEST_BYTES_MAX = 3 << 19
 LEADERLESS_S = 3.0
-"""A stream that requires a leader ends after this long without one."""
+"""A call that requires a leader fails after this long without one. An election is much shorter."""
 DRAIN_S = 1.0
 _LOOK_S = 0.5
 
@@ -106,12 +107,14 @@ class Api:
         self._is_ready = False
         self._tasks: dict[asyncio.Task[None], Context] = {}
         self._leader_timer: asyncio.TimerHandle | None = None
-        node.on_state_replaced.append(self._interrupt)
+        self._leaderless_s = 0.0
+        node.on_state_replaced.append(self._on_state_replaced)
         node.before_retiring.append(self._drain)
 
     def dispatch(self, call: Call, path: bytes, payload: bytes) -> None:
         """Begin to answer a call."""
         context = Context(self._backend, call)
+        work: Awaitable[Response | bytes | None] | None
         try:
             route = ROUTES.get(path)
             if route is None or self._refusal:
@@ -119,12 +122,12 @@ class Api:
             if len(payload) > REQUEST_BYTES_MAX:
                 raise errors.too_large()
             request = decode(route.method.request, payload, FIELDS_MAX)
-            if b"hasleader" in call.metadata:
-                self._require_leader(call)
-            is_known = context.identify()
-            work = (
-                route.handler(context, request) if is_known and self._is_ready else self._admit(context, route, request)
-            )
+            if b"hasleader" in call.metadata and self._lacks_leader(call):
+                work = self._admit_after_election(context, route, request)
+            elif context.identify() and self._is_ready:
+                work = route.handler(context, request)
+            else:
+                work = self._admit(context, route, request)
         except Exception as error:  # noqa: BLE001 - `fail` logs what is unexpected
             context.fail(error)
             return
@@ -182,28 +185,40 @@ class Api:
 
     # Calls that require a leader
 
-    def _require_leader(self, call: Call) -> None:
-        if _requires_leader(call) and self._backend.engine.replica.leader is None:
-            raise errors.no_leader()
+    def _lacks_leader(self, call: Call) -> bool:
+        """Whether a call requires a leader, and this node knows none."""
         if self._leader_timer is None:
-            self._leader_timer = asyncio.get_running_loop().call_later(_LOOK_S, self._look_for_leader, 0.0)
+            self._leader_timer = asyncio.get_running_loop().call_later(_LOOK_S, self._look_for_leader)
+        return _requires_leader(call) and self._backend.engine.replica.leader is None
 
-    def _look_for_leader(self, leaderless_s: float) -> None:
-        leaderless_s = leaderless_s + _LOOK_S if self._backend.engine.replica.leader is None else 0.0
-        if leaderless_s >= LEADERLESS_S:
+    async def _admit_after_election(self, context: Context, route: Route, request: Message) -> Response | bytes | None:
+        """Wait for a leader. Go's client gives a watch up for good after one "no leader"."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LEADERLESS_S - self._leaderless_s):
+                await context.fresh()
+        if self._backend.engine.replica.leader is None:
+            raise errors.no_leader()
+        return await self._admit(context, route, request)
+
+    def _look_for_leader(self) -> None:
+        self._leaderless_s = self._leaderless_s + _LOOK_S if self._backend.engine.replica.leader is None else 0.0
+        if self._leaderless_s >= LEADERLESS_S:
             for context in list(self._tasks.values()):
-                route = ROUTES[context.call.metadata[b":path"]]
-                if route.method.has_responses and _requires_leader(context.call):
+                if _method_of(context).has_responses and _requires_leader(context.call):
                     context.abort(errors.no_leader())
-        loop = asyncio.get_running_loop()
-        self._leader_timer = loop.call_later(_LOOK_S, self._look_for_leader, leaderless_s) if self._tasks else None
+        self._leader_timer = None
+        if self._tasks or self._leaderless_s:
+            self._leader_timer = asyncio.get_running_loop().call_later(_LOOK_S, self._look_for_leader)
 
     # The end
 
-    def _interrupt(self) -> None:
-        """End all calls that wait or stream. Their clients resume them, here or on another node."""
+    def _on_state_replaced(self) -> None:
+        """End the streams of events, which their clients resume. Other calls go on: nobody repeats a write."""
         for context in list(self._tasks.values()):
-            context.abort(errors.stopped())
+            if _method_of(context) in (methods.WATCH, methods.OBSERVE):
+                context.abort(errors.own(Code.UNAVAILABLE, "this node is replacing its state: resume the watch"))
+        for read_again in self._backend.lock_waiters:
+            read_again()
 
     async def _drain(self) -> None:
         """Send clients to other nodes, and let their open writes finish: they would not repeat them."""
@@ -217,12 +232,17 @@ class Api:
 
     async def close(self) -> None:
         """End all calls and connections."""
-        self._interrupt()
+        for context in list(self._tasks.values()):
+            context.abort(errors.stopped())
         self.grpc.close("this node is shutting down")
         if self._leader_timer is not None:
             self._leader_timer.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self._backend.close()
+
+
+def _method_of(context: Context) -> Method[Any, Any]:
+    return ROUTES[context.call.metadata[b":path"]].method
 
 
 def _requires_leader(call: Call) -> bool:

@@ -65,6 +65,7 @@ class Backend:
     """What all calls on one node share.
 
     term: the round of the latest leader, as the last header told it.
+    lock_waiters: functions that make the calls that wait for a lock read their queue again.
     """
 
     def __init__(self, node: Node, pacer: Pacer) -> None:
@@ -76,6 +77,7 @@ class Backend:
         self.clients = node.parts.clients
         self.writes = Writes(self._send, self._deliver)
         self.large_scans, self.small_scans = asyncio.Semaphore(SCANS_MAX), asyncio.Semaphore(SCANS_MAX)
+        self.lock_waiters: set[Callable[[], None]] = set()
         self.hashing = ThreadPoolExecutor(1, "passwords")
         self._cluster_id = int.from_bytes(blake2b(node.status.cluster.encode(), digest_size=8).digest())
         self._is_closed = False

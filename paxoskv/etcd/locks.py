@@ -152,7 +152,13 @@ async def _wait_for_turn(context: Context, own: m.LeaderKey) -> None:
         with _Events(context) as events:
             for key in (ahead[0], own.key):
                 events.watch(interval(key, b""), revision, protocol.NO_PUT)
-            await events.next()
+            context.backend.lock_waiters.add(events.interrupt)
+            try:
+                event = await events.next()
+            finally:
+                context.backend.lock_waiters.remove(events.interrupt)
+        if event is None:
+            await context.fresh()
 
 
 def _leave(context: Context, key: bytes, queued: asyncio.Future[Reply | RpcError]) -> None:
@@ -192,6 +198,11 @@ class _Events(Watcher):
             await self._arrived.wait()
         return self._events.popleft()
 
+    def interrupt(self) -> None:
+        """Let `next` return None."""
+        self._events.append(None)
+        self._arrived.set()
+
     @property
     def is_writable(self) -> bool:
         return not self._events
@@ -201,7 +212,7 @@ class _Events(Watcher):
         if number and kind == protocol.DENIED and self._is_stream:
             self.context.abort(errors.rights_changed())
         elif number:
-            self._events.append(None)
+            self.interrupt()
         elif kind == protocol.EVENTS:
             self._events.extend(event for _, events in rest[1] for event in events)
         if self._events:
