@@ -7,10 +7,11 @@ import random
 
 from paxoskv.etcd import errors, messages as m
 from paxoskv.etcd.context import Context
-from paxoskv.etcd.ranges import scanning
+from paxoskv.etcd.ranges import Scan, scanning
 from paxoskv.grpc.protobuf import MASK_64, decode, encode, signed
 from paxoskv.kv.commands import GRANT_WITH, KEEP_ALIVE, REVOKE, SHARED
 from paxoskv.kv.records import is_deadline
+from paxoskv.kv.rights import READ
 
 TTL_S_MIN = 2
 TTL_S_MAX = 9_000_000_000
@@ -91,12 +92,25 @@ async def time_to_live(context: Context, request: m.LeaseTimeToLiveRequest) -> b
 
 
 async def list_leases(context: Context, _: object) -> bytes:
-    """Answer LeaseLeases."""
+    """Answer LeaseLeases, to a user who may read every key that has a lease."""
     await context.fresh()
     async with scanning(context, context.machine.leases) as scan:
         parts, after = [context.header()], 0
         while page := context.machine.lease_ids(after, _PAGE):
             parts.append(encode(m.LeaseLeasesResponse(leases=[m.LeaseId(signed(lease)) for lease in page])))
             after = page[-1]
+            await _check_keys(context, scan, page)
             await scan.count(len(parts[-1]), len(page))
         return b"".join(parts)
+
+
+async def _check_keys(context: Context, scan: Scan, leases: list[int]) -> None:
+    """Raise RpcError unless the user may read all keys of the leases."""
+    if context.machine.rights.allows(context.user, READ, b"", b""):
+        return
+    for lease in leases:
+        keys = list(context.machine.leased(lease))
+        for at in range(0, len(keys), _PAGE):
+            for key in (page := keys[at : at + _PAGE]):
+                context.check_read(key, key + b"\0")
+            await scan.count(0, len(page))

@@ -9,15 +9,17 @@ from typing import Any
 from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.keys import delete_command, put_command, refusal
-from paxoskv.etcd.messages import Compare, RangeRequest, RequestOp, TxnRequest
+from paxoskv.etcd.messages import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
 from paxoskv.etcd.ranges import KEY_S, interval, is_plain_get, joined, keys_of, query_of, scanning
 from paxoskv.etcd.writes import Command
 from paxoskv.grpc.protobuf import MASK_64
 from paxoskv.grpc.status import Code
 from paxoskv.kv import operations as ops
 from paxoskv.kv.execution import holds
+from paxoskv.kv.gate import decode_command
 from paxoskv.kv.limits import BULK_KEYS_MAX
-from paxoskv.kv.replies import APPLIED
+from paxoskv.kv.replies import APPLIED, DENIED, KEY_NOT_FOUND, Reply
+from paxoskv.packing import pack
 
 OPERATIONS_MAX = 128
 """In the longest list of a transaction. A nested transaction has what is left."""
@@ -44,7 +46,8 @@ async def transact(context: Context, request: TxnRequest) -> bytes:
     past = await _read_past(context, [one for one in ranges if one.revision > 0])
     reply = await context.attempt(command)
     if reply[0] != APPLIED:
-        raise refusal(context, reply, [one.request_put for one in operations if one.request_put])
+        puts = [one.request_put for one in operations if one.request_put]
+        reply = await _try_without_ended_leases(context, command, reply, puts)
     _, revision, _, succeeded, results = reply[:5]
     before = revision - _has_written(request, succeeded, results)
     response = _Response(before, revision, past)
@@ -57,6 +60,45 @@ def _operations(request: TxnRequest) -> Iterator[RequestOp]:
         yield one
         if one.request_txn:
             yield from _operations(one.request_txn)
+
+
+# Leases that have ended
+
+
+async def _try_without_ended_leases(context: Context, command: Command, reply: Reply, puts: list[PutRequest]) -> Reply:
+    """Return the reply to a refused transaction that succeeds after all. Raises: RpcError.
+
+    The store denies a transaction if any branch names a lease that has ended, and logs depend on that. In etcd, such a
+    lease matters only to a put that runs. The refused attempt has changed nothing, so another one is safe.
+    """
+    machine = context.machine
+    leases = {put.lease & MASK_64 for put in puts if put.lease}
+    ended: set[int] = set()
+    while reply[0] == DENIED and (more := {lease for lease in leases - ended if machine.lease(lease) is None}):
+        needs = decode_command(pack((ops.TXN, 1, 1, 0, *command[1:]))).needs()
+        if not machine.rights.allows_all(context.user, needs):
+            break
+        ended |= more
+        reply = await context.attempt(_failing_at(ended, command))
+    if reply[0] == APPLIED:
+        return reply
+    lacks_key = any((put.ignore_value or put.ignore_lease) and machine.get(put.key) is None for put in puts)
+    if ended and reply[0] == KEY_NOT_FOUND and not lacks_key:
+        raise errors.lease_not_found()
+    raise refusal(context, reply, ())
+
+
+def _failing_at(leases: set[int], txn: Command) -> Command:
+    """Return a transaction in which each branch that uses one of the leases is refused with KEY_NOT_FOUND."""
+
+    def replaced(branch: list[Command]) -> list[Command]:
+        for kind, key, *rest in branch:
+            if kind in (ops.PUT, ops.PUT_WITH) and rest[1] in leases:
+                return [(ops.DELETE, key), (ops.PUT_WITH, key, b"", 0, ops.MUST_EXIST)]
+        return [_failing_at(leases, step) if step[0] == ops.TXN else step for step in branch]
+
+    kind, compares, then, otherwise = txn
+    return kind, compares, replaced(then), replaced(otherwise)
 
 
 # The request

@@ -115,9 +115,9 @@ def _read(field: Field, raw: Any, depth: int) -> Any:
     if field.is_message:
         return from_json(kind, raw, depth + 1)
     if kind is bytes and type(raw) is str:
-        text = raw.replace("\n", "").replace("\r", "")
+        text = raw.replace("\n", "").replace("\r", "").replace("-", "+").replace("_", "/")  # both alphabets are valid
         try:
-            return b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True)
+            return b64decode(text + "=" * (-len(text) % 4), validate=True)
         except ValueError as error:
             raise BadMessage(f"{field.name} is not base64: {error}") from None
     if kind in _EXPECTED:

@@ -100,11 +100,29 @@ async def test_a_lease_belongs_to_those_who_may_write_its_keys(etcd, ana):
     lease = await etcd.grant()
     await ana.put(b"a/k", lease=lease)
     assert (await ana(methods.KEEP_ALIVE, lease)).TTL == 600
+    assert (await ana(methods.LEASES)).leases == [m.LeaseId(lease)]
     await etcd.put(b"b", lease=lease)
+    assert await error_of(ana(methods.LEASES)) == DENIED
+    assert (await ana(methods.TIME_TO_LIVE, lease)).grantedTTL == 600
     for method, *more in (methods.KEEP_ALIVE,), (methods.REVOKE,), (methods.TIME_TO_LIVE, True):
         assert await error_of(ana(method, lease, *more)) == DENIED
     await etcd(methods.REVOKE, lease)
     assert await error_of(ana.put(b"a/k", lease=lease)) == "NOT_FOUND requested lease not found"
+
+
+async def test_a_lease_that_has_ended_matters_only_to_a_put_that_runs(ana):
+    def put(key, lease=0):
+        return m.RequestOp(request_put=m.PutRequest(key, b"v", lease))
+
+    def nested(*branches):
+        return m.RequestOp(request_txn=m.TxnRequest([], *branches))
+
+    assert (await ana(methods.TXN, [], [put(b"a/1")], [put(b"a/1", 77)])).succeeded
+    assert len((await ana(methods.TXN, [], [put(b"a/2"), nested([put(b"a/3")], [put(b"a/4", -7)])])).responses) == 2
+    for then in [put(b"a/1", 77)], [put(b"a/5"), nested([put(b"a/6", 77)])]:
+        assert await error_of(ana(methods.TXN, [], then)) == "NOT_FOUND requested lease not found"
+    assert await error_of(ana(methods.TXN, [], [put(b"a/5")], [put(b"a/1", 77), put(b"b")])) == DENIED
+    assert await ana.keys(b"a/", b"a0") == [b"a/1", b"a/2", b"a/3"]
 
 
 @pytest.mark.parametrize(
