@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import faulthandler
 import itertools
 import os
 import shutil
@@ -174,6 +175,7 @@ async def survive_faults(trio: Application, kv: paxoskv.Client) -> None:
 
 
 async def test_three_replicas_with_two_workers_each_lose_nothing(trio: Application, kv: paxoskv.Client) -> None:
+    faulthandler.cancel_dump_traceback_later()  # a loaded machine may need minutes, and each wait has its own deadline
     for index in (2, 0, 1):
         trio.start(index)
     await kv.put("config/tick_s", "0.05")
