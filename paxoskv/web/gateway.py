@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+import zlib
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -30,7 +31,7 @@ BODIES_BYTES_MAX = 256 << 20
 RESPONSES_BYTES_MAX = 256 << 20
 """While clients have yet to read this much, further large responses fail (H5)."""
 BODY_S = 30.0
-_SLICE_S = 0.002
+_SLICE_S, _INFLATE_S = 0.002, 0.01
 _QUEUED_BYTES_MAX = 256 << 10
 
 _METHODS = {url: route.method for route in ROUTES.values() for url in route.method.urls.split()}
@@ -101,19 +102,31 @@ class Gateway:
         return response
 
     async def _read(self, request: web.Request, body: bytearray) -> None:
+        inflater = _inflater(request.headers["Content-Encoding"]) if "Content-Encoding" in request.headers else None
         try:
             async with asyncio.timeout(BODY_S):
-                async for chunk in request.content.iter_any():
+                async for received in request.content.iter_any():
+                    chunk = received
+                    if inflater is not None and not inflater.eof:
+                        await self._pacer.reserve(_INFLATE_S)
+                        chunk = inflater.decompress(received, BODY_BYTES_MAX + 1 - len(body))
                     body += chunk
                     self._bodies_bytes += len(chunk)
                     if len(body) > BODY_BYTES_MAX:
                         raise errors.too_large()
                     if self._bodies_bytes > BODIES_BYTES_MAX:
                         raise errors.too_many_requests()
-        except (TimeoutError, ConnectionError, web.RequestPayloadError):
+        except (TimeoutError, ConnectionError, web.RequestPayloadError, zlib.error):
             raise errors.own(
                 Code.INVALID_ARGUMENT, f"the request is damaged, or not complete after {BODY_S:g} s"
             ) from None
+
+
+def _inflater(encoding: str) -> zlib._Decompress | None:
+    """Return what decodes a body with this Content-Encoding, or None if it is plain. Raises: RpcError."""
+    if encoding.lower() in ("br", "zstd"):
+        raise errors.own(Code.INVALID_ARGUMENT, f"Content-Encoding {encoding} is not supported: use gzip, or none")
+    return zlib.decompressobj(zlib.MAX_WBITS | 32) if encoding.lower() in ("gzip", "deflate") else None
 
 
 def parse(method: Method[Any, Any], body: bytes | bytearray) -> list[bytes]:

@@ -58,7 +58,12 @@ class Http1:
         app.on_response_prepare.append(_add_headers)
         app.add_routes(site.routes())
         runner = web.AppRunner(
-            app, handler_cancellation=True, access_log=None, keepalive_timeout=IDLE_S, shutdown_timeout=END_S
+            app,
+            handler_cancellation=True,
+            access_log=None,
+            keepalive_timeout=IDLE_S,
+            shutdown_timeout=END_S,
+            auto_decompress=False,  # aiohttp would inflate even a refused body, all in one turn of the loop (P42)
         )
         await runner.setup()
         return cls(site, runner)

@@ -1,0 +1,134 @@
+"""What a node promises to all clients: on the client port, over gRPC and as JSON."""
+
+import asyncio
+import gzip
+import json
+import zlib
+from contextlib import AsyncExitStack
+
+import aiohttp
+import pytest
+
+import paxoskv
+from paxoskv.etcd import client, methods
+from paxoskv.grpc.client import connect
+from paxoskv.grpc.protojson import to_json
+from paxoskv.grpc.status import RpcError
+from paxoskv.node.settings import parse_address
+from tests.web.nodes import config_in, running
+
+
+class Refused(Exception):
+    """A request failed, on any port."""
+
+
+class ClientPort:
+    setting = "listen_client"
+
+    async def connect(self, stack, address):
+        self.kv = await stack.enter_async_context(paxoskv.connect(address, timeout_s=30))
+
+    async def put(self, key, value):
+        await self.kv.put(key, value)
+
+
+class Grpc:
+    setting = "listen_http"
+
+    async def connect(self, stack, address):
+        self.channel = await stack.enter_async_context(await connect(*parse_address(address)))
+
+    async def call(self, method, *arguments):
+        try:
+            return await client.call(self.channel, method, method.request(*arguments))
+        except RpcError as error:
+            raise Refused(f"{error.code}: {error}") from error
+
+    async def put(self, key, value):
+        await self.call(methods.PUT, key, value)
+
+
+class Json:
+    setting = "listen_http"
+
+    async def connect(self, stack, address):
+        self.session = await stack.enter_async_context(aiohttp.ClientSession(f"http://{address}"))
+
+    async def call(self, method, *arguments):
+        body = json.dumps(to_json(method.request(*arguments)))
+        async with self.session.post(f"/v3/{method.urls.split()[0]}", data=body) as response:
+            answer = await response.json()
+        if "error" in answer:
+            raise Refused(f"{answer['code']}: {answer['error']}")
+        return answer
+
+    async def put(self, key, value):
+        await self.call(methods.PUT, key, value)
+
+
+@pytest.fixture
+def config(tmp_path, ports):
+    return config_in(tmp_path, ports)
+
+
+@pytest.fixture
+async def http(config, caplog):
+    async with running(config) as visitor:
+        yield visitor.session
+    assert [record.message for record in caplog.get_records("call") if record.exc_info] == []
+
+
+@pytest.fixture
+async def stack(http):
+    """Closes clients before the node ends."""
+    async with AsyncExitStack() as opened:
+        yield opened
+
+
+@pytest.fixture(params=[ClientPort, Grpc, Json])
+async def port(request, config, stack):
+    one = request.param()
+    await one.connect(stack, getattr(config, one.setting))
+    return one
+
+
+async def opened(stack, address, request):
+    """Send bytes on a new connection, and return its reader."""
+    reader, writer = await asyncio.open_connection(*parse_address(address))
+    stack.callback(writer.transport.abort)
+    writer.write(request)
+    return reader
+
+
+def post(path, body, more=b""):
+    return b"POST %b HTTP/1.1\r\nHost: localhost\r\n%bContent-Length: %d\r\n\r\n%b" % (path, more, len(body), body)
+
+
+# Compressed requests
+
+
+@pytest.mark.parametrize(("path", "status"), [(b"/livez", b"405"), (b"/v3/kv/put", b"400")])
+async def test_a_compressed_body_is_not_inflated_beyond_the_limit(config, stack, path, status):
+    """P42. The end of the body is damaged. A server that gets there closes the connection."""
+    body = gzip.compress(bytes(16 << 20))[:-8] + bytes(8)
+    requests = post(path, body, b"Content-Encoding: gzip\r\n") + post(b"/v3/kv/range", b"{}", b"Connection: close\r\n")
+    answers = await (await opened(stack, config.http_address, requests)).read()
+    assert answers.split()[1] == status
+    assert b"damaged" not in answers
+    assert b"key is not provided" in answers
+
+
+@pytest.mark.parametrize(
+    ("encoding", "compress", "answer"),
+    [
+        ("gzip", gzip.compress, "revision"),
+        ("deflate", zlib.compress, "revision"),
+        ("gzip", bytes, "is damaged"),
+        ("br", bytes, "use gzip"),
+    ],
+)
+async def test_a_compressed_json_request_is_served_or_refused_with_a_reason(http, encoding, compress, answer):
+    async with http.post(
+        "/v3/kv/put", data=compress(b'{"key": "YQ=="}'), headers={"Content-Encoding": encoding}
+    ) as put:
+        assert answer in await put.text()
