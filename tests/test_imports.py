@@ -35,7 +35,8 @@ MAY_IMPORT = {
     "environment": {"errors", "net", "textfiles"},
     "client": {"backup", "environment", "garbage", "net", "kv", "errors", "packing", "untrusted"},
     "sync": {"client", "embedded", "errors"},
-    "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"},
+    "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"}
+    | {"grpc"},
     "web": {"etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "storage", "untrusted"},
     "simulator": JUDGING | {"client", "errors", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},

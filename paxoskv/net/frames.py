@@ -28,6 +28,9 @@ PEER_FRAME_BYTES_MAX = 4 << 20
 
 TLS_RECORD = 0x1603
 """The first two bytes of a TLS handshake. In a frame they would be the upper half of the length."""
+HTTP_STARTS = (b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"OPTI", b"PATC", b"PRI ")
+"""The first bytes of HTTP requests. The last one begins HTTP/2."""
+NOT_HTTP = "this port does not speak HTTP or gRPC: use the HTTP port, listen_http, by default 7500 + node number"
 
 
 class FrameError(ValueError):
@@ -97,6 +100,10 @@ class FrameReader:
         return length - self._payload.tell()
 
     def _bad_length(self, length: int) -> FrameError:
+        if length.to_bytes(4) in HTTP_STARTS:
+            return FrameError(NOT_HTTP)
+        if length.to_bytes(4) == b"HTTP":
+            return FrameError("this is an HTTP port; the client port is listen_client, by default 7300 + node number")
         if length >> 16 == TLS_RECORD:
             return FrameError(
                 "this is TLS, and this port speaks plain text: connect without, or give the nodes certificates"

@@ -98,6 +98,10 @@ class FrameStream(asyncio.Protocol, ABC):
         """Return the last payload to send before closing on an error that this side found, or None to send none."""
         return None
 
+    def on_fault(self, reason: str, data: bytes) -> None:
+        """Invalid input has arrived. data: the bytes that were received last."""
+        self.refuse(reason)
+
     def on_turn(self) -> None:
         """Called at the end of a turn of the loop in which something was sent."""
 
@@ -235,7 +239,7 @@ class FrameStream(asyncio.Protocol, ABC):
                     act()
                     act = None
         except self.faults as error:
-            self.refuse(str(error))
+            self.on_fault(str(error), data)
         except Exception as error:
             if act is None:
                 self._on_unforeseen(error)

@@ -2,26 +2,32 @@
 
 from __future__ import annotations
 
+import logging
 from collections import Counter, deque
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from paxoskv.grpc.http2 import PREFACE
+from paxoskv.grpc.server import Server, ServerConnection
+from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.rights import Rights, is_name
 from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX
-from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, frame
+from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, NOT_HTTP, frame
 from paxoskv.net.node_names import client_name
 from paxoskv.net.peering import PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Messages
-from paxoskv.net.stream import Act, FrameStream, Traffic, act_on_all
+from paxoskv.net.stream import HELLO_TIMEOUT_S, Act, FrameStream, Traffic, act_on_all
 from paxoskv.node.answers import Waiter
 from paxoskv.node.logins import Logins
 from paxoskv.node.requests import Requests
 from paxoskv.node.watches import Watches
 from paxoskv.packing import pack
 from paxoskv.untrusted import shown
+
+log = logging.getLogger(__name__)
 
 WRITE_BYTES_MAX = 16 << 20
 """The most bytes of answers that may wait for a client that does not read. Beyond that it is disconnected (H5)."""
@@ -164,6 +170,24 @@ class ClientStream(FrameStream):
             return protocol.encode(0, protocol.GOODBYE, reason)
         return protocol.encode(protocol.MAGIC, 0, reason)
 
+    def on_fault(self, reason: str, data: bytes) -> None:
+        """Name the right port to a client of HTTP or gRPC, in its own protocol."""
+        transport = self._transport
+        if reason != NOT_HTTP or self._welcomed or transport is None or not self.is_open:
+            self.refuse(reason)
+            return
+        log.warning("connection refused", extra={"remote": self.peername, "reason": reason})
+        if not data.startswith(PREFACE):
+            self.send_frame(f"HTTP/1.1 400 Bad Request\r\nContent-Length: {len(reason) + 1}\r\n\r\n{reason}\n".encode())
+            self.close(reason)
+            return
+        self.connection_lost(None)  # Go's client shows only the error of a call, not that of a connection
+        grpc = ServerConnection(self._clients.misdirected)
+        transport.set_protocol(grpc)
+        grpc.connection_made(transport)
+        grpc.data_received(data)
+        self._loop.call_later(HELLO_TIMEOUT_S, transport.abort)
+
     def _on_hello(self, fields: tuple[Any, ...]) -> None:
         if fields[0] == PEER_MAGIC:
             raise ProtocolError("this is the port for clients; peers have another one: check the --cluster list")
@@ -222,7 +246,7 @@ class Clients:
     identity: (cluster, node). leader: returns the fields of a welcome that describe the leader and the members.
     served: the number of requests answered with OK, by kind. Most are, so counting them must be cheap (P42).
     refused: the number of all others; see `answered`. traffic: of all connections.
-    rights: returns the current users and roles.
+    rights: returns the current users and roles. misdirected: refuses the calls of gRPC clients on this port.
     """
 
     def __init__(
@@ -238,6 +262,7 @@ class Clients:
         self.served = dict.fromkeys((0, *protocol.KINDS), 0)
         self.refused: Counter[tuple[int, int]] = Counter()
         self.traffic = Traffic()
+        self.misdirected = Server(lambda call, *_: call.fail(RpcError(Code.UNIMPLEMENTED, NOT_HTTP)), ())
         self.requests = requests
         self._watches = watches
         self.requests_max = requests_max
@@ -297,6 +322,7 @@ class Clients:
     def close(self, reason: str) -> None:
         """Send GOODBYE to all clients and close their connections."""
         self._notify_all(protocol.encode(0, protocol.GOODBYE, reason))
+        self.misdirected.close(reason)
         for stream in list(self._streams):
             stream.close(reason)
 

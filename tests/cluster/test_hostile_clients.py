@@ -51,7 +51,6 @@ async def test_a_damaged_hello_welcomes_nobody(prey: Prey) -> None:
         (struct.pack(">II", 1 << 31, 0), "frame length 2147483648"),
         (struct.pack(">II", (1 << 32) - 1, 0), "frame length 4294967295"),
         (HELLO[:-1] + b"\x02", "fails its checksum"),
-        (b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", "not a paxoskv peer"),
         (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(500), "this port speaks plain text"),
         (b"*1\r\n$4\r\nPING\r\n", "not a paxoskv peer"),
         (frame(b"\xc0"), "non-empty array"),

@@ -57,6 +57,8 @@ class Json:
     async def call(self, method, *arguments):
         body = json.dumps(to_json(method.request(*arguments)))
         async with self.session.post(f"/v3/{method.urls.split()[0]}", data=body) as response:
+            if response.content_type != "application/json":
+                raise Refused(await response.text())
             answer = await response.json()
         if "error" in answer:
             raise Refused(f"{answer['code']}: {answer['error']}")
@@ -132,3 +134,21 @@ async def test_a_compressed_json_request_is_served_or_refused_with_a_reason(http
         "/v3/kv/put", data=compress(b'{"key": "YQ=="}'), headers={"Content-Encoding": encoding}
     ) as put:
         assert answer in await put.text()
+
+
+# The wrong port
+
+
+@pytest.mark.parametrize("kind", [Grpc, Json])
+async def test_a_client_of_etcd_on_the_client_port_is_sent_to_the_http_port(config, stack, caplog, kind):
+    lost = kind()
+    await lost.connect(stack, config.listen_client)
+    with pytest.raises(Refused) as caught:
+        await lost.put(b"k", b"v")
+    assert "use the HTTP port" in str(caught.value)
+    assert any("HTTP port" in getattr(record, "reason", "") for record in caplog.records)
+
+
+async def test_our_client_on_the_http_port_is_sent_to_the_client_port(config, stack):
+    with pytest.raises(paxoskv.ProtocolMismatch, match="this is an HTTP port; the client port is listen_client"):
+        await ClientPort().connect(stack, config.http_address)
