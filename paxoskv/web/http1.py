@@ -10,7 +10,10 @@ from typing import Protocol
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
+from paxoskv.etcd import errors
+from paxoskv.grpc.status import Code
 from paxoskv.web.allowed_hosts import AllowedHosts
+from paxoskv.web.gateway import failure
 from paxoskv.web.page import BODY_BYTES_MAX
 
 log = logging.getLogger(__name__)
@@ -19,6 +22,8 @@ IDLE_S = 75.0
 """A connection is closed after this time without a complete request."""
 END_S = 0.2
 """The time that responses get to finish after the node has stopped. A watch would never finish."""
+SURPLUS_S = 10.0
+"""A connection beyond the limit gets this long for one request."""
 
 OPEN = ("/livez", "/readyz", "/health", "/metrics")
 """The paths that need no client certificate, because probes do not have one."""
@@ -45,16 +50,18 @@ class Answers(Protocol):
 class Http1:
     """Serves a site on the connections that it is given. Made by `start`."""
 
-    def __init__(self, site: Answers, runner: web.AppRunner) -> None:
+    def __init__(self, site: Answers, runner: web.AppRunner, surplus: set[object]) -> None:
         assert runner.server is not None, "the runner was set up"
         self._site = site
         self._runner = runner
+        self._surplus = surplus
         self._server = runner.server
 
     @classmethod
     async def start(cls, site: Answers, hosts: AllowedHosts, wants_certificate: bool) -> Http1:
         """Set up aiohttp. hosts, wants_certificate: see `_guard`."""
-        app = web.Application(middlewares=[_guard(hosts, wants_certificate)], client_max_size=BODY_BYTES_MAX)
+        surplus: set[object] = set()
+        app = web.Application(middlewares=[_guard(hosts, wants_certificate, surplus)], client_max_size=BODY_BYTES_MAX)
         app.on_response_prepare.append(_add_headers)
         app.add_routes(site.routes())
         runner = web.AppRunner(
@@ -66,16 +73,24 @@ class Http1:
             auto_decompress=False,  # aiohttp would inflate even a refused body, all in one turn of the loop (P42)
         )
         await runner.setup()
-        return cls(site, runner)
+        return cls(site, runner, surplus)
 
     @property
     def connections(self) -> int:
         """How many connections are open."""
         return len(self._server.connections)
 
-    def accept(self) -> asyncio.Protocol:
-        """Return the protocol for a new connection."""
-        return self._server()
+    def accept(self, transport: asyncio.Transport, has_room: bool) -> asyncio.Protocol:
+        """Return the protocol for a new connection. Without room, it serves a probe or gets an error (H7)."""
+        protocol = self._server()
+        if not has_room:
+            self._surplus.add(protocol)
+            asyncio.get_running_loop().call_later(SURPLUS_S, self._end_surplus, protocol, transport)
+        return protocol
+
+    def _end_surplus(self, protocol: object, transport: asyncio.Transport) -> None:
+        self._surplus.remove(protocol)
+        transport.abort()
 
     async def close(self) -> None:
         """Close the site and all connections."""
@@ -83,10 +98,11 @@ class Http1:
         await self._runner.cleanup()
 
 
-def _guard(hosts: AllowedHosts, wants_certificate: bool) -> Middleware:
+def _guard(hosts: AllowedHosts, wants_certificate: bool, surplus: set[object]) -> Middleware:
     """Return the middleware that checks every request.
 
     wants_certificate: paths outside `OPEN` need a client certificate, as the client port does.
+    surplus: the protocols of the connections beyond the limit.
     """
 
     @web.middleware
@@ -98,6 +114,10 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool) -> Middleware:
         if wants_certificate and request.path not in OPEN and not request.get_extra_info("peercert"):
             return web.Response(status=403, text=f"refused: without a certificate only {', '.join(OPEN)} answer\n")
         try:
+            if surplus and request.protocol in surplus:
+                response = await handler(request) if request.path in OPEN else _no_room(request)
+                response.force_close()
+                return response
             return await handler(request)
         except web.HTTPException:
             raise
@@ -110,6 +130,12 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool) -> Middleware:
             )
 
     return middleware
+
+
+def _no_room(request: web.Request) -> web.Response:
+    reason = "this node has too many HTTP/1 connections: try another node, or watch over gRPC"
+    log.warning("connection refused", extra={"remote": request.remote, "reason": reason})
+    return failure(errors.own(Code.UNAVAILABLE, reason))
 
 
 async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:

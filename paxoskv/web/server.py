@@ -17,7 +17,7 @@ from paxoskv.net.handshakes import TlsServer
 from paxoskv.node.config import NodeConfig, is_loopback
 from paxoskv.node.credentials import Credentials
 from paxoskv.node.exits import USAGE, NodeFailure
-from paxoskv.node.host import has_files_left
+from paxoskv.node.host import SPARE, has_files_left
 from paxoskv.node.ports import bind, cannot_listen
 from paxoskv.node.server import BACKLOG, Node
 from paxoskv.node.settings import parse_address
@@ -30,7 +30,9 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 CONNECTIONS_MAX = 4096
-"""The limit for HTTP/1 connections. The setting connections_max limits gRPC connections."""
+"""The limit for HTTP/1 connections, and for those that have sent nothing yet. connections_max limits those of gRPC."""
+PROBE_FILES = 16
+"""HTTP/1 connections leave this many file descriptors to probes and to other kinds of clients."""
 
 WANTS_TLS = b"""HTTP/1.1 400 Bad Request\r
 Content-Type: text/plain\r
@@ -74,7 +76,10 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
         if wants_certificate and not transport.get_extra_info("peercert"):
             log.warning("connection refused", extra={"port": "for gRPC", "reason": "the client has no certificate"})
             return None
-        if api is None or api.grpc.is_leaving or len(api.grpc.connections) >= config.connections_max:
+        if api is None or api.grpc.is_leaving:
+            return None
+        if len(api.grpc.connections) >= config.connections_max:  # closing it makes the client choose another node
+            log.warning("connection refused", extra={"port": "for gRPC", "reason": "connections_max is reached"})
             return None
         return ServerConnection(api.grpc)
 
@@ -128,17 +133,16 @@ class _OnDemand:
         self._starting: asyncio.Task[None] | None = None
         self._server: Http1 | None = None
 
-    @property
-    def connections(self) -> int:
-        return 0 if self._server is None else self._server.connections
-
     def prepare(self) -> asyncio.Task[None]:
         if self._starting is None:
             self._starting = asyncio.create_task(self._run(), name="start of HTTP/1")
         return self._starting
 
-    def accept(self) -> asyncio.Protocol | None:
-        return None if self._server is None else self._server.accept()
+    def accept(self, transport: asyncio.Transport) -> asyncio.Protocol | None:
+        if self._server is None:
+            return None
+        has_room = self._server.connections < CONNECTIONS_MAX and has_files_left(SPARE + PROBE_FILES)
+        return self._server.accept(transport, has_room)
 
     async def close(self) -> None:
         if self._starting is not None:
@@ -174,10 +178,10 @@ async def serving(
     undecided: set[Switch] = set()
     accept = partial(
         Switch,
-        lambda transport, is_grpc: accept_grpc(transport) if is_grpc else http1.accept(),
+        lambda transport, is_grpc: accept_grpc(transport) if is_grpc else http1.accept(transport),
         http1.prepare,
         undecided,
-        lambda: len(undecided) + http1.connections < CONNECTIONS_MAX and has_files_left(),
+        lambda: len(undecided) < CONNECTIONS_MAX and has_files_left(),
     )
 
     server: asyncio.AbstractServer | TlsServer

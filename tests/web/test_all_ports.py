@@ -15,6 +15,7 @@ from paxoskv.grpc.client import connect
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import RpcError
 from paxoskv.node.settings import parse_address
+from paxoskv.web import server
 from tests.web.nodes import config_in, running
 
 
@@ -152,3 +153,27 @@ async def test_a_client_of_etcd_on_the_client_port_is_sent_to_the_http_port(conf
 async def test_our_client_on_the_http_port_is_sent_to_the_client_port(config, stack):
     with pytest.raises(paxoskv.ProtocolMismatch, match="this is an HTTP port; the client port is listen_client"):
         await ClientPort().connect(stack, config.http_address)
+
+
+# Too many connections
+
+
+@pytest.mark.parametrize("limit", ["CONNECTIONS_MAX", "PROBE_FILES"])
+async def test_json_watches_do_not_shut_out_probes_and_other_clients(config, stack, monkeypatch, caplog, limit):
+    """H7."""
+    watch = post(b"/v3/watch", b'{"create_request": {"key": "aw=="}}')
+    watchers = [await opened(stack, config.http_address, watch) for _ in range(2)]
+    for watcher in watchers:
+        await watcher.readuntil(b"created")
+    monkeypatch.setattr(server, limit, 2 if limit == "CONNECTIONS_MAX" else 1 << 40)
+
+    refusal = await (await opened(stack, config.http_address, watch)).read()
+    assert (refusal.split()[1], b"too many HTTP/1 connections" in refusal) == (b"503", True)
+    assert "connection refused" in caplog.messages
+    for path in (b"/livez", b"/readyz", b"/metrics"):
+        probe = await opened(stack, config.http_address, b"GET %b HTTP/1.1\r\nHost: localhost\r\n\r\n" % path)
+        assert (await probe.read()).split()[1] == b"200"
+    for other in (ClientPort(), Grpc()):
+        await other.connect(stack, getattr(config, other.setting))
+        await other.put(b"k", b"v")
+        await watchers[0].readuntil(b"events")
