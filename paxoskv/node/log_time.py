@@ -44,9 +44,10 @@ class LogClock:
     clock of another node makes anything expire early (P30).
     """
 
-    def __init__(self, engine: Engine, clock: Callable[[], float]) -> None:
+    def __init__(self, engine: Engine, clock: Callable[[], float], session_idle_ms: int) -> None:
         self._engine = engine
         self._clock = clock
+        self._lag_ms_max = session_idle_ms // 4  # one long step of log time would expire sessions that are in use
         self.is_running = False
         self._since_s = self._counted_s = 0.0
 
@@ -80,7 +81,8 @@ class LogClock:
 
     def is_needed_by(self, commands: Iterable[Command]) -> bool:
         """Whether these commands must wait for a batch that may carry time: one starts a TTL, or the log is late."""
-        if self.elapsed_ms() >= LATE_MS and self.is_due():
+        elapsed_ms = self.elapsed_ms()
+        if elapsed_ms > self._lag_ms_max or (elapsed_ms >= LATE_MS and self.is_due()):
             return True
         return any(command.starts_a_ttl() for command in commands if command.op > CLOSE_SESSION)
 

@@ -93,7 +93,7 @@ class Proposals:
         self._clock = clock
         self._call_soon = call_soon
         self._log_time = log_time
-        self._log_clock = LogClock(engine, clock)
+        self._log_clock = LogClock(engine, clock, limits.session_idle_ms)
         self._tell_s = 0.0
         self.bytes_in_flight = 0
         self.closing = False

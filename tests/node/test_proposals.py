@@ -627,6 +627,19 @@ def test_a_full_pipeline_does_not_keep_a_lease_alive(pipelining: Desk) -> None:
     assert pipelining.lab.engine.machine.lease(lease) is None
 
 
+def test_a_full_pipeline_does_not_end_the_session_that_fills_it(pipelining: Desk) -> None:
+    """If log time stood still until a session is due, the batch that carries it all would expire the busy ones too."""
+    lab = pipelining.lab
+    for seq in range(1, 60):
+        submit_after(pipelining, IDLE_MS / 1000 / 25, commands.put(1, seq, seq - 1, b"k", b"v"))
+        lab.engine.on_timer()
+        lab.deliver()
+        for seat in lab.seats.values():
+            seat.disk.sync()
+    pipelining.settle()
+    assert (lab.engine.machine.sessions, lab.engine.machine.revision) == (1, 59)
+
+
 def test_an_idle_leader_writes_the_time_to_the_log_while_there_are_ttls() -> None:
     """A restart or a backup knows only the log, and would give the rest back to every TTL."""
     desk = Desk()
