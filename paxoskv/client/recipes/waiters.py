@@ -2,7 +2,7 @@
 
 All of them take turns in the order in which their keys were created. A client of etcd waits for every older key under
 `NAME/`, and our recipes wait for every older key of etcd's clients. Nobody waits for a newer key, so the two kinds
-exclude each other and cannot deadlock (P27).
+exclude each other (P27). An older key that stays, such as data, blocks etcd's client and all waiters behind it.
 """
 
 from __future__ import annotations
