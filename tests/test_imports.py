@@ -28,7 +28,7 @@ MAY_IMPORT = {
     "kv": {"packing", "untrusted"},
     "errors": set(),
     "grpc": {"untrusted"},
-    "etcd": {"grpc", "node", "net", "kv", "packing", "untrusted"},
+    "etcd": {"grpc", "interpreter", "node", "net", "kv", "packing", "untrusted"},
     "net": {"packing", "paxos", "untrusted"},
     "storage": {"histogram", "paxos", "untrusted", "version"},
     "backup": {"packing", "storage", "kv", "paxos"},

@@ -116,10 +116,11 @@ class Draft:
             pieces += self._row.feed(b"")
         return pieces
 
-    def finish(self, cluster: str, node: int) -> Backup:
+    def finish(self, cluster: str, node: int, padding_bytes: int = 0) -> Backup:
         """Verify the file on disk, and rename it. It is durable when this returns.
 
-        cluster, node: the source of the state. Raises: StateDamaged, BackupDamaged, FileExistsError, OSError.
+        cluster, node: the source of the state. padding_bytes: zeros between the database and its checksum.
+        Raises: StateDamaged, BackupDamaged, FileExistsError, OSError.
         """
         with self._understood():
             self._reading.end()
@@ -131,6 +132,7 @@ class Draft:
                 connection.execute(f"PRAGMA user_version = {NEWER_FORMAT}")
             connection.execute("COMMIT")
             self._close()
+        os.truncate(self._draft, self._draft.stat().st_size + padding_bytes)
         _write_through(self._draft)
         seal(self._draft, self._check_running)
         try:

@@ -4,6 +4,6 @@ This package translates. It adds no replicated state, and every write passes the
 
 Where to start reading: `methods` and `messages` (the API), `api` (the way of a call to its handler), `context` (what a
 handler can ask of the node), `writes` (sessions and retries), `errors` and `responses` (what clients receive). The
-handlers: `keys`, `ranges` and `txn`, `watch`, `leases`, `locks` (and elections), `auth`, `maintenance`. `client` is the
-other side. The JSON gateway is in `paxoskv.web.gateway`.
+handlers: `keys`, `ranges` and `txn`, `watch`, `leases`, `locks` (and elections), `auth`, `maintenance`, `snapshot`.
+`client` is the other side. The JSON gateway is in `paxoskv.web.gateway`.
 """

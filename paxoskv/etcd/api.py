@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from paxoskv.etcd import auth, errors, keys, leases, locks, maintenance, methods, ranges, txn, watch
+from paxoskv.etcd import auth, errors, keys, leases, locks, maintenance, methods, ranges, snapshot, txn, watch
 from paxoskv.etcd.context import FIELDS_MAX, Backend, Call, Context
 from paxoskv.etcd.messages import Response
 from paxoskv.etcd.methods import Method
@@ -65,6 +65,7 @@ ROUTES = {
         Route(methods.DEFRAGMENT, maintenance.defragment),
         Route(methods.HASH, maintenance.hash_state),
         Route(methods.HASH_KV, maintenance.hash_keys),
+        Route(methods.SNAPSHOT, snapshot.save, needs_store=False),
         Route(methods.MOVE_LEADER, maintenance.move_leader),
         Route(methods.HEALTH_CHECK, maintenance.check_health, needs_login=False, needs_store=False),
         Route(methods.HEALTH_WATCH, maintenance.watch_health, needs_login=False, needs_store=False),

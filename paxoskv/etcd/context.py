@@ -78,6 +78,7 @@ class Backend:
         self.writes = Writes(self._send, self._deliver)
         self.large_scans, self.small_scans = asyncio.Semaphore(SCANS_MAX), asyncio.Semaphore(SCANS_MAX)
         self.lock_waiters: set[Callable[[], None]] = set()
+        self.snapshot_turn = asyncio.Lock()
         self.hashing = ThreadPoolExecutor(1, "passwords")
         self._cluster_id = int.from_bytes(blake2b(node.status.cluster.encode(), digest_size=8).digest())
         self._is_closed = False

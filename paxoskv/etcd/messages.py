@@ -259,6 +259,11 @@ class AlarmResponse(Response):
     alarms: Sequence[AlarmMember] = ()
 
 
+class SnapshotResponse(Response):
+    remaining_bytes: UInt64 = 0
+    blob: bytes = b""
+
+
 class HashKVRequest(Message):
     revision: int = 0
 

@@ -51,6 +51,7 @@ ALARM = Method(_MAINTENANCE + "Alarm", m.AlarmRequest, m.AlarmResponse, "mainten
 DEFRAGMENT = Method(_MAINTENANCE + "Defragment", m.Empty, m.Response, "maintenance/defragment")
 HASH = Method(_MAINTENANCE + "Hash", m.Empty, m.HashResponse, "maintenance/hash")
 HASH_KV = Method(_MAINTENANCE + "HashKV", m.HashKVRequest, m.HashKVResponse, "maintenance/hashkv")
+SNAPSHOT = Method(_MAINTENANCE + "Snapshot", m.Empty, m.SnapshotResponse, "maintenance/snapshot", has_responses=True)
 MOVE_LEADER = Method(_MAINTENANCE + "MoveLeader", m.MoveLeaderRequest, m.Response, "maintenance/transfer-leadership")
 
 _HEALTH = "/grpc.health.v1.Health/"
@@ -93,7 +94,6 @@ NOT_OFFERED = {
         (_MEMBER + "Remove", "cluster/member/remove", "paxoskv member remove"),
         (_MEMBER + "Update", "cluster/member/update", "paxoskv member move"),
         (_MEMBER + "Promote", "cluster/member/promote", "paxoskv member promote"),
-        (_MAINTENANCE + "Snapshot", "maintenance/snapshot", "paxoskv backup"),
         (_MAINTENANCE + "Downgrade", "maintenance/downgrade", "paxoskv export"),
     )
 }

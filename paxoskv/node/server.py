@@ -189,6 +189,7 @@ class Node:
         told: Roll | None = None,
     ) -> None:
         self._config = config
+        self.directory = config.directory
         self._supervisor = supervisor
         self.on_state_replaced: list[Callable[[], None]] = []
         self.on_serving: list[Callable[[], None]] = []

@@ -84,6 +84,7 @@ async def test_a_user_has_only_the_keys_of_her_roles_on_both_ports(ana, config):
         (methods.LEADER, b"b"),
         (methods.COMPACT, 2),
         (methods.HASH_KV,),
+        (methods.SNAPSHOT,),
         (methods.USER_LIST,),
         (methods.USER_GET, "root"),
         (methods.USER_GRANT, "ana", "root"),

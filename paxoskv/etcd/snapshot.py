@@ -1,0 +1,107 @@
+"""Snapshot: a backup in paxoskv's own format, which the node writes into its directory and then sends."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from asyncio.subprocess import DEVNULL, PIPE, Process
+from contextlib import suppress
+from pathlib import Path
+from shutil import disk_usage
+
+from paxoskv.etcd import errors
+from paxoskv.etcd.context import Context
+from paxoskv.etcd.messages import SnapshotResponse
+from paxoskv.grpc.protobuf import encode
+from paxoskv.grpc.status import Code
+from paxoskv.interpreter import module_command
+from paxoskv.net import protocol
+from paxoskv.node.backups import PATIENCE_S
+from paxoskv.node.local_connection import Failed, LocalConnection
+
+log = logging.getLogger(__name__)
+
+NAME = "snapshot.db"
+"""The file in the node's directory. If a crash leaves it behind, the next snapshot replaces it."""
+_BLOB_BYTES = 256 << 10
+
+
+async def save(context: Context, _: object) -> None:
+    """Answer Snapshot. Without a leader it has the state of this node, as in etcd: that may be all that is left."""
+    backend = context.backend
+    path = backend.node.directory / NAME
+    if backend.engine.replica.leader is not None:
+        await context.fresh()
+    _check_permission(context)
+    async with backend.snapshot_turn:
+        try:
+            await _write(context, path)
+            await _send(context, path)
+        except Failed as failure:
+            if failure.status == protocol.DENIED:
+                raise context.denial() from None
+            raise errors.own(Code.UNAVAILABLE, str(failure)) from None
+        except TimeoutError:
+            raise errors.own(Code.UNAVAILABLE, f"the client has read nothing for {PATIENCE_S:g} s") from None
+        except OSError as error:
+            log.error("cannot write a snapshot", extra={"reason": str(error)})
+            raise errors.own(Code.INTERNAL, f"this node cannot write a snapshot: {error}") from None
+        finally:
+            await asyncio.to_thread(_remove, path)
+    context.call.end()
+
+
+def _check_permission(context: Context) -> None:
+    context.check_login()
+    if not context.machine.rights.may_copy(context.user):
+        raise context.denial()
+
+
+async def _write(context: Context, path: Path) -> None:
+    """Write the backup. Raises: Failed, OSError."""
+    backend, connection = context.backend, context.connect()
+    command = module_command("paxoskv.backup.convert")
+    arguments = str(path), backend.node.status.cluster, str(backend.engine.replica.node)
+    process = await asyncio.create_subprocess_exec(*command, *arguments, stdin=PIPE, stdout=DEVNULL, stderr=PIPE)
+    try:
+        backup, size = await connection.ask(protocol.BACKUP, protocol.STALE)
+        if (await asyncio.to_thread(disk_usage, path.parent)).free < 2 * size:  # the journal must not run out of room
+            raise OSError(f"it needs {2 * size} free bytes in {path.parent}. Use `paxoskv backup`, or free some space")
+        with suppress(ConnectionError):  # the process has failed, and says why
+            await _feed(process, connection, backup, size)
+        _, complaint = await process.communicate()
+        if process.returncode:
+            raise OSError(complaint.decode(errors="replace").strip()[-400:] or f"exit code {process.returncode}")
+    finally:
+        if process.returncode is None:
+            with suppress(ProcessLookupError):
+                process.kill()
+            await process.communicate()
+
+
+async def _feed(process: Process, connection: LocalConnection, backup: int, size: int) -> None:
+    assert process.stdin is not None, "it is a pipe"
+    at = 0
+    while at < size and not process.stdin.is_closing():
+        (data,) = await connection.ask(protocol.PART, backup, at)
+        at += len(data)
+        process.stdin.write(data)
+        await process.stdin.drain()
+    process.stdin.close()
+
+
+async def _send(context: Context, path: Path) -> None:
+    with await asyncio.to_thread(path.open, "rb") as file:
+        left = os.fstat(file.fileno()).st_size
+        while blob := await asyncio.to_thread(file.read, _BLOB_BYTES):
+            async with asyncio.timeout(PATIENCE_S):
+                await context.writable()
+            _check_permission(context)
+            left -= len(blob)
+            context.call.send(encode(SnapshotResponse(None, left, blob)))
+
+
+def _remove(path: Path) -> None:
+    for file in path.parent.glob(f"{path.name}*"):  # also the draft of a process that was killed
+        file.unlink(missing_ok=True)
