@@ -71,6 +71,7 @@ class Rules(NamedTuple):
 @click.option("--from-etcd", metavar="HOST:PORT,...", help="Copy a running etcd instead, and follow it until Ctrl-C.")
 @click.option("--once", is_flag=True, help="With --from-etcd: stop after the copy.")
 @click.option("--delete", is_flag=True, help="With --from-etcd: delete the keys that etcd does not have.")
+@click.option("--keep-revision", is_flag=True, help="With --from-etcd: do not raise the revision above etcd's.")
 @click.option("--etcd-ca", type=_PEM, help="The authority of etcd's certificates.")
 @click.option("--etcd-cert", type=_PEM, help="Our certificate for etcd.")
 @click.option("--etcd-key", type=_PEM, help="The key of that certificate.")
@@ -109,7 +110,7 @@ def import_command(
             raise click.UsageError("--keep-ttl, --skip-leased, --strip-prefix, --format and --from-line need a FILE.")
         return import_from_etcd(client, EtcdOptions(**etcd), os.fsencode(prefix), overwrite)
     if any(etcd.values()):
-        raise click.UsageError("--once, --delete and the --etcd options need --from-etcd.")
+        raise click.UsageError("--once, --delete, --keep-revision and the --etcd options need --from-etcd.")
     rules = Rules(overwrite, skip_leased, os.fsencode(strip_prefix), os.fsencode(prefix), from_line, keep_ttl)
     return _import_file(client, path, format, rules)
 

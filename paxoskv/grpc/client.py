@@ -43,6 +43,8 @@ class Channel(http2.Connection["ClientCall"]):
         self.metadata: dict[bytes, bytes] = {}
         self._origin = scheme, authority
         self._lost = asyncio.Event()
+        self._queue = asyncio.Lock()
+        self._changed = asyncio.Event()
 
     async def __aenter__(self) -> Self:
         return self
@@ -59,6 +61,22 @@ class Channel(http2.Connection["ClientCall"]):
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
         self._lost.set()
+        self._changed.set()
+
+    def _on_settings(self, flags: int, payload: bytes) -> None:
+        super()._on_settings(flags, payload)
+        self._changed.set()
+
+    def drop(self, stream: ClientCall, reason: str) -> None:
+        super().drop(stream, reason)
+        self._changed.set()
+
+    async def room(self) -> None:
+        """Wait until the server's limit on streams allows another call, or the connection has ended."""
+        async with self._queue:
+            while len(self.streams) >= self.streams_max and self.closed_because is None:
+                self._changed.clear()
+                await self._changed.wait()
 
     def open(self, path: str) -> ClientCall:
         """Begin a call. Raises: RpcError, if the connection has ended."""
@@ -90,7 +108,9 @@ class Channel(http2.Connection["ClientCall"]):
             call.end()
 
     async def unary(self, path: str, request: bytes) -> bytes:
-        """Send one request, and return its response. Raises: RpcError."""
+        """Send one request, and return its response. Calls beyond the server's limit wait. Raises: RpcError."""
+        if len(self.streams) >= self.streams_max:
+            await self.room()
         with self.open(path) as call:
             self.send_only(call, request)
             response = await call.receive()

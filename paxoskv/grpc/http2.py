@@ -25,6 +25,8 @@ ENHANCE_YOUR_CALM = 11
 FRAME_BYTES_MAX = 1 << 14
 WINDOW_DEFAULT = 65_535
 WINDOW_MAX = (1 << 31) - 1
+STREAMS_ASSUMED = 100
+"""How many streams the peer is taken to allow at once, until its settings arrive. RFC 9113 recommends no fewer."""
 
 TURN_FRAMES_MAX = 512
 TURN_READ_BYTES_MAX = 128 << 10
@@ -100,6 +102,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         self.window = self.stream_window = WINDOW_DEFAULT
         self.closed_because: str | None = None
         self.has_settings = False
+        self.streams_max = STREAMS_ASSUMED
         self.messages_sent = 0
         self.loop = asyncio.get_running_loop()
         self._pacer = pacer
@@ -329,6 +332,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
             self.count_overhead(len(self.streams) // 16)
             for stream in self.streams.values():
                 self._on_window(stream, window - self.stream_window)
+        self.streams_max = settings.get(MAX_CONCURRENT_STREAMS, self.streams_max if self.has_settings else WINDOW_MAX)
         self.stream_window, self.has_settings = window, True
         self.write(frame(SETTINGS, ACK, 0))
 

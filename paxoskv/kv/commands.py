@@ -44,6 +44,7 @@ RESUME: Final = 18
 MEMBERS: Final = 19
 GRANT_WITH: Final = 21
 FIRST_REVISION: Final = 22
+RAISE_REVISION: Final = 24
 GOVERN: Final = 40
 ON_BEHALF: Final = 41
 
@@ -170,6 +171,11 @@ def resume(slot: int, elapsed_ms: int) -> bytes:
 def compact(session: int, seq: int, acked: int, revision: int) -> bytes:
     """Forget the history up to `revision`."""
     return pack((COMPACT, session, seq, acked, revision))
+
+
+def raise_revision(session: int, seq: int, acked: int, revision: int) -> bytes:
+    """Go to `revision` and forget the history, unless the store is there already."""
+    return pack((RAISE_REVISION, session, seq, acked, revision))
 
 
 def change_members(follows: int, phase2: int, members: Iterable[Member]) -> bytes:

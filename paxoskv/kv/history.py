@@ -244,6 +244,12 @@ class History:
         while self._older and self._older[0].last <= revision:
             self._drop_oldest()
 
+    def restart(self, revision: int) -> None:
+        """Forget all changes, because the store has jumped to `revision`."""
+        self._begin_segment()
+        self.compact(revision)
+        self._tail = Segment(revision + 1, self._fresh)
+
     def _begin_segment(self) -> None:
         """Close the newest segment, and make room for another one within the bounds.
 

@@ -25,6 +25,7 @@ from paxoskv.kv.commands import (
     MEMBERS,
     OPEN_SESSION,
     PUT,
+    RAISE_REVISION,
     RESUME,
     REVOKE,
     SHARED,
@@ -458,6 +459,12 @@ class Machine:
         self._store.history.compact(command.revision)
         return self._reply(APPLIED)
 
+    def _raise_revision(self, command: schema.RaiseRevision) -> Reply:
+        if command.revision > self._store.revision:
+            self._store.revision = command.revision
+            self._store.history.restart(command.revision)
+        return self._reply(APPLIED)
+
     # Leases
 
     def _grant(self, command: schema.Grant) -> Reply:
@@ -512,6 +519,7 @@ _WRITES: dict[int, Callable[[Machine, Any], Reply]] = {
     GRANT_WITH: Machine._grant,
     REVOKE: Machine._revoke,
     COMPACT: Machine._compact,
+    RAISE_REVISION: Machine._raise_revision,
     GOVERN: Machine._govern,
 }
 _WITHOUT_SESSION: dict[int, Callable[[Machine, Any], Reply]] = {

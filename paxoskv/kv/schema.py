@@ -437,6 +437,14 @@ class Compact(Command, tag=commands.COMPACT, kw_only=True):
 
 
 @register
+class RaiseRevision(Command, tag=commands.RAISE_REVISION, kw_only=True):
+    """Go to a higher revision and forget the history. The bound leaves room for all later writes."""
+
+    name, feature = "raise revision", "raise-revision"
+    revision: Annotated[int, Meta(ge=0, le=NUMBER_MAX // 2)]
+
+
+@register
 class FirstRevision(Command, tag=commands.FIRST_REVISION):
     """Move a store at revision 0 to revision 1, where etcd begins."""
 

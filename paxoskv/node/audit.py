@@ -22,6 +22,7 @@ from paxoskv.kv.commands import (
     GRANT_WITH,
     KEEP_ALIVE,
     OPEN_SESSION,
+    RAISE_REVISION,
     REVOKE,
     BadCommand,
 )
@@ -187,7 +188,7 @@ def _written(command: Command) -> Iterator[Any]:
     for access, start, end in command.needs():
         if access == WRITE:
             yield start if end == start + b"\0" else b"[%b, %b)" % (start, end)
-    if command.op in (GRANT, GRANT_WITH, REVOKE, COMPACT):
+    if command.op in (GRANT, GRANT_WITH, REVOKE, COMPACT, RAISE_REVISION):
         yield as_tuple(command)[4]
 
 

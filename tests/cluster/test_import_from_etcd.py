@@ -18,6 +18,7 @@ import paxoskv
 from paxoskv.etcd import messages as m, methods
 from paxoskv.grpc.protobuf import MASK_64
 from paxoskv.grpc.status import RpcError
+from paxoskv.node.announcements import Announcements
 from scripts.bench_etcd import etcd_cluster, find_leader, stop
 from tests.certificates import Certificates
 from tests.cluster.clusters import Cluster
@@ -101,6 +102,24 @@ async def assert_equal(etcd, kv):
 
 async def leases_of(kv):
     return {lease.id async for lease in kv.leases()}
+
+
+@pytest.mark.parametrize("start_etcd", ["paxoskv"], indirect=True)
+@pytest.mark.parametrize("was_upgraded", [False, True])
+async def test_the_revision_ends_above_that_of_etcd(start_etcd, target, kv, monkeypatch, was_upgraded):
+    is_uniform = property(lambda _: not was_upgraded, lambda *_: None)
+    monkeypatch.setattr(Announcements, "is_uniform", is_uniform, raising=False)
+    etcd = await start_etcd()
+    last = max(await asyncio.gather(*(etcd.put(b"k") for _ in range(300))))
+    await copy(etcd.addresses, target, "--keep-revision")
+    assert (await kv.sync()).revision < last
+    await copy(etcd.addresses, target)
+    assert [entry.modified > last async for entry in kv.scan("")] == [True]
+    assert (await kv.status())["can_downgrade"] == was_upgraded
+    async with await dial(target.http_address) as channel:
+        with Etcd(channel).watch(b"k", start_revision=last + 1) as stream:
+            await stream.receive()
+            assert (await stream.receive()).compact_revision > last
 
 
 async def test_a_copy_and_what_running_it_again_does(start_etcd, target, kv):

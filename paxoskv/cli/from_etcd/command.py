@@ -13,6 +13,7 @@ import click
 
 from paxoskv.cli.failures import DONE, UsageFailure
 from paxoskv.cli.from_etcd.mirror import Mirror
+from paxoskv.cli.from_etcd.revision import Revision
 from paxoskv.cli.from_etcd.source import Source
 from paxoskv.cli.options import ClientOptions
 from paxoskv.cli.output import print_document
@@ -34,6 +35,7 @@ class EtcdOptions(NamedTuple):
     from_etcd: str
     once: bool
     delete: bool
+    keep_revision: bool
     etcd_ca: str | None
     etcd_cert: str | None
     etcd_key: str | None
@@ -48,7 +50,8 @@ def import_from_etcd(client: ClientOptions, options: EtcdOptions, prefix: bytes,
 
     async def run(kv: Client) -> Mirror:
         target = (kv.scoped(prefix) if prefix else kv).with_timeout(max(client.timeout_s, OUTAGE_S))
-        mirror = Mirror(source, target, overwrite, options.delete, progress)
+        revision = None if options.keep_revision else Revision(kv, target, progress)
+        mirror = Mirror(source, target, overwrite, options.delete, progress, revision)
         if options.once:
             mirror.stop()
         await mirror.run(lambda: _on_following(mirror, progress))

@@ -12,7 +12,8 @@ from itertools import count
 
 from paxoskv.cli.failures import NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.from_etcd.leases import Leases
-from paxoskv.cli.from_etcd.plan import Change, batches, differences, holds_the_same
+from paxoskv.cli.from_etcd.plan import Change, batches, differences, holds_the_same, turned_back
+from paxoskv.cli.from_etcd.revision import Revision
 from paxoskv.cli.from_etcd.source import OutOfStep, Source
 from paxoskv.cli.options import shown
 from paxoskv.cli.progress import ProgressLine
@@ -33,11 +34,20 @@ _LIMITS = KvLimits()
 class Mirror:
     """One import. overwrite, delete: whether keys that differ from etcd's, or that etcd lacks, may be changed.
 
+    our_revision: None if it is not to be raised.
     revision: of etcd, up to which everything is here. keys: those that came from etcd. foreign: how many others the
     last comparison left alone. writes: puts and deletes so far.
     """
 
-    def __init__(self, source: Source, kv: Store, overwrite: bool, delete: bool, progress: ProgressLine) -> None:
+    def __init__(
+        self,
+        source: Source,
+        kv: Store,
+        overwrite: bool,
+        delete: bool,
+        progress: ProgressLine,
+        our_revision: Revision | None = None,
+    ) -> None:
         self.revision = self.foreign = self.writes = 0
         self.keys: set[bytes] = set()
         self.leases = Leases(source, kv)
@@ -46,6 +56,7 @@ class Mirror:
         self._overwrite = overwrite
         self._delete = delete
         self._progress = progress
+        self._our_revision = our_revision
         self._is_stopping = False
 
     def stop(self) -> None:
@@ -98,6 +109,9 @@ class Mirror:
         await self.leases.copy(entry.lease for entry in theirs.values())
         ours = {entry.key: entry async for entry in self._kv.scan("")}
         self._refuse_conflicts(theirs, ours)
+        if self._our_revision is not None:
+            await self._our_revision.raise_above(revision)
+            await self._write(turned_back(theirs.values(), ours))
         surplus = ours.keys() - theirs.keys()
         gone = surplus if self._delete else surplus & self.keys
         self.keys.update(theirs)
@@ -123,6 +137,8 @@ class Mirror:
             await self._catch_up(await self._source.revision())
             await self.leases.revoke(ended)
             if is_last:
+                if self._our_revision is not None:
+                    await self._our_revision.raise_above(self.revision)
                 await self.leases.renew()
             if self.leases.lost:
                 raise OutOfStep(f"lease {min(self.leases.lost)} has ended here")

@@ -51,6 +51,13 @@ def differences(theirs: Iterable[Entry], ours: Mapping[bytes, Entry]) -> Iterato
             yield [Change(entry.key, entry.value, entry.lease) for entry in entries]
 
 
+def turned_back(theirs: Iterable[Entry], ours: Mapping[bytes, Entry]) -> Iterator[list[Change]]:
+    """Yield a put for each key that is equal here but has no higher revision, as after `--keep-revision`."""
+    for entry in theirs:
+        if (our := ours.get(entry.key)) and holds_the_same(entry, our) and our.modified <= entry.modified:
+            yield [Change(entry.key, entry.value, entry.lease)]
+
+
 def batches(items: Iterable[tuple[T, int]], count_max: int, bytes_max: int) -> Iterator[tuple[list[T], int]]:
     """Group items, each given with its size. Yield each group with its size. An item that is too large stands alone."""
     batch: list[T] = []

@@ -1,0 +1,29 @@
+"""A jump of the revision, as `import --from-etcd` makes it."""
+
+import pytest
+
+from paxoskv.kv import commands
+from paxoskv.kv.history import Compacted
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import Machine
+from tests.kv.driver import Driver
+
+
+def test_the_history_starts_again_at_the_new_revision():
+    kv = Driver(sessions=2)
+    kv.put(b"gone", b"1")
+    kv.delete(b"gone")
+    kv.put(b"k", b"1")
+    assert kv.one(commands.raise_revision(2, 1, 0, 1000))[1] == 1000
+    assert kv.put(b"k", b"2")[1] == 1001
+    assert kv.one(commands.raise_revision(2, 2, 1, 500))[1] == 1001, "it never goes back"
+    restarted = Machine(KvLimits())
+    loading = restarted.loading()
+    for piece in kv.machine.snapshot():
+        loading.take(piece)
+    restarted.loaded(loading)
+    for machine in kv.machine, restarted:
+        assert [revision for revision, _ in machine.events(1001, 1001)] == [1001]
+        assert machine.get_at(b"k", 1000)[0] == b"1"
+        with pytest.raises(Compacted):
+            list(machine.events(1000, 1001))
