@@ -9,7 +9,7 @@ import aiohttp
 from paxoskv.client import members
 from paxoskv.client.members import ADD
 from paxoskv.node.exits import USAGE
-from tests.cluster.clusters import PATIENCE, START_TIMEOUT_S, Cluster, Node
+from tests.cluster.clusters import END_TIMEOUT_S, PATIENCE, Cluster, Node
 from tests.support import LOOPBACK, eventually
 
 AT_ONCE = ("--rejoin", "--rejoin-delay-s", "0")
@@ -23,7 +23,7 @@ async def until_members_are(kv, expected):
     async def are_expected():
         return await parts(kv) == expected
 
-    await eventually(are_expected, START_TIMEOUT_S, f"the members {expected}")
+    await eventually(are_expected, END_TIMEOUT_S, f"the members {expected}")
 
 
 async def until_ready(address):
@@ -35,7 +35,7 @@ async def until_ready(address):
             return False
 
     async with aiohttp.ClientSession() as session:
-        await eventually(is_ready, START_TIMEOUT_S, f"/readyz at {address}")
+        await eventually(is_ready, END_TIMEOUT_S, f"/readyz at {address}")
 
 
 async def test_the_next_disk_may_be_replaced_as_soon_as_a_node_is_ready(tmp_path, ports):
@@ -83,7 +83,7 @@ async def test_a_learner_on_a_wildcard_address_joins_and_rejoins_as_a_learner(tm
             async def has_met(number=number):
                 return number in (await cluster[1].status())["peers"]
 
-            await eventually(has_met, START_TIMEOUT_S, f"node {number}")
+            await eventually(has_met, END_TIMEOUT_S, f"node {number}")
             four.kill()
             shutil.rmtree(four.directory)
             four.start("--insecure")
