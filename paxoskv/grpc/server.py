@@ -8,7 +8,6 @@ from collections.abc import Callable, Container
 from functools import partial
 from struct import Struct
 from typing import Any
-from urllib.parse import quote
 
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, Violation, frame
@@ -45,11 +44,9 @@ _STREAM_WINDOW = MESSAGE_BYTES_MAX + 2 * _WINDOW_STEP
 """Every message fits, also while one step of the window has not been returned yet."""
 _SMALL_BYTES = 1 << 10
 """A call's only request or response of at most this size needs no check: `_CALL_BYTES` includes it."""
-_STATUS_CHARS_MAX = 500
 _LARGE_HEADERS = (
     f"grpc: a call may have {hpack.NAMES_MAX} headers with {hpack.LIST_BYTES_MAX} bytes: send less metadata"
 )
-_UNQUOTED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 
 _RESPONSE = {b":status": b"200", b"content-type": b"application/grpc"}
 _RESPONSE_BLOCK = hpack.encode(_RESPONSE)
@@ -359,8 +356,7 @@ class ServerCall(http2.Stream):
 
     def fail(self, error: RpcError, http_status: bytes = b"200") -> None:
         """End the call with an error."""
-        message = quote(error.message[:_STATUS_CHARS_MAX], _UNQUOTED, errors="replace").encode()
-        self._end({b"grpc-status": b"%d" % error.code, b"grpc-message": message}, http_status)
+        self._end({b"grpc-status": b"%d" % error.code, b"grpc-message": error.quoted.encode()}, http_status)
 
     def _end(self, trailers: dict[bytes, bytes], http_status: bytes = b"200") -> None:
         if self.is_open:

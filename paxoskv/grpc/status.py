@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 from enum import IntEnum
+from urllib.parse import quote
+
+_MESSAGE_CHARS_MAX = 500
+_UNQUOTED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 
 
 class Code(IntEnum):
@@ -34,3 +38,8 @@ class RpcError(Exception):
         super().__init__(message)
         self.code = code
         self.message = message
+
+    @property
+    def quoted(self) -> str:
+        """The message as the header grpc-message carries it."""
+        return quote(self.message[:_MESSAGE_CHARS_MAX], _UNQUOTED, errors="replace")

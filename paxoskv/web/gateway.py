@@ -6,9 +6,8 @@ import asyncio
 import json
 import re
 import zlib
-from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from contextlib import aclosing, asynccontextmanager, contextmanager
 from typing import Any
 
 import msgspec
@@ -23,6 +22,7 @@ from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import from_json, transcode
 from paxoskv.grpc.server import STUCK_S
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.web.calls import QUEUED_BYTES_MAX, HttpCall
 
 BODY_BYTES_MAX = 3 << 20
 """The largest request fits, in base64."""
@@ -32,14 +32,8 @@ RESPONSES_BYTES_MAX = 256 << 20
 """While clients have yet to read this much, further large responses fail (H5)."""
 BODY_S = 30.0
 _SLICE_S, _INFLATE_S = 0.002, 0.01
-_QUEUED_BYTES_MAX = 256 << 10
 
-_METHODS = {url: route.method for route in ROUTES.values() for url in route.method.urls.split()}
-_METADATA = {
-    "Authorization": b"authorization",
-    "Grpc-Metadata-Token": b"token",
-    "Grpc-Metadata-Hasleader": b"hasleader",
-}
+METHODS = {url: route.method for route in ROUTES.values() for url in route.method.urls.split()}
 _STATUSES = {
     Code.INVALID_ARGUMENT: 400,
     Code.FAILED_PRECONDITION: 400,
@@ -58,47 +52,66 @@ class Gateway:
     """Answers the requests below /v3/ and /v3beta/."""
 
     def __init__(self, api: Api) -> None:
-        self._api = api
+        self.api = api
         self._bodies_bytes = self._responses_bytes = 0
         self._pacer = api.grpc.pacer
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
         """Answer one request. The path of the method is in `match_info`."""
-        method = _METHODS.get(request.match_info["method"])
+        method = METHODS.get(request.match_info["method"])
         if method is None:
             return failure(RpcError(Code.NOT_FOUND, "Not Found"))
-        body, call = bytearray(), _JsonCall(request, method.path)
+        call = HttpCall(request, method.path)
         try:
-            await self._read(request, body)
-            if self._api.grpc.is_leaving:  # the node may end between applying a write and answering it
-                raise errors.stopped()
-            call.requests.extend(parse(method, body))
-            self._api.dispatch(call, method.path.encode(), b"" if method.has_requests else call.requests.popleft())
-            response = await call.next_response()
-            if method.has_responses:
-                return await _stream(request, method, call, response, self._pacer)
-            if response is not None and len(response) > _QUEUED_BYTES_MAX:
-                return await self._send_large(request, method, response)
-            return web.Response(body=await _json(method, response or b"", self._pacer), content_type="application/json")
+            async with self.body_of(request) as body:
+                call.requests.extend(parse(method, body))
+                self.begin(method, call)
+                response = await call.next_response()
+                if method.has_responses:
+                    return await _stream(request, method, call, response, self._pacer)
+                if response is not None and len(response) > QUEUED_BYTES_MAX:
+                    return await self._send_large(request, method, response)
+                text = await _json(method, response or b"", self._pacer)
+                return web.Response(body=text, content_type="application/json")
         except RpcError as error:
             return failure(error)
         finally:
-            self._bodies_bytes -= len(body)
             call.cancel()
 
-    async def _send_large(self, request: web.Request, method: Method[Any, Any], message: bytes) -> web.StreamResponse:
-        if self._responses_bytes > RESPONSES_BYTES_MAX:
+    def begin(self, method: Method[Any, Any], call: HttpCall) -> None:
+        """Hand a call to its handler. Raises: RpcError."""
+        if self.api.grpc.is_leaving:  # the node may end between applying a write and answering it
+            raise errors.stopped()
+        self.api.dispatch(call, method.path.encode(), b"" if method.has_requests else call.requests.popleft())
+
+    @asynccontextmanager
+    async def body_of(self, request: web.Request) -> AsyncIterator[bytearray]:
+        """Read a whole request, and count its memory until the end of the block. Raises: RpcError."""
+        body = bytearray()
+        try:
+            await self._read(request, body)
+            yield body
+        finally:
+            self._bodies_bytes -= len(body)
+
+    @contextmanager
+    def sending(self, message: bytes) -> Iterator[None]:
+        """Count the memory of a response until the end of the block. Raises: RpcError."""
+        if len(message) > QUEUED_BYTES_MAX and self._responses_bytes > RESPONSES_BYTES_MAX:
             raise errors.own(Code.UNAVAILABLE, "the response was dropped: too many large ones wait for their clients")
-        response = _streamed_response(request)
         self._responses_bytes += len(message)
         try:
-            with _disconnecting(request):
-                await response.prepare(request)
-                async for text in _slices(method, message, self._pacer):
-                    async with asyncio.timeout(STUCK_S):
-                        await response.write(text)
+            yield
         finally:
             self._responses_bytes -= len(message)
+
+    async def _send_large(self, request: web.Request, method: Method[Any, Any], message: bytes) -> web.StreamResponse:
+        response = _streamed_response(request)
+        with self.sending(message), disconnecting(request):
+            await response.prepare(request)
+            async for text in _slices(method, message, self._pacer):
+                async with asyncio.timeout(STUCK_S):
+                    await response.write(text)
         return response
 
     async def _read(self, request: web.Request, body: bytearray) -> None:
@@ -170,26 +183,36 @@ def failure(error: RpcError) -> web.Response:
 
 
 async def _stream(
-    request: web.Request, method: Method[Any, Any], call: _JsonCall, message: bytes | None, pacer: Pacer
+    request: web.Request, method: Method[Any, Any], call: HttpCall, message: bytes | None, pacer: Pacer
 ) -> web.StreamResponse:
     """Send each response as one line in one chunk: some clients parse chunks, not lines."""
     response = _streamed_response(request)
-
-    async def send(line: bytes) -> None:
-        async with asyncio.timeout(STUCK_S):
-            await response.write(line + b"\n")
-
-    with _disconnecting(request):
+    response.headers["X-Accel-Buffering"] = "no"  # nginx would hold the events back until its buffer is full
+    with disconnecting(request):
         await response.prepare(request)
-        try:
-            while message is not None:
-                await send(b'{"result":%b}' % await _json(method, message, pacer))
-                message = await call.next_response()
-        except RpcError as error:
-            status = _STATUSES.get(error.code, 500)
-            details = {"grpc_code": error.code, "http_code": status, "message": error.message}
-            await send(msgspec.json.encode({"error": details}))
+        async with aclosing(documents(method, call, message, pacer)) as lines:
+            async for line in lines:
+                async with asyncio.timeout(STUCK_S):
+                    await response.write(line + b"\n")
     return response
+
+
+async def documents(
+    method: Method[Any, Any], call: HttpCall, message: bytes | None, pacer: Pacer
+) -> AsyncGenerator[bytes]:
+    """Yield the JSON for each response of a stream, from `message` on, and for the error that ends it."""
+    try:
+        while message is not None:
+            yield b'{"result":%b}' % await _json(method, message, pacer)
+            message = await call.next_response()
+    except RpcError as error:
+        yield stream_failure(error)
+
+
+def stream_failure(error: RpcError) -> bytes:
+    """Return the last document of a stream that fails."""
+    details = {"grpc_code": error.code, "http_code": _STATUSES.get(error.code, 500), "message": error.message}
+    return msgspec.json.encode({"error": details})
 
 
 def _streamed_response(request: web.Request) -> web.StreamResponse:
@@ -201,80 +224,10 @@ def _streamed_response(request: web.Request) -> web.StreamResponse:
 
 
 @contextmanager
-def _disconnecting(request: web.Request) -> Iterator[None]:
+def disconnecting(request: web.Request) -> Iterator[None]:
     """Close the connection if the client has gone, or reads nothing."""
     try:
         yield
     except (TimeoutError, ConnectionError):
         if request.transport is not None:
             request.transport.abort()
-
-
-class _JsonCall:
-    """A `paxoskv.etcd.context.Call` whose requests are all there at its beginning."""
-
-    def __init__(self, request: web.Request, path: str) -> None:
-        given = {name: request.headers[header] for header, name in _METADATA.items() if header in request.headers}
-        self.metadata: Mapping[bytes, bytes] = {
-            name: text.encode(errors="replace") for name, text in {b":path": path, **given}.items()
-        }
-        self.peername = request.remote or ""
-        # A certificate is no login here, as in etcd: it may be that of a proxy which passes on everybody's requests.
-        self.certificate: dict[str, Any] | None = None
-        self.requests: deque[bytes] = deque()
-        self.is_open = True
-        self.on_cancel: Callable[[], object] | None = None
-        self._responses: asyncio.Queue[bytes | RpcError | None] = asyncio.Queue()
-        self._queued_bytes = 0
-        self._held: deque[Callable[[], object]] = deque()
-
-    async def next_response(self) -> bytes | None:
-        """Wait for a response. Return None after the last one. Raises: RpcError."""
-        while self._held and self.is_writable:
-            self._held.popleft()()
-        if not self._responses.empty():
-            await asyncio.sleep(0)  # a long backlog must not hold up the node
-        if isinstance(response := await self._responses.get(), RpcError):
-            raise response
-        self._queued_bytes -= len(response or b"")
-        return response
-
-    def cancel(self) -> None:
-        """The request is over."""
-        was_open, self.is_open = self.is_open, False
-        if was_open and self.on_cancel is not None:
-            self.on_cancel()
-
-    @property
-    def peer(self) -> _JsonCall:
-        return self
-
-    @property
-    def is_writable(self) -> bool:
-        return self.is_open and self._queued_bytes < _QUEUED_BYTES_MAX
-
-    def hold(self, work: Callable[[], object]) -> None:
-        self._held.append(work)
-
-    async def receive(self) -> bytes | None:
-        await asyncio.sleep(0)
-        return self.take()
-
-    def take(self) -> bytes | None:
-        return self.requests.popleft() if self.requests else None
-
-    def send(self, message: bytes) -> None:
-        self._queued_bytes += len(message)
-        self._responses.put_nowait(message)
-
-    def finish(self, message: bytes) -> None:
-        self.send(message)
-        self.end()
-
-    def end(self) -> None:
-        self.is_open = False
-        self._responses.put_nowait(None)
-
-    def fail(self, error: RpcError) -> None:
-        self.is_open = False
-        self._responses.put_nowait(error)

@@ -12,6 +12,7 @@ from aiohttp.typedefs import Handler, Middleware
 
 from paxoskv.etcd import errors
 from paxoskv.grpc.status import Code
+from paxoskv.web import grpc_over_http1
 from paxoskv.web.allowed_hosts import AllowedHosts
 from paxoskv.web.gateway import failure
 from paxoskv.web.page import BODY_BYTES_MAX
@@ -24,6 +25,8 @@ END_S = 0.2
 """The time that responses get to finish after the node has stopped. A watch would never finish."""
 SURPLUS_S = 10.0
 """A connection beyond the limit gets this long for one request."""
+REFUSAL_PAUSE_S = 0.1
+"""The delay before a refusal that is logged. A client that retries at once would flood the log."""
 
 OPEN = ("/livez", "/readyz", "/health", "/metrics")
 """The paths that need no client certificate, because probes do not have one."""
@@ -108,11 +111,15 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool, surplus: set[object]) -
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         is_probe = request.path in OPEN and "Host" not in request.headers  # browsers always send one, HAProxy does not
-        refusal = None if is_probe else hosts.refusal(request.headers)
+        # A browser names the origin of every POST. Without one, gRPC is served under any name, as it is over HTTP/2.
+        is_program = grpc_over_http1.is_grpc(request) and "Origin" not in request.headers
+        refusal = None if is_probe or is_program else hosts.refusal(request.headers)
         if refusal is not None:
-            return web.Response(status=403, text=f"refused: {refusal}\n")
+            log.warning("request refused", extra={"remote": request.remote, "reason": refusal})
+            await asyncio.sleep(REFUSAL_PAUSE_S)
+            return _refused(request, refusal)
         if wants_certificate and request.path not in OPEN and not request.get_extra_info("peercert"):
-            return web.Response(status=403, text=f"refused: without a certificate only {', '.join(OPEN)} answer\n")
+            return _refused(request, f"without a certificate only {', '.join(OPEN)} answer")
         try:
             if surplus and request.protocol in surplus:
                 response = await handler(request) if request.path in OPEN else _no_room(request)
@@ -130,6 +137,12 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool, surplus: set[object]) -
             )
 
     return middleware
+
+
+def _refused(request: web.Request, reason: str) -> web.Response:
+    if request.path.startswith(("/v3/", "/v3beta/")) or request.path in ("/version", "/health"):
+        return failure(errors.own(Code.PERMISSION_DENIED, f"refused: {reason}"))
+    return web.Response(status=403, text=f"refused: {reason}\n")
 
 
 def _no_room(request: web.Request) -> web.Response:

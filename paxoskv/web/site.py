@@ -14,7 +14,7 @@ from paxoskv.etcd.maintenance import CLUSTER_VERSION, VERSION
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.footprint import footprint
 from paxoskv.node.server import Node
-from paxoskv.web import health, metrics
+from paxoskv.web import grpc_over_http1, health, metrics, websocket
 from paxoskv.web.gateway import Gateway, failure, json_response
 from paxoskv.web.node_view import NodeView
 from paxoskv.web.page import Page
@@ -49,6 +49,8 @@ class Site:
             web.get("/health", self._health),
             web.get("/version", self._version),
             web.post("/{version:v3|v3beta}/{method:.*}", self._etcd),
+            web.get("/{version:v3|v3beta}/{method:.*}", self._websocket, allow_head=False),
+            web.post(grpc_over_http1.ROUTE, self._grpc),
             *Page(self._view).routes(),
         ]
 
@@ -77,6 +79,14 @@ class Site:
 
     async def _etcd(self, request: web.Request) -> web.StreamResponse:
         return failure(errors.stopped()) if self.gateway is None else await self.gateway.answer(request)
+
+    async def _websocket(self, request: web.Request) -> web.StreamResponse:
+        return failure(errors.stopped()) if self.gateway is None else await websocket.answer(self.gateway, request)
+
+    async def _grpc(self, request: web.Request) -> web.StreamResponse:
+        if self.gateway is None:
+            return grpc_over_http1.failure(errors.stopped())
+        return await grpc_over_http1.answer(self.gateway, request)
 
     async def _metrics(self, request: web.Request) -> web.Response:
         view = self._view()

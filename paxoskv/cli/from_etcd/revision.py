@@ -55,7 +55,7 @@ class Revision:
 
     async def _step(self, ours: int, goal: int) -> int:
         """Make some revisions that change no key and have no event. Return the last one."""
-        nothing = [ops.put(self._key, b""), ops.delete(self._key)]
+        nothing = ops.put(self._key, b""), ops.delete(self._key)
         for _ in range(_WINDOWS_PER_LOOK):
             writes = [self._target.txn(then=nothing) for _ in range(min(_WINDOW, goal - ours))]
             ours = max((result.revision for result in await asyncio.gather(*writes)), default=ours)

@@ -1,0 +1,102 @@
+"""A call of etcd's API that arrives over HTTP/1."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
+
+from aiohttp import web
+
+from paxoskv.grpc.status import RpcError
+
+QUEUED_BYTES_MAX = 256 << 10
+STREAMED_BYTES_MAX = 256 << 10
+"""One request of a stream that stays open. A watch with the longest bounds fits."""
+
+_METADATA = {
+    "Authorization": b"authorization",
+    "Token": b"token",
+    "Hasleader": b"hasleader",
+    "Grpc-Metadata-Token": b"token",
+    "Grpc-Metadata-Hasleader": b"hasleader",
+    "User-Agent": b"user-agent",
+    "Client-Api-Version": b"client-api-version",
+}
+
+
+class HttpCall:
+    """A `paxoskv.etcd.context.Call`.
+
+    requests: those that have arrived. read_more: waits for a further one, and returns None after the last.
+    """
+
+    def __init__(self, request: web.Request, path: str, token: str = "") -> None:
+        given = {name: request.headers[header] for header, name in _METADATA.items() if header in request.headers}
+        if token:
+            given[b"token"] = token
+        self.metadata: Mapping[bytes, bytes] = {
+            name: text.encode(errors="replace") for name, text in {b":path": path, **given}.items()
+        }
+        self.peername = request.remote or ""
+        # A certificate is no login here, as in etcd: it may be that of a proxy which passes on everybody's requests.
+        self.certificate: dict[str, Any] | None = None
+        self.requests: deque[bytes] = deque()
+        self.read_more: Callable[[], Awaitable[bytes | None]] | None = None
+        self.is_open = True
+        self.on_cancel: Callable[[], object] | None = None
+        self._responses: asyncio.Queue[bytes | RpcError | None] = asyncio.Queue()
+        self._queued_bytes = 0
+        self._held: deque[Callable[[], object]] = deque()
+
+    async def next_response(self) -> bytes | None:
+        """Wait for a response. Return None after the last one. Raises: RpcError."""
+        while self._held and self.is_writable:
+            self._held.popleft()()
+        if not self._responses.empty():
+            await asyncio.sleep(0)  # a long backlog must not hold up the node
+        if isinstance(response := await self._responses.get(), RpcError):
+            raise response
+        self._queued_bytes -= len(response or b"")
+        return response
+
+    def cancel(self) -> None:
+        """The request is over."""
+        was_open, self.is_open = self.is_open, False
+        if was_open and self.on_cancel is not None:
+            self.on_cancel()
+
+    @property
+    def peer(self) -> HttpCall:
+        return self
+
+    @property
+    def is_writable(self) -> bool:
+        return self.is_open and self._queued_bytes < QUEUED_BYTES_MAX
+
+    def hold(self, work: Callable[[], object]) -> None:
+        self._held.append(work)
+
+    async def receive(self) -> bytes | None:
+        await asyncio.sleep(0)
+        return self.take() if self.requests or self.read_more is None else await self.read_more()
+
+    def take(self) -> bytes | None:
+        return self.requests.popleft() if self.requests else None
+
+    def send(self, message: bytes) -> None:
+        self._queued_bytes += len(message)
+        self._responses.put_nowait(message)
+
+    def finish(self, message: bytes) -> None:
+        self.send(message)
+        self.end()
+
+    def end(self) -> None:
+        self.is_open = False
+        self._responses.put_nowait(None)
+
+    def fail(self, error: RpcError) -> None:
+        self.is_open = False
+        self._responses.put_nowait(error)
