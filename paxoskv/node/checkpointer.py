@@ -12,7 +12,7 @@ from typing import Any, Protocol
 from paxoskv.histogram import Histogram
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot, Form, NewerSnapshot, Snapshot, Verification, translated
-from paxoskv.node.digests import Digests
+from paxoskv.node.digests import HEARD_S, Digests
 from paxoskv.node.engine import Engine
 from paxoskv.node.peer_events import StatePart
 from paxoskv.paxos.ballot import NodeId, Slot
@@ -122,6 +122,7 @@ class Checkpointer:
         self._engine = engine
         self._mesh = mesh
         self._clock = clock
+        self._started_s = clock()
         self.times = Histogram()
         self._began_bytes = 0
         self._size = 0
@@ -327,20 +328,21 @@ class Checkpointer:
 
         The wait is limited, because that member may need the same checkpoint first.
         """
-        is_ready = self._digests.is_confirmed(self._checkpoints.slot) or not self._digests.can_be_confirmed(peer)
+        may_be_confirmed = self._digests.can_be_confirmed(peer) or self._clock() - self._started_s < HEARD_S
+        is_ready = self._digests.is_confirmed(self._checkpoints.slot) or not may_be_confirmed
         self._deferrals[peer] = 0 if is_ready or self._deferrals[peer] == PUT_OFF_MAX else self._deferrals[peer] + 1
         return self._deferrals[peer] > 0
 
     async def serve(self) -> None:
         """Answer the requests of peers one at a time, until cancelled. Raises: StorageError.
 
-        A wrong state must not spread, or a majority would soon have it. So a peer has to ask again while the
-        checkpoint is unconfirmed, and a suspect node sends only a checkpoint from before the difference. The peer then
-        applies the log from there, and its state breaks the tie.
+        A wrong state must not spread, or a majority would soon have it. So a peer gets the checkpoint that is
+        known to be right, and applies the log from there. In a dispute, its state then breaks the tie. If that
+        checkpoint is too old and there is no dispute, the peer gets the newest one, after a wait for its confirmation.
         """
         while True:
             peer, slot, offset = await self._asked.get()
-            if not offset and not self._digests.is_suspect and self._is_deferred(peer):
+            if not offset and not self._sends_only_confirmed and self._is_deferred(peer):
                 continue
             if not offset and self._clock() - self._verified_s > VERIFIED_S:
                 await self.verify()
@@ -355,11 +357,19 @@ class Checkpointer:
 
     async def _part(self, slot: Slot, offset: int) -> StatePart:
         """Return a part of a checkpoint that peers may have, or an empty one. Raises: as `Checkpoints.part`."""
-        if not self._digests.is_suspect:
+        if not self._sends_only_confirmed:
             return StatePart(*await self._checkpoints.part(slot, offset, PART_BYTES_MAX))
         right = self._confirmed_slot
-        part = StatePart(*await self._checkpoints.part(right, offset if slot == right else 0, PART_BYTES_MAX))
-        return part if part.slot == right else StatePart(0, 0, 0, b"")
+        if slot > right or all(head.slot != slot for _, head in self._checkpoints.heads):
+            slot, offset = right, 0
+        part = StatePart(*await self._checkpoints.part(slot, offset, PART_BYTES_MAX))
+        return part if part.slot == slot else StatePart(0, 0, 0, b"")
+
+    @property
+    def _sends_only_confirmed(self) -> bool:
+        """Whether the state here is in doubt, or the checkpoint that is known to be right is recent enough."""
+        needed_slot = max(1, self._journal.compacted_slot, self._needed_slot)
+        return self._digests.is_suspect or self._confirmed_slot >= needed_slot
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
         """Return the fields of a status."""

@@ -229,7 +229,8 @@ async def test_a_state_that_may_be_wrong_is_given_to_nobody(patient):
     serving.cancel()
 
 
-async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(tmp_path):
+@pytest.mark.parametrize("knows_of_it", [True, False])
+async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(tmp_path, knows_of_it):
     """The newest checkpoint holds the disputed state. The member that could break the tie gets the one before."""
     async with opened(tmp_path) as journal:
         first = Patient(tmp_path, journal)
@@ -244,7 +245,7 @@ async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(t
     async with opened(tmp_path) as journal:
         second, sent = Patient(tmp_path, journal), []
         await second.checkpoints.look()
-        second.digests.is_suspect = True
+        second.digests.is_suspect = knows_of_it
         second.send_state = lambda peer, part: sent.append((part.slot, part.offset))
         serving = asyncio.create_task(second.checkpointer.serve())
         for slot, offset in ((0, 0), (right_slot, 10), (right_slot + 1, 10)):
