@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import re
 import subprocess
@@ -30,7 +31,9 @@ INTERVAL_S = 15
 LOAD_S = 360
 """The slowest rules fire after five minutes."""
 WRITES_PER_S = 300
-"""Each write takes a slot. Between the scrapes of two nodes, the log grows by thousands of them."""
+WRITERS = 8
+SLOTS_PER_S_MIN = 100
+"""At this rate the samples of equal nodes can differ by more than the margin of PaxoskvNodeBehind."""
 MEMORY = Path("/dev/shm")
 """The nodes keep their data here if they can. On a busy disk the cluster would not be healthy."""
 
@@ -47,11 +50,11 @@ def run() -> None:
     ):
         wait_for("a scrape of every node", lambda: len(_query(url, "up == 1")) == len(NODES), 120)
         click.echo(f"ok  Prometheus scrapes {len(NODES)} nodes with TLS; the load runs for {LOAD_S} s")
-        writes = asyncio.run(_load(made))
+        asyncio.run(_load(made))
         _check_rules(url, rules)
         if fired := _fired(url):
             raise click.ClickException(f"a healthy cluster raised {', '.join(sorted(fired))}")
-        click.echo(f"ok  no alert fired during {writes:,} writes and as many reads")
+        click.echo(f"ok  no alert fired while the log grew by {_slots_per_s(url):.0f} slots a second")
 
         for node in NODES[1:]:
             made.verb("kill", str(node))
@@ -87,18 +90,31 @@ def _prometheus(server: str, configuration: str) -> Iterator[str]:
                 ports.release()
 
 
-async def _load(made: Cluster) -> int:
-    """Write and read at a steady pace for `LOAD_S`, and return the number of writes."""
+async def _load(made: Cluster) -> None:
+    """Write at a steady pace for `LOAD_S`, and read now and then."""
     files = (made.directory / "certs" / name for name in ("ca.pem", "client-admin.pem", "client-admin.key"))
-    began_s, writes = time.monotonic(), 0
-    async with paxoskv.connect(made.endpoints, timeout_s=30, ssl=paxoskv.tls_context(*files)) as kv:
+    began_s, numbers = time.monotonic(), itertools.count()
+
+    async def work(kv: paxoskv.Client) -> None:
         while (elapsed_s := time.monotonic() - began_s) < LOAD_S:
-            await asyncio.sleep(writes / WRITES_PER_S - elapsed_s)
-            key = f"load/{writes % 1000}"
+            number = next(numbers)
+            await asyncio.sleep(number / WRITES_PER_S - elapsed_s)
+            key = f"load/{number % 1000}"
             await kv.put(key, bytes(256))
-            await kv.get(key)
-            writes += 1
-    return writes
+            if number % 10 == 0:
+                await kv.get(key)
+
+    async with paxoskv.connect(made.endpoints, timeout_s=30, ssl=paxoskv.tls_context(*files)) as kv:
+        await asyncio.gather(*(work(kv) for _ in range(WRITERS)))
+
+
+def _slots_per_s(url: str) -> float:
+    """Return how fast the log grew. Raises: ClickException if that was too slow to show anything."""
+    (row,) = _query(url, "max(rate(paxoskv_server_proposals_committed_total[5m]))")
+    rate = float(row["value"][1])
+    if rate < SLOTS_PER_S_MIN:
+        raise click.ClickException(f"the log grew by only {rate:.0f} slots a second: try again on a less busy machine")
+    return rate
 
 
 def _check_rules(url: str, rules: str) -> None:
