@@ -5,6 +5,7 @@ pydantic is optional. It is imported only for a class that was made with it.
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import os
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, get_args, get_origin, runtime_checkable
@@ -79,6 +80,7 @@ class _MsgspecCodec(Generic[T]):
         self._decoder = msgspec.json.Decoder(kind, dec_hook=from_builtin)
 
     def encode(self, value: T) -> bytes:
+        _check_class(self._kind, value)
         try:
             data = msgspec.json.encode(value, enc_hook=_to_builtin)
             self.decode(data)  # constructors check no types, and a wrong value would fail every reader
@@ -104,6 +106,7 @@ class _PydanticCodec(Generic[T]):
         self._failure = pydantic.ValidationError
 
     def encode(self, value: T) -> bytes:
+        _check_class(self._kind, value)
         try:
             data = self._adapter.dump_json(value, by_alias=True, round_trip=True, warnings=False)
             stored = self.decode(data)
@@ -118,6 +121,14 @@ class _PydanticCodec(Generic[T]):
             return self._adapter.validate_json(data)
         except self._failure as error:
             raise InvalidValue(pydantic_message(error)) from None
+
+
+def _check_class(kind: type, value: object) -> None:
+    """Raises: BadRequest for an object of another class, which would be read back as the defaults of `kind`."""
+    if isinstance(kind, type) and not isinstance(value, dict):
+        has_fields = dataclasses.is_dataclass(kind) or issubclass(kind, msgspec.Struct) or is_pydantic(kind)
+        if has_fields and not isinstance(value, kind):
+            raise BadRequest(f"the value is not a valid {name_of(kind)}: its type is {name_of(type(value))}")
 
 
 def to_codec(given: Codec[T] | type[T]) -> Codec[T]:

@@ -36,6 +36,8 @@ async def test_a_class_is_stored_as_json_and_validated_both_ways(kv, kind):
     wrong.age = "old"
     with pytest.raises(BadRequest, match="age"):
         await users.put("ann", wrong)
+    with pytest.raises(BadRequest, match="its type is Other"):
+        await users.put("ann", dataclasses.make_dataclass("Other", ["name"])("Ann"))
     with pytest.raises(GuardFailed):
         await users.guarded(ops.absent("ann")).put("bob", kind())
     await kv.put("users/ann", '{"age": "old"}')
