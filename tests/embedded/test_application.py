@@ -28,6 +28,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.linux]
 
 MARK = "APPLICATION_UNDER_TEST"
 BLOCKED_S = 5
+PAUSE_S = 0.25
+"""Between ticks, visits and looks at them. Shorter pauses only take processor time from the replicas."""
 PROBE = f"""
 import os, pathlib, signal, time
 from app import app, election
@@ -95,10 +97,11 @@ class Application:
     async def keep_visiting(self, index: int) -> None:
         while True:
             await self.visit(index)
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(PAUSE_S)
 
     async def greets(self, greeting: str, *indexes: int) -> None:
         async def does(index: int) -> bool:
+            await asyncio.sleep(PAUSE_S)
             return (await self.visit(index) or "").startswith(f"{greeting}, ")
 
         for index in indexes:
@@ -123,6 +126,7 @@ async def scheduler(kv: paxoskv.Client, other_than: int = 0) -> int:
     first = int((await kv.get("tick")).value or 0)
 
     async def ticker() -> int | None:
+        await asyncio.sleep(PAUSE_S)
         tick = int((await kv.get("tick")).value or 0)
         pid = int((await kv.get(f"ticks/{tick}")).value) if tick > first else other_than
         return None if pid == other_than else pid
@@ -150,10 +154,17 @@ async def kv(members: list[str]):
 
 async def survive_faults(trio: Application, kv: paxoskv.Client) -> None:
     nodes = [trio.node(index) for index in range(3)]
-    os.kill(blocked := await scheduler(kv), signal.SIGURG)
+    election = paxoskv.Election(kv, "scheduler")
+    term = await eventually(election.leader, PATIENCE_S)
+    os.kill(await scheduler(kv), signal.SIGURG)
     await kv.put("config/greeting", "welcome")
     await eventually((trio.root / "unblocked").exists, PATIENCE_S)
-    os.kill(killed := await scheduler(kv, other_than=blocked), signal.SIGKILL)
+
+    async def is_over() -> bool:  # after a stall of the whole machine, the same worker may win the next term
+        return await election.leader() != term
+
+    await eventually(is_over, PATIENCE_S, "the blocked scheduler has lost its term")
+    os.kill(killed := await scheduler(kv), signal.SIGKILL)
     await scheduler(kv, other_than=killed)
     await trio.greets("welcome", 0, 1, 2)
     assert [trio.node(index) for index in range(3)] == nodes, "no node depends on one worker"
@@ -178,7 +189,7 @@ async def test_three_replicas_with_two_workers_each_lose_nothing(trio: Applicati
     faulthandler.cancel_dump_traceback_later()  # a loaded machine may need minutes, and each wait has its own deadline
     for index in (2, 0, 1):
         trio.start(index)
-    await kv.put("config/tick_s", "0.05")
+    await kv.put("config/tick_s", str(PAUSE_S))
     await trio.has_started(workers=6)
     await trio.greets("hello", 0, 1, 2)
     async with asyncio.TaskGroup() as tasks:
