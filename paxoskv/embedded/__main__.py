@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import signal
 import socket
@@ -13,20 +12,19 @@ from concurrent import futures
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
-import msgspec
-
 from paxoskv.embedded import addresses
-from paxoskv.embedded.control import Greeting
+from paxoskv.embedded.control import Greeting, from_json
 from paxoskv.embedded.identity import Replica, former_address
 from paxoskv.embedded.options import Options
 from paxoskv.embedded.workers import Workers
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.credentials import Credentials
-from paxoskv.node.exits import USAGE, NodeFailure, as_failure
+from paxoskv.node.exits import USAGE, NodeFailure, Removed, as_failure
 from paxoskv.node.logs import structured_logs
 from paxoskv.node.process import run
 from paxoskv.node.server import HAND_OVER_TIMEOUT_S, Door, Node
 from paxoskv.node.settings import ConfigError
+from paxoskv.storage.directory import quarantine
 from paxoskv.storage.errors import StorageError
 
 log = logging.getLogger("paxoskv.embedded")
@@ -103,14 +101,18 @@ async def _following(
         workers.on_present = node.service.transfers.stay
         node.on_serving.append(partial(on_serving, node))
 
-    yield follow
+    try:
+        yield follow
+    except Removed as removal:  # a worker starts the node again, which then waits to be added and does not serve
+        quarantine(config.directory, str(removal))
+        raise
 
 
 if __name__ == "__main__":
     # The application may have ignored or blocked the signal by which the node stops.
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
-    asked = msgspec.convert(json.loads(sys.argv[2]), Options)
+    asked = from_json(sys.argv[2], Options)
     connected = Workers(socket.socket(fileno=int(sys.argv[3])), asked.path)
     try:
         sys.exit(main(asked, connected))

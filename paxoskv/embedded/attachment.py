@@ -20,7 +20,7 @@ from pathlib import Path
 
 import msgspec
 
-from paxoskv.embedded.control import GREETING, LOCK_NAME, SOCKET_NAME, STAYS, Greeting, socket_path
+from paxoskv.embedded.control import GREETING, LOCK_NAME, SOCKET_NAME, STAYS, Greeting, from_json, socket_path, to_json
 from paxoskv.embedded.options import Options
 from paxoskv.interpreter import module_command
 from paxoskv.launcher.process import Child, NodeProcess
@@ -68,7 +68,7 @@ class _EmbeddedProcess(NodeProcess):
         try:
             for fd in (listener, lock):  # in a daemon, they may have the numbers of closed standard streams
                 self._inherited.append(fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, 3))
-            arguments = [json.dumps(msgspec.to_builtins(options)), str(self._inherited[0])]
+            arguments = [to_json(options), str(self._inherited[0])]
             super().__init__(arguments, Path(os.devnull), module_command("paxoskv.embedded"), _ENVIRONMENT)
         finally:
             for fd in self._inherited:
@@ -246,7 +246,7 @@ class Attachment:
             run.stays = True
         elif line.startswith(GREETING):
             if not self.started.done():
-                self.started.set_result(msgspec.json.decode(line.removeprefix(GREETING), type=Greeting))
+                self.started.set_result(from_json(line.removeprefix(GREETING), Greeting))
         elif line.strip():
             record = _to_record(line.decode(errors="replace"), self._options.given.get("log_format") == "json")
             if words := getattr(record, "last_words", ""):

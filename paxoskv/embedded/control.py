@@ -8,15 +8,19 @@ node stops. All other lines are the node's standard error, which goes to the old
 
 from __future__ import annotations
 
+import json
 import os
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
 from paxoskv.embedded.options import Options
+
+T = TypeVar("T")
 
 SOCKET_NAME = "serve.sock"
 LOCK_NAME = "serve.lock"
@@ -38,6 +42,16 @@ class Greeting(msgspec.Struct, frozen=True):
     options: Options
     listen_client: str
     advertise_client: str
+
+
+def to_json(message: Options | Greeting) -> str:
+    """Return a message as one line of ASCII. The JSON of msgspec cannot hold a path that is not UTF-8."""
+    return json.dumps(msgspec.to_builtins(message))
+
+
+def from_json(line: str | bytes, kind: type[T]) -> T:
+    """Return the message that `to_json` has written."""
+    return msgspec.convert(json.loads(line), kind)
 
 
 @contextmanager

@@ -153,7 +153,8 @@ class Replica:
         # The cluster sends its own founding list and token. A wildcard in listen_peer would not identify this member.
         values = {name: value for name, value in self._values.items() if name.startswith(("tls_", "rejoin_"))}
         values |= {"directory": self._directory, "listen_peer": self._me, "join": ",".join(self._others)}
-        join({"rejoin": True, "rejoin_delay_s": 0.0, **values}, settings(), log.warning, self._joining)
+        values = {"rejoin": True, "rejoin_delay_s": 0.0, **values}
+        join(values, settings(), log.warning, self._joining, waits_if_removed=True)
 
     @asynccontextmanager
     async def _joining(self, _: Mapping[str, Any]) -> AsyncIterator[None]:

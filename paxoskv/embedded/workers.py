@@ -13,9 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-import msgspec
-
-from paxoskv.embedded.control import GREETING, SOCKET_NAME, STAYS, STOP_S, Greeting
+from paxoskv.embedded.control import GREETING, SOCKET_NAME, STAYS, STOP_S, Greeting, to_json
 from paxoskv.launcher.detached import lives
 from paxoskv.node.exits import BUG
 
@@ -54,7 +52,7 @@ class Workers:
         """Let all present and future workers go on. Only the first call counts."""
         with self._lock:
             if not self._greeting:
-                self._greeting = GREETING + msgspec.json.encode(greeting)
+                self._greeting = GREETING + to_json(greeting).encode()
                 for connection in self._connections:
                     _send(connection, self._greeting)
 

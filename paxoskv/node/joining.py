@@ -74,6 +74,7 @@ class JoinRequest(NamedTuple):
     through: the peer addresses of members. node: the number of this node, or 0 if none was given. has_lost: the node
     was a member at this address and has lost its directory. founded_at: its address in the cluster list, or "".
     delay_s: how long a lost directory may take to appear. is_obsolete: the directory is there, but its member is gone.
+    waits_if_removed: an obsolete directory waits until its address is added again.
     """
 
     address: str
@@ -83,6 +84,7 @@ class JoinRequest(NamedTuple):
     founded_at: str = ""
     delay_s: float = 0.0
     is_obsolete: bool = False
+    waits_if_removed: bool = False
 
     def encode(self) -> bytes:
         """Return the payload of the request."""
@@ -100,17 +102,20 @@ def join(
     settings: Mapping[str, Setting],
     tell: Callable[[str], None],
     waiting: Waiting = lambda values: nullcontext(),
+    *,
+    waits_if_removed: bool = False,
 ) -> dict[str, Any]:
     """Join the cluster if the settings require it and the node has not joined yet. Return the result of `completed`.
 
-    tell: called with the reason for waiting whenever it changes. Raises: ConfigError; StorageError.
+    tell: called with the reason for waiting whenever it changes. waits_if_removed: see `JoinRequest`.
+    Raises: ConfigError; StorageError.
     """
     wanted = _wanted(values)
     if wanted is None:
         return completed(values, settings)
     directory = values["directory"]
     with DirectoryLock(directory):  # only one process waits, and other commands can find it
-        joined = asyncio.run(_wait(wanted, values, tell, waiting))
+        joined = asyncio.run(_wait(wanted._replace(waits_if_removed=waits_if_removed), values, tell, waiting))
         if joined is not None:
             if wanted.is_obsolete:
                 set_aside(directory)
@@ -119,7 +124,8 @@ def join(
             return completed(values, settings)
         if wanted.is_obsolete:
             check_quarantine(directory)
-    return join(values, settings, tell, waiting)  # the directory that has appeared may be obsolete
+    # The directory that has appeared may be obsolete.
+    return join(values, settings, tell, waiting, waits_if_removed=waits_if_removed)
 
 
 def must_rejoin(values: Mapping[str, Any]) -> bool:
@@ -235,7 +241,7 @@ async def _wait_for_answer(
         except ProtocolError as error:
             raise ConfigError(f"unexpected answer from {member}: {error}") from None
         except (_NotYet, Refused, OSError, TimeoutError) as error:
-            if isinstance(error, _NoPlace) and wanted.is_obsolete:
+            if isinstance(error, _NoPlace) and wanted.is_obsolete and not wanted.waits_if_removed:
                 return None
             if isinstance(error, _NotYet) and error.leader != member:
                 leader = error.leader

@@ -173,6 +173,21 @@ async def test_one_node_becomes_three_and_then_five(replicas: Replicas, caplog) 
 
 
 @pytest.mark.long
+async def test_a_removed_replica_waits_until_it_is_added_again(replicas: Replicas, caplog) -> None:
+    await replicas.start(0, 1, listed=2)
+    for kv in replicas.kv.values():
+        await kv.put("k", "kept")
+    await replicas.member("remove", "2")
+    await eventually(lambda: "no member has the address" in caplog.text, PATIENCE_S)
+    waiting = holder(replicas.root / "1")
+    await replicas.voters_become(0, 1)
+    await replicas.member("add", replicas.members[1])
+    await replicas.voters_become(0, 1, 3)
+    assert holder(replicas.root / "1") == waiting
+    assert (await replicas.kv[1].get("k")).value == b"kept"
+
+
+@pytest.mark.long
 async def test_a_wiped_replica_whose_list_is_outdated_finds_the_members_that_dial_it(replicas: Replicas) -> None:
     await replicas.start(0, listed=1)
     await replicas.kv[0].put("k", "kept")

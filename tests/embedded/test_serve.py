@@ -29,6 +29,8 @@ from tests.support import eventually, only_threads, wait_for
 
 pytestmark = pytest.mark.cluster
 
+NOT_UTF_8 = os.fsdecode(b"\xff") if sys.platform == "linux" else ""  # macOS refuses such a name
+
 WORKER = """
 import os, signal, sys, time, paxoskv
 signal.signal(signal.SIGTERM, signal.SIG_IGN)
@@ -51,7 +53,7 @@ def serve(data: Path, members: list[str], form=paxoskv, **settings):
 
 async def test_a_node_is_a_real_node_that_keeps_its_data_and_leaves_nothing(data, members, caplog) -> None:
     caplog.set_level(logging.INFO, "paxoskv")
-    threads, data = set(threading.enumerate()), data / ("a path too long for a socket " * 4)
+    threads, data = set(threading.enumerate()), data / ("a path too long for a socket " * 4 + NOT_UTF_8)
     async with serve(data, members) as kv:
         await kv.put("greeting", "hello")
         pid = holder(data)
