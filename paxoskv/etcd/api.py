@@ -17,6 +17,7 @@ from paxoskv.grpc.server import Server
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.commands import FIRST_REVISION
 from paxoskv.kv.operations import ETCD
+from paxoskv.net import protocol
 from paxoskv.node.server import Node
 
 REQUEST_BYTES_MAX = 3 << 19
@@ -33,12 +34,16 @@ That returns the encoded response, or a message that still lacks its header, or 
 
 
 class Route(NamedTuple):
-    """needs_login: while permissions are enforced. needs_store: the response has a revision, which must not be 0."""
+    """needs_login: while permissions are enforced. needs_store: the response has a revision, which must not be 0.
+
+    kind: the kind of request that a call counts as in the metrics.
+    """
 
     method: Method[Any, Any]
     handler: Handler
     needs_login: bool = True
     needs_store: bool = True
+    kind: int = protocol.WRITE
 
 
 def _refuse(command: str, *_: object) -> None:
@@ -48,41 +53,48 @@ def _refuse(command: str, *_: object) -> None:
 ROUTES = {
     route.method.path.encode(): route
     for route in (
-        Route(methods.RANGE, ranges.read),
+        Route(methods.RANGE, ranges.read, kind=protocol.GET),
         Route(methods.PUT, keys.put),
         Route(methods.DELETE_RANGE, keys.delete_range),
         Route(methods.TXN, txn.transact),
         Route(methods.COMPACT, keys.compact),
-        Route(methods.WATCH, watch.watch, needs_login=False),  # each watch of the stream is refused by itself
+        # Each watch of the stream is refused by itself.
+        Route(methods.WATCH, watch.watch, needs_login=False, kind=protocol.WATCH),
         Route(methods.GRANT, leases.grant),
         Route(methods.REVOKE, leases.revoke),
         Route(methods.KEEP_ALIVE, leases.keep_alive),
-        Route(methods.TIME_TO_LIVE, leases.time_to_live),
-        Route(methods.LEASES, leases.list_leases),
-        Route(methods.MEMBER_LIST, maintenance.list_members, needs_login=False, needs_store=False),
-        Route(methods.STATUS, maintenance.status, needs_login=False),
-        Route(methods.ALARM, maintenance.alarm, needs_login=False),
-        Route(methods.DEFRAGMENT, maintenance.defragment),
-        Route(methods.HASH, maintenance.hash_state),
-        Route(methods.HASH_KV, maintenance.hash_keys),
-        Route(methods.SNAPSHOT, snapshot.save, needs_store=False),
-        Route(methods.MOVE_LEADER, maintenance.move_leader),
-        Route(methods.HEALTH_CHECK, maintenance.check_health, needs_login=False, needs_store=False),
-        Route(methods.HEALTH_WATCH, maintenance.watch_health, needs_login=False, needs_store=False),
+        Route(methods.TIME_TO_LIVE, leases.time_to_live, kind=protocol.LEASE),
+        Route(methods.LEASES, leases.list_leases, kind=protocol.LEASES),
+        Route(
+            methods.MEMBER_LIST, maintenance.list_members, needs_login=False, needs_store=False, kind=protocol.MEMBERS
+        ),
+        Route(methods.STATUS, maintenance.status, needs_login=False, kind=protocol.STATUS),
+        Route(methods.ALARM, maintenance.alarm, needs_login=False, kind=protocol.STATUS),
+        Route(methods.DEFRAGMENT, maintenance.defragment, kind=protocol.STATUS),
+        Route(methods.HASH, maintenance.hash_state, kind=protocol.STATUS),
+        Route(methods.HASH_KV, maintenance.hash_keys, kind=protocol.STATUS),
+        Route(methods.SNAPSHOT, snapshot.save, needs_store=False, kind=protocol.BACKUP),
+        Route(methods.MOVE_LEADER, maintenance.move_leader, kind=protocol.TRANSFER),
+        Route(
+            methods.HEALTH_CHECK, maintenance.check_health, needs_login=False, needs_store=False, kind=protocol.STATUS
+        ),
+        Route(
+            methods.HEALTH_WATCH, maintenance.watch_health, needs_login=False, needs_store=False, kind=protocol.STATUS
+        ),
         Route(methods.AUTH_ENABLE, auth.enable),
         Route(methods.AUTH_DISABLE, auth.disable),
-        Route(methods.AUTH_STATUS, auth.status, needs_login=False),
-        Route(methods.AUTHENTICATE, auth.authenticate, needs_login=False),
+        Route(methods.AUTH_STATUS, auth.status, needs_login=False, kind=protocol.RIGHTS),
+        Route(methods.AUTHENTICATE, auth.authenticate, needs_login=False, kind=protocol.LOGIN),
         Route(methods.USER_ADD, auth.add_user),
-        Route(methods.USER_GET, auth.get_user),
-        Route(methods.USER_LIST, auth.list_users),
+        Route(methods.USER_GET, auth.get_user, kind=protocol.RIGHTS),
+        Route(methods.USER_LIST, auth.list_users, kind=protocol.RIGHTS),
         Route(methods.USER_DELETE, auth.delete_user),
         Route(methods.USER_PASSWORD, auth.change_password),
         Route(methods.USER_GRANT, auth.grant_role),
         Route(methods.USER_REVOKE, auth.revoke_role),
         Route(methods.ROLE_ADD, auth.add_role),
-        Route(methods.ROLE_GET, auth.get_role),
-        Route(methods.ROLE_LIST, auth.list_roles),
+        Route(methods.ROLE_GET, auth.get_role, kind=protocol.RIGHTS),
+        Route(methods.ROLE_LIST, auth.list_roles, kind=protocol.RIGHTS),
         Route(methods.ROLE_DELETE, auth.delete_role),
         Route(methods.ROLE_GRANT, auth.grant_permission),
         Route(methods.ROLE_REVOKE, auth.revoke_permission),
@@ -90,10 +102,10 @@ ROUTES = {
         Route(methods.UNLOCK, locks.unlock),
         Route(methods.CAMPAIGN, locks.campaign),
         Route(methods.PROCLAIM, locks.proclaim),
-        Route(methods.LEADER, locks.leader),
-        Route(methods.OBSERVE, locks.observe),
+        Route(methods.LEADER, locks.leader, kind=protocol.RANGE),
+        Route(methods.OBSERVE, locks.observe, kind=protocol.WATCH),
         Route(methods.RESIGN, locks.resign),
-        *(Route(method, partial(_refuse, command), False, False) for method, command in methods.NOT_OFFERED.items()),
+        *(Route(method, partial(_refuse, command), False, False, 0) for method, command in methods.NOT_OFFERED.items()),
     )
 }
 
@@ -103,6 +115,7 @@ class Api:
 
     def __init__(self, node: Node, refusal: str = "") -> None:
         self.grpc = Server(self.dispatch, {path for path, route in ROUTES.items() if route.method.has_requests})
+        self.grpc.refuse = self.refuse
         self._backend = Backend(node, self.grpc.pacer)
         self._refusal = refusal
         self._is_ready = False
@@ -114,12 +127,14 @@ class Api:
 
     def dispatch(self, call: Call, path: bytes, payload: bytes) -> None:
         """Begin to answer a call."""
-        context = Context(self._backend, call)
+        route = ROUTES.get(path)
+        if route is None or self._refusal:
+            unknown = f"unknown method {path.decode(errors='replace')}"
+            self.refuse(call, RpcError(Code.UNIMPLEMENTED, self._refusal or unknown))
+            return
+        context = Context(self._backend, call, route.kind)
         work: Awaitable[Response | bytes | None] | None
         try:
-            route = ROUTES.get(path)
-            if route is None or self._refusal:
-                raise RpcError(Code.UNIMPLEMENTED, self._refusal or f"unknown method {path.decode(errors='replace')}")
             if len(payload) > REQUEST_BYTES_MAX:
                 raise errors.too_large()
             request = decode(route.method.request, payload, FIELDS_MAX)
@@ -135,6 +150,12 @@ class Api:
         if work is not None:
             self._tasks[asyncio.create_task(self._answer(context, work), name="etcd call")] = context
 
+    def refuse(self, call: Call, error: RpcError) -> None:
+        """End a call that does not get as far as its handler, unless it has ended."""
+        if call.is_open:
+            route = ROUTES.get(call.metadata.get(b":path", b""))
+            Context(self._backend, call, 0 if route is None else route.kind).fail(error)
+
     async def _answer(self, context: Context, work: Awaitable[Response | bytes | None]) -> None:
         call, task = context.call, asyncio.current_task()
         assert task is not None, "this runs in a task"
@@ -147,11 +168,23 @@ class Api:
                 given, response.header = response.header, None
                 response = self._backend.header((given or context.machine).revision) + encode(response)
             if response is not None:
+                context.count(protocol.OK)
                 call.finish(response)
+        except asyncio.CancelledError:
+            self._count_abandoned(context)
+            raise
         except Exception as error:  # noqa: BLE001 - `fail` logs what is unexpected
             context.fail(error)
         finally:
             del self._tasks[task]
+
+    def _count_abandoned(self, context: Context) -> None:
+        """Count a call that its client gives up. Clients often time out before the node does."""
+        method = _method_of(context)
+        may_wait = method.has_responses or method in (methods.LOCK, methods.CAMPAIGN)
+        if not may_wait or self._backend.engine.replica.leader is None:
+            context.count(protocol.UNAVAILABLE)
+        context.kind = None
 
     async def _admit(self, context: Context, route: Route, request: Message) -> Response | bytes | None:
         """Take the slow way to a handler, for the first calls of a process and for those without a valid login."""

@@ -121,11 +121,15 @@ class Backend:
 
 
 class Context:
-    """One call, and who makes it. user: None if nobody has logged in."""
+    """One call, and who makes it. user: None if nobody has logged in.
 
-    __slots__ = ("_epoch", "backend", "call", "machine", "user")
+    kind: the kind of request of `paxoskv.net.protocol` that it counts as, or None once it has been counted.
+    """
 
-    def __init__(self, backend: Backend, call: Call) -> None:
+    __slots__ = ("_epoch", "backend", "call", "kind", "machine", "user")
+
+    def __init__(self, backend: Backend, call: Call, kind: int) -> None:
+        self.kind: int | None = kind
         self.backend = backend
         self.machine = backend.machine
         self.call = call
@@ -140,6 +144,12 @@ class Context:
         """Return a connection for requests of the client protocol."""
         return LocalConnection(self.backend.service, self.user, self.call.peer.peername)
 
+    def count(self, status: int) -> None:
+        """Count the outcome of the call. Only its first one counts."""
+        if self.kind is not None:
+            self.backend.clients.count(self.kind, status)
+            self.kind = None
+
     def fail(self, error: Exception) -> None:
         """End the call because of an error. A bug in a handler ends that call, not the node."""
         if isinstance(error, Compacted | FutureRevision):
@@ -149,6 +159,7 @@ class Context:
         if not isinstance(error, RpcError):
             log.error("a call of etcd's API failed unexpectedly: please report this", exc_info=error)
             error = errors.own(Code.INTERNAL, f"unexpected {type(error).__name__}: see the log of the node")
+        self.count(errors.status_of(error))
         self.call.fail(error)
 
     def abort(self, error: RpcError) -> None:
@@ -162,7 +173,8 @@ class Context:
 
     def identify(self) -> bool:
         """Find the user, by the token or else by the certificate. Return False if a login is required and missing."""
-        if token := self._token():
+        metadata = self.call.metadata
+        if (b"token" in metadata or b"authorization" in metadata) and (token := self._token()):
             self.user = self.backend.clients.logins.user_of(token.removeprefix(b"Bearer ").decode(errors="replace"))
         elif certificate := self.call.peer.certificate:
             name = client_name(certificate)
@@ -236,7 +248,7 @@ class Context:
     def submit(
         self, command: Command, on_outcome: Callable[[Reply | RpcError], None], has_session: bool = True
     ) -> None:
-        """Have a command applied. `on_outcome` must pass a reply to `acknowledge` before the client learns of it."""
+        """Have a command applied."""
         writes, call = self.backend.writes, self.call
         write = Write(writes, command, self.user, call.peer.peername, call if call.is_open else None, on_outcome)
         if has_session:
@@ -244,19 +256,12 @@ class Context:
         else:
             write.send()
 
-    def acknowledge(self, reply: Reply) -> bytes:
-        """Count a write that is answered on this node. Return the header of its response."""
-        backend = self.backend
-        backend.clients.served[protocol.WRITE] += 1
-        return backend.header(reply[1])
-
     async def attempt(self, command: Command, has_session: bool = True) -> Reply:
         """Return the reply to a command, also if the state machine refused it. Raises: RpcError."""
         done: asyncio.Future[Reply | RpcError] = asyncio.get_running_loop().create_future()
         self.submit(command, partial(_resolve, done), has_session)
         if isinstance(outcome := await done, RpcError):
             raise outcome
-        self.acknowledge(outcome)
         return outcome
 
     async def write(self, command: Command, has_session: bool = True) -> Reply:

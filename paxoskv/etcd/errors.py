@@ -97,3 +97,30 @@ def of_status(status: int, message: str) -> RpcError:
         return own(Code.INVALID_ARGUMENT, message)
     known = {protocol.DISK_FULL: no_space, protocol.OVERLOADED: too_many_requests, protocol.DENIED: denied}
     return known.get(status, timed_out)()
+
+
+_STATUS_BY_TEXT = {
+    too_large().message: protocol.TOO_LARGE,
+    too_many_operations().message: protocol.TOO_LARGE,
+    compacted().message: protocol.COMPACTED,
+    future_revision().message: protocol.FUTURE_REVISION,
+    no_space().message: protocol.DISK_FULL,
+    empty_user().message: protocol.DENIED,
+    login_failed().message: protocol.DENIED,
+    key_not_found().message: protocol.OK,
+}
+_STATUS_BY_CODE = {
+    Code.UNAVAILABLE: protocol.UNAVAILABLE,
+    Code.DEADLINE_EXCEEDED: protocol.UNAVAILABLE,
+    Code.RESOURCE_EXHAUSTED: protocol.OVERLOADED,
+    Code.PERMISSION_DENIED: protocol.DENIED,
+    Code.UNAUTHENTICATED: protocol.DENIED,
+    Code.NOT_FOUND: protocol.OK,
+    Code.FAILED_PRECONDITION: protocol.OK,
+    Code.UNKNOWN: protocol.OK,
+}
+
+
+def status_of(error: RpcError) -> int:
+    """Return the status that the client port has for an error. A result such as "lease not found" is OK there."""
+    return _STATUS_BY_TEXT.get(error.message, _STATUS_BY_CODE.get(error.code, protocol.BAD_REQUEST))

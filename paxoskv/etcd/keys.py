@@ -46,11 +46,14 @@ def _answer_put(context: Context, request: PutRequest, outcome: Reply | RpcError
     if isinstance(outcome, RpcError):
         context.fail(outcome)
         return
-    header = context.acknowledge(outcome)
     if outcome[0] != APPLIED:
         context.fail(refusal(context, outcome, [request]))
-    else:
-        context.call.finish(responses.with_key(header, request.key, outcome[3]) if request.prev_kv else header)
+        return
+    backend = context.backend
+    if context.kind is not None:
+        backend.clients.served[context.kind] += 1
+    header = backend.header(outcome[1])
+    context.call.finish(responses.with_key(header, request.key, outcome[3]) if request.prev_kv else header)
 
 
 def refusal(context: Context, reply: Reply, puts: Iterable[PutRequest]) -> RpcError:

@@ -12,6 +12,7 @@ from paxoskv.grpc.protobuf import MASK_64, decode, encode, signed
 from paxoskv.kv.commands import GRANT_WITH, KEEP_ALIVE, REVOKE, SHARED
 from paxoskv.kv.records import is_deadline
 from paxoskv.kv.rights import READ
+from paxoskv.net import protocol
 
 TTL_S_MIN = 2
 TTL_S_MAX = 9_000_000_000
@@ -51,6 +52,7 @@ async def keep_alive(context: Context, _: object) -> None:
         while len(ids) < _RENEWALS_MAX and (raw := call.take()) is not None:
             ids.append(decode(m.LeaseId, raw, 16).ID)
         header, ttls_ms = await _renew(context, [number for number in map(_number, ids) if number])
+        context.backend.clients.count(protocol.WRITE, protocol.OK)
         for lease_id in ids:
             ttl_ms = ttls_ms.get(_number(lease_id), 0)
             call.send(header + encode(m.LeaseResponse(None, lease_id, ttl_ms and max(1, ttl_ms // 1000))))

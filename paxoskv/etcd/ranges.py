@@ -74,6 +74,7 @@ def check_revision(context: Context, revision: int) -> None:
 def read(context: Context, request: RangeRequest) -> Awaitable[bytes] | None:
     """Answer Range. One key is read without a task, which would cost as much as the rest of the call."""
     if not is_plain_get(request):
+        context.kind = protocol.RANGE
         return _read_many(context, request, query_of(request))
     context.when_fresh(request.serializable, partial(_answer_get, context, request.key))
     return None
@@ -88,8 +89,10 @@ def _answer_get(context: Context, key: bytes, error: RpcError | None) -> None:
     except RpcError as refusal:
         context.fail(refusal)
         return
-    context.backend.clients.served[protocol.GET] += 1
-    context.call.finish(responses.single(context.header(), key, context.machine.get(key)))
+    backend, machine = context.backend, context.machine
+    if context.kind is not None:
+        backend.clients.served[context.kind] += 1
+    context.call.finish(responses.single(backend.header(machine.revision), key, machine.get(key)))
 
 
 async def _read_many(context: Context, request: RangeRequest, query: Query) -> bytes:
@@ -118,7 +121,6 @@ async def scanning(context: Context, keys: int) -> AsyncIterator[Scan]:
             await backend.pacer.reserve(_SCAN_S)
             if context.call.is_writable:
                 context.check_login()  # this node may have lagged when the call arrived
-                backend.clients.served[protocol.RANGE] += 1
                 yield Scan(context)
                 return
 

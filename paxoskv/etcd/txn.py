@@ -19,6 +19,7 @@ from paxoskv.kv.execution import holds
 from paxoskv.kv.gate import decode_command
 from paxoskv.kv.limits import BULK_KEYS_MAX
 from paxoskv.kv.replies import APPLIED, DENIED, KEY_NOT_FOUND, Reply
+from paxoskv.net import protocol
 from paxoskv.packing import pack
 
 OPERATIONS_MAX = 128
@@ -41,6 +42,7 @@ async def transact(context: Context, request: TxnRequest) -> bytes:
     command = translate(request)
     ranges = [one.request_range for one in operations if one.request_range]
     if len(ranges) == len(operations):
+        context.kind = protocol.RANGE
         return await _read(context, request, command[1], ranges)
     _written(request)
     past = await _read_past(context, [one for one in ranges if one.revision > 0])

@@ -27,6 +27,7 @@ PROGRESS_S = 5.0
 FRAGMENT_BYTES_MAX = (2 << 20) - 1024
 NO_WATCH = -1
 _REQUEST_FIELDS_MAX = 64
+_RPC_ERROR = "rpc error: "
 _FRAGMENT = encode(WatchResponse(fragment=True))
 _FILTERS = {FilterType.NOPUT: protocol.NO_PUT, FilterType.NODELETE: protocol.NO_DELETE}
 
@@ -126,7 +127,7 @@ class _Stream(Watcher):
     def create(self, request: WatchCreateRequest) -> None:
         start, end = interval(request.key or b"\0", request.range_end)
         if reason := self._why_not(request, start, end):
-            self._refuse(reason)
+            self._refuse(reason, protocol.DENIED if reason.startswith(_RPC_ERROR) else protocol.BAD_REQUEST)
             return
         options = protocol.PREVIOUS * request.prev_kv | sum({_FILTERS.get(one, 0) for one in request.filters})
         self._number += 1
@@ -134,12 +135,12 @@ class _Stream(Watcher):
         try:
             self.watches.begin(self, self._number, start, end, request.start_revision, options)
         except TooManyWatches as error:
-            self._refuse(f"paxoskv: {error}")
+            self._refuse(f"paxoskv: {error}", protocol.TOO_MANY_WATCHES)
         except Compacted as error:
-            self._add(request)
+            self._add(request, protocol.COMPACTED)
             self._end(self._number, compact_revision=error.compacted_revision + 1)
         else:
-            self._add(request)
+            self._add(request, protocol.OK)
 
     def _why_not(self, request: WatchCreateRequest, start: bytes, end: bytes) -> str:
         try:
@@ -153,10 +154,12 @@ class _Stream(Watcher):
         is_taken = request.watch_id != 0 and request.watch_id in self._numbers
         return "mvcc: duplicate watch ID provided on the WatchStream" if is_taken else ""
 
-    def _refuse(self, reason: str) -> None:
+    def _refuse(self, reason: str, status: int) -> None:
+        self.context.backend.clients.count(protocol.WATCH, status)
         self._respond(WatchResponse(None, NO_WATCH, created=True, canceled=True, cancel_reason=reason))
 
-    def _add(self, request: WatchCreateRequest) -> None:
+    def _add(self, request: WatchCreateRequest, status: int) -> None:
+        self.context.backend.clients.count(protocol.WATCH, status)
         if not (watch_id := request.watch_id):
             while self._next_id in self._numbers:
                 self._next_id += 1
@@ -293,4 +296,4 @@ def _messages(head: bytes, parts: list[list[bytes]], may_fragment: bool) -> Iter
 
 def _reason(error: RpcError) -> str:
     """Return an error as Go prints it: clients compare the reason for a cancelled watch with this text."""
-    return f"rpc error: code = {error.code.name.title().replace('_', '')} desc = {error.message}"
+    return f"{_RPC_ERROR}code = {error.code.name.title().replace('_', '')} desc = {error.message}"

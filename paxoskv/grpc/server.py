@@ -63,11 +63,13 @@ class Server:
 
     dispatch: called with a call, its path and its request. It must not raise.
     streaming: paths whose clients send many messages. These calls are dispatched at once, with an empty request.
+    refuse: ends a call whose request is malformed or exceeds a limit.
     """
 
     def __init__(self, dispatch: Callable[[ServerCall, bytes, bytes], None], streaming: Container[bytes]) -> None:
         self.dispatch = dispatch
         self.streaming = streaming
+        self.refuse: Callable[[ServerCall, RpcError], None] = ServerCall.fail
         self.connections: dict[ServerConnection, None] = {}
         self.pacer = Pacer()
         self.request_bytes = self.blocked_bytes = 0
@@ -177,7 +179,7 @@ class ServerConnection(http2.Connection["ServerCall"]):
             self.reset(call, http2.REFUSED_STREAM, "too many streams")
         elif headers.get(b":method") != b"POST" or headers.get(b"content-type", b"")[:16] != b"application/grpc":
             if headers is hpack.TOO_LARGE:
-                call.fail(RpcError(Code.RESOURCE_EXHAUSTED, _LARGE_HEADERS))
+                self.server.refuse(call, RpcError(Code.RESOURCE_EXHAUSTED, _LARGE_HEADERS))
             else:
                 call.fail(RpcError(Code.INTERNAL, "only gRPC is served over HTTP/2: use HTTP/1.1 for the rest"), b"415")
         elif call.charge(_CALL_BYTES + size):
@@ -251,7 +253,9 @@ class ServerCall(http2.Stream):
         if is_full:
             peer.server.make_room_for(peer)
         on_cancel = self.on_cancel
-        self.fail(RpcError(Code.RESOURCE_EXHAUSTED, "grpc: too many bytes of requests are open: try again"))
+        peer.server.refuse(
+            self, RpcError(Code.RESOURCE_EXHAUSTED, "grpc: too many bytes of requests are open: try again")
+        )
         if on_cancel is not None:
             on_cancel()
         return False
@@ -279,13 +283,13 @@ class ServerCall(http2.Stream):
         try:
             request = inbox.take()
         except RpcError as error:
-            self.fail(error)
+            self.peer.server.refuse(self, error)
             return
         if request is not None:
             self._is_dispatched = True
             self.peer.server.dispatch(self, self.metadata.get(b":path", b""), request)
         elif inbox.has_ended:
-            self.fail(RpcError(Code.INTERNAL, "grpc: the call ends without a complete request"))
+            self.peer.server.refuse(self, RpcError(Code.INTERNAL, "grpc: the call ends without a complete request"))
 
     def _on_read(self, size: int) -> None:
         if not self.is_open:

@@ -90,7 +90,7 @@ class ClientStream(FrameStream):
         if answer[1] == protocol.OK:
             self._clients.served[kind] += 1
         else:
-            self._clients.refused[kind, answer[1]] += 1
+            self._clients.count(kind, answer[1])
         self._in_flight -= 1
         self._has_answered = True
         self.send(pack(answer))
@@ -275,6 +275,13 @@ class Clients:
 
     def __len__(self) -> int:
         return len(self._streams)
+
+    def count(self, kind: int, status: int) -> None:
+        """Count an answered request, of any port. Only puts and gets that succeed raise `served` directly."""
+        if status == protocol.OK:
+            self.served[kind] += 1
+        else:
+            self.refused[kind, status] += 1
 
     @property
     def answered(self) -> Counter[tuple[int, int]]:

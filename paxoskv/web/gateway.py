@@ -74,6 +74,7 @@ class Gateway:
                 text = await _json(method, response or b"", self._pacer)
                 return web.Response(body=text, content_type="application/json")
         except RpcError as error:
+            self.api.refuse(call, error)
             return failure(error)
         finally:
             call.cancel()

@@ -60,6 +60,7 @@ async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
             call.requests.append(only)
             return await _serve(gateway, method, call, request)
     except RpcError as error:
+        gateway.api.refuse(call, error)
         return failure(error)
     finally:
         call.cancel()

@@ -3,19 +3,22 @@
 import asyncio
 import gzip
 import json
+import re
 import zlib
+from collections import Counter
 from contextlib import AsyncExitStack
 
 import aiohttp
 import pytest
 
 import paxoskv
-from paxoskv.etcd import client, methods
+from paxoskv.etcd import client, methods, writes
 from paxoskv.grpc.client import connect
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import RpcError
 from paxoskv.node.settings import parse_address
 from paxoskv.web import server
+from tests.support import eventually
 from tests.web.nodes import config_in, running
 
 
@@ -32,10 +35,21 @@ class ClientPort:
     async def put(self, key, value):
         await self.kv.put(key, value)
 
+    async def get(self, key, revision=0):
+        await self.kv.get(key, **({"revision": revision} if revision else {}))
 
-class Grpc:
+
+class Etcd:
     setting = "listen_http"
 
+    async def put(self, key, value):
+        await self.call(methods.PUT, key, value)
+
+    async def get(self, key, revision=0):
+        await self.call(methods.RANGE, key, b"", 0, revision)
+
+
+class Grpc(Etcd):
     async def connect(self, stack, address):
         self.channel = await stack.enter_async_context(await connect(*parse_address(address)))
 
@@ -45,13 +59,8 @@ class Grpc:
         except RpcError as error:
             raise Refused(f"{error.code}: {error}") from error
 
-    async def put(self, key, value):
-        await self.call(methods.PUT, key, value)
 
-
-class Json:
-    setting = "listen_http"
-
+class Json(Etcd):
     async def connect(self, stack, address):
         self.session = await stack.enter_async_context(aiohttp.ClientSession(f"http://{address}"))
 
@@ -64,9 +73,6 @@ class Json:
         if "error" in answer:
             raise Refused(f"{answer['code']}: {answer['error']}")
         return answer
-
-    async def put(self, key, value):
-        await self.call(methods.PUT, key, value)
 
 
 @pytest.fixture
@@ -177,3 +183,52 @@ async def test_json_watches_do_not_shut_out_probes_and_other_clients(config, sta
         await other.connect(stack, getattr(config, other.setting))
         await other.put(b"k", b"v")
         await watchers[0].readuntil(b"events")
+
+
+# Counting
+
+
+async def counted(http):
+    """Return the numbers of requests by kind and outcome, without those of the status."""
+    async with http.get("/metrics") as response:
+        rows = re.findall(r'client_requests_total\{kind="(\w+)".*outcome="(\w+)".*\} (\S+)', await response.text())
+    return Counter({(kind, outcome): float(count) for kind, outcome, count in rows if kind != "status"})
+
+
+async def test_every_request_is_counted_once_with_its_outcome(http, port):
+    await port.put(b"k", b"the first write opens a session")
+    before = await counted(http)
+    await port.put(b"k", b"v")
+    await port.get(b"k")
+    assert await counted(http) - before == {("write", "ok"): 1, ("get", "ok"): 1}
+    before = await counted(http)
+    with pytest.raises((Refused, paxoskv.PaxoskvError)):
+        await port.get(b"k", revision=1000)
+    assert {outcome for _, outcome in await counted(http) - before} == {"future_revision"}
+
+
+@pytest.mark.parametrize("kind", [Grpc, Json])
+async def test_requests_of_etcd_that_are_refused_early_are_counted(config, http, stack, kind):
+    port = kind()
+    await port.connect(stack, config.http_address)
+    for key, size_bytes in ((b"", 1), (b"k", 1_600_000), (b"k", 2_400_000)):
+        with pytest.raises(Refused):
+            await port.put(key, bytes(size_bytes))
+    failed = await counted(http)
+    assert (failed.total(), failed["write", "ok"]) == (3, 0)
+
+
+@pytest.mark.parametrize(("kind", "node_timeout_s"), [(ClientPort, 0), (Grpc, 0), (Json, 0), (Grpc, 60), (Json, 60)])
+async def test_requests_that_fail_without_a_quorum_are_counted(tmp_path, ports, monkeypatch, kind, node_timeout_s):
+    """With the long timeout, the client gives up before the node does."""
+    monkeypatch.setattr(writes, "TIMEOUT_S", node_timeout_s)
+    config, port = config_in(tmp_path, ports, members=3), kind()
+    async with running(config, is_ready=False) as visitor, AsyncExitStack() as stack:
+        await port.connect(stack, getattr(config, port.setting))
+
+        async def is_counted():
+            with pytest.raises((Refused, TimeoutError)):
+                await asyncio.wait_for(port.get(b"k"), 0.3)
+            return any(outcome == "unavailable" for _, outcome in await counted(visitor.session))
+
+        await eventually(is_counted, 30)
