@@ -3,7 +3,7 @@
 This package translates. It adds no replicated state, and every write passes the same gate as any other command.
 
 Where to start reading: `methods` and `messages` (the API), `api` (the way of a call to its handler), `context` (what a
-handler can ask of the node), `writes` (sessions and retries), `errors` and `responses` (what clients receive). The
-handlers: `keys`, `ranges` and `txn`, `watch`, `leases`, `locks` (and elections), `auth`, `maintenance`, `snapshot`.
-`client` is the other side. The JSON gateway is in `paxoskv.web.gateway`.
+handler can ask of the node), `writes` (sessions and retries), `deadlines`, `errors` and `responses` (what clients
+receive). The handlers: `keys`, `ranges` and `txn`, `watch`, `leases`, `locks` (and elections), `auth`, `maintenance`,
+`snapshot`. `client` is the other side. The JSON gateway is in `paxoskv.web.gateway`.
 """

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from paxoskv.etcd import auth, errors, keys, leases, locks, maintenance, methods, ranges, snapshot, txn, watch
 from paxoskv.etcd.context import FIELDS_MAX, Backend, Call, Context
+from paxoskv.etcd.deadlines import Deadlines
 from paxoskv.etcd.messages import Response
 from paxoskv.etcd.methods import Method
 from paxoskv.grpc.protobuf import Message, decode, encode
@@ -117,6 +118,7 @@ class Api:
         self.grpc = Server(self.dispatch, {path for path, route in ROUTES.items() if route.method.has_requests})
         self.grpc.refuse = self.refuse
         self._backend = Backend(node, self.grpc.pacer)
+        self._deadlines = Deadlines(self._expire)
         self._refusal = refusal
         self._is_ready = False
         self._tasks: dict[asyncio.Task[None], Context] = {}
@@ -138,6 +140,8 @@ class Api:
             if len(payload) > REQUEST_BYTES_MAX:
                 raise errors.too_large()
             request = decode(route.method.request, payload, FIELDS_MAX)
+            if b"grpc-timeout" in call.metadata:
+                self._deadlines.add(context)
             if b"hasleader" in call.metadata and self._lacks_leader(call):
                 work = self._admit_after_election(context, route, request)
             elif context.identify() and self._is_ready:
@@ -177,6 +181,10 @@ class Api:
             context.fail(error)
         finally:
             del self._tasks[task]
+
+    def _expire(self, context: Context) -> None:
+        self._count_abandoned(context)
+        context.abort(RpcError(Code.DEADLINE_EXCEEDED, "context deadline exceeded"))
 
     def _count_abandoned(self, context: Context) -> None:
         """Count a call that its client gives up. Clients often time out before the node does."""

@@ -21,6 +21,7 @@ _METADATA = {
     "Hasleader": b"hasleader",
     "Grpc-Metadata-Token": b"token",
     "Grpc-Metadata-Hasleader": b"hasleader",
+    "Grpc-Timeout": b"grpc-timeout",
     "User-Agent": b"user-agent",
     "Client-Api-Version": b"client-api-version",
 }

@@ -44,6 +44,7 @@ _STATUSES = {
     Code.RESOURCE_EXHAUSTED: 429,
     Code.UNIMPLEMENTED: 501,
     Code.UNAVAILABLE: 503,
+    Code.DEADLINE_EXCEEDED: 504,
 }
 _NOT_SPACE = re.compile(r"\S")
 

@@ -10,9 +10,10 @@ from contextlib import AsyncExitStack
 
 import aiohttp
 import pytest
+from hypothesis import given, strategies as st
 
 import paxoskv
-from paxoskv.etcd import client, methods, writes
+from paxoskv.etcd import client, deadlines, messages as m, methods, writes
 from paxoskv.grpc.client import connect
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import RpcError
@@ -53,6 +54,9 @@ class Grpc(Etcd):
     async def connect(self, stack, address):
         self.channel = await stack.enter_async_context(await connect(*parse_address(address)))
 
+    def set_header(self, name, value):
+        self.channel.metadata[name.encode()] = value.encode()
+
     async def call(self, method, *arguments):
         try:
             return await client.call(self.channel, method, method.request(*arguments))
@@ -63,6 +67,9 @@ class Grpc(Etcd):
 class Json(Etcd):
     async def connect(self, stack, address):
         self.session = await stack.enter_async_context(aiohttp.ClientSession(f"http://{address}"))
+
+    def set_header(self, name, value):
+        self.session.headers[name] = value
 
     async def call(self, method, *arguments):
         body = json.dumps(to_json(method.request(*arguments)))
@@ -232,3 +239,48 @@ async def test_requests_that_fail_without_a_quorum_are_counted(tmp_path, ports, 
             return any(outcome == "unavailable" for _, outcome in await counted(visitor.session))
 
         await eventually(is_counted, 30)
+
+
+# Headers
+
+
+@pytest.mark.parametrize("kind", [Grpc, Json])
+async def test_a_call_ends_at_its_deadline_and_leaves_the_queue_of_its_lock(config, stack, kind):
+    port, ours = kind(), ClientPort()
+    await port.connect(stack, config.http_address)
+    await ours.connect(stack, config.listen_client)
+    await port.call(methods.LOCK, b"name")
+    port.set_header("grpc-timeout", "300m")
+    began_s = asyncio.get_running_loop().time()
+    with pytest.raises(Refused, match="4: context deadline exceeded"):
+        await port.call(methods.LOCK, b"name")
+    assert asyncio.get_running_loop().time() - began_s >= 0.299
+
+    async def has_left():
+        return await ours.kv.count("name/") == 1
+
+    await eventually(has_left, 30)
+
+
+@pytest.mark.parametrize(("header", "seconds"), [(b"2H", 7200), (b"2M", 120), (b"5000000u", 5), (b"5s", float("inf"))])
+def test_a_timeout_has_a_unit(header, seconds):
+    assert deadlines.timeout_s(header) == pytest.approx(seconds)
+
+
+@given(st.binary(max_size=12) | st.from_regex(rb"-?\d{0,10}[HMSmun]?", fullmatch=True))
+def test_any_timeout_is_parsed(header):
+    assert deadlines.timeout_s(header) >= 0
+
+
+async def test_large_headers_fail_only_their_call(config, stack):
+    port = Grpc()
+    await port.connect(stack, config.http_address)
+    with client.stream(port.channel, methods.WATCH) as watch:
+        watch.send(m.WatchRequest(m.WatchCreateRequest(b"k")))
+        await watch.receive()
+        port.set_header("large", "x" * 100_000)
+        with pytest.raises(Refused, match="send less metadata"):
+            await port.get(b"k")
+        port.channel.metadata.clear()
+        await port.put(b"k", b"v")
+        assert (await watch.receive()).events
