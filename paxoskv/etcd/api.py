@@ -115,7 +115,8 @@ class Api:
     """etcd's API on one node. grpc: its gRPC connections. refusal: why every call is refused, "" if it is served."""
 
     def __init__(self, node: Node, refusal: str = "") -> None:
-        self.grpc = Server(self.dispatch, {path for path, route in ROUTES.items() if route.method.has_requests})
+        streaming = {path for path, route in ROUTES.items() if route.method.has_requests}
+        self.grpc = Server(self.dispatch, streaming, node.parts.clients.backlog)
         self.grpc.refuse = self.refuse
         self._backend = Backend(node, self.grpc.pacer)
         self._deadlines = Deadlines(self._expire)

@@ -18,6 +18,7 @@ from paxoskv.etcd.ranges import interval
 from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.status import RpcError
 from paxoskv.kv.history import Change, Compacted
+from paxoskv.kv.queries import emptying
 from paxoskv.kv.rights import BOUND_BYTES_MAX
 from paxoskv.net import protocol
 from paxoskv.node.watches import TooManyWatches
@@ -281,7 +282,7 @@ def _encoded(last: int, changes: tuple[Change, ...], with_previous: bool) -> tup
 def _messages(head: bytes, parts: list[list[bytes]], may_fragment: bool) -> Iterator[bytes]:
     """Yield one response with all events, or fragments if the watch allows them and they are needed."""
     if not may_fragment:
-        yield b"".join([head, *map(b"".join, parts)])
+        yield b"".join([head, *map(b"".join, emptying(parts))])
         return
     events: list[bytes] = []
     size = 0

@@ -379,7 +379,10 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
             self.count_blocked(len(data))
 
     def count_blocked(self, more_bytes: int) -> None:
-        """Count a message that begins or ceases to wait. All of it stays in memory until its last byte is sent."""
+        """Count a message that begins or ceases to wait. All of it stays in memory until its last byte is sent.
+
+        more_bytes: 0 if only a part of a message has been sent.
+        """
         self.blocked_bytes += more_bytes
         self._shares_bytes += max(-_SHARE_BYTES_MAX, min(more_bytes, _SHARE_BYTES_MAX))
 
@@ -471,6 +474,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
             if rest := self._send_allowed(stream, part):
                 queue.appendleft(rest)
                 self._blocked[stream] = queue  # behind the others, so that streams take turns
+                self.count_blocked(0)
                 return
             self.count_blocked(-_whole_bytes(part))
 

@@ -9,6 +9,7 @@ from functools import partial
 from struct import Struct
 from typing import Any
 
+from paxoskv.backlog import Backlog
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, Violation, frame
 from paxoskv.grpc.inbox import Inbox
@@ -23,8 +24,6 @@ SERVER_BYTES_MAX = 512 << 20
 """Bytes of open requests, on one connection and on all of them together (P33)."""
 RESERVED_BYTES = 256 << 10
 """Each connection may use this much even when others have used up the limit of the server."""
-SERVER_BLOCKED_BYTES_MAX = 1 << 30
-"""Bytes of responses that wait for their clients. Beyond that, the client with the most is disconnected (H5)."""
 PING_PAUSE_S = 0.05
 """A ping that follows another one within this time is answered when the time is over.
 
@@ -66,13 +65,16 @@ class Server:
     refuse: ends a call whose request is malformed or exceeds a limit.
     """
 
-    def __init__(self, dispatch: Callable[[ServerCall, bytes, bytes], None], streaming: Container[bytes]) -> None:
+    def __init__(
+        self, dispatch: Callable[[ServerCall, bytes, bytes], None], streaming: Container[bytes], backlog: Backlog
+    ) -> None:
+        self.backlog = backlog
         self.dispatch = dispatch
         self.streaming = streaming
         self.refuse: Callable[[ServerCall, RpcError], None] = ServerCall.fail
         self.connections: dict[ServerConnection, None] = {}
         self.pacer = Pacer()
-        self.request_bytes = self.blocked_bytes = 0
+        self.request_bytes = 0
         self.is_leaving = False
 
     def make_room_for(self, refused: ServerConnection) -> None:
@@ -107,6 +109,7 @@ class ServerConnection(http2.Connection["ServerCall"]):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self.server.connections[self] = None
+        self.server.backlog.add(self.transport, has_windows=True)
         self.peername = ":".join(map(str, (transport.get_extra_info("peername") or ())[:2]))
         self.certificate: dict[str, Any] | None = transport.get_extra_info("peercert")
         if (sock := transport.get_extra_info("socket")) is not None:
@@ -116,6 +119,7 @@ class ServerConnection(http2.Connection["ServerCall"]):
     def connection_lost(self, exc: Exception | None) -> None:
         self._timer.cancel()
         del self.server.connections[self]
+        self.server.backlog.forget(self.transport)
         super().connection_lost(exc)
 
     def close(self, reason: str, code: int = http2.NO_ERROR) -> None:
@@ -133,12 +137,8 @@ class ServerConnection(http2.Connection["ServerCall"]):
             self._timer.cancel()
 
     def count_blocked(self, more_bytes: int) -> None:
-        server = self.server
-        if more_bytes > 0 and server.blocked_bytes > SERVER_BLOCKED_BYTES_MAX:
-            # Unlike `close`, this cancels the calls in the next turn, not in the middle of whatever is sending now.
-            max(server.connections, key=lambda connection: connection.blocked_bytes).transport.abort()
         super().count_blocked(more_bytes)
-        server.blocked_bytes += more_bytes
+        self.server.backlog.count(self.transport, self.blocked_bytes)
 
     def _abort_when_stuck(self) -> None:
         self._timer.cancel()

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from paxoskv.backlog import Backlog
 from paxoskv.grpc.http2 import PREFACE
 from paxoskv.grpc.server import Server, ServerConnection
 from paxoskv.grpc.status import Code, RpcError
@@ -145,6 +146,7 @@ class ClientStream(FrameStream):
         transport.set_write_buffer_limits(high=PAUSE_BYTES)
         name = client_name(transport.get_extra_info("peercert") or {})
         self.become(name if name is not None and is_name(name) else None)
+        self._clients.backlog.add(transport, partial(self.abort, "too many answers wait to be read"))
         self._clients.admit(self)
 
     def pause_writing(self) -> None:
@@ -152,6 +154,7 @@ class ClientStream(FrameStream):
         self._is_paused = True
         if self._transport and self.is_open:
             self._transport.pause_reading()
+            self._clients.backlog.count(self._transport)
 
     def resume_writing(self) -> None:
         """Called by the transport when most of its buffer has been sent."""
@@ -247,6 +250,7 @@ class Clients:
     served: the number of requests answered with OK, by kind. Most are, so counting them must be cheap (P42).
     refused: the number of all others; see `answered`. traffic: of all connections.
     rights: returns the current users and roles. misdirected: refuses the calls of gRPC clients on this port.
+    backlog: the answers that wait to be read, on all ports.
     """
 
     def __init__(
@@ -262,7 +266,8 @@ class Clients:
         self.served = dict.fromkeys((0, *protocol.KINDS), 0)
         self.refused: Counter[tuple[int, int]] = Counter()
         self.traffic = Traffic()
-        self.misdirected = Server(lambda call, *_: call.fail(RpcError(Code.UNIMPLEMENTED, NOT_HTTP)), ())
+        self.backlog = Backlog()
+        self.misdirected = Server(lambda call, *_: call.fail(RpcError(Code.UNIMPLEMENTED, NOT_HTTP)), (), self.backlog)
         self.requests = requests
         self._watches = watches
         self.requests_max = requests_max
@@ -313,7 +318,8 @@ class Clients:
         self._notify_all(protocol.encode(0, protocol.LEADER, *self._leader()))
 
     def reassure(self) -> None:
-        """Tell waiting clients that this node is alive. To be called every SIGN_OF_LIFE_S."""
+        """Tell waiting clients that this node is alive, and check the backlog. To be called every SIGN_OF_LIFE_S."""
+        self.backlog.check()
         if self._streams:
             news = protocol.encode(0, protocol.LEADER, *self._leader())
             for stream in list(self._streams):

@@ -9,11 +9,15 @@ from typing import Any
 
 from aiohttp import web
 
+from paxoskv.backlog import Backlog
+from paxoskv.grpc.server import STUCK_S
 from paxoskv.grpc.status import RpcError
 
 QUEUED_BYTES_MAX = 256 << 10
 STREAMED_BYTES_MAX = 256 << 10
 """One request of a stream that stays open. A watch with the longest bounds fits."""
+_SMALL_BYTES = 4 << 10
+"""Responses of at most this size are not worth counting before they are in the transport."""
 
 _METADATA = {
     "Authorization": b"authorization",
@@ -33,7 +37,8 @@ class HttpCall:
     requests: those that have arrived. read_more: waits for a further one, and returns None after the last.
     """
 
-    def __init__(self, request: web.Request, path: str, token: str = "") -> None:
+    def __init__(self, request: web.Request, path: str, backlog: Backlog, token: str = "") -> None:
+        self._backlog, self._transport = backlog, request.transport
         given = {name: request.headers[header] for header, name in _METADATA.items() if header in request.headers}
         if token:
             given[b"token"] = token
@@ -48,22 +53,45 @@ class HttpCall:
         self.is_open = True
         self.on_cancel: Callable[[], object] | None = None
         self._responses: asyncio.Queue[bytes | RpcError | None] = asyncio.Queue()
-        self._queued_bytes = 0
+        self._queued_bytes = self._taken_bytes = self._counted_bytes = 0
         self._held: deque[Callable[[], object]] = deque()
 
     async def next_response(self) -> bytes | None:
-        """Wait for a response. Return None after the last one. Raises: RpcError."""
+        """Wait for a response. Return None after the last one. Raises: RpcError.
+
+        The previous response has been written by now, and counts as queued until here.
+        """
+        self._queued_bytes, self._taken_bytes = self._queued_bytes - self._taken_bytes, 0
+        if self._counted_bytes:
+            self._count()
         while self._held and self.is_writable:
             self._held.popleft()()
         if not self._responses.empty():
             await asyncio.sleep(0)  # a long backlog must not hold up the node
         if isinstance(response := await self._responses.get(), RpcError):
             raise response
-        self._queued_bytes -= len(response or b"")
+        self._taken_bytes = len(response or b"")
         return response
+
+    async def write(self, response: web.StreamResponse, data: bytes, head: bytes = b"") -> None:
+        """Write `head` and `data` in pieces, as fast as the client reads. Raises: TimeoutError, ConnectionError."""
+        for at in range(0, len(data) or 1, QUEUED_BYTES_MAX):
+            if at:
+                await asyncio.sleep(0)
+            async with asyncio.timeout(STUCK_S):
+                await response.write((b"" if at else head) + data[at : at + QUEUED_BYTES_MAX])
+            self._count()
+
+    def _count(self) -> None:
+        if self._transport is not None:
+            self._counted_bytes = self._queued_bytes
+            self._backlog.count(self._transport, self._queued_bytes)
 
     def cancel(self) -> None:
         """The request is over."""
+        if self._counted_bytes:
+            self._queued_bytes = 0
+            self._count()
         was_open, self.is_open = self.is_open, False
         if was_open and self.on_cancel is not None:
             self.on_cancel()
@@ -87,8 +115,11 @@ class HttpCall:
         return self.requests.popleft() if self.requests else None
 
     def send(self, message: bytes) -> None:
-        self._queued_bytes += len(message)
-        self._responses.put_nowait(message)
+        if self.is_open:
+            self._queued_bytes += len(message)
+            self._responses.put_nowait(message)
+            if self._queued_bytes > _SMALL_BYTES:
+                self._count()
 
     def finish(self, message: bytes) -> None:
         self.send(message)

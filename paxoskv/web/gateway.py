@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 from aiohttp import HttpVersion11, web
+from aiohttp.http import StreamWriter
 
 from paxoskv.etcd import errors
 from paxoskv.etcd.api import ROUTES, Api
@@ -20,7 +21,6 @@ from paxoskv.etcd.methods import Method
 from paxoskv.grpc.pacer import Pacer
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import from_json, transcode
-from paxoskv.grpc.server import STUCK_S
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.web.calls import QUEUED_BYTES_MAX, HttpCall
 
@@ -28,8 +28,6 @@ BODY_BYTES_MAX = 3 << 20
 """The largest request fits, in base64."""
 BODIES_BYTES_MAX = 256 << 20
 """Of all open requests together (P33)."""
-RESPONSES_BYTES_MAX = 256 << 20
-"""While clients have yet to read this much, further large responses fail (H5)."""
 BODY_S = 30.0
 _SLICE_S, _INFLATE_S = 0.002, 0.01
 
@@ -54,7 +52,7 @@ class Gateway:
 
     def __init__(self, api: Api) -> None:
         self.api = api
-        self._bodies_bytes = self._responses_bytes = 0
+        self._bodies_bytes = 0
         self._pacer = api.grpc.pacer
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
@@ -62,7 +60,7 @@ class Gateway:
         method = METHODS.get(request.match_info["method"])
         if method is None:
             return failure(RpcError(Code.NOT_FOUND, "Not Found"))
-        call = HttpCall(request, method.path)
+        call = HttpCall(request, method.path, self.api.grpc.backlog)
         try:
             async with self.body_of(request) as body:
                 call.requests.extend(parse(method, body))
@@ -71,7 +69,7 @@ class Gateway:
                 if method.has_responses:
                     return await _stream(request, method, call, response, self._pacer)
                 if response is not None and len(response) > QUEUED_BYTES_MAX:
-                    return await self._send_large(request, method, response)
+                    return await self._send_large(request, method, call, response)
                 text = await _json(method, response or b"", self._pacer)
                 return web.Response(body=text, content_type="application/json")
         except RpcError as error:
@@ -96,24 +94,14 @@ class Gateway:
         finally:
             self._bodies_bytes -= len(body)
 
-    @contextmanager
-    def sending(self, message: bytes) -> Iterator[None]:
-        """Count the memory of a response until the end of the block. Raises: RpcError."""
-        if len(message) > QUEUED_BYTES_MAX and self._responses_bytes > RESPONSES_BYTES_MAX:
-            raise errors.own(Code.UNAVAILABLE, "the response was dropped: too many large ones wait for their clients")
-        self._responses_bytes += len(message)
-        try:
-            yield
-        finally:
-            self._responses_bytes -= len(message)
-
-    async def _send_large(self, request: web.Request, method: Method[Any, Any], message: bytes) -> web.StreamResponse:
+    async def _send_large(
+        self, request: web.Request, method: Method[Any, Any], call: HttpCall, message: bytes
+    ) -> web.StreamResponse:
         response = _streamed_response(request)
-        with self.sending(message), disconnecting(request):
+        with disconnecting(request):
             await response.prepare(request)
             async for text in _slices(method, message, self._pacer):
-                async with asyncio.timeout(STUCK_S):
-                    await response.write(text)
+                await call.write(response, text)
         return response
 
     async def _read(self, request: web.Request, body: bytearray) -> None:
@@ -191,11 +179,17 @@ async def _stream(
     response = _streamed_response(request)
     response.headers["X-Accel-Buffering"] = "no"  # nginx would hold the events back until its buffer is full
     with disconnecting(request):
-        await response.prepare(request)
+        writer = await response.prepare(request)
+        assert isinstance(writer, StreamWriter), "the response was not prepared before"
         async with aclosing(documents(method, call, message, pacer)) as lines:
             async for line in lines:
-                async with asyncio.timeout(STUCK_S):
-                    await response.write(line + b"\n")
+                if len(line) < QUEUED_BYTES_MAX or not writer.chunked:
+                    await call.write(response, line + b"\n")
+                    continue
+                writer.chunked = False  # aiohttp would copy the line, and make a chunk of each piece
+                await call.write(response, line, head=b"%x\r\n" % (len(line) + 1))
+                await call.write(response, b"\n\r\n")
+                writer.chunked = True
     return response
 
 
@@ -205,7 +199,10 @@ async def documents(
     """Yield the JSON for each response of a stream, from `message` on, and for the error that ends it."""
     try:
         while message is not None:
-            yield b'{"result":%b}' % await _json(method, message, pacer)
+            text = b'{"result":%b}' % await _json(method, message, pacer)
+            del message  # only one copy waits for a slow client
+            yield text
+            del text
             message = await call.next_response()
     except RpcError as error:
         yield stream_failure(error)

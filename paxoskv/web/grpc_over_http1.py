@@ -6,7 +6,6 @@ HTTP/2 carries only gRPC here.
 
 from __future__ import annotations
 
-import asyncio
 from functools import partial
 from typing import Any
 
@@ -17,9 +16,9 @@ from paxoskv.etcd.api import ROUTES
 from paxoskv.etcd.methods import Method
 from paxoskv.grpc.http2 import MESSAGE_HEAD
 from paxoskv.grpc.inbox import Inbox
-from paxoskv.grpc.server import MESSAGE_BYTES_MAX, STUCK_S
+from paxoskv.grpc.server import MESSAGE_BYTES_MAX
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.web.calls import QUEUED_BYTES_MAX, STREAMED_BYTES_MAX, HttpCall
+from paxoskv.web.calls import STREAMED_BYTES_MAX, HttpCall
 from paxoskv.web.gateway import Gateway, disconnecting
 
 ROUTE = r"/{service:\w+\.[\w.]+}/{call:\w+}"
@@ -47,7 +46,7 @@ async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
     if (route := ROUTES.get(request.path.encode(errors="replace"))) is None:
         return failure(RpcError(Code.UNIMPLEMENTED, f"unknown method {request.path}"))
     method = route.method
-    call = HttpCall(request, method.path)
+    call = HttpCall(request, method.path, gateway.api.grpc.backlog)
     try:
         if method.has_requests:
             call.read_more = partial(_read, request, Inbox(STREAMED_BYTES_MAX, lambda size: None))
@@ -90,8 +89,7 @@ async def _serve(
         writer = await response.prepare(request)
         try:
             while message is not None:
-                with gateway.sending(message):
-                    await _send(response, message)
+                await call.write(response, message, head=MESSAGE_HEAD.pack(0, len(message)))
                 message = await call.next_response()
             status = _status(None)
         except RpcError as error:
@@ -102,12 +100,3 @@ async def _serve(
         trailers = "".join(f"{name}: {value}\r\n" for name, value in status.items())
         await writer.write(f"0\r\n{trailers}\r\n".encode(), drain=False)
     return response
-
-
-async def _send(response: web.StreamResponse, message: bytes) -> None:
-    head = MESSAGE_HEAD.pack(0, len(message))
-    for at in range(0, len(message) or 1, QUEUED_BYTES_MAX):
-        if at:
-            await asyncio.sleep(0)
-        async with asyncio.timeout(STUCK_S):
-            await response.write((b"" if at else head) + message[at : at + QUEUED_BYTES_MAX])

@@ -83,6 +83,9 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
             return None
         return ServerConnection(api.grpc)
 
+    def on_http1(transport: asyncio.Transport) -> None:
+        started.add_done_callback(lambda _: started.result()[0].parts.clients.backlog.add(transport))
+
     async def start_http1() -> Http1:
         for module in ("paxoskv.web.http1", "paxoskv.web.site"):
             await asyncio.to_thread(import_module, module)  # on the loop, that could cost the leadership (P42)
@@ -92,7 +95,7 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
         started.add_done_callback(lambda _: pages.open(*started.result()))
         return await http1.Http1.start(pages, _allowed_hosts(config, address), wants_certificate)
 
-    async with serving(start_http1, sock, credentials, accept_grpc), AsyncExitStack() as stack:
+    async with serving(start_http1, sock, credentials, accept_grpc, on_http1), AsyncExitStack() as stack:
         log.info("serving HTTP", extra={"address": address})
         yield open_site
 
@@ -128,8 +131,9 @@ def _allowed_hosts(config: NodeConfig, address: str) -> AllowedHosts:
 class _OnDemand:
     """Starts the HTTP/1 server for its first request. Importing it takes as long as the rest of a node's start."""
 
-    def __init__(self, start: Callable[[], Awaitable[Http1]]) -> None:
+    def __init__(self, start: Callable[[], Awaitable[Http1]], on_accepted: Callable[[asyncio.Transport], None]) -> None:
         self._start = start
+        self._on_accepted = on_accepted
         self._starting: asyncio.Task[None] | None = None
         self._server: Http1 | None = None
 
@@ -141,6 +145,7 @@ class _OnDemand:
     def accept(self, transport: asyncio.Transport) -> asyncio.Protocol | None:
         if self._server is None:
             return None
+        self._on_accepted(transport)
         has_room = self._server.connections < CONNECTIONS_MAX and has_files_left(SPARE + PROBE_FILES)
         return self._server.accept(transport, has_room)
 
@@ -172,9 +177,10 @@ async def serving(
     sock: socket.socket,
     credentials: Serves | None,
     accept_grpc: Callable[[asyncio.Transport], asyncio.Protocol | None] = lambda transport: None,
+    on_http1: Callable[[asyncio.Transport], None] = lambda transport: None,
 ) -> AsyncIterator[None]:
-    """Answer on a socket until the block ends."""
-    http1 = _OnDemand(start_http1)
+    """Answer on a socket until the block ends. on_http1: called with each new HTTP/1 connection."""
+    http1 = _OnDemand(start_http1, on_http1)
     undecided: set[Switch] = set()
     accept = partial(
         Switch,

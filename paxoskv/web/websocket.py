@@ -30,7 +30,7 @@ async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
     if not method.has_responses or not socket.can_prepare(request):
         raise web.HTTPMethodNotAllowed("GET", ["POST"], text="use POST, or WebSocket for a method that streams\n")
     scheme, _, token = request.headers.get("Sec-WebSocket-Protocol", "").partition(",")
-    call = HttpCall(request, method.path, token.strip() if scheme == _BEARER else "")
+    call = HttpCall(request, method.path, gateway.api.grpc.backlog, token.strip() if scheme == _BEARER else "")
     try:
         with disconnecting(request):
             await socket.prepare(request)

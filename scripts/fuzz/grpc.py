@@ -10,6 +10,7 @@ from typing import Any
 
 import hpack as their_hpack
 
+from paxoskv.backlog import Backlog
 from paxoskv.etcd import messages
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.client import Channel
@@ -208,14 +209,15 @@ async def _server_frames(noise: Noise, inputs: int, tally: Tally) -> None:
     def answer(call: ServerCall, path: bytes, request: bytes) -> None:
         noise.rng.choice((call.send, call.finish))(request * noise.rng.choice((1, 400)))
 
-    server = Server(answer, {b"/stream"})
+    server = Server(answer, {b"/stream"}, Backlog())
     for _ in range(inputs):
         frames = noise.pieces(http2.PREFACE + frame(http2.SETTINGS, 0, 0))
         for stream in (1, 3, 5):
             frames += _frames_of_a_call(noise, stream, request_headers(noise.rng.choice((b"/one", b"/stream"))))
         connection = ServerConnection(server)
         await _feed(connection, Pipe(connection), frames, tally)
-        demand(not (server.request_bytes or server.blocked_bytes or server.connections), "memory is not freed", frames)
+        is_kept = server.request_bytes or server.backlog.size_bytes or server.connections
+        demand(not is_kept, "memory is not freed", frames)
 
 
 async def _client_frames(noise: Noise, inputs: int, tally: Tally) -> None:

@@ -15,7 +15,6 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import Query, select
 from paxoskv.kv.store import Store
 from paxoskv.node.settings import parse_address
-from paxoskv.web import gateway
 from tests.etcd.conftest import error_of
 from tests.support import eventually
 
@@ -111,18 +110,3 @@ async def test_a_response_without_a_length_ends_an_http_1_0_connection(config, k
         async with asyncio.timeout(20):
             answer = await reader.read()
     assert field in json.loads(answer.partition(b"\r\n\r\n")[2])
-
-
-async def test_json_responses_that_nobody_reads_are_bounded(etcd, http, monkeypatch):
-    monkeypatch.setattr(gateway, "RESPONSES_BYTES_MAX", 1 << 20)
-    for number in range(16):
-        await etcd.put(b"%d" % number, bytes(1 << 20))
-
-    async def is_served():
-        async with http.post("/v3/kv/range", json={"key": "MA=="}) as answer:
-            return "kvs" in await answer.json()
-
-    async with http.post("/v3/kv/range", json=EVERYTHING) as unread:
-        assert not await is_served()
-        assert len((await unread.json())["kvs"]) == 16
-    await eventually(is_served, 20)

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from paxoskv.backlog import Backlog
 from paxoskv.grpc.server import Server
 from paxoskv.grpc.status import Code, RpcError
 
@@ -12,7 +13,7 @@ class Echo(Server):
     """calls: all that were dispatched. Those of unknown paths are left to the test. echoed: messages of /t/stream."""
 
     def __init__(self):
-        super().__init__(self._dispatch, {b"/t/stream", b"/t/unread"})
+        super().__init__(self._dispatch, {b"/t/stream", b"/t/unread"}, Backlog())
         self.calls, self.cancelled, self.tasks, self.echoed = [], [], [], 0
 
     def _dispatch(self, call, path, request):
@@ -46,4 +47,4 @@ async def server():
     for connection in list(echo.connections):
         connection.transport.abort()
     await asyncio.wait_for(asyncio.gather(*echo.tasks, asyncio.sleep(0)), 10)
-    assert (escaped, echo.request_bytes, echo.blocked_bytes) == ([], 0, 0)
+    assert (escaped, echo.request_bytes, echo.backlog.size_bytes) == ([], 0, 0)

@@ -7,18 +7,25 @@ import re
 import zlib
 from collections import Counter
 from contextlib import AsyncExitStack
+from io import BytesIO
 
 import aiohttp
 import pytest
 from hypothesis import given, strategies as st
 
 import paxoskv
+from paxoskv import backlog
 from paxoskv.etcd import client, deadlines, messages as m, methods, writes
+from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.client import connect
+from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import RpcError
+from paxoskv.net import protocol
+from paxoskv.net.frames import frame
 from paxoskv.node.settings import parse_address
 from paxoskv.web import server
+from scripts.fuzz.grpc import framed, request_headers
 from tests.support import eventually
 from tests.web.nodes import config_in, running
 
@@ -29,6 +36,11 @@ class Refused(Exception):
 
 class ClientPort:
     setting = "listen_client"
+
+    @staticmethod
+    def watch_request(key):
+        messages = (protocol.MAGIC, protocol.PROTOCOL), (protocol.WATCH, 1, key, key + b"\0", 1, protocol.PREVIOUS)
+        return b"".join(frame(protocol.encode(*message)) for message in messages)
 
     async def connect(self, stack, address):
         self.kv = await stack.enter_async_context(paxoskv.connect(address, timeout_s=30))
@@ -51,6 +63,13 @@ class Etcd:
 
 
 class Grpc(Etcd):
+    @staticmethod
+    def watch_request(key):
+        headers = hpack.encode(request_headers(methods.WATCH.path.encode()))
+        request = framed(encode(m.WatchRequest(m.WatchCreateRequest(key, start_revision=1, prev_kv=True))))
+        frames = (http2.SETTINGS, 0, 0), (http2.HEADERS, http2.END_HEADERS, 1, headers), (http2.DATA, 0, 1, request)
+        return http2.PREFACE + b"".join(http2.frame(*one) for one in frames)
+
     async def connect(self, stack, address):
         self.channel = await stack.enter_async_context(await connect(*parse_address(address)))
 
@@ -65,6 +84,11 @@ class Grpc(Etcd):
 
 
 class Json(Etcd):
+    @staticmethod
+    def watch_request(key):
+        request = m.WatchRequest(m.WatchCreateRequest(key, start_revision=1, prev_kv=True))
+        return post(b"/v3/watch", json.dumps(to_json(request)).encode())
+
     async def connect(self, stack, address):
         self.session = await stack.enter_async_context(aiohttp.ClientSession(f"http://{address}"))
 
@@ -72,7 +96,7 @@ class Json(Etcd):
         self.session.headers[name] = value
 
     async def call(self, method, *arguments):
-        body = json.dumps(to_json(method.request(*arguments)))
+        body = BytesIO(json.dumps(to_json(method.request(*arguments))).encode())
         async with self.session.post(f"/v3/{method.urls.split()[0]}", data=body) as response:
             if response.content_type != "application/json":
                 raise Refused(await response.text())
@@ -246,9 +270,9 @@ async def test_requests_that_fail_without_a_quorum_are_counted(tmp_path, ports, 
 
 @pytest.mark.parametrize("kind", [Grpc, Json])
 async def test_a_call_ends_at_its_deadline_and_leaves_the_queue_of_its_lock(config, stack, kind):
-    port, ours = kind(), ClientPort()
+    port, other = kind(), Grpc()
     await port.connect(stack, config.http_address)
-    await ours.connect(stack, config.listen_client)
+    await other.connect(stack, config.http_address)
     await port.call(methods.LOCK, b"name")
     port.set_header("grpc-timeout", "300m")
     began_s = asyncio.get_running_loop().time()
@@ -257,7 +281,7 @@ async def test_a_call_ends_at_its_deadline_and_leaves_the_queue_of_its_lock(conf
     assert asyncio.get_running_loop().time() - began_s >= 0.299
 
     async def has_left():
-        return await ours.kv.count("name/") == 1
+        return (await other.call(methods.RANGE, b"name/", b"name0")).count == 1
 
     await eventually(has_left, 30)
 
@@ -284,3 +308,42 @@ async def test_large_headers_fail_only_their_call(config, stack):
         port.channel.metadata.clear()
         await port.put(b"k", b"v")
         assert (await watch.receive()).events
+
+
+# Answers that wait
+
+
+@pytest.mark.parametrize(
+    "kinds",
+    [[ClientPort] * 3, [Grpc] * 3, [Json] * 3, [ClientPort, Grpc, Json]],
+    ids=["client port", "gRPC", "JSON", "all"],
+)
+async def test_watchers_that_do_not_read_share_one_budget(config, http, stack, monkeypatch, caplog, kinds):
+    """H5. All but the one with the largest backlog are disconnected."""
+    writer = ClientPort()
+    await writer.connect(stack, config.listen_client)
+    for _ in range(6):  # more than the kernel takes
+        await writer.put(b"k", bytes(1_400_000))
+    monkeypatch.setattr(backlog, "STALLED_BYTES_MAX", 100_000)
+    monkeypatch.setattr(backlog, "STALLED_CHECKS", 2)
+    watchers = [await opened(stack, getattr(config, kind.setting), kind.watch_request(b"k")) for kind in kinds]
+    await eventually(
+        lambda: caplog.messages.count("client disconnected: too many answers wait to be read") >= len(watchers) - 1, 30
+    )
+    await writer.put(b"k", b"others are served")
+
+
+async def test_a_json_event_that_is_written_in_pieces_is_one_chunk(http, port):
+    await port.put(b"k", bytes(1_000_000))
+    async with http.post("/v3/watch", json={"create_request": {"key": "aw==", "start_revision": 1}}) as response:
+        chunks = [b""]
+        async for data, is_end in response.content.iter_chunks():
+            chunks[-1] += data
+            if is_end:
+                chunks.append(b"")
+                if len(chunks) == 3:
+                    await port.put(b"k", b"small")
+                if len(chunks) == 4:
+                    break
+    values = [json.loads(chunk)["result"]["events"][0]["kv"]["value"] for chunk in chunks[1:3]]
+    assert list(map(len, values)) == [1_333_336, 8]
