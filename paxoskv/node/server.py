@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import NamedTuple
 
 from paxoskv.kv import members
@@ -189,7 +190,6 @@ class Node:
         told: Roll | None = None,
     ) -> None:
         self._config = config
-        self.directory = config.directory
         self._supervisor = supervisor
         self.on_state_replaced: list[Callable[[], None]] = []
         self.on_serving: list[Callable[[], None]] = []
@@ -311,6 +311,11 @@ class Node:
             clock,
             mesh.handshake.founders,
         )
+
+    @property
+    def directory(self) -> Path:
+        """The data directory."""
+        return self._config.directory
 
     @property
     def parts(self) -> Parts:
