@@ -16,8 +16,11 @@ from paxoskv.kv.queries import Query
 from paxoskv.net import protocol
 from paxoskv.node.local_connection import Failed
 
-VERSION = "3.5.13"
-"""The version of etcd that clients are told. Kubernetes asks for the progress of watches from this one on."""
+VERSION = "3.5.30"
+"""The version of etcd that clients are told. kubeadm requires 3.5.24.
+
+From 3.5.13 on, kube-apiserver serves consistent reads from its cache, and relies on the progress of watches for that.
+"""
 CLUSTER_VERSION = "3.5.0"
 _HASHED_KEYS = 1_000
 

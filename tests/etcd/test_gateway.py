@@ -68,7 +68,7 @@ async def test_the_node_describes_itself_as_etcd_does(http, etcd, config):
     async with http.get("/health") as health, http.get("/version") as version:
         assert await health.text() == '{"health":"true","reason":""}'
         status = await etcd(methods.STATUS)
-        assert (await version.json())["etcdserver"] == status.version == "3.5.13"
+        assert (await version.json())["etcdserver"] == status.version == "3.5.30"
     [member] = (await etcd(methods.MEMBER_LIST)).members
     assert (member.ID, member.clientURLs) == (status.leader, [f"http://{config.http_address}"])
     assert (await etcd(methods.HEALTH_CHECK)).status == m.ServingStatus.SERVING

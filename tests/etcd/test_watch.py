@@ -63,6 +63,22 @@ async def test_progress_is_told_only_after_all_earlier_events(etcd):
         assert (told, response.watch_id, response.header.revision) == (revisions, -1, revisions[-1])
 
 
+async def test_progress_on_request_reaches_the_revision_of_a_read_but_no_watch_that_has_not_begun(etcd):
+    """kube-apiserver assumes both from the version that is reported."""
+    with etcd.watch(b"k") as stream:
+        await stream.receive()
+        revision = await etcd.put(b"other")
+        stream.send(PROGRESS)
+        progress = await stream.receive()
+        assert (progress.watch_id, progress.header.revision, list(progress.events)) == (-1, revision, [])
+        assert (await create(stream, b"k", start_revision=revision + 3)).created
+        stream.send(PROGRESS)
+        with etcd.watch(b"k") as witness:  # its answer shows that the request above has been handled
+            witness.send(PROGRESS)
+            assert [(await witness.receive()).watch_id for _ in range(2)] == [0, -1]
+        assert (await create(stream, b"k")).created, "progress would make the second watch resume before its start"
+
+
 async def test_an_idle_watch_hears_the_revision_if_it_asked_for_that(etcd, monkeypatch):
     monkeypatch.setattr(watch, "PROGRESS_S", 0)
     monkeypatch.setattr(watches, "PROGRESS_S", 0)
