@@ -19,6 +19,7 @@ from paxoskv.kv.queries import Query, Selection, Shape, emptying, select
 from paxoskv.net import protocol
 
 RESPONSE_BYTES_MAX = 512 << 20
+_EXPIRY_POLL_S = 0.05
 _TURN_KEYS_MAX = 2_000
 _TURN_BYTES_MAX = 4 << 20
 _SCAN_S, KEY_S, _BYTE_S = 100e-6, 2e-6, 2e-9
@@ -97,6 +98,9 @@ def _answer_get(context: Context, key: bytes, error: RpcError | None) -> None:
 
 async def _read_many(context: Context, request: RangeRequest, query: Query) -> bytes:
     await context.fresh(request.serializable)
+    while context.machine.store.has_many_overdue(query.start, query.end):  # etcd's clients would not try again
+        await asyncio.sleep(_EXPIRY_POLL_S)
+        await context.fresh(request.serializable)
     async with scanning(context, keys_of(context, query)) as scan:
         return await scan.read(context.header(), request, context.machine.revision)
 

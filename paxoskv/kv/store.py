@@ -33,6 +33,9 @@ EXPIRY_KEYS_MAX = 1024
 EXPIRY_BYTES_MAX = 16 << 20
 """The limit on the size of the records that expire in one slot. The record that exceeds it still expires."""
 
+SKIPPED_KEYS_MAX = 100_000
+"""The most overdue keys that a read of an interval skips. That takes about 50 ms (P42)."""
+
 _NO_KEYS: dict[bytes, None] = {}
 _NOTHING = (0, 0)
 """The digest and the lease of an absent record."""
@@ -459,11 +462,18 @@ class Store:
         stored = self.stored_count(start, end)
         if not self.cutoff:
             return stored
-        overdue = self._deadlines.bisect_left(_due(self.cutoff))
+        overdue = self._overdue_count()
         if stored < overdue:
             return sum(1 for _ in self.keys_between(start, end))
         keys = (due[_DUE_BYTES:] for due in self._deadlines.islice(0, overdue))
         return stored - sum(1 for key in keys if start <= key and (not end or key < end))
+
+    def has_many_overdue(self, start: bytes, end: bytes) -> bool:
+        """Whether a read of an interval should wait, because it might have to skip too many overdue keys."""
+        return bool(self.cutoff) and min(self._overdue_count(), self.stored_count(start, end)) > SKIPPED_KEYS_MAX
+
+    def _overdue_count(self) -> int:
+        return int(self._deadlines.bisect_left(_due(self.cutoff)))
 
     def stored_keys(self, start: bytes, end: bytes, descending: bool = False) -> Iterator[bytes]:
         """Like `keys_between`, with the overdue keys."""

@@ -174,6 +174,9 @@ class Reads:
             return 0
         if kind:
             query = only_line(self._engine.machine, query, kind)
+        elif self._engine.machine.store.has_many_overdue(query.start, query.end):
+            waiter.fail(protocol.OVERLOADED, "many keys have expired at once, and are being removed: try again")
+            return 0
         try:
             page = self._engine.machine.query(query)
         except (Compacted, FutureRevision) as error:

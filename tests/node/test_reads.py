@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from paxoskv.client.client import SILENCE_S_MAX
-from paxoskv.kv import commands, operations
+from paxoskv.kv import commands, operations, store
 from paxoskv.kv.history import Segment
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import DEADLINE
@@ -356,6 +357,21 @@ def test_what_remains_of_a_lease_shrinks_though_the_log_is_idle() -> None:
     assert ask(theatre, L, LIN, lease)[4] == (lease, 5_000, 3_000, 0)
     theatre.lab.now_s += 20
     assert ask(theatre, LS, LIN, 0, 0)[4][0] == (lease, 5_000, 0, 0)
+
+
+def test_a_range_does_not_skip_more_overdue_keys_than_a_turn_allows(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P42: the client asks again, and the keys are gone by then."""
+    monkeypatch.setattr(store, "SKIPPED_KEYS_MAX", 2)
+    theatre = Theatre(replace(LIMITS, expiry_keys_max=1))
+    puts = [operations.put_with(b"k%d" % number, b"v", 10, operations.EXPIRES) for number in range(4)]
+    session = theatre.lab.engine.machine.sessions + 1
+    batch = [commands.open_session(), commands.write(session, 1, 0, operations.txn([], puts))]
+    statuses = []
+    for value in (commands.encode_batch(0, batch, [operations.STRICT_EXPIRY]), commands.encode_batch(11, []), b""):
+        theatre.lab.engine.propose(value)
+        theatre.lab.settle()
+        statuses.append([ask(theatre, R, LIN, start, b"", 0, 0)[0] for start in (b"k", b"k3")])
+    assert statuses == [[OK, OK], [protocol.OVERLOADED, OK], [OK, OK]]
 
 
 def test_the_ttl_of_a_key_is_not_reported_as_over_while_the_key_exists() -> None:
