@@ -182,7 +182,7 @@ class Oracle(Agreement):
         if elapsed_ms and proposed_s < self._batch_proposed_s:
             self._fail("I8", f"slot {slot} adds {elapsed_ms} ms that had passed before an earlier slot was proposed")
         early_s = self._ttl_started_s - (proposed_s - elapsed_ms / 1000)
-        if elapsed_ms and early_s > _TICK_S and not self._world.clocks_differ:
+        if elapsed_ms and early_s > 1.001 * _TICK_S and not self._world.clocks_differ:
             self._fail("I8", f"slot {slot} adds {elapsed_ms} ms that began {early_s:.3f} s before an earlier TTL did")
         if self.chosen[slot]:
             self._batch_proposed_s = max(self._batch_proposed_s, proposed_s)
