@@ -18,6 +18,7 @@ TTL_S_MIN = 2
 TTL_S_MAX = 9_000_000_000
 _RENEWALS_MAX = 512
 """Leases that one command renews."""
+_UNREAD_MAX = 10_000
 _PAGE = 2_000
 
 
@@ -46,7 +47,7 @@ async def revoke(context: Context, request: m.LeaseId) -> bytes:
 
 async def keep_alive(context: Context, _: object) -> None:
     """Answer LeaseKeepAlive. Requests that wait together are renewed by one command."""
-    call = context.call
+    call, unread = context.call, 0
     while (first := await call.receive()) is not None:
         ids = [decode(m.LeaseId, first, 16).ID]
         while len(ids) < _RENEWALS_MAX and (raw := call.take()) is not None:
@@ -56,7 +57,10 @@ async def keep_alive(context: Context, _: object) -> None:
         for lease_id in ids:
             ttl_ms = ttls_ms.get(_number(lease_id), 0)
             call.send(header + encode(m.LeaseResponse(None, lease_id, ttl_ms and max(1, ttl_ms // 1000))))
-        await context.writable()
+        # Responses may wait behind a large read on a slow link. Renewals must go on meanwhile.
+        unread = 0 if call.is_writable else unread + len(ids)
+        if unread > _UNREAD_MAX:
+            await context.writable()
     call.end()
 
 

@@ -7,6 +7,7 @@ import re
 import zlib
 from collections import Counter
 from contextlib import AsyncExitStack
+from functools import partial
 from io import BytesIO
 
 import aiohttp
@@ -347,3 +348,25 @@ async def test_a_json_event_that_is_written_in_pieces_is_one_chunk(http, port):
                     break
     values = [json.loads(chunk)["result"]["events"][0]["kv"]["value"] for chunk in chunks[1:3]]
     assert list(map(len, values)) == [1_333_336, 8]
+
+
+async def test_renewals_go_on_while_their_responses_wait_behind_a_large_read(config, http, stack):
+    port = Grpc()
+    await port.connect(stack, config.http_address)
+    for number in range(16):
+        await port.put(b"%d" % number, bytes(1 << 20))
+    await port.call(methods.GRANT, 600, 7)
+    with (
+        client.stream(port.channel, methods.KEEP_ALIVE) as renewals,
+        client.stream(port.channel, methods.RANGE) as read,
+    ):
+        port.channel.transport.pause_reading()  # the slowest link of all
+        read.send(m.RangeRequest(b"\0", b"\0"))
+
+        async def has(kind, count):
+            return (await counted(http))[kind, "ok"] >= count
+
+        await eventually(partial(has, "range", 1), 30)
+        for count in range(18, 22):
+            renewals.send(m.LeaseId(7))
+            await eventually(partial(has, "write", count), 30)
