@@ -39,12 +39,12 @@ class HttpCall:
 
     def __init__(self, request: web.Request, path: str, backlog: Backlog, token: str = "") -> None:
         self._backlog, self._transport = backlog, request.transport
-        given = {name: request.headers[header] for header, name in _METADATA.items() if header in request.headers}
+        headers, metadata = request.headers, {b":path": path.encode()}
+        for header in filter(headers.__contains__, _METADATA):  # a loop over all names would slow down every call
+            metadata[_METADATA[header]] = headers[header].encode(errors="replace")
         if token:
-            given[b"token"] = token
-        self.metadata: Mapping[bytes, bytes] = {
-            name: text.encode(errors="replace") for name, text in {b":path": path, **given}.items()
-        }
+            metadata[b"token"] = token.encode(errors="replace")
+        self.metadata: Mapping[bytes, bytes] = metadata
         self.peername = request.remote or ""
         # A certificate is no login here, as in etcd: it may be that of a proxy which passes on everybody's requests.
         self.certificate: dict[str, Any] | None = None

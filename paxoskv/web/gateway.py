@@ -29,6 +29,7 @@ BODY_BYTES_MAX = 3 << 20
 BODIES_BYTES_MAX = 256 << 20
 """Of all open requests together (P33)."""
 BODY_S = 30.0
+_SMALL_BYTES = 1 << 10
 _SLICE_S, _INFLATE_S = 0.002, 0.01
 
 METHODS = {url: route.method for route in ROUTES.values() for url in route.method.urls.split()}
@@ -44,6 +45,7 @@ _STATUSES = {
     Code.UNAVAILABLE: 503,
     Code.DEADLINE_EXCEEDED: 504,
 }
+_DECODER = json.JSONDecoder()
 _NOT_SPACE = re.compile(r"\S")
 
 
@@ -140,7 +142,7 @@ def parse(method: Method[Any, Any], body: bytes | bytearray) -> list[bytes]:
     try:
         text, at = body.decode(), 0
         while (start := _NOT_SPACE.search(text, at)) and (method.has_requests or not requests):
-            document, at = json.JSONDecoder().raw_decode(text, start.start())
+            document, at = _DECODER.raw_decode(text, start.start())
             requests.append(encode(from_json(method.request, document)))
     except (ValueError, RecursionError) as error:
         raise RpcError(Code.INVALID_ARGUMENT, f"the request is not valid: {error}") from None
@@ -157,6 +159,8 @@ async def _slices(method: Method[Any, Any], response: bytes, pacer: Pacer) -> As
 
 
 async def _json(method: Method[Any, Any], response: bytes, pacer: Pacer) -> bytes:
+    if len(response) <= _SMALL_BYTES:
+        return b"".join(transcode(method.response, response))
     return b"".join([text async for text in _slices(method, response, pacer)])
 
 
