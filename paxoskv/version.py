@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from functools import cache
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 
 @cache
