@@ -24,6 +24,7 @@ class Revision:
         self._progress = progress
         self._key = f"import-{secrets.token_hex(8)}"
         self._is_admin = True
+        self._compacted = 0
 
     async def raise_above(self, theirs: int) -> None:
         """Make all later revisions higher than `theirs`, and compact those that a client of etcd could ask for."""
@@ -63,6 +64,9 @@ class Revision:
         return ours
 
     async def _compact(self, revision: int) -> None:
+        if revision == self._compacted:
+            return
+        self._compacted = revision
         try:
             await self._target.compact(revision)
         except PermissionDenied:
