@@ -199,7 +199,7 @@ def _unwell(survey: Survey) -> Iterator[Problem]:
             if row.get("founded_otherwise"):
                 remedy = (
                     "The matching members continue without it. See “Mismatched initial states” in `paxoskv docs"
-                    " operations`."
+                    " repairs`."
                 )
             remedy += _rest(survey, members.get(row["node"]))
             yield Problem(WARNING, f"{name_of(row)}: {row['error']}", remedy, numbers(row))

@@ -106,7 +106,7 @@ class Divergence:
         return (
             f"the states of {groups} differ at slot {self._dispute.slot}, and there is no majority. The journal is not"
             " trimmed until they agree. Start any members that are down, or decide which state is right (`paxoskv"
-            " docs operations`, Diverged states)"
+            " docs repairs`, Diverged states)"
         )
 
     async def run(self) -> None:

@@ -155,7 +155,7 @@ class Acceptor:
             self.estranged = (
                 f"node {sender}, the leader under ballot {msg.ballot}, proposes another value in slot {msg.slot} than"
                 f" node {self._node} knows to be chosen: the two do not share a log. Node {self._node} has stopped"
-                " participating. Keep its directory until you know which is right (`paxoskv docs operations`,"
+                " participating. Keep its directory until you know which is right (`paxoskv docs repairs`,"
                 " Conflicting logs)"
             )
             return False

@@ -113,7 +113,7 @@ class Learner:
             if slot <= self._log.commit_slot or ours.ballot >= vote.ballot:
                 raise Implausible(
                     f"node {sender} says that another value was chosen in slot {slot} than node {self._node} knows: "
-                    "the two do not share a log, and learn nothing from each other (`paxoskv docs operations`, "
+                    "the two do not share a log, and learn nothing from each other (`paxoskv docs repairs`, "
                     "Conflicting logs)"
                 )
 
