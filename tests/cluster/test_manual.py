@@ -83,7 +83,7 @@ class Reader:
         """Run a block and return what it printed. Raises: AssertionError, if the page promises something else."""
         if block.language == "sh":
             out = self.run_in_shell(self.adapt(block.text))
-        elif "connect(" in block.text or "serve(" in block.text:
+        elif re.search(r"\b(connect|serve)\(", block.text):
             out = self.run(sys.executable, "-c", self.adapt(block.text))
         else:
             out = self.run_with_client(block.text)
