@@ -141,7 +141,7 @@ def parse(method: Method[Any, Any], body: bytes | bytearray) -> list[bytes]:
     requests: list[bytes] = []
     try:
         text, at = body.decode(), 0
-        while (start := _NOT_SPACE.search(text, at)) and (method.has_requests or not requests):
+        while (method.has_requests or not requests) and (start := _NOT_SPACE.search(text, at)):
             document, at = _DECODER.raw_decode(text, start.start())
             requests.append(encode(from_json(method.request, document)))
     except (ValueError, RecursionError) as error:

@@ -110,11 +110,7 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool, surplus: set[object]) -
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-        is_probe = request.path in OPEN and "Host" not in request.headers  # browsers always send one, HAProxy does not
-        # A browser names the origin of every POST. Without one, gRPC is served under any name, as it is over HTTP/2.
-        is_program = grpc_over_http1.is_grpc(request) and "Origin" not in request.headers
-        refusal = None if is_probe or is_program else hosts.refusal(request.headers)
-        if refusal is not None:
+        if (refusal := hosts.refusal(request.headers)) is not None and not _is_program(request):
             log.warning("request refused", extra={"remote": request.remote, "reason": refusal})
             await asyncio.sleep(REFUSAL_PAUSE_S)
             return _refused(request, refusal)
@@ -137,6 +133,14 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool, surplus: set[object]) -
             )
 
     return middleware
+
+
+def _is_program(request: web.Request) -> bool:
+    """Whether a request cannot come from a browser, so that it is served under any host name."""
+    if request.path in OPEN:
+        return "Host" not in request.headers  # browsers always send one, HAProxy does not
+    # A browser names the origin of every POST. Without one, gRPC is served under any name, as it is over HTTP/2.
+    return grpc_over_http1.is_grpc(request) and "Origin" not in request.headers
 
 
 def _refused(request: web.Request, reason: str) -> web.Response:
