@@ -98,6 +98,18 @@ def test_digits_after_a_zero_byte_are_octal_only_in_a_file_for_etcdctl() -> None
     assert sent(text.parse(b'\nput k "a\\012"'))[1] == [operations.put(b"k", b"a\n")]
 
 
+@pytest.mark.parametrize(
+    "ours", ["absent(a)\n", "version(a) = 0\n", "\nincr a", "\nput a b --ttl 5", '\nput a "b\\089"', "then"]
+)
+def test_a_file_that_etcdctl_would_refuse_is_read_as_our_own(ours: str) -> None:
+    plan = text.parse(f'{ours}\nput k "a\\012"\nput k"v w"'.encode())
+    assert sent(plan)[1][-2:] == [operations.put(b"k", b"a\x0012"), operations.put(b"k", b"v w")]
+
+
+def test_a_word_may_end_with_a_quote_in_a_file_for_etcdctl() -> None:
+    assert sent(text.parse(b'ver("k") = "0"\n\nput k a="b"'))[1] == [operations.put(b"k", b'a="b"')]
+
+
 def test_headings_and_empty_lines_end_sections_alike() -> None:
     headed = text.parse(b"if:\n\n  version(a) = 0\n\n# none\nthen\n  put a 1\n  put b 1\nelse\n\n  get a\n")
     spaced = text.parse(b'ver("a") = "0"\n\nput a 1\nput b 1\n\nget a\n\n')

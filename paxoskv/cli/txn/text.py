@@ -35,8 +35,12 @@ _WORD = rb"""\s* (?:
     (?P<bare>%b)
 )"""
 _IN_COMPARES = re.compile(_WORD % rb"""[^\s"']+""", re.VERBOSE | re.DOTALL)
-_IN_OPERATIONS = re.compile(_WORD % rb"""--[\w-]+=(?=["']) | \S+""", re.VERBOSE | re.DOTALL)
-"""As in etcdctl, a quote inside a word is part of it. Only the value of an option may follow without a space."""
+_IN_OPERATIONS = re.compile(
+    _WORD % rb"""[^\s"']++ (?= (?:"(?:[^"\\]|\\.)*" | '[^']*') (?:[\s\#]|--|$) ) | \S+""", re.VERBOSE | re.DOTALL
+)
+"""A quoted word needs no space before it, as in `put k"v w"`. Other quotes are part of their word, as in `{"a":1}`."""
+_IN_ETCDCTL_OPERATIONS = re.compile(_WORD % rb"""--[\w-]+=(?=["']) | \S+""", re.VERBOSE | re.DOTALL)
+"""A quote inside a word is part of it. Only the value of an option may follow without a space."""
 _PUNCTUATION = re.compile(rb"(!=|[()=<>])")
 
 
@@ -68,9 +72,10 @@ def _words(line: bytes, punctuated: bool, is_etcdctl: bool) -> Iterator[Word]:
     Between double quotes a backslash escapes as in Go. Single quotes keep everything as it is. The caller stops at a
     comment, which may contain anything. is_etcdctl: \\012 is a newline. In our own files it is a zero byte and 12.
     """
+    pattern = _IN_COMPARES if punctuated else _IN_ETCDCTL_OPERATIONS if is_etcdctl else _IN_OPERATIONS
     place, end = 0, len(line.rstrip())
     while place < end:
-        found = (_IN_COMPARES if punctuated else _IN_OPERATIONS).match(line, place, end)
+        found = pattern.match(line, place, end)
         assert found is not None, f"every rest of a line is a word: {line!r} from {place}"
         if found["open"]:
             raise BadRequest("a quote is opened and never closed")
@@ -126,6 +131,13 @@ _PROMPTS = {
 }
 """The prompts of `etcdctl txn -i`, which are headings in a copy of its session."""
 
+_ONLY_OURS = re.compile(
+    rb"""\s* (?: (?:delete|range|incr|append|absent|present)\b | \w+ \s* \( \s* [^\s"] ) |
+        .*? (?: \s--(?:end|ttl|previous|if-\w+|keep-lease)\b | (?<!\\) \\0 (?![0-7]{2}) )""",
+    re.VERBOSE,
+)
+"""Matches a line that etcdctl refuses: our operations, compares and options, or \\0 as a zero byte."""
+
 _FLAGS = {b"true": True, b"1": True, b"false": False, b"0": False}
 
 
@@ -134,7 +146,7 @@ def parse(text: bytes) -> Plan:
     lines = text.splitlines()
     plan = Plan()
     has_headings = any(_heading(line) is not None for line in lines)
-    is_etcdctl = not any(_label(line) in SECTIONS for line in lines)
+    is_etcdctl = not any(_label(line) in SECTIONS or _ONLY_OURS.match(line) for line in lines)
     section = 0
     for number, line in enumerate(lines, start=1):
         with _line(number):
