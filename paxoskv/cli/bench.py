@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from paxoskv.cli.failures import BUG, DENIED, DONE, UNAVAILABLE, Failure, failure_of
 from paxoskv.cli.load import ANY_KEY, OPERATIONS, PREFIX, STAMP_BYTES, VALUES, Job, Keys, job_line
@@ -41,6 +42,17 @@ HEAD_START_S = 0.1
 PRELOADING_MAX = 256
 DELETES_PER_TXN = 100
 _LINE_BYTES_MAX = 1 << 22
+_OF_MEASUREMENTS = (
+    "clients",
+    "connections",
+    "seconds",
+    "value_size",
+    "keys",
+    "processes",
+    "warmup",
+    "watchers",
+    "leases",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,8 +144,9 @@ def bench_command(
 
 
 def _only_clean(client: ClientOptions, clean: bool) -> int:
-    """Delete the keys of earlier runs. Raises: UsageError if that was not asked for."""
-    if not clean:
+    """Delete the keys of earlier runs. Raises: UsageError if that was not asked for, or a measurement was too."""
+    source = click.get_current_context().get_parameter_source
+    if not clean or any(source(name) is ParameterSource.COMMANDLINE for name in _OF_MEASUREMENTS):
         raise click.UsageError(f"Missing option '--op'. Choose from: {', '.join(OPERATIONS)}, watch.")
     counts = perform(client, lambda kv: _leftovers(kv, clean))
     print_result(client.as_json, counts, _leftovers_text(counts))
