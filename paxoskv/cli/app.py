@@ -109,7 +109,8 @@ def root(**_: object) -> None:
     Start a local cluster with `paxoskv cluster up`, then use put, get, range, cas and delete. `paxoskv docs` prints the
     manual. Client options can come before or after the command. `--` ends the options.
     """
-    check_variables(os.environ)
+    if click.get_current_context().invoked_subcommand != "node":  # which checks once it knows its directory
+        check_variables(os.environ)
 
 
 def main() -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from paxoskv import node
+from paxoskv.cli.envfiles import check_variables
 from paxoskv.cli.failures import Failure, UsageFailure
 from paxoskv.cli.output import print_message
 from paxoskv.node.config import ConfigError, NodeConfig, given, made, misspelt, settings
@@ -48,8 +49,12 @@ def node_command(file: Path | None, **flags: str | bool | None) -> int:
     Every setting can be a flag, an environment variable (PAXOSKV_NODE, PAXOSKV_DIR, ...) or a key in the file (node,
     dir, ...). Flags override the environment, which overrides the file.
     """
-    with _as_failures():
-        values = given(flags, os.environ, file)
+    values: dict[str, Any] = {}
+    try:
+        with _as_failures():
+            values = given(flags, os.environ, file)
+    finally:  # a stray character explains an invalid setting best
+        check_variables(os.environ, values.get("directory"))
     for line in misspelt(os.environ):
         print_message(f"warning: {line}")
     while True:

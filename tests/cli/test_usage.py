@@ -254,6 +254,16 @@ def test_a_node_that_has_run_with_misread_variables_goes_on(tmp_path: Path, caps
     assert capsys.readouterr().err.count("It is used unchanged") == 2
 
 
+def test_a_node_goes_on_also_if_a_flag_names_its_directory(
+    call: Call, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As in the systemd unit. With a corrected token, its peers would refuse it."""
+    (tmp_path / JOURNAL_NAME).touch()
+    monkeypatch.setenv("PAXOSKV_CLUSTER_TOKEN", "ours # the name")
+    outcome = call("node", "--dir", str(tmp_path))  # ends early, for lack of other settings
+    assert "It is used unchanged" in outcome.err
+
+
 def test_white_space_that_never_counted_is_no_mistake() -> None:
     """As a block of YAML leaves it behind a value."""
     check_variables(
