@@ -110,7 +110,8 @@ async def authenticate(context: Context, request: m.AuthenticateRequest) -> m.Au
         if failure.status == protocol.DENIED:
             raise (errors.login_failed if context.machine.rights.is_enforced else errors.auth_not_enabled)() from None
         raise errors.of_status(failure.status, str(failure)) from None
-    return m.AuthenticateResponse(token=logins.without_expiry(token))
+    is_password = not request.password.startswith(TOKEN_PREFIX)  # a token that expires must not buy one that lasts
+    return m.AuthenticateResponse(token=logins.lasting(token) if is_password else token)
 
 
 def _needs_early_token(context: Context) -> bool:

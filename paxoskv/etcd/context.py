@@ -175,7 +175,8 @@ class Context:
         """Find the user, by the token or else by the certificate. Return False if a login is required and missing."""
         metadata = self.call.metadata
         if (b"token" in metadata or b"authorization" in metadata) and (token := self._token()):
-            self.user = self.backend.clients.logins.user_of(token.removeprefix(b"Bearer ").decode(errors="replace"))
+            text = token.removeprefix(b"Bearer ").decode(errors="replace")
+            self.user = self.backend.clients.logins.user_of(text, may_last=True)
         elif certificate := self.call.peer.certificate:
             name = client_name(certificate)
             self.user = name if name is not None and is_name(name) else None

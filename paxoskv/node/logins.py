@@ -30,7 +30,8 @@ TOKEN_PREFIX = "pxt1."
 """The prefix of every token. No password may start with it."""
 TOKEN_S = 12 * 3600
 """How long a token is valid, by the clocks of the nodes. A change of password invalidates it at once."""
-_NEVER_S = 1 << 62
+_LASTING_S = 1 << 62
+"""Added to the expiry of a token of etcd's API. Only that API honours it, and so do nodes of 0.2.0 (P35)."""
 SECRET_CHARS_MAX = 1024
 
 CHECKING_MAX = 2
@@ -160,21 +161,20 @@ class Logins:
     def _token(self, user: str) -> str:
         return self._signed(user, self._rights().users[user].epoch, int(self._now_s()) + TOKEN_S)
 
-    def without_expiry(self, token: str) -> str:
-        """Return a token for the same login that ends only with its password. token: one that this node just issued.
+    def lasting(self, token: str) -> str:
+        """Return a token that etcd's API accepts until the password changes. token: one that this node just issued.
 
-        Clients of etcd cannot renew a token, and no node knows whether another one has seen it in use. This grants
-        nothing new, because whoever has a valid token can exchange it for a fresh one again and again.
+        Clients of etcd cannot renew a token, and no node knows whether another one has seen it in use.
         """
-        user, epoch, _ = unpack(urlsafe_b64decode(token.removeprefix(TOKEN_PREFIX))[:-_SIGNATURE_BYTES], 3)
-        return self._signed(user, epoch, _NEVER_S)
+        user, epoch, end_s = unpack(urlsafe_b64decode(token.removeprefix(TOKEN_PREFIX))[:-_SIGNATURE_BYTES], 3)
+        return self._signed(user, epoch, end_s + _LASTING_S)
 
     def _signed(self, user: str, epoch: int, end_s: int) -> str:
         claim = pack((user, epoch, end_s))
         return TOKEN_PREFIX + urlsafe_b64encode(claim + self._signature(claim)).decode()
 
-    def user_of(self, token: str) -> str | None:
-        """Return the user of a token, or None if the token is invalid or has expired."""
+    def user_of(self, token: str, may_last: bool = False) -> str | None:
+        """Return the user of a token, or None if it is invalid or has expired. may_last: see `lasting`."""
         try:
             raw = urlsafe_b64decode(token.removeprefix(TOKEN_PREFIX))
         except ValueError:
@@ -184,6 +184,8 @@ class Logins:
         if not rights.secret or not hmac.compare_digest(signature, self._signature(claim)):
             return None
         user, epoch, end_s = unpack(claim, 3)  # signed, so it is ours
+        if not may_last:
+            end_s %= _LASTING_S
         counts = isinstance(user, str) and epoch == rights.epoch_of(user) and self._now_s() < end_s
         return user if counts and user in rights.users else None
 

@@ -70,6 +70,21 @@ async def test_a_token_ends_with_its_password_and_not_with_time(etcd, ana, monke
     assert await error_of(ana.grant()) == "UNAUTHENTICATED invalid auth token"
 
 
+async def test_only_etcds_api_accepts_its_token_for_longer_than_others(ana, http, config, monkeypatch):
+    exchanged = await ana(methods.AUTHENTICATE, "ana", ana.channel.metadata[b"token"].decode())
+    monkeypatch.setattr("paxoskv.node.logins.TOKEN_S", -1)
+    old = (await ana(methods.AUTHENTICATE, "ana", "secret")).token
+    with pytest.raises(paxoskv.LoginFailed):
+        async with paxoskv.connect(config.listen_client, user="ana", password=old, timeout_s=30) as kv:
+            await kv.get("a/k")
+    login = {"user": "ana", "password": old}
+    async with http.post("/page/login", json=login, headers={"Origin": f"http://{config.http_address}"}) as answer:
+        assert "the token has expired" in await answer.text()
+    assert "authentication failed" in await error_of(ana(methods.AUTHENTICATE, "ana", old))
+    ana.channel.metadata[b"token"] = (await ana(methods.AUTHENTICATE, "ana", exchanged.token)).token.encode()
+    assert await error_of(ana.grant()) == "UNAUTHENTICATED invalid auth token", "a token buys no lasting one"
+
+
 async def test_a_user_has_only_the_keys_of_her_roles_on_both_ports(ana, config):
     await ana.put(b"a/k")
     assert await ana.keys(b"a/", b"a0") == [b"a/k"]
