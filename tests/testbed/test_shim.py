@@ -165,6 +165,13 @@ def test_the_wall_clock_jumps_and_no_other(run: Callable[[str], Any], page: Page
     assert 0.55 < told["monotonic"] < 30
 
 
+def test_all_clocks_skip_time(run: Callable[[str], Any], page: Page) -> None:
+    page.skip_to(86_400)
+    wall_s, monotonic_s = run("import time; print([time.time(), time.monotonic()])")
+    assert abs(wall_s - time.time() - 86_400) < 60
+    assert abs(monotonic_s - time.monotonic() - 86_400) < 60
+
+
 @pytest.mark.parametrize("rate", [0.5, 4.0])
 def test_clocks_run_at_another_rate_and_waiting_goes_by_them(
     run: Callable[[str], Any], page: Page, rate: float

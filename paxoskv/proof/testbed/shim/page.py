@@ -20,10 +20,11 @@ _FIELDS = {
     "wall_offset_ns": ("=q", 24),
     "kill_at_sync": ("=Q", 32),
     "lookup_ms": ("=Q", 40),
+    "skipped_ns": ("=q", 48),
 }
 """The format and offset of each field."""
 _COUNTERS = struct.Struct("=5Q")
-_COUNTERS_AT = 48
+_COUNTERS_AT = 56
 
 
 class Counters(NamedTuple):
@@ -87,6 +88,10 @@ class Page:
     def step_wall_clock(self, offset_s: float) -> None:
         """Set the wall clock, and no other clock, `offset_s` ahead."""
         self._order("wall_offset_ns", round(offset_s * 1e9))
+
+    def skip_to(self, offset_s: float) -> None:
+        """Set all clocks `offset_s` ahead, as if that time had passed. The offset must never shrink."""
+        self._order("skipped_ns", round(offset_s * 1e9))
 
     def kill_at_sync(self, number: int) -> None:
         """Kill the process when it begins the sync with this number, counted from 1 by `counters.syncs`. 0 is never."""

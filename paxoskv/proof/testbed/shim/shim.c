@@ -44,6 +44,7 @@ struct page {
     _Atomic int64_t wall_offset_ns;
     _Atomic uint64_t kill_at_sync; /* the sync of this number, counted from 1, kills the process and does nothing */
     _Atomic uint64_t lookup_ms; /* how long it takes to look up the name of a host */
+    _Atomic int64_t skipped_ns; /* all clocks have skipped this much time */
     /* counters */
     _Atomic uint64_t syncs;
     _Atomic uint64_t syncs_slow;
@@ -281,7 +282,7 @@ static int is_faked(clockid_t clock) {
 
 static int64_t ahead_ns(clockid_t clock) {
     int is_wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
-    return current_drift_ns() + (is_wall ? page->wall_offset_ns : 0);
+    return current_drift_ns() + page->skipped_ns + (is_wall ? page->wall_offset_ns : 0);
 }
 
 static void from_ns(int64_t ns, struct timespec *time) {
