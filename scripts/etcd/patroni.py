@@ -38,10 +38,14 @@ LEADER_KEY = base64.b64encode(b"/service/demo/leader").decode()
 
 
 class Database:
-    """One Patroni and its PostgreSQL."""
+    """One Patroni and its PostgreSQL. variables: more settings of Patroni, as environment variables."""
 
-    def __init__(self, number: int, run: Run, python: Path, base_port: int) -> None:
+    def __init__(
+        self, number: int, run: Run, python: Path, base_port: int, ttl_s: int = TTL_S, **variables: str
+    ) -> None:
         self.name = f"pg{number}"
+        log_format = f"%(asctime)s {self.name} %(levelname)s %(message)s"
+        self._variables = {"PATH": os.defpath, "PATRONI_LOG_FORMAT": log_format, **variables}
         self._python, self._log, self._programs = python, run.log, _postgresql()
         self._port = base_port + 10 + number
         self._directory = run.directory / self.name
@@ -53,7 +57,7 @@ class Database:
             api_port=self._port + 10,
             programs=self._programs,
             directory=self._directory,
-            ttl_s=TTL_S,
+            ttl_s=ttl_s,
             password=PASSWORD,
         )
         (self._directory / "patroni.yml").write_text(configuration)
@@ -66,7 +70,7 @@ class Database:
         self._patroni = subprocess.Popen(
             [self._python, "-m", "patroni", "patroni.yml"],
             cwd=self._directory,
-            env={"PATH": os.defpath, "PATRONI_LOG_FORMAT": f"%(asctime)s {self.name} %(levelname)s %(message)s"},
+            env=self._variables,
             user=USER,
             stdout=self._log,
             stderr=subprocess.STDOUT,
@@ -146,12 +150,17 @@ class Trial:
         wait_for("two replicas", lambda: self._primaries[-1].sql(streaming) == "2", 180)
 
 
-def suite(run: Run) -> Outcomes:
-    """Run the trial. Raises: ClickException at the first thing that does not hold."""
+def install(run: Run, version: str) -> Path:
+    """Return a Python with this version of Patroni. Raises: Missing."""
     _postgresql()
     run.directory.chmod(0o755)
     # Not in build/etcd, which USER may be unable to reach.
-    python = python_with("patroni[etcd3]==4.1.5 psycopg2-binary", run.directory / "patroni")
+    return python_with(f"patroni[etcd3]=={version} psycopg2-binary", run.directory / "patroni")
+
+
+def suite(run: Run) -> Outcomes:
+    """Run the trial. Raises: ClickException at the first thing that does not hold."""
+    python = install(run, "4.1.5")
     base_port = run.base_port or free_base(23)  # the databases use the ports from 11 to 23 above it
     with servers(run.server, run.directory, base_port) as running, ExitStack() as stack:
         databases = []

@@ -71,10 +71,12 @@ def leader_of(endpoints: list[str]) -> str:
     return wait_for("a leader", leaders)[0]
 
 
-def call(endpoint: str, method: str, **fields: object) -> Any:
-    """Call a method through the JSON gateway. Raises: OSError."""
+def call(endpoint: str, method: str, *, token: str = "", **fields: object) -> Any:
+    """Call a method through the JSON gateway. token: that of a login. Raises: OSError."""
     without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with without_proxy.open(f"http://{endpoint}/v3/{method}", json.dumps(fields).encode(), timeout=10) as answer:
+    headers = {"Authorization": token} if token else {}
+    request = urllib.request.Request(f"http://{endpoint}/v3/{method}", json.dumps(fields).encode(), headers)
+    with without_proxy.open(request, timeout=10) as answer:
         return json.load(answer)
 
 
