@@ -28,6 +28,8 @@ class Learner:
         self._timing = timing
         self._told: dict[Ballot, Slot] = {}
         self._known: dict[NodeId, Slot] = {}
+        self._compacted: dict[NodeId, Slot] = {}
+        self._turn = 0
         self._asked_s = float("-inf")
 
     def choose_next(self, out: Effects) -> None:
@@ -77,8 +79,19 @@ class Learner:
             out.load.append(Load(self._node, slot, log.sound_to(slot)))
         elif slot <= self._known.get(peer, 0) and not log.is_full:
             self._asked_s = now
+            if slot <= self._compacted.get(peer, 0):
+                peer = self._next_teacher(slot)
             to_slot = log.lost_to(slot) if slot <= log.known_slot else self._known[peer]
             out.send_now.append(Envelope(peer, CatchUp(slot, min(to_slot, self._known[peer]))))
+
+    def _next_teacher(self, slot: Slot) -> NodeId:
+        """Return each peer that knows `slot` in turn.
+
+        A peer that has trimmed the slot may have no checkpoint that it can send, because its state is disputed (P49).
+        """
+        able = sorted(self.teachers(slot))
+        self._turn += 1
+        return able[self._turn % len(able)]
 
     def teachers(self, slot: Slot) -> list[NodeId]:
         """The peers that know `slot` to be chosen, the best informed first."""
@@ -125,7 +138,7 @@ class Learner:
                 self._adopt(slot, vote, out)
         if log.commit_slot == before:
             if not msg.votes and msg.compacted_slot > before:
-                out.behind = sender
+                out.behind, self._compacted[sender] = sender, msg.compacted_slot
             elif msg.votes and msg.votes[-1][0] <= before:
                 out.note("late lesson", f"from node {sender}")
             return

@@ -433,7 +433,7 @@ class Cluster:
         for load in out.load:
             self._answer_load(node, load)
         if out.behind is not None:
-            self.behind[node.id] = out.behind
+            self.behind.setdefault(node.id, out.behind)  # a node copies one state at a time
         for offset, (slot, value) in enumerate(out.chosen, 1):
             assert slot == before + offset, f"node {node.id}: slot {slot} handed out after {before + offset - 1}"
             self.oracle.check_chosen(slot, value, f"node {node.id} applied")

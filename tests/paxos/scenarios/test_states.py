@@ -39,6 +39,25 @@ def test_who_lacks_what_is_trimmed_needs_a_state_and_goes_on_from_it(c: Cluster)
     assert c.behind == {}
 
 
+def test_a_node_that_gets_no_state_from_the_leader_asks_the_other_members_in_turn(c: Cluster) -> None:
+    """P49: in a tie between two states, the leader may have no checkpoint from before the difference."""
+    asked = []
+    for _ in range(40):
+        c.tick(0.05)
+        if c.behind:
+            asked.append(c.behind.pop(3))
+    assert asked[:5] == [1, 2, 1, 2, 1]
+
+
+def test_slots_that_only_the_leader_has_trimmed_are_learned_from_another_member(c: Cluster) -> None:
+    c.write(1, b"x", b"y", b"z")
+    c.compact(1, 7)
+    c.behind[3] = 2
+    c.take_over(3, 2, slot=5)
+    c.tick(2)
+    assert c.commit_slots() == {1: 10, 2: 10, 3: 10}
+
+
 def test_a_state_is_followed_by_the_votes_that_were_waiting_for_it(c: Cluster) -> None:
     """P14: the leader has confirmed them already."""
     c.write(1, b"x", b"y")
