@@ -74,6 +74,7 @@ async def _write(context: Context, path: Path) -> None:
         if process.returncode:
             raise OSError(complaint.decode(errors="replace").strip()[-400:] or f"exit code {process.returncode}")
     finally:
+        backend.node.backups.abandon(connection)
         if process.returncode is None:
             with suppress(ProcessLookupError):
                 process.kill()

@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot
@@ -35,6 +35,13 @@ _TOO_OLD = (
 log = logging.getLogger(__name__)
 
 
+class _Backup(NamedTuple):
+    """asked: the requests for parts, each with its offset. None ends the backup."""
+
+    connection: object
+    asked: asyncio.Queue[tuple[Waiter, int] | None]
+
+
 class Backups:
     """Answers BACKUP and PART.
 
@@ -53,31 +60,36 @@ class Backups:
         self._copy = copy
         self._spawn = spawn
         self._newest = 0
-        self._asked: dict[int, asyncio.Queue[tuple[Waiter, int]]] = {}
+        self._open: dict[int, _Backup] = {}
         self.handlers: dict[int, Handler] = {
             protocol.BACKUP: self._backup,
             protocol.PART: self._part,
         }
 
+    def abandon(self, connection: object) -> None:
+        """End the backups of a connection that will ask for no more parts, and free their disk space."""
+        for backup in self._open.values():
+            if backup.connection is connection:
+                backup.asked.put_nowait(None)
+
     def _backup(self, request: Request, waiter: Waiter, connection: object) -> Act:
         if len(request) != 3:
             raise ProtocolError(f"a request for a backup has 3 items, not {len(request)}")
-        # Columns came with the first release that reads every state. An earlier client would report some as damaged.
-        is_old_client = not getattr(connection, "reads_columns", True)
-        return partial(self._reads.read, request[2], 0, partial(self._begin, is_old_client), waiter)
+        return partial(self._reads.read, request[2], 0, partial(self._begin, connection), waiter)
 
-    def _begin(self, is_old_client: bool, waiter: Waiter) -> None:
+    def _begin(self, connection: object, waiter: Waiter) -> None:
         """Start a backup. The state is now as fresh as the client requested."""
         if not self._reads.may_copy(waiter):  # the rights may have changed since the request arrived
             return
-        if is_old_client and not self._machine.is_plain:
+        # Columns came with the first release that reads every state. An earlier client would report some as damaged.
+        if not getattr(connection, "reads_columns", True) and not self._machine.is_plain:
             waiter.unavailable(_TOO_OLD)
             return
-        if len(self._asked) == BACKUPS_MAX:
+        if len(self._open) == BACKUPS_MAX:
             waiter.fail(protocol.OVERLOADED, f"{BACKUPS_MAX} backups of this node are under way: wait for one")
             return
         self._newest += 1
-        self._asked[self._newest] = asyncio.Queue()
+        self._open[self._newest] = _Backup(connection, asyncio.Queue())
         self._spawn(self._serve(self._newest, waiter), f"backup {self._newest}")
 
     async def _serve(self, backup: int, waiter: Waiter) -> None:
@@ -86,26 +98,26 @@ class Backups:
             file = await self._copy()
         except DiskFull as error:
             waiter.fail(protocol.DISK_FULL, f"this node has no room for a copy of its state: {error}")
-            del self._asked[backup]
+            del self._open[backup]
             return
         except (CheckpointDamaged, BadSnapshot) as error:
             log.error("a copy of the state cannot be written", extra={"backup": backup, "reason": str(error)})
             waiter.unavailable(f"this node cannot write a copy of its state: {error}")
-            del self._asked[backup]
+            del self._open[backup]
             return
         log.info("backup", extra={"backup": backup, "bytes": file.size})
         try:
             waiter.sink.answer(waiter.number, protocol.OK, backup, file.size)
             async with asyncio.timeout(PATIENCE_S) as patience:
                 at = 0
-                while at < file.size:
-                    at = await self._send(file, *await self._asked[backup].get())
+                while at < file.size and (part := await self._open[backup].asked.get()):
+                    at = await self._send(file, *part)
                     patience.reschedule(asyncio.get_running_loop().time() + PATIENCE_S)
         except TimeoutError:
             log.warning("the client of a backup is gone", extra={"backup": backup})
         finally:
             file.close()
-            del self._asked[backup]
+            del self._open[backup]
 
     def _part(self, request: Request, waiter: Waiter, _: object) -> Act | None:
         if len(request) != 4:
@@ -114,11 +126,10 @@ class Backups:
         return partial(self._ask, backup, offset, waiter)
 
     def _ask(self, backup: int, offset: int, waiter: Waiter) -> None:
-        asked = self._asked.get(backup)
-        if asked is None:
+        if backup not in self._open:
             waiter.unavailable(f"backup {backup} is over: it was sent completely, or was idle for {PATIENCE_S:g} s")
         else:
-            asked.put_nowait((waiter, offset))
+            self._open[backup].asked.put_nowait((waiter, offset))
 
     async def _send(self, file: HeldFile, waiter: Waiter, offset: int) -> int:
         """Send the requested part once the connection is writable, and return the offset of its end.

@@ -170,7 +170,7 @@ class Node:
     read leases it also counts the time in which the machine is suspended, which log time does not. told: the member
     list that the node received if it joined later.
     watchdog, recent: measure the event loop and the node's activity; the caller runs them. service: serves the clients.
-    status: answers STATUS. upgrade: answers UPGRADE.
+    status: answers STATUS. upgrade: answers UPGRADE. backups: answers BACKUP.
     on_state_replaced, before_retiring: callbacks for other ports, whose clients have to reconnect at these moments.
     on_serving: called when the ports are open.
     """
@@ -226,8 +226,8 @@ class Node:
         )
         self.upgrade = Upgrade(engine, handshake, service)
         self.status.gauges.update(self.upgrade.gauges())
-        backups = Backups(machine, service.reads, self._checkpointer.copy, supervisor.spawn)
-        service.requests.add(backups.handlers, service.reads.may_copy)
+        self.backups = Backups(machine, service.reads, self._checkpointer.copy, supervisor.spawn)
+        service.requests.add(self.backups.handlers, service.reads.may_copy)
         self._changes = self._member_changes(journal)
         self._clients = self._serve_clients(journal)
         self._ticker = self._make_ticker()

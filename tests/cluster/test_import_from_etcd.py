@@ -116,6 +116,7 @@ async def test_the_revision_ends_above_that_of_etcd(start_etcd, target, kv, monk
     await copy(etcd.addresses, target)
     assert [entry.modified > last async for entry in kv.scan("")] == [True]
     assert (await kv.status())["can_downgrade"] == was_upgraded
+    assert ((await kv.sync()).revision < 2 * last) == was_upgraded, "a new cluster jumps"
     async with await dial(target.http_address) as channel:
         with Etcd(channel).watch(b"k", start_revision=last + 1) as stream:
             await stream.receive()

@@ -5,6 +5,7 @@ import pytest
 from paxoskv.backup.reader import open_backup
 from paxoskv.etcd import client, messages as m, methods, snapshot
 from paxoskv.grpc.protobuf import decode
+from paxoskv.node.backups import BACKUPS_MAX
 from tests.etcd.conftest import error_of
 from tests.support import eventually
 
@@ -39,5 +40,6 @@ async def test_a_snapshot_is_a_backup_with_a_size_that_etcdctl_accepts(etcd, con
 )
 async def test_a_snapshot_that_cannot_be_written_fails_with_the_reason(etcd, monkeypatch, name, replacement, reason):
     monkeypatch.setattr(snapshot, name, replacement)
-    assert (await error_of(saved(etcd))).endswith(reason)
+    for _ in range(BACKUPS_MAX + 1):  # a failed attempt leaves no copy of the state behind
+        assert (await error_of(saved(etcd))).endswith(reason)
     assert await etcd.put(b"k")
