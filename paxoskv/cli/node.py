@@ -20,6 +20,7 @@ from paxoskv.node.exits import QUARANTINED, NodeFailure, as_failure
 from paxoskv.node.joining import join, must_rejoin
 from paxoskv.node.preflight import check_settings, wait_for_certificates
 from paxoskv.node.service_manager import announced
+from paxoskv.storage.directory import directory_id
 from paxoskv.storage.errors import StorageError
 
 if TYPE_CHECKING:
@@ -62,11 +63,11 @@ def node_command(file: Path | None, **flags: str | bool | None) -> int:
             config = made(join(values, settings(), print_message, _waiting), file)
         if config.insecure:
             print_message(_warning(config))
-        started_on = _directory_id(config.directory)
+        started_on = directory_id(config.directory)
         code = node.run(config, _doors(config))
         if code != QUARANTINED or not config.rejoin:
             return code
-        was_exchanged = started_on not in (None, _directory_id(config.directory))  # as by a disk that is mounted late
+        was_exchanged = started_on not in (None, directory_id(config.directory))  # as by a disk that is mounted late
         if not was_exchanged and not must_rejoin(values):
             return code
         values.pop("bootstrap", None)  # whatever is in the directory now, this cluster has been founded
@@ -84,15 +85,6 @@ def _as_failures() -> Iterator[None]:
         raise Failure(as_failure(error).code, "storage", str(error)) from None
     except NodeFailure as failure:
         raise Failure(failure.code, "usage", str(failure)) from None
-
-
-def _directory_id(directory: Path) -> tuple[int, int] | None:
-    """Return the device and the inode of a directory, or None if there is none."""
-    try:
-        found = directory.stat()
-    except OSError:
-        return None
-    return found.st_dev, found.st_ino
 
 
 @asynccontextmanager

@@ -62,7 +62,7 @@ from paxoskv.paxos.log import Log
 from paxoskv.paxos.replica import Replica, Settings
 from paxoskv.paxos.timing import Timing
 from paxoskv.storage.checkpoints import Checkpoints
-from paxoskv.storage.directory import quarantine
+from paxoskv.storage.directory import directory_id, quarantine
 from paxoskv.storage.errors import JournalCorrupt, StorageError
 from paxoskv.storage.files import guard
 from paxoskv.storage.folder import Folder
@@ -119,6 +119,7 @@ async def serve(
         async with AsyncExitStack() as stack:
             credentials = _read_certificates(config)
             stack.enter_context(DirectoryLock(config.directory))
+            started_on = directory_id(config.directory)
             client_socket = stack.enter_context(await bind(config.listen_client, "clients"))
             peer_socket = stack.enter_context(await bind(config.listen_peer, "peers"))
             to_tell = [await stack.enter_async_context(door(config, credentials)) for door in doors]
@@ -143,7 +144,8 @@ async def serve(
             try:
                 await supervisor.wait(stop)
             except Quarantined as failure:
-                quarantine(config.directory, str(failure))
+                if directory_id(config.directory) == started_on:  # a disk mounted since belongs to another member
+                    quarantine(config.directory, str(failure))
                 raise
             except Removed:
                 await node.retire()

@@ -71,6 +71,15 @@ def check_finished(directory: Path) -> None:
     )
 
 
+def directory_id(directory: Path) -> tuple[int, int] | None:
+    """Return the device and the inode of a directory, or None if there is none."""
+    try:
+        found = directory.stat()
+    except OSError:
+        return None
+    return found.st_dev, found.st_ino
+
+
 def sync(path: Path) -> None:
     """Flush a file, or the names in a directory, to the disk. Raises: OSError."""
     fd = os.open(path, os.O_RDONLY)

@@ -8,7 +8,7 @@ import os
 import signal
 import socket
 import sqlite3
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,9 @@ from paxoskv.kv.machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node import process, server
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.exits import BUG, NOT_YET, OK, USAGE, NodeFailure
+from paxoskv.node.exits import BUG, NOT_YET, OK, USAGE, NodeFailure, Quarantined
+from paxoskv.node.handshake import REMOVED_REMEDY
+from paxoskv.node.obsolete import is_obsolete
 from paxoskv.node.ports import cannot_listen
 from paxoskv.node.process import run
 from tests.cluster.wire import plain_client, wire
@@ -215,3 +217,22 @@ def test_a_process_that_loads_its_state_ends_at_sigterm_at_once(
     assert run(config_in(tmp_path, ports)) == OK
     assert left == [OK]
     assert "stopped during startup" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("is_exchanged", [False, True])
+async def test_a_refusal_does_not_quarantine_a_disk_that_was_mounted_after_the_start(
+    tmp_path: Path, ports: PortLease, is_exchanged: bool
+) -> None:
+    """The mount point may hold the files of a former member, and the late disk those of the current one."""
+    config = config_in(tmp_path, ports)
+
+    def refuse(node: server.Node) -> None:
+        if is_exchanged:
+            config.directory.rename(tmp_path / "hidden")
+            config.directory.mkdir()
+        node.parts.mesh.handshake.on_forgotten(2, REMOVED_REMEDY)
+
+    door = nullcontext(lambda node: node.on_serving.append(lambda: refuse(node)))
+    with pytest.raises(Quarantined):
+        await server.serve(config, asyncio.Event(), doors=[lambda *_: door])
+    assert is_obsolete(config.directory) != is_exchanged
