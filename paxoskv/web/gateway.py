@@ -121,10 +121,10 @@ class Gateway:
                         raise errors.too_large()
                     if self._bodies_bytes > BODIES_BYTES_MAX:
                         raise errors.too_many_requests()
-        except (TimeoutError, ConnectionError, web.RequestPayloadError, zlib.error):
-            raise errors.own(
-                Code.INVALID_ARGUMENT, f"the request is damaged, or not complete after {BODY_S:g} s"
-            ) from None
+        except TimeoutError:  # the node itself may have been paused, so the client should try again
+            raise errors.own(Code.UNAVAILABLE, f"the request was not complete after {BODY_S:g} s") from None
+        except (ConnectionError, web.RequestPayloadError, zlib.error):
+            raise errors.own(Code.INVALID_ARGUMENT, "the request is damaged") from None
 
 
 def _inflater(encoding: str) -> zlib._Decompress | None:

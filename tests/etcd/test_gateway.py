@@ -1,5 +1,6 @@
 """The JSON gateway, and what else etcd has on its port."""
 
+import asyncio
 import json
 from dataclasses import replace
 
@@ -36,6 +37,17 @@ async def test_json_is_written_and_read_as_etcd_does(http):
     for body in "", "{", "[]", '{"key": "!"}', '{"key": "aw==", "lease": 1.5}', "[" * 5000:
         assert (await post(http, "/v3/kv/put", body))[0] == 400
     assert [(await post(http, path, {}))[0] for path in ("/v3/kv/none", "/v3alpha/kv/put")] == [404, 404]
+
+
+async def test_a_body_that_is_late_may_be_sent_again(http, monkeypatch):
+    async def never_complete():
+        yield b"{"
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr("paxoskv.web.gateway.BODY_S", 0.01)
+    async with http.post("/v3/kv/put", data=never_complete()) as answer:
+        assert answer.status == 503
+        assert "not complete after" in (await answer.json())["message"]
 
 
 async def test_a_response_that_is_converted_in_slices_is_complete(http, etcd):
