@@ -65,6 +65,9 @@ LEFT_SHARE = 32
 REST_SHARE = 4
 """After making a piece, the checkpointer pauses this many times as long, so that the loop can do other work."""
 
+PIECE_S_MAX = 1.0
+"""A piece that seems to take longer was interrupted, as by a suspended machine. That time earns no pause."""
+
 PART_BYTES_MAX = 256 << 10
 """The most bytes of a checkpoint that are sent to a peer at once."""
 ASKED_MAX = 16
@@ -300,7 +303,7 @@ class Checkpointer:
                 return
             took_s = self._clock() - began_s
             yield piece
-            await asyncio.sleep(self._rest_share * took_s)
+            await self._rest(took_s)
 
     async def _check(self, pieces: AsyncIterator[bytes]) -> None:
         """Check that these pieces could be loaded at startup, with the same pauses. Raises: BadSnapshot."""
@@ -308,8 +311,11 @@ class Checkpointer:
         async for piece in pieces:
             began_s = self._clock()
             verification.take(piece)
-            await asyncio.sleep(self._rest_share * (self._clock() - began_s))
+            await self._rest(self._clock() - began_s)
         verification.end()
+
+    async def _rest(self, took_s: float) -> None:
+        await asyncio.sleep(self._rest_share * min(took_s, PIECE_S_MAX))
 
     # For peers that are far behind
 

@@ -26,6 +26,8 @@ PROGRESS_REVISIONS_MIN = 64
 """The fewest revisions between two progress messages, however short the history is."""
 SYNC_PROGRESS_S = 0.25
 """A client that waits for a sync considers a node dead if it is silent for a second."""
+REST_S_MAX = 1.0
+"""The longest pause of a `Throttle`. Work that seems to take longer was interrupted, as by a suspended machine."""
 
 
 class TooManyWatches(Exception):
@@ -287,7 +289,7 @@ class Throttle:
         began_s = self._clock()
         self._work()
         ended_s = self._clock()
-        self._rests_until_s = 2 * ended_s - began_s
+        self._rests_until_s = ended_s + min(ended_s - began_s, REST_S_MAX)
         self._is_due = False
         if self._is_wanted:
             self._schedule()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from paxoskv.node.watches import Throttle
+from paxoskv.node.watches import REST_S_MAX, Throttle
 from tests.node.lab import Lab
 
 
@@ -48,6 +48,16 @@ def test_it_rests_for_as_long_as_it_took() -> None:
     labourer.lab.let_pass(0.005)
     assert labourer.pieces == 1
     labourer.lab.let_pass(0.002)
+    assert labourer.pieces == 2
+
+
+def test_a_process_that_was_paused_in_the_work_does_not_rest_as_long_again() -> None:
+    labourer = Labourer()
+    labourer.takes_s, labourer.wants_more = 3600, 1
+    labourer.throttle.run_soon()
+    labourer.lab.end_turn()
+    labourer.takes_s = 0
+    labourer.lab.let_pass(REST_S_MAX + 0.001)
     assert labourer.pieces == 2
 
 
