@@ -211,10 +211,11 @@ async def get_role(context: Context, request: m.RoleRequest) -> m.AuthRoleGetRes
     known = context.machine.rights
     if context.user not in known.users or swapped(request.role) not in known.users[context.user].roles:
         context.check_admin()
-    permissions = [
-        m.Permission(m.PermissionType(_ACCESS.index(access)), start, b"" if end == start + b"\0" else end or b"\0")
-        for (start, end), access in sorted(_role(known, request.role).items())
-    ]
+    first = b"" if request.role == ROOT else b"\0"  # as in etcd; undoes `_bounds`
+    permissions = []
+    for (start, end), access in sorted(_role(known, request.role).items()):
+        range_end = b"" if end == start + b"\0" else end or b"\0"
+        permissions.append(m.Permission(m.PermissionType(_ACCESS.index(access)), start or first, range_end))
     return m.AuthRoleGetResponse(perm=permissions)
 
 

@@ -62,7 +62,7 @@ async def proclaim(context: Context, request: m.ProclaimRequest) -> bytes:
 async def resign(context: Context, request: m.ResignRequest) -> bytes:
     """Answer Resign."""
     own = _given(request.leader)
-    reply = await context.write(_only_if(ops.CREATED, own.key, own.rev, (ops.DELETE, own.key)))
+    reply = await context.write(_only_if(ops.CREATED, own.key, max(own.rev, 0), (ops.DELETE, own.key)))
     return context.backend.header(reply[1])
 
 

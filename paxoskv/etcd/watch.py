@@ -144,6 +144,8 @@ class _Stream(Watcher):
             self._add(request, protocol.OK)
 
     def _why_not(self, request: WatchCreateRequest, start: bytes, end: bytes) -> str:
+        if request.start_revision < 0:
+            return errors.compacted().message
         try:
             self.context.check_read(start, end)
         except RpcError as error:

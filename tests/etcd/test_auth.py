@@ -207,6 +207,13 @@ async def test_a_lock_request_keeps_its_place_when_it_is_repeated_with_a_login(e
     assert (await etcd(methods.RANGE, key)).kvs[0].create_revision == place
 
 
+async def test_a_permission_from_the_first_key_is_shown_as_it_was_granted(etcd):
+    everything = m.Permission(m.PermissionType.READ, b"\0", b"\0")
+    await etcd(methods.ROLE_ADD, "reader")
+    await etcd(methods.ROLE_GRANT, "reader", everything)
+    assert (await etcd(methods.ROLE_GET, "reader")).perm == [everything]
+
+
 async def test_users_and_roles_are_listed_and_protected(etcd, ana):
     assert (await etcd(methods.USER_LIST)).users == ["ana", "root"]
     assert (await etcd(methods.ROLE_LIST)).roles == ["admin", "root"]

@@ -72,6 +72,7 @@ async def test_an_observer_sees_every_leader_and_what_it_proclaims(etcd):
         first = (await etcd(methods.CAMPAIGN, b"e", await etcd.grant(), b"one")).leader
         assert (await observer.receive()).kv.value == b"one"
         second = asyncio.create_task(etcd(methods.CAMPAIGN, b"e", await etcd.grant(), b"two"))
+        await etcd(methods.RESIGN, m.LeaderKey(b"e", first.key, -1))
         await etcd(methods.PROCLAIM, first, b"still one")
         await etcd(methods.RESIGN, first)
         assert [(await observer.receive()).kv.value for _ in range(2)] == [b"still one", b"two"]

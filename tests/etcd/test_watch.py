@@ -32,6 +32,7 @@ async def test_watches_of_a_stream_are_numbered_refused_and_cancelled_one_by_one
         assert (await create(stream, b"other")).watch_id == 0
         assert (await create(stream, b"k", filters=[m.FilterType.NOPUT])).watch_id == 2
         assert "duplicate watch ID" in (await create(stream, b"k", watch_id=2)).cancel_reason
+        assert "has been compacted" in (await create(stream, b"k", start_revision=-1)).cancel_reason
         empty = await create(stream, b"k", b"a")
         assert empty == m.WatchResponse(empty.header, -1, True, True, 0, "mvcc: watcher range is empty")
         stream.send(m.WatchRequest(cancel_request=m.WatchCancelRequest(1)))
