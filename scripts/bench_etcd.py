@@ -169,7 +169,7 @@ def run_plan(plan: Plan) -> Outcome:
 
 @contextmanager
 def etcd_cluster(
-    nodes: int, directory: Path, ports: list[int] | None = None
+    nodes: int, directory: Path, ports: list[int] | None = None, binary: str = "etcd"
 ) -> Iterator[tuple[list[subprocess.Popen[bytes]], list[int]]]:
     """Run `nodes` etcds with their data and logs below `directory`; give the processes and their client ports."""
     with ExitStack() as stack:
@@ -181,7 +181,7 @@ def etcd_cluster(
         processes = []
         for index in range(nodes):
             client_url, peer_url = f"http://{HOST}:{clients[index]}", f"http://{HOST}:{peers[index]}"
-            command = ["etcd", "--name", f"n{index}", "--data-dir", str(directory / f"n{index}")]
+            command = [binary, "--name", f"n{index}", "--data-dir", str(directory / f"n{index}")]
             command += ["--listen-client-urls", client_url, "--advertise-client-urls", client_url]
             command += ["--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url]
             command += ["--initial-cluster", members, "--initial-cluster-state", "new", "--log-level", "warn"]

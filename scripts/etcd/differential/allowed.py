@@ -1,0 +1,225 @@
+"""The allowed differences: one for each entry under "What differs" in docs/etcd.md, in the same order."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from paxoskv.etcd import messages as m, methods
+from paxoskv.grpc.protobuf import MASK_64
+from paxoskv.kv.records import is_deadline
+from scripts.etcd.differential.comparison import Case
+from scripts.etcd.differential.generator import ROOT
+
+Rule = Callable[[Case, str], bool]
+"""Whether an entry explains that a field differs."""
+
+_LOCKS = (methods.LOCK, methods.UNLOCK, methods.CAMPAIGN, methods.PROCLAIM, methods.LEADER, methods.RESIGN)
+_LEASES = (methods.REVOKE, methods.KEEP_ALIVE, methods.TIME_TO_LIVE, methods.LEASES)
+_NO_ACCESS = "permission denied|invalid auth token|user name is empty"
+_TTL_SLACK_S = 2
+
+
+def _parts(request: Any) -> Iterator[Any]:
+    """Yield a request, and all compares and operations within it."""
+    yield request
+    if isinstance(request, m.TxnRequest):
+        yield from request.compare
+        for one in (*request.success, *request.failure):
+            yield from _parts(one.request_range or one.request_put or one.request_delete_range or one.request_txn)
+
+
+def _within(case: Case, kind: type[Any]) -> list[Any]:
+    return [part for part in _parts(case.step.request) if isinstance(part, kind)]
+
+
+def _fails(answer: dict[str, Any], pattern: str = "") -> bool:
+    return "error" in answer and re.search(pattern, answer["error"]) is not None
+
+
+# Keys and history
+
+
+def _order_of_events(case: Case, field: str) -> bool:
+    def place(event: dict[str, Any]) -> tuple[int, bytes]:
+        return event["kv"]["mod_revision"], event["kv"]["key"]
+
+    return field.startswith("events") and sorted(case.etcd["events"], key=place) == case.paxoskv["events"]
+
+
+def _past_in_a_write(case: Case, _: str) -> bool:
+    writes = _within(case, m.PutRequest) or _within(case, m.DeleteRangeRequest) or _within(case, m.TxnRequest)[1:]
+    names_one = any(one.revision > 0 for one in _within(case, m.RangeRequest))
+    return bool(writes) and names_one and _fails(case.paxoskv, "mvcc: required revision")
+
+
+def _negative_revision(case: Case, _: str) -> bool:
+    names_one = case.step.method is methods.TXN and any(one.revision < 0 for one in _within(case, m.RangeRequest))
+    return names_one and _fails(case.etcd, "has been compacted")
+
+
+def _put_of_a_deleted_key(case: Case, _: str) -> bool:
+    is_nested = len(_within(case, m.TxnRequest)) > 1
+    return _fails(case.paxoskv, "duplicate key") and any(
+        one.key <= put.key and (one.range_end == b"\0" or (is_nested and put.key < (one.range_end or one.key + b"\0")))
+        for one in _within(case, m.DeleteRangeRequest)
+        for put in _within(case, m.PutRequest)
+    )
+
+
+def _sorted_without_an_order(case: Case, field: str) -> bool:
+    ranges = _within(case, m.RangeRequest)
+    return "kvs." in field and any(one.sort_target and not one.sort_order and one.limit > 0 for one in ranges)
+
+
+def _several_faults(case: Case, field: str) -> bool:
+    """The calls for leases are left out, so that their permission rules are compared exactly."""
+    if field == "created.cancel_reason":
+        reasons = [answer["created"]["cancel_reason"] for answer in (case.etcd, case.paxoskv)]
+        return "rpc error" in reasons[0] and "range is empty" in reasons[1]
+    if case.step.method in _LEASES or not (_fails(case.etcd) and _fails(case.paxoskv, "etcdserver: |election: ")):
+        return False
+    has_many_checks = case.step.method in (methods.TXN, methods.PUT, methods.PROCLAIM, methods.ROLE_GRANT)
+    return has_many_checks or _fails(case.etcd, _NO_ACCESS) or _fails(case.paxoskv, _NO_ACCESS)
+
+
+# Leases and locks
+
+
+def _remaining_time(case: Case, field: str) -> bool:
+    """No leader changes here. But the servers read their clocks at different moments, and round down."""
+    if case.step.method is not methods.TIME_TO_LIVE or field != "TTL":
+        return False
+    return bool(case.paxoskv["TTL"] > 0 and abs(case.etcd["TTL"] - case.paxoskv["TTL"]) <= _TTL_SLACK_S)
+
+
+def _negative_lease(case: Case, _: str) -> bool:
+    """A positive operand is affected too, if the key has a negative lease."""
+    ordering = (m.CompareResult.LESS, m.CompareResult.GREATER)
+    compares = [one for one in _within(case, m.Compare) if one.target == m.CompareTarget.LEASE]
+    return case.has_negative_leases and any(one.result in ordering for one in compares)
+
+
+def _reserved_lease(case: Case, _: str) -> bool:
+    is_reserved = case.step.method is methods.GRANT and is_deadline(case.step.request.ID & MASK_64)
+    return is_reserved and _fails(case.paxoskv, "is reserved")
+
+
+def _order_of_lists(case: Case, field: str) -> bool:
+    name = field.partition(".")[0]
+    return name in ("leases", "keys") and sorted(map(repr, case.etcd[name])) == sorted(map(repr, case.paxoskv[name]))
+
+
+def _lock_that_is_held(case: Case, field: str) -> bool:
+    if case.step.method not in (methods.LOCK, methods.CAMPAIGN) or field != "header.revision":
+        return False
+    return bool(case.paxoskv["header"]["revision"] == case.etcd["header"]["revision"] + 1)
+
+
+def _proclaim_without_a_revision(case: Case, _: str) -> bool:
+    leader = case.step.request.leader if case.step.method is methods.PROCLAIM else None
+    return leader is not None and not leader.rev and _fails(case.paxoskv, "not leader")
+
+
+def _code_of_a_lock_error(case: Case, _: str) -> bool:
+    if case.step.method not in _LOCKS or not _fails(case.etcd, "^UNKNOWN"):
+        return False
+    return _fails(case.paxoskv, re.escape(case.etcd["error"].removeprefix("UNKNOWN")) + "$")
+
+
+# Members and users
+
+
+def _own_numbers(case: Case, field: str) -> bool:
+    if case.step.method is methods.GRANT and field == "ID":
+        return not case.step.request.ID and case.paxoskv["ID"] > 0
+    own = r"(.*\.)?header\.(cluster_id|member_id|raft_term)|members|leader|raft\w+|dbSize\w*|version|authRevision"
+    return re.fullmatch(own, field) is not None and not (field == "leader" and case.step.method is methods.CAMPAIGN)
+
+
+def _open_status(case: Case, _: str) -> bool:
+    is_open = case.step.method in (methods.STATUS, methods.MEMBER_LIST, methods.ALARM, methods.AUTH_STATUS)
+    return is_open and _fails(case.etcd, _NO_ACCESS) and not _fails(case.paxoskv)
+
+
+def _role_root(case: Case, field: str) -> bool:
+    if case.step.method is methods.ROLE_LIST and field == "roles":
+        return set(case.etcd["roles"]) ^ set(case.paxoskv["roles"]) == {ROOT}
+    request = case.step.request
+    is_of_a_role = case.step.method in (methods.ROLE_ADD, methods.ROLE_GRANT)
+    role = request.name if is_of_a_role else getattr(request, "role", "")
+    return role == ROOT and not _fails(case.etcd, _NO_ACCESS) and not _fails(case.paxoskv, _NO_ACCESS)
+
+
+def _list_of_permissions(case: Case, field: str) -> bool:
+    if case.step.method is methods.ROLE_GRANT:
+        permission = case.step.request.perm
+        return permission is not None and not permission.key and not _fails(case.paxoskv)
+    if not field.startswith("perm"):
+        return False
+    etcd, paxoskv = ([_shown(one) for one in answer["perm"]] for answer in (case.etcd, case.paxoskv))
+    return set(paxoskv) <= set(etcd) and sorted(one[:2] for one in paxoskv) == sorted({one[:2] for one in etcd})
+
+
+def _shown(permission: dict[str, Any]) -> tuple[bytes, bytes, int]:
+    key, end = permission["key"], permission["range_end"]
+    return key, b"" if end == key + b"\0" else end, permission["permType"]
+
+
+def _open_ended_watch(case: Case, _: str) -> bool:
+    if case.step.method is not methods.WATCH or case.step.request.range_end != b"\0":
+        return False
+    return not case.etcd["created"]["canceled"] and "permission denied" in case.paxoskv["created"]["cancel_reason"]
+
+
+def _no_keys(case: Case, _: str) -> bool:
+    parts = list(_parts(case.step.request))
+    if all(isinstance(part, m.TxnRequest) for part in parts):
+        return not _fails(case.etcd) and _fails(case.paxoskv, "user name is empty")
+    ranges = [part for part in parts if isinstance(part, m.RangeRequest | m.DeleteRangeRequest | m.Compare)]
+    has_empty = any(b"\0" < one.range_end <= one.key for one in ranges)
+    return has_empty and _fails(case.etcd, "permission denied") and not _fails(case.paxoskv)
+
+
+def _token(case: Case, field: str) -> bool:
+    return field == "token" and bool(case.paxoskv["token"])
+
+
+ALLOWED: dict[str, Rule | None] = {
+    "History is compacted automatically": None,
+    "A long read fails": None,
+    "The events of one revision are ordered by key": _order_of_events,
+    "A transaction that writes": _past_in_a_write,
+    "A negative revision": _negative_revision,
+    "A transaction cannot put a key that it deletes": _put_of_a_deleted_key,
+    "A range with a limit and a sort target": _sorted_without_an_order,
+    "A request with several faults": _several_faults,
+    "The first call moves an empty cluster": None,
+    "In paxoskv's own clients": None,
+    "A new leader keeps the remaining time": _remaining_time,
+    "Compares treat lease ids as unsigned": _negative_lease,
+    "Lease ids whose upper": _reserved_lease,
+    "Leases, and the keys of a lease": _order_of_lists,
+    "A key with a TTL of its own": None,
+    "Lock and Campaign write their key again": _lock_that_is_held,
+    "Proclaim fails": _proclaim_without_a_revision,
+    "Errors of the Lock and Election services": _code_of_a_lock_error,
+    "A member's id is its node number": _own_numbers,
+    "An alarm lasts as long as its cause": None,
+    "Status, MemberList, Alarm and AuthStatus": _open_status,
+    "The role `root` is paxoskv's `admin`": _role_root,
+    "A role lists each range once": _list_of_permissions,
+    "Compact and lease calls": None,
+    "A watch of an open-ended range": _open_ended_watch,
+    "A range that ends before it begins": _no_keys,
+    "A token is valid on all nodes": _token,
+    "A stream ends with `UNAVAILABLE`": None,
+    "Go's client 3.4 gets a token": None,
+}
+"""By the first words of the entry. None allows nothing: the programs never meet that difference."""
+
+
+def explanation(case: Case, field: str) -> str | None:
+    """Return the first entry that allows a field to differ."""
+    return next((entry for entry, rule in ALLOWED.items() if rule and rule(case, field)), None)
