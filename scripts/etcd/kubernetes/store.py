@@ -1,0 +1,113 @@
+"""Three nodes with TLS and enforced permissions, set up for Kubernetes as the manual says, and their faults."""
+
+from __future__ import annotations
+
+import json
+import signal
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, NamedTuple
+
+from paxoskv.cli.local import layout, processes
+from paxoskv.launcher import detached
+from scripts.etcd.kubernetes.api import expect
+from scripts.etcd.run import Run
+from scripts.etcd.servers import NODES, endpoint_of, wait_for
+from scripts.etcd.tools import program
+from scripts.measure.clusters import Cluster, cluster, paxoskv
+
+USER = "kube-apiserver"
+SPARE = len(NODES) + 1
+"""The node that replaces a member. The API servers know its address from the start, because they discover none."""
+
+
+class Period(NamedTuple):
+    """A span of wall-clock time."""
+
+    start_s: float
+    end_s: float
+
+    def overlaps(self, other: Period) -> bool:
+        """Return whether the two have a moment in common."""
+        return self.start_s <= other.end_s and other.start_s <= self.end_s
+
+
+class Store:
+    """The cluster. It records when a request had a reason to fail."""
+
+    def __init__(self, run: Run, running: Cluster, base_port: int) -> None:
+        self._run, self.cluster, self._base_port = run, running, base_port
+        self.kills: list[Period] = []
+        self.outages: list[Period] = []
+        """The times without a quorum."""
+        self._certificates = running.directory / "certs"
+        self.access = [f"--endpoints={running.endpoints}", *self._files("admin", "--ca", "--cert", "--key")]
+        """The flags of an administrator."""
+
+    def admit_kubernetes(self) -> list[str]:
+        """Create the API servers' certificate and user, and return their flags."""
+        paxoskv("certs", "client", USER, "--dir", str(self._certificates))
+        for user in ("admin", USER):
+            paxoskv("user", "add", user, "--no-password", *self.access)
+            paxoskv("user", "grant", user, "admin", *self.access)
+        paxoskv("user", "enforce", "on", *self.access)
+        urls = ",".join(self._url(node) for node in (*NODES, SPARE))
+        return [f"--etcd-servers={urls}", *self._files(USER, "--etcd-cafile", "--etcd-certfile", "--etcd-keyfile")]
+
+    def etcdctl(self, *arguments: str, certified: bool = True) -> Any:
+        """Ask the leader, with the API servers' certificate or with none. Raises: ClickException."""
+        authority, *certificate = self._files(USER, "--cacert", "--cert", "--key")
+        flags = [f"--endpoints={self._url(self.leader())}", "--write-out=json", "--dial-timeout=10s", authority]
+        flags += certificate if certified else []
+        succeeded, printed = self._run.execute(program("etcdctl", "etcd-client"), *flags, *arguments, within_s=60)
+        expect(f"etcdctl succeeds exactly if it has a certificate ({printed.strip()})", succeeded, certified)
+        return json.loads(printed) if succeeded else None
+
+    def leader(self) -> int:
+        """Return the node that leads."""
+        return int(self.cluster.verb("status")["leader"])
+
+    def nodes(self) -> list[int]:
+        """Return the members."""
+        return list(layout.read(self.cluster.directory).nodes)
+
+    def stop(self, *nodes: int, signal_number: int = signal.SIGKILL) -> None:
+        """Signal nodes, and wait for their end. The command line would take too long to tell the moment of a kill."""
+        files, began_s = layout.read(self.cluster.directory), time.time()
+        for node in nodes:
+            detached.send(files.data(node), signal_number)
+        expect("the nodes that did not stop", processes.wait_gone(files, nodes, 60), [])
+        if signal_number == signal.SIGKILL:
+            # An API server can still send a request until it has noticed that the connection is closed.
+            self.kills.append(Period(began_s, time.time() + 0.5))
+
+    def start(self) -> None:
+        """Start the stopped nodes, and wait until all are healthy."""
+        self.cluster.verb("up", "--detach")
+        wait_for("healthy nodes", lambda: all(row["healthy"] for row in self.cluster.verb("status")["nodes"]))
+
+    def crash(self) -> None:
+        """Kill all nodes at once, and start them again."""
+        began_s = time.time()
+        self.stop(*self.nodes())
+        self.cluster.verb("up", "--detach")
+        self.outages.append(Period(began_s, time.time()))
+
+    def _url(self, node: int) -> str:
+        return f"https://{endpoint_of(node, self._base_port)}"
+
+    def _files(self, user: str, *flags: str) -> list[str]:
+        names = "ca.pem", f"client-{user}.pem", f"client-{user}.key"
+        return [f"{flag}={self._certificates / name}" for flag, name in zip(flags, names, strict=True)]
+
+
+@contextmanager
+def store(run: Run, base_port: int) -> Iterator[Store]:
+    """Run a new cluster, and add the logs of its nodes to the log of the run."""
+    with cluster(run.directory, len(NODES), "--tls", base_port=base_port) as running:
+        try:
+            yield Store(run, running, base_port)
+        finally:
+            for path in sorted(running.directory.glob("*.log")):
+                print(f"{path.name}:\n{path.read_text()}", file=run.log, flush=True)
