@@ -18,7 +18,9 @@ from paxoskv.etcd.ranges import interval
 from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.status import RpcError
 from paxoskv.kv.history import Change, Compacted
+from paxoskv.kv.lines import etcd_lock_name, is_random
 from paxoskv.kv.queries import emptying
+from paxoskv.kv.records import LEASE
 from paxoskv.kv.rights import BOUND_BYTES_MAX
 from paxoskv.net import protocol
 from paxoskv.node.watches import TooManyWatches
@@ -235,10 +237,18 @@ class _Stream(Watcher):
             return
         now_s = monotonic()
         for one in self._by_number.values():
-            is_due = one.request.progress_notify and now_s - one.told_s >= PROGRESS_S
-            if is_due and one.request.start_revision <= revision + 1:
+            is_due = now_s - one.told_s >= PROGRESS_S and one.request.start_revision <= revision + 1
+            if is_due and (one.request.progress_notify or self._waits_for_a_lock(one.request)):
                 one.told_s = now_s
                 self._respond(WatchResponse(None, one.id), revision)
+
+    def _waits_for_a_lock(self, request: WatchCreateRequest) -> bool:
+        """Return whether a watch is that of a waiter in Go's lock or election, which does not ask for progress.
+
+        Without it, the waiter would resume from the revision at which it began, and fail if that is compacted.
+        """
+        record = None if request.range_end else self.context.machine.store.lend(request.key)
+        return record is not None and is_random(record[LEASE]) and bool(etcd_lock_name(request.key, record[LEASE]))
 
     # Sending
 

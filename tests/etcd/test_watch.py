@@ -92,6 +92,22 @@ async def test_an_idle_watch_hears_the_revision_if_it_asked_for_that(etcd, monke
         assert (response.watch_id, response.events) == (1, ())
 
 
+async def test_a_waiter_for_a_lock_hears_the_revision_without_asking(etcd, monkeypatch):
+    """Go's client resumes from there after a restart, and not from a revision that may be compacted by then."""
+    monkeypatch.setattr(watch, "PROGRESS_S", 0)
+    monkeypatch.setattr(watches, "PROGRESS_S", 0)
+    lease = await etcd.grant()
+    await etcd.put(b"door/open", lease=lease)
+    await etcd.put(b"door/%x" % lease, lease=lease)
+    with etcd.watch(b"door/open") as stream:
+        await stream.receive()
+        await create(stream, b"door/%x" % lease)
+        revision = await etcd.put(b"other")
+        while (response := await stream.receive()).header.revision < revision:
+            assert response.watch_id == 1
+        assert (response.watch_id, response.events) == (1, ())
+
+
 async def test_a_large_revision_comes_in_one_message_or_in_marked_fragments(etcd):
     for key in b"a", b"b", b"c":
         await etcd.put(key, bytes(900_000))
