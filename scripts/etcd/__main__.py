@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from scripts.etcd import e2e, patroni, programs, python_suites
+from scripts.etcd import e2e, patroni, programs, python_suites, weeks
 from scripts.etcd.kubernetes import steps as kubernetes
 from scripts.etcd.run import Outcomes, Run, expected_failures, surprises
 from scripts.etcd.servers import KINDS
@@ -25,6 +25,7 @@ SUITES: dict[str, Callable[[Run], Outcomes]] = {
     "python-etcd3": python_suites.python_etcd3,
     "e2e": e2e.suite,
     "patroni": patroni.suite,
+    "weeks": weeks.suite,
     "kubernetes": kubernetes.suite,
 }
 
@@ -53,7 +54,7 @@ def run_suite(name: str, server: str, base_port: int | None, only: str) -> bool:
 
 @click.command()
 @click.argument("suites", nargs=-1, type=click.Choice(list(SUITES)))
-@click.option("--only", default="", metavar="TEXT", help="Run the tests named *TEXT* (e2e, kubernetes, Python suites).")
+@click.option("--only", default="", metavar="TEXT", help="Run the tests named *TEXT* in the suites that allow it.")
 @click.option("--server", type=click.Choice(KINDS), default="paxoskv", help="etcd shows what fails on etcd itself.")
 @click.option("--base-port", type=click.IntRange(1024, 65_000), help="Default: a free one. e2e always uses 20000.")
 def main(suites: tuple[str, ...], only: str, server: str, base_port: int | None) -> None:

@@ -40,9 +40,7 @@ LEADER_KEY = base64.b64encode(b"/service/demo/leader").decode()
 class Database:
     """One Patroni and its PostgreSQL. variables: more settings of Patroni, as environment variables."""
 
-    def __init__(
-        self, number: int, run: Run, python: Path, base_port: int, ttl_s: int = TTL_S, **variables: str
-    ) -> None:
+    def __init__(self, number: int, run: Run, python: Path, base_port: int, **variables: str) -> None:
         self.name = f"pg{number}"
         log_format = f"%(asctime)s {self.name} %(levelname)s %(message)s"
         self._variables = {"PATH": os.defpath, "PATRONI_LOG_FORMAT": log_format, **variables}
@@ -57,7 +55,7 @@ class Database:
             api_port=self._port + 10,
             programs=self._programs,
             directory=self._directory,
-            ttl_s=ttl_s,
+            ttl_s=TTL_S,
             password=PASSWORD,
         )
         (self._directory / "patroni.yml").write_text(configuration)
