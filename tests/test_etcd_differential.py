@@ -29,6 +29,7 @@ def test_the_allowed_differences_are_those_of_the_manual():
         (methods.RANGE, {"kvs": [{"version": 1}]}, {"kvs": []}, "kvs"),
         (methods.PUT, {"header": {"revision": 1}}, {"header": {"revision": 2}}, "header.revision"),
         (methods.PUT, DENIED, {}, "error"),
+        (methods.PUT, DENIED, NOT_FOUND, "error"),
         (methods.TXN, {}, DENIED, "error"),
         (methods.LEASES, DENIED, {"leases": []}, "error"),
         (methods.LEASES, {"leases": [{"ID": 1}]}, {"leases": [{"ID": 2}]}, "leases.0.ID"),

@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 
 from scripts.etcd import e2e, patroni, programs, python_suites, weeks
+from scripts.etcd.differential import suite as differential
 from scripts.etcd.kubernetes import steps as kubernetes
 from scripts.etcd.run import Outcomes, Run, expected_failures, surprises
 from scripts.etcd.servers import KINDS
@@ -24,6 +25,7 @@ SUITES: dict[str, Callable[[Run], Outcomes]] = {
     "aetcd": python_suites.aetcd,
     "python-etcd3": python_suites.python_etcd3,
     "e2e": e2e.suite,
+    "differential": differential.suite,
     "patroni": patroni.suite,
     "weeks": weeks.suite,
     "kubernetes": kubernetes.suite,

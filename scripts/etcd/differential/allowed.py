@@ -78,10 +78,31 @@ def _several_faults(case: Case, field: str) -> bool:
     if field == "created.cancel_reason":
         reasons = [answer["created"]["cancel_reason"] for answer in (case.etcd, case.paxoskv)]
         return "rpc error" in reasons[0] and "range is empty" in reasons[1]
-    if case.step.method in _LEASES or not (_fails(case.etcd) and _fails(case.paxoskv, "etcdserver: |election: ")):
+    if case.step.method in _LEASES or not (_fails(case.etcd) and _fails(case.paxoskv)):
         return False
-    has_many_checks = case.step.method in (methods.TXN, methods.PUT, methods.PROCLAIM, methods.ROLE_GRANT)
-    return has_many_checks or _fails(case.etcd, _NO_ACCESS) or _fails(case.paxoskv, _NO_ACCESS)
+    faults = _possible_faults(case)
+    met = {next((one for one in faults if _fails(answer, one)), None) for answer in (case.etcd, case.paxoskv)}
+    return len(met) == 2 and None not in met
+
+
+def _possible_faults(case: Case) -> list[str]:
+    """Return a pattern for the error of each fault that a request can have."""
+    method, request, puts = case.step.method, case.step.request, _within(case, m.PutRequest)
+    faults = {
+        _NO_ACCESS: case.step.user != ROOT,
+        "key is not provided": any(getattr(part, "key", None) == b"" for part in _parts(request)),
+        "key not found": any(put.ignore_value or put.ignore_lease for put in puts),
+        "value is provided": any(put.ignore_value and put.value for put in puts),
+        "lease is provided": any(put.ignore_lease and put.lease for put in puts),
+        "lease not found": method in _LOCKS or any(put.lease for put in puts),
+        "duplicate key": method is methods.TXN and puts,
+        "been compacted": method is methods.COMPACT or any(one.revision for one in _within(case, m.RangeRequest)),
+        "future revision": method is methods.COMPACT or any(one.revision > 0 for one in _within(case, m.RangeRequest)),
+        "not leader|must be provided": method in (methods.PROCLAIM, methods.RESIGN),
+        "role name not found": method is methods.ROLE_GRANT,
+        "invalid auth management|permission not given": method is methods.ROLE_GRANT,
+    }
+    return [pattern for pattern, is_possible in faults.items() if is_possible]
 
 
 # Leases and locks
@@ -141,6 +162,15 @@ def _own_numbers(case: Case, field: str) -> bool:
 def _open_status(case: Case, _: str) -> bool:
     is_open = case.step.method in (methods.STATUS, methods.MEMBER_LIST, methods.ALARM, methods.AUTH_STATUS)
     return is_open and _fails(case.etcd, _NO_ACCESS) and not _fails(case.paxoskv)
+
+
+def _maintenance(case: Case, field: str) -> bool:
+    if case.step.method not in (methods.HASH_KV, methods.DEFRAGMENT):
+        return False
+    if field == "compact_revision":  # etcd answers with the hash that it took during that compaction
+        return bool(case.paxoskv[field] == case.step.request.revision)
+    is_denied = _fails(case.etcd, _NO_ACCESS) and _fails(case.paxoskv, _NO_ACCESS)
+    return is_denied or field in ("hash", "hash_revision", "header")
 
 
 def _role_root(case: Case, field: str) -> bool:
@@ -208,6 +238,7 @@ ALLOWED: dict[str, Rule | None] = {
     "A member's id is its node number": _own_numbers,
     "An alarm lasts as long as its cause": None,
     "Status, MemberList, Alarm and AuthStatus": _open_status,
+    "HashKV has a checksum of its own": _maintenance,
     "The role `root` is paxoskv's `admin`": _role_root,
     "A role lists each range once": _list_of_permissions,
     "Compact and lease calls": None,

@@ -226,6 +226,8 @@ class Generator:
         return self._one_of(
             *[(methods.COMPACT, m.CompactionRequest(self._revision(0.95), self._chance(0.5)))] * 4,
             (methods.STATUS, m.Empty()),
+            (methods.HASH_KV, m.HashKVRequest(self._revision(0.5))),
+            (methods.DEFRAGMENT, m.Empty()),
             (methods.MEMBER_LIST, m.MemberListRequest(self._chance(0.5))),
             (methods.ALARM, m.AlarmRequest(self._pick(m.AlarmAction.GET, m.AlarmAction.DEACTIVATE))),
         )

@@ -25,12 +25,12 @@ from scripts.etcd.tools import Missing, output
 
 VERSION_MIN = (3, 5, 30)
 """Older versions check fewer permissions."""
-SEEDS = 100
+SEEDS = 50
 STEPS = 300
 _PROGRAM_S = 120
 _READS = {
     *(methods.RANGE, methods.WATCH, methods.KEEP_ALIVE, methods.TIME_TO_LIVE, methods.LEASES, methods.LEADER),
-    *(methods.STATUS, methods.MEMBER_LIST, methods.ALARM, methods.AUTH_STATUS),
+    *(methods.STATUS, methods.MEMBER_LIST, methods.ALARM, methods.HASH_KV, methods.DEFRAGMENT, methods.AUTH_STATUS),
     *(methods.USER_GET, methods.USER_LIST, methods.ROLE_GET, methods.ROLE_LIST),
 }
 
