@@ -185,7 +185,8 @@ async def grant_role(context: Context, request: m.AuthUserGrantRoleRequest) -> b
 async def revoke_role(context: Context, request: m.AuthUserRevokeRoleRequest) -> bytes:
     """Answer UserRevokeRole."""
     known = await _administer(context)
-    _user(known, request.name)
+    if swapped(request.role) not in _user(known, request.name).roles:
+        raise errors.role_not_granted()
     if known.is_enforced and request.name == request.role == ROOT:
         raise errors.invalid_management()
     return await _change(context, rights.TAKE, request.name, swapped(request.role), conflict=errors.role_not_granted)

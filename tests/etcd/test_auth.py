@@ -224,6 +224,7 @@ async def test_users_and_roles_are_listed_and_protected(etcd, ana):
         ("role name already exists", methods.ROLE_ADD, "admin"),
         ("role name not found", methods.USER_GRANT, "ana", "none"),
         ("role is not granted to the user", methods.USER_REVOKE, "ana", "root"),
+        ("role is not granted to the user", methods.USER_REVOKE, "ana", ""),
         ("permission is not granted to the role", methods.ROLE_REVOKE, "admin", b"b"),
         ("invalid auth management", methods.USER_DELETE, "root"),
         ("invalid auth management", methods.ROLE_DELETE, "root"),
