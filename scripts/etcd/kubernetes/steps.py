@@ -167,7 +167,7 @@ def restart_at_once(plane: ControlPlane, nodes: Store) -> None:
 def replace_member(plane: ControlPlane, nodes: Store) -> None:
     """The leader is replaced. Then another node stops, so that the quorum needs the new member."""
     with undisturbed(plane, nodes) as writers:
-        nodes.cluster.verb("replace", "leader")
+        nodes.cluster.verb("replace", str(nodes.leader()))
         writers.await_writes()
         nodes.stop(next(node for node in nodes.nodes() if node != SPARE), signal_number=signal.SIGTERM)
         deployments(plane, nodes)
@@ -178,7 +178,7 @@ def compaction(_: ControlPlane, nodes: Store) -> None:
     """The API servers compact the history, which is too short for the store's own compaction."""
 
     def is_compacted() -> bool:
-        return all(row["compacted_revision"] > 1 for row in nodes.cluster.verb("status")["nodes"])
+        return all(row["compacted_revision"] > 1 for row in nodes.status()["nodes"])
 
     wait_for("a compaction", is_compacted, 4 * COMPACTION_INTERVAL_S)
 

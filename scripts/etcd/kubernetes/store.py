@@ -6,8 +6,10 @@ import json
 import signal
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
+
+import click
 
 from paxoskv.cli.local import layout, processes
 from paxoskv.launcher import detached
@@ -64,9 +66,19 @@ class Store:
         expect(f"etcdctl succeeds exactly if it has a certificate ({printed.strip()})", succeeded, certified)
         return json.loads(printed) if succeeded else None
 
+    def status(self) -> dict[str, Any]:
+        """Wait until a node leads, and return the status. On a busy machine the command gives up too early."""
+
+        def ask() -> dict[str, Any]:
+            with suppress(click.ClickException):
+                return self.cluster.verb("status")
+            return {}
+
+        return wait_for("a leader in `paxoskv cluster status`", ask)
+
     def leader(self) -> int:
         """Return the node that leads."""
-        return int(self.cluster.verb("status")["leader"])
+        return int(self.status()["leader"])
 
     def nodes(self) -> list[int]:
         """Return the members."""
@@ -85,7 +97,7 @@ class Store:
     def start(self) -> None:
         """Start the stopped nodes, and wait until all are healthy."""
         self.cluster.verb("up", "--detach")
-        wait_for("healthy nodes", lambda: all(row["healthy"] for row in self.cluster.verb("status")["nodes"]))
+        wait_for("healthy nodes", lambda: all(row["healthy"] for row in self.status()["nodes"]))
 
     def crash(self) -> None:
         """Kill all nodes at once, and start them again."""
