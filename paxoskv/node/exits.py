@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from paxoskv.errors import PaxoskvError
 from paxoskv.kv.commands import BadBatch
 from paxoskv.storage.errors import (
     DirectoryInUse,
@@ -30,7 +31,7 @@ BUG = 70
 """A task failed with an unexpected error (P38). The node stops instead of running with a part missing."""
 
 
-class NodeFailure(Exception):
+class NodeFailure(PaxoskvError):
     """The node has to exit with `code`. The message is for the operator."""
 
     def __init__(self, code: int, message: str) -> None:

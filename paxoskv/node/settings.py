@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NoReturn
 
+from paxoskv.errors import PaxoskvError
 from paxoskv.net.addresses import split_address
 from paxoskv.textfiles import NotText, quotes_hint, to_utf8
 from paxoskv.untrusted import shown
@@ -17,7 +18,7 @@ _TRUE = ("1", "true", "yes", "on")
 _FALSE = ("0", "false", "no", "off", "")
 
 
-class ConfigError(ValueError):
+class ConfigError(PaxoskvError, ValueError):
     """A setting is unknown, malformed, out of range, or conflicts with another one (H18)."""
 
 
