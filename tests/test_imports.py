@@ -37,7 +37,7 @@ MAY_IMPORT = {
     "client": {"backup", "environment", "garbage", "net", "kv", "errors", "packing", "untrusted"},
     "sync": {"client", "embedded", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"}
-    | {"backlog", "grpc"},
+    | {"backlog", "errors", "grpc"},
     "web": {"backlog", "etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "storage", "untrusted"},
     "simulator": JUDGING | {"client", "errors", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Mapping
-from pathlib import Path
 
 import click
 
@@ -18,7 +17,7 @@ _MARK = "\ufeff"
 _COMMENT = re.compile(r"\s#|^#\s")
 
 
-def check_variables(environ: Mapping[str, str], directory: Path | None = None) -> None:
+def check_variables(environ: Mapping[str, str], directory: os.PathLike[str] | None = None) -> None:
     """Reject a variable with stray characters, which would create a directory such as `data\\r`.
 
     Only warn if a node already uses that directory, because it would not find its journal under the corrected name.
@@ -31,7 +30,7 @@ def check_variables(environ: Mapping[str, str], directory: Path | None = None) -
         if name.endswith("PASSWORD") and name.startswith(_PREFIX) and value != value.rstrip("\r\n"):
             _warn(f"the password in {name} ends with a line break, which is treated as part of it")
     for problem in _problems(environ):
-        if not _has_run(directory or Path(environ.get(f"{_PREFIX}DIR", ""))):
+        if not _has_run(directory or environ.get(f"{_PREFIX}DIR", "")):
             raise click.UsageError(f"{problem} Correct the file.")
         _warn(f"{problem} It is used unchanged, because a node has already run with it.")
 
@@ -61,10 +60,10 @@ def _ignores_space(name: str) -> bool:
     return name == f"{_PREFIX}ENDPOINTS" or kinds.get(name) in (int, float, dict)
 
 
-def _has_run(directory: Path) -> bool:
+def _has_run(directory: os.PathLike[str] | str) -> bool:
     from paxoskv.storage.precheck import JOURNAL_NAME  # which few commands need
 
-    return os.path.exists(directory / JOURNAL_NAME)
+    return os.path.exists(os.path.join(directory, JOURNAL_NAME))
 
 
 def _warn(problem: str) -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from paxoskv.errors import PaxoskvError
 from paxoskv.kv.commands import BadBatch
 from paxoskv.storage.errors import (
@@ -37,10 +35,6 @@ class NodeFailure(PaxoskvError):
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)
         self.code = code
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        """Pickle with all attributes. By default the exception would be rebuilt from its message alone."""
-        return Exception.__new__, (type(self), *self.args), self.__dict__
 
 
 class Quarantined(NodeFailure):
