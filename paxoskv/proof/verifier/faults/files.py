@@ -172,7 +172,7 @@ async def _copied_member(stage: Stage, random: Random) -> AsyncIterator[str]:
         await stage.bring_back(member.number)
         command = [f"--config={member.config_file}", f"--dir={copied}"]
         command += [f"--listen-{whom}={LOOPBACK}:{ports.take()}" for whom in ("client", "peer", "http")]
-        copy = NodeProcess(command, Path(root, "log"))
+        copy = NodeProcess(command, Path(root, "log"), member.build)
         try:
             yield f"node {member.number}"
             if copy.exit_code not in (None, QUARANTINED):
