@@ -92,7 +92,8 @@ async def test_a_node_that_stands_still_is_not_well(stage: Stage) -> None:
             await tab.sees("This node does not answer", "h1")
             await tab.click("#views a", "Keys")
             await tab.sees("This node has not answered for", "#trouble")
-            assert await tab.until("document.querySelector('#trouble a').href") == stage.address("#keys", node=2)
+            same_view = json.dumps(stage.address("#keys", node=2))
+            await tab.until(f"document.querySelector('#trouble a').href === {same_view}")
         finally:
             stage.cluster[1].resume()
         await tab.until("document.querySelector('#trouble').innerText === ''")
