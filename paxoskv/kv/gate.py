@@ -22,7 +22,16 @@ from msgspec.msgpack import Decoder
 from paxoskv.kv import rights
 from paxoskv.kv.commands import CAS, ON_BEHALF, PUT, UnknownCommand, decode_batch
 from paxoskv.kv.limits import ITEMS_MAX, KvLimits
-from paxoskv.kv.operations import ETCD, EXPIRES, EXPIRING, PUT_WITH, STRICT_EXPIRY, BadCommand, CommandTooLarge
+from paxoskv.kv.operations import (
+    ETCD,
+    EXPIRES,
+    EXPIRING,
+    LARGE_STORE,
+    PUT_WITH,
+    STRICT_EXPIRY,
+    BadCommand,
+    CommandTooLarge,
+)
 from paxoskv.kv.schema import (
     KINDS,
     OPERATIONS,
@@ -43,6 +52,7 @@ FEATURES: Final = frozenset(
         *(kind.feature for kind in KINDS.values() if kind.feature),
         *(feature for kind in OPERATIONS.values() for feature in kind.newer_options.values()),
         STRICT_EXPIRY,
+        LARGE_STORE,
         rights.HARD_PASSWORDS,
         *rights.NEWER_ACTIONS.values(),
     }

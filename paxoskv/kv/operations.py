@@ -70,6 +70,8 @@ STRICT_EXPIRY = "strict-expiry"
 
 No command needs it: see `paxoskv.node.upgrade`.
 """
+LARGE_STORE = "large-store"
+"""The feature that lifts the limits on leases, on the keys of a lease, and on the keys that one write deletes."""
 
 
 class BadCommand(ValueError):
