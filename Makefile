@@ -26,7 +26,7 @@ JOBS := $(or $(WORKERS),2)
 PYTEST := $(BIN)/python -m pytest -n $(or $(WORKERS),4) --dist worksteal
 # `make test` runs these folders and files, except for the files that try thousands of random or damaged inputs.
 CORE := tests/paper tests/paxos $(wildcard tests/kv/test_*.py tests/storage/test_*.py) tests/client tests/sync \
-	tests/simulator/test_short_run.py tests/cluster/test_kills.py
+	tests/proof/simulator/test_short_run.py tests/cluster/test_kills.py
 CORE := $(filter-out %/test_against_model.py %/test_determinism.py %/test_snapshot.py %/test_flips.py,$(CORE))
 # Simulated runs per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0

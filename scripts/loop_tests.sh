@@ -1,7 +1,7 @@
 #!/bin/bash
 # Run chosen tests again and again, to find out whether they can fail: scripts/loop_tests.sh RUNS PYTEST-ARGUMENT...
 # Every run has another hash seed. The first failure ends the loop; its output and how to repeat it are shown.
-#   scripts/loop_tests.sh 50 tests/node/test_logs.py -k blocked
+#   scripts/loop_tests.sh 50 tests/node/runtime/test_logs.py -k blocked
 set -euo pipefail
 
 if [[ $# -lt 2 || ! $1 =~ ^[1-9][0-9]*$ ]]; then

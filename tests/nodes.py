@@ -10,7 +10,7 @@ import pytest
 
 from paxoskv.launcher.nodes import Status, try_status
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.exits import NodeFailure
+from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.node.server import Door, serve
 from tests.support import LOOPBACK, PortLease, eventually
 

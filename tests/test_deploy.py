@@ -19,7 +19,7 @@ import yaml
 
 from paxoskv.cli.app import root
 from paxoskv.node.config import NodeConfig, load, settings
-from paxoskv.node.exits import JOURNAL_FAILED, NOT_YET, QUARANTINED, USAGE
+from paxoskv.node.runtime.exits import JOURNAL_FAILED, NOT_YET, QUARANTINED, USAGE
 from scripts.deploy import files
 
 DEPLOY = Path(__file__).parents[1] / "deploy"

@@ -6,6 +6,7 @@ import ast
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -161,8 +162,8 @@ def test_imports_run_downward_only() -> None:
 @pytest.mark.parametrize(
     ("needed", "unneeded"),
     [
-        ("paxoskv.cli.keys", "paxoskv.client.recipes paxoskv.node paxoskv.paxos sqlite3"),
-        ("paxoskv.cli.node, paxoskv.node.process", "paxoskv.client paxoskv.web importlib.metadata"),
+        ("paxoskv.cli.data.keys", "paxoskv.client.recipes paxoskv.node paxoskv.paxos sqlite3"),
+        ("paxoskv.cli.admin.node, paxoskv.node.process.main", "paxoskv.client paxoskv.web importlib.metadata"),
         ("paxoskv.web", "aiohttp prometheus_client paxoskv.client"),
     ],
 )
@@ -209,7 +210,7 @@ def test_the_checker_sees_an_import_that_does_not_run_downward(package: str, sou
 @pytest.mark.parametrize(
     ("package", "source"),
     [
-        ("client", "from paxoskv.errors import Unavailable\nfrom paxoskv.client.session import Session"),
+        ("client", "from paxoskv.errors import Unavailable\nfrom paxoskv.client.transport.session import Session"),
         ("cli", "import paxoskv\nfrom paxoskv import connect\nfrom paxoskv.node.config import NodeConfig"),
         ("node", "from paxoskv.paxos.replica import Replica\nimport asyncio"),
         ("", "from paxoskv.client import connect"),
@@ -252,3 +253,76 @@ def test_the_checker_sees_what_is_not_pure(package: str, source: str) -> None:
 )
 def test_the_checker_lets_what_is_pure_pass(package: str, source: str) -> None:
     assert list(purity_violations(package, ast.parse(source))) == []
+
+
+LAYERS = {
+    "node": (
+        *("process", "server", "service", "client_port", "api", "status", "access", "members", "keys", "state"),
+        *("replication", "peers", "config", "runtime", "settings", "answers"),
+    ),
+    "cli": (
+        *("shell", "prompt", "app", "admin", "backups", "data", "proof", "docs", "diagnose", "migration", "local"),
+        *("security", "common"),
+    ),
+}
+"""The folders and modules of a package. Each may import only those after it."""
+STILL_UPWARD = {
+    "client: observing -> store",
+    "client: store -> typed",
+    "client: transaction -> store",
+    "node: client_port.local_connection -> service",
+    "node: members.upgrade -> service",
+    "node: peers.founders -> state.digests",
+    "node: peers.handshake -> access.logins",
+    "node: peers.handshake -> members.leader_transfer",
+    "node: peers.handshake -> members.tolerance",
+    "node: peers.handshake -> replication.log_time",
+    "node: peers.handshake -> replication.membership",
+    "node: peers.handshake -> state.checkpointer",
+    "node: peers.handshake -> state.digests",
+    "node: peers.handshake -> state.disk_room",
+    "node: peers.mesh -> keys.forwards",
+    "node: peers.mesh -> members.leader_transfer",
+    "node: peers.mesh -> members.tolerance",
+    "node: peers.mesh -> replication.membership",
+    "node: peers.mesh -> state.digests",
+    "node: peers.mesh -> state.disk_room",
+    "node: server -> process.joining",
+}
+
+
+def import_graph(package: str) -> dict[str, set[str]]:
+    """Return what each module of a package imports from the package, also for types and inside functions."""
+    prefix = f"paxoskv.{package}."
+    paths = {
+        ".".join(path.relative_to(SOURCES / package).with_suffix("").parts).removesuffix(".__init__"): path
+        for path in (SOURCES / package).rglob("*.py")
+    }
+    del paths["__init__"]
+    graph = {}
+    for name, path in paths.items():
+        named = [f"{module}.{member}" for _, module, member in imported(ast.parse(path.read_bytes()))]
+        ours = [one.removeprefix(prefix) for one in named if one.startswith(prefix)]
+        graph[name] = {one if one in paths else one.rpartition(".")[0] or "__init__" for one in ours}
+    return graph
+
+
+@pytest.mark.parametrize("package", LAYERS)
+def test_the_layers_of_a_package_import_only_downward(package: str) -> None:
+    depth = {name: number for number, name in enumerate(LAYERS[package])}
+    upward = {
+        f"{package}: {module} -> {target}"
+        for module, targets in import_graph(package).items()
+        for target in targets
+        if depth.get(target.partition(".")[0], -1) < depth[module.partition(".")[0]]
+    }
+    assert sorted(upward - STILL_UPWARD) == []
+
+
+@pytest.mark.parametrize("package", ["node", "client", "cli"])
+def test_a_package_has_no_circle_of_imports(package: str) -> None:
+    graph = {
+        module: {target for target in targets if f"{package}: {module} -> {target}" not in STILL_UPWARD}
+        for module, targets in import_graph(package).items()
+    }
+    assert set(TopologicalSorter(graph).static_order()) >= graph.keys()  # raises CycleError, which names the circle

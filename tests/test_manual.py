@@ -12,12 +12,14 @@ import click
 import pytest
 
 import paxoskv
-from paxoskv.cli import app, failures
+from paxoskv.cli import app
+from paxoskv.cli.common import failures
 from paxoskv.cli.local.layout import plan
 from paxoskv.cli.local.startup import check_ports
 from paxoskv.client import recipes
 from paxoskv.environment.choices import HOST
-from paxoskv.node import config, exits
+from paxoskv.node import config
+from paxoskv.node.runtime import exits
 from scripts.measure import __main__ as measure
 from tests.manual import PAGES, ROOT, blocks, read
 

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from paxoskv.cli import failures, output, signals
-from paxoskv.cli.envfiles import check_variables
-from paxoskv.cli.hints import HelpfulGroup
-from paxoskv.cli.options import root_options
+from paxoskv.cli.common import failures, output, signals
+from paxoskv.cli.common.envfiles import check_variables
+from paxoskv.cli.common.hints import HelpfulGroup
+from paxoskv.cli.common.options import root_options
 from paxoskv.version import build
 
 if TYPE_CHECKING:
@@ -28,48 +28,48 @@ class Verb(NamedTuple):
 
 
 COMMANDS = {
-    "incr": Verb("paxoskv.cli.keys", "Add to a number."),
-    "append": Verb("paxoskv.cli.keys", "Add text to the end of a value."),
-    "backup": Verb("paxoskv.cli.backup", "Back up a running cluster to a file."),
-    "bench": Verb("paxoskv.cli.bench", "Measure operations per second and latencies."),
-    "cas": Verb("paxoskv.cli.keys", "Set a key only if it holds what you expect."),
-    "certs": Verb("paxoskv.cli.certs", "Manage TLS certificates."),
-    "check": Verb("paxoskv.cli.check", "Check that a recorded history is linearizable."),
-    "cluster": Verb("paxoskv.cli.cluster", "Run a cluster on this machine."),
-    "compact": Verb("paxoskv.cli.delete", "Discard the history before a revision."),
-    "delete": Verb("paxoskv.cli.delete", "Delete a key or a range of keys."),
+    "incr": Verb("paxoskv.cli.data.keys", "Add to a number."),
+    "append": Verb("paxoskv.cli.data.keys", "Add text to the end of a value."),
+    "backup": Verb("paxoskv.cli.backups.backup", "Back up a running cluster to a file."),
+    "bench": Verb("paxoskv.cli.proof.bench", "Measure operations per second and latencies."),
+    "cas": Verb("paxoskv.cli.data.keys", "Set a key only if it holds what you expect."),
+    "certs": Verb("paxoskv.cli.security.certs", "Manage TLS certificates."),
+    "check": Verb("paxoskv.cli.proof.check", "Check that a recorded history is linearizable."),
+    "cluster": Verb("paxoskv.cli.admin.cluster", "Run a cluster on this machine."),
+    "compact": Verb("paxoskv.cli.data.delete", "Discard the history before a revision."),
+    "delete": Verb("paxoskv.cli.data.delete", "Delete a key or a range of keys."),
     "docs": Verb("paxoskv.cli.docs", "Print the manual."),
-    "doctor": Verb("paxoskv.cli.doctor", "List the cluster's problems and their remedies."),
-    "elect": Verb("paxoskv.cli.locks", "Campaign in an election, and run a command as leader."),
-    "export": Verb("paxoskv.cli.exporting", "Print keys as JSON Lines, for `import`."),
-    "get": Verb("paxoskv.cli.keys", "Print the value of a key."),
-    "history": Verb("paxoskv.cli.browsing", "Print the changes of a key, with their times."),
-    "import": Verb("paxoskv.cli.importing", "Import keys from an export."),
-    "inspect": Verb("paxoskv.cli.inspect", "Describe and verify a data directory or a backup."),
-    "lease": Verb("paxoskv.cli.leases", "Manage leases, which make keys expire."),
-    "lock": Verb("paxoskv.cli.locks", "Run a command while holding a lock."),
-    "login": Verb("paxoskv.cli.users", "Log in, and save a token for later commands."),
-    "ls": Verb("paxoskv.cli.browsing", "Print one level of keys, with the number of keys in each folder."),
-    "member": Verb("paxoskv.cli.member", "List and change the cluster's members."),
-    "node": Verb("paxoskv.cli.node", "Run one server."),
-    "put": Verb("paxoskv.cli.keys", "Set a key."),
-    "range": Verb("paxoskv.cli.ranges", "Print several keys in order, with their values."),
-    "recover": Verb("paxoskv.cli.recover", "Create a backup from one node after a loss of quorum."),
-    "restore": Verb("paxoskv.cli.restore", "Create a new cluster from a backup."),
-    "role": Verb("paxoskv.cli.roles", "Manage roles and their permissions."),
+    "doctor": Verb("paxoskv.cli.diagnose.doctor", "List the cluster's problems and their remedies."),
+    "elect": Verb("paxoskv.cli.data.locks", "Campaign in an election, and run a command as leader."),
+    "export": Verb("paxoskv.cli.migration.exporting", "Print keys as JSON Lines, for `import`."),
+    "get": Verb("paxoskv.cli.data.keys", "Print the value of a key."),
+    "history": Verb("paxoskv.cli.data.browsing", "Print the changes of a key, with their times."),
+    "import": Verb("paxoskv.cli.migration.importing", "Import keys from an export."),
+    "inspect": Verb("paxoskv.cli.backups.inspect", "Describe and verify a data directory or a backup."),
+    "lease": Verb("paxoskv.cli.data.leases", "Manage leases, which make keys expire."),
+    "lock": Verb("paxoskv.cli.data.locks", "Run a command while holding a lock."),
+    "login": Verb("paxoskv.cli.security.users", "Log in, and save a token for later commands."),
+    "ls": Verb("paxoskv.cli.data.browsing", "Print one level of keys, with the number of keys in each folder."),
+    "member": Verb("paxoskv.cli.admin.member", "List and change the cluster's members."),
+    "node": Verb("paxoskv.cli.admin.node", "Run one server."),
+    "put": Verb("paxoskv.cli.data.keys", "Set a key."),
+    "range": Verb("paxoskv.cli.data.ranges", "Print several keys in order, with their values."),
+    "recover": Verb("paxoskv.cli.backups.recover", "Create a backup from one node after a loss of quorum."),
+    "restore": Verb("paxoskv.cli.backups.restore", "Create a new cluster from a backup."),
+    "role": Verb("paxoskv.cli.security.roles", "Manage roles and their permissions."),
     "shell": Verb("paxoskv.cli.shell", "Run commands from a prompt or a script."),
-    "simulate": Verb("paxoskv.cli.simulate", "Run a simulated cluster under random faults."),
-    "status": Verb("paxoskv.cli.status", "Show the status of every node."),
-    "sysdump": Verb("paxoskv.cli.sysdump", "Collect diagnostics in an archive."),
-    "touch": Verb("paxoskv.cli.keys", "Set or remove a key's time to live."),
-    "top": Verb("paxoskv.cli.top", "Show live cluster activity."),
-    "transfer": Verb("paxoskv.cli.transfer", "Transfer leadership to another node."),
-    "ttl": Verb("paxoskv.cli.keys", "Print when a key expires."),
-    "txn": Verb("paxoskv.cli.transactions", "Run an atomic if-then-else transaction."),
-    "upgrade": Verb("paxoskv.cli.upgrade", "Finish an upgrade of the cluster."),
-    "user": Verb("paxoskv.cli.users", "Manage users and enforce permissions."),
-    "verify": Verb("paxoskv.cli.verify", "Inject faults into a real cluster and check the results."),
-    "watch": Verb("paxoskv.cli.watch", "Print every change to a key or a range of keys."),
+    "simulate": Verb("paxoskv.cli.proof.simulate", "Run a simulated cluster under random faults."),
+    "status": Verb("paxoskv.cli.diagnose.status", "Show the status of every node."),
+    "sysdump": Verb("paxoskv.cli.diagnose.sysdump", "Collect diagnostics in an archive."),
+    "touch": Verb("paxoskv.cli.data.keys", "Set or remove a key's time to live."),
+    "top": Verb("paxoskv.cli.diagnose.top", "Show live cluster activity."),
+    "transfer": Verb("paxoskv.cli.admin.transfer", "Transfer leadership to another node."),
+    "ttl": Verb("paxoskv.cli.data.keys", "Print when a key expires."),
+    "txn": Verb("paxoskv.cli.data.transactions", "Run an atomic if-then-else transaction."),
+    "upgrade": Verb("paxoskv.cli.admin.upgrade", "Finish an upgrade of the cluster."),
+    "user": Verb("paxoskv.cli.security.users", "Manage users and enforce permissions."),
+    "verify": Verb("paxoskv.cli.proof.verify", "Inject faults into a real cluster and check the results."),
+    "watch": Verb("paxoskv.cli.data.watch", "Print every change to a key or a range of keys."),
 }
 
 

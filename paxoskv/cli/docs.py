@@ -9,9 +9,9 @@ from typing import NamedTuple
 import click
 
 import paxoskv
-from paxoskv.cli.failures import DONE
-from paxoskv.cli.options import output_option
-from paxoskv.cli.output import print_document, table
+from paxoskv.cli.common.failures import DONE
+from paxoskv.cli.common.options import output_option
+from paxoskv.cli.common.output import print_document, table
 
 _PACKAGE = Path(paxoskv.__file__).parent
 _IN_WHEEL = _PACKAGE / "manual"

@@ -13,7 +13,7 @@ from prompt_toolkit.document import Document
 from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 
 from paxoskv.cli.app import root
-from paxoskv.cli.output import print_message
+from paxoskv.cli.common.output import print_message
 
 PROMPT = "paxoskv> "
 _HISTORY_MODE = 0o600

@@ -9,10 +9,11 @@ from collections.abc import Iterator
 
 import click
 
-from paxoskv.cli import app, failures
-from paxoskv.cli.failures import DONE
-from paxoskv.cli.options import ClientOptions, client_options, standard_input
-from paxoskv.cli.output import print_message
+from paxoskv.cli import app
+from paxoskv.cli.common import failures
+from paxoskv.cli.common.failures import DONE
+from paxoskv.cli.common.options import ClientOptions, client_options, standard_input
+from paxoskv.cli.common.output import print_message
 from paxoskv.textfiles import TYPOGRAPHIC_QUOTES, NotText, check_quotes, utf8_lines
 
 _LEAVING = ("exit", "quit")

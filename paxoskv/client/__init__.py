@@ -18,19 +18,13 @@ closes. An idle client has one idle connection and no running timer.
 Watches resume on any node, and deliver each change once and in order (P29). Leases are renewed in the background. If
 renewal fails, the client's own clock decides when a lease counts as lost (P24).
 
-Where to start reading: `client` (connecting) and `store` (the API, with `calls` and `bulk`).
+Where to start reading: `client` (connecting) and `store` (the API, with `calls`).
 
-- A request passes through `arguments` (validation), `session` (exactly once) with `places` (the limit on concurrent
-  writes), `channel` (sending and deadlines), `request` (retries), `navigator` (choosing a node) and `connection`.
-- Its reply passes through `answers` and `results`.
+- A request passes through `arguments` (validation) and `transport`, which uses `tls`. Its reply is one of `results`.
 - Transactions: `ops`, `steps`, `outcomes`, `transaction` (read-modify-write).
-- Watches: `watch`, `events`, `watch_streams` (resuming), `observing` (current state plus changes).
-- Leases: `lease`, `keeper` (renewal).
-- Shared parts: `wire` (the state of an open client), `background` (tasks and cleanups), `caller` (the calling thread
-  or task), `login`, `tls`.
-- Administration: `probe` and `survey` (node status), `availability` and `advice` (diagnosis), `users`, `members`,
-  `backup`.
-- Built on the API: `typed` with `codecs` (Python values), and `recipes` with `recipe_keys`.
+- Watches: `watch`, `events`, `observing` (current state plus changes).
+- Leases: `lease`, and `caller` (the calling thread or task).
+- Built on the API: `typed` with `codecs` (Python values), `recipes` with `recipe_keys`, and `admin` (for operators).
 """
 
 from __future__ import annotations
@@ -44,7 +38,6 @@ from paxoskv.client.client import Client, connect
 from paxoskv.client.codecs import JSON, Codec
 from paxoskv.client.events import Batch, Event
 from paxoskv.client.lease import Lease
-from paxoskv.client.probe import node_status
 from paxoskv.client.results import (
     AppendResult,
     BackupResult,
@@ -74,6 +67,7 @@ from paxoskv.client.results import (
 from paxoskv.client.store import Store
 from paxoskv.client.tls import tls_context
 from paxoskv.client.transaction import Transaction
+from paxoskv.client.transport.probe import node_status
 from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, TypedWatch
 from paxoskv.client.watch import Watch
 

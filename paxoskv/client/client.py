@@ -13,17 +13,17 @@ from types import TracebackType
 from typing import Literal, Self
 
 from paxoskv.client.arguments import Endpoint, parse_endpoints, to_int, to_timeout_s
-from paxoskv.client.background import BackgroundTasks, Cleanups
 from paxoskv.client.calls.base import read_mode
-from paxoskv.client.channel import Channel
-from paxoskv.client.keeper import LeaseKeeper, boot_s
-from paxoskv.client.login import PLAIN, Security, to_login
-from paxoskv.client.navigator import Navigator
 from paxoskv.client.results import BackupResult
-from paxoskv.client.session import Writer
 from paxoskv.client.store import Store
 from paxoskv.client.tls import to_context
-from paxoskv.client.wire import WatchKeepalive, Wire
+from paxoskv.client.transport.background import BackgroundTasks, Cleanups
+from paxoskv.client.transport.channel import Channel
+from paxoskv.client.transport.keeper import LeaseKeeper, boot_s
+from paxoskv.client.transport.login import PLAIN, Security, to_login
+from paxoskv.client.transport.navigator import Navigator
+from paxoskv.client.transport.session import Writer
+from paxoskv.client.transport.wire import WatchKeepalive, Wire
 from paxoskv.environment.access import VARIABLES, Access
 from paxoskv.environment.defaults import ENDPOINTS_VARIABLE, completed
 from paxoskv.errors import BadRequest
@@ -264,7 +264,7 @@ class Client(Store):
         """
         from pathlib import Path
 
-        from paxoskv.client.backup import Source, fetch  # few programs need it, and SQLite with it
+        from paxoskv.client.admin.backup import Source, fetch  # few programs need it, and SQLite with it
 
         self._wire.now_s()  # refuses another event loop, and a client that was not entered
         works, mode = self._works, read_mode(consistency)[0]

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple
 
-from paxoskv.client.answers import record_fields
 from paxoskv.client.arguments import Interval
 from paxoskv.client.results import Entry
+from paxoskv.client.transport.answers import record_fields
 from paxoskv.errors import PaxoskvError
 from paxoskv.kv.records import has_expired
 from paxoskv.net.checks import blob, items, number

@@ -9,9 +9,9 @@ from typing import Self
 
 from paxoskv.client.arguments import to_patience_s
 from paxoskv.client.caller import BLOCKED
-from paxoskv.client.keeper import KeptLease, LeaseOwner
 from paxoskv.client.results import LeaseNumber
-from paxoskv.client.wire import Wire
+from paxoskv.client.transport.keeper import KeptLease, LeaseOwner
+from paxoskv.client.transport.wire import Wire
 from paxoskv.errors import LeaseLost, LeaseNotFound
 
 GIVE_UP_S = 1.0

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from paxoskv.client import answers
 from paxoskv.client.results import Ballot, Entry, SortedResult, TxnResult
+from paxoskv.client.transport import answers
 from paxoskv.kv import operations
 from paxoskv.kv.operations import Operation
 from paxoskv.net.checks import items, number

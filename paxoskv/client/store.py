@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from typing import Any
 
-from paxoskv.client import answers, observing, ops, outcomes
-from paxoskv.client.answers import WriteAnswer
+from paxoskv.client import observing, ops, outcomes
 from paxoskv.client.arguments import Interval, interval, to_bytes, to_key, to_revision, to_timeout_s
 from paxoskv.client.calls.base import Text
 from paxoskv.client.calls.browsing import BrowsingCalls
@@ -19,6 +18,8 @@ from paxoskv.client.events import Event
 from paxoskv.client.results import Entries, Entry, TxnResult
 from paxoskv.client.steps import scoped, scoped_compares, to_compares
 from paxoskv.client.transaction import Transaction, transacted
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.answers import WriteAnswer
 from paxoskv.client.typed import TypedStore
 from paxoskv.client.watch import Watch
 from paxoskv.errors import BadRequest

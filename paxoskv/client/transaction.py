@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from paxoskv.client import ops
 from paxoskv.client.arguments import to_key
 from paxoskv.client.calls.base import LeaseLike, Text
-from paxoskv.client.request import backoff_s
 from paxoskv.client.results import Entry
 from paxoskv.client.steps import Operation
+from paxoskv.client.transport.request import backoff_s
 from paxoskv.errors import Compacted
 
 if TYPE_CHECKING:

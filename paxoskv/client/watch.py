@@ -11,7 +11,7 @@ from typing import Self
 
 from paxoskv.client.arguments import Interval, to_patience_s
 from paxoskv.client.events import Batch, Event, WatchStream
-from paxoskv.client.wire import WatchKeepalive, Wire
+from paxoskv.client.transport.wire import WatchKeepalive, Wire
 
 
 class Watch:

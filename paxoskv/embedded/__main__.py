@@ -18,10 +18,10 @@ from paxoskv.embedded.identity import Replica, former_address
 from paxoskv.embedded.options import Options
 from paxoskv.embedded.workers import Workers
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.credentials import Credentials
-from paxoskv.node.exits import USAGE, NodeFailure, Removed, as_failure
-from paxoskv.node.logs import structured_logs
-from paxoskv.node.process import run
+from paxoskv.node.process.main import run
+from paxoskv.node.runtime.credentials import Credentials
+from paxoskv.node.runtime.exits import USAGE, NodeFailure, Removed, as_failure
+from paxoskv.node.runtime.logs import structured_logs
 from paxoskv.node.server import HAND_OVER_TIMEOUT_S, Door, Node
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.directory import quarantine

@@ -24,8 +24,8 @@ from paxoskv.embedded.control import GREETING, LOCK_NAME, SOCKET_NAME, STAYS, Gr
 from paxoskv.embedded.options import Options
 from paxoskv.interpreter import module_command
 from paxoskv.launcher.process import Child, NodeProcess
-from paxoskv.node.exits import BUG, NOT_YET, USAGE, NodeFailure, as_failure
-from paxoskv.node.logs import render_text
+from paxoskv.node.runtime.exits import BUG, NOT_YET, USAGE, NodeFailure, as_failure
+from paxoskv.node.runtime.logs import render_text
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.directory import FILE_MODE, make_directory, usable
 from paxoskv.storage.errors import StorageError

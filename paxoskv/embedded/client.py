@@ -18,7 +18,7 @@ from paxoskv.embedded.attachment import Attachment
 from paxoskv.embedded.control import STOP_S, Greeting
 from paxoskv.embedded.options import DEFAULT_ADDRESS, Options, to_options
 from paxoskv.errors import BadRequest
-from paxoskv.node.exits import NodeFailure
+from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.node.settings import ConfigError
 
 __all__ = ["ConfigError", "EmbeddedClient", "NodeFailure", "serve"]

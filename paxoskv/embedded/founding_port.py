@@ -19,8 +19,8 @@ from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import client_side, server_side
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.joining import in_words
-from paxoskv.node.ports import bind, cannot_listen
+from paxoskv.node.process.joining import in_words
+from paxoskv.node.runtime.ports import bind, cannot_listen
 from paxoskv.node.settings import parse_address
 from paxoskv.storage.errors import StorageError
 

@@ -2,7 +2,7 @@
 
 directory/pledge.json     the cluster that this replica has agreed to found (P59)
 directory/founded.json    the same file, once the journal exists
-directory/joined.json     see `paxoskv.node.joining`; it takes precedence
+directory/joined.json     see `paxoskv.node.process.joining`; it takes precedence
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from paxoskv.embedded.options import Options
 from paxoskv.net.node_names import UNKNOWN_NODE
 from paxoskv.net.tls import BadCertificates
 from paxoskv.node.config import NodeConfig, made, settings
-from paxoskv.node.credentials import check_certificates
-from paxoskv.node.exits import QUARANTINED, NodeFailure
-from paxoskv.node.joining import completed, join, kept
-from paxoskv.node.obsolete import is_obsolete
-from paxoskv.node.preflight import check_settings
+from paxoskv.node.process.joining import completed, join, kept
+from paxoskv.node.process.obsolete import is_obsolete
+from paxoskv.node.process.preflight import check_settings
+from paxoskv.node.runtime.credentials import check_certificates
+from paxoskv.node.runtime.exits import QUARANTINED, NodeFailure
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.creation import create_journal
 from paxoskv.storage.directory import replace_file, sync, usable

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from paxoskv.embedded.control import GREETING, SOCKET_NAME, STAYS, STOP_S, Greeting, to_json
 from paxoskv.launcher.detached import lives
-from paxoskv.node.exits import BUG
+from paxoskv.node.runtime.exits import BUG
 
 log = logging.getLogger(__name__)
 

@@ -16,8 +16,8 @@ from paxoskv.kv.replies import ALREADY_EXISTS, APPLIED, DENIED, NO_SUCH_USER
 from paxoskv.kv.rights import ADMIN, READ, WRITE, Rights, User
 from paxoskv.net import protocol
 from paxoskv.net.passwords import make_verifier
-from paxoskv.node.local_connection import Failed
-from paxoskv.node.logins import SECRET_CHARS_MAX, TOKEN_PREFIX
+from paxoskv.node.access.logins import SECRET_CHARS_MAX, TOKEN_PREFIX
+from paxoskv.node.client_port.local_connection import Failed
 
 ROOT = "root"
 _ACCESS = (READ, WRITE, READ | WRITE)

@@ -23,7 +23,7 @@ from paxoskv.kv.rights import READ, is_name
 from paxoskv.net import protocol
 from paxoskv.net.node_names import client_name
 from paxoskv.node.answers import Waiter
-from paxoskv.node.local_connection import LocalConnection
+from paxoskv.node.client_port.local_connection import LocalConnection
 from paxoskv.node.server import Node
 
 log = logging.getLogger(__name__)

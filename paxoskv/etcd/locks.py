@@ -24,7 +24,7 @@ from paxoskv.kv.queries import Query
 from paxoskv.kv.records import CREATED, MODIFIED
 from paxoskv.kv.replies import APPLIED, Reply
 from paxoskv.net import protocol
-from paxoskv.node.watches import TooManyWatches
+from paxoskv.node.keys.watches import TooManyWatches
 
 log = logging.getLogger(__name__)
 

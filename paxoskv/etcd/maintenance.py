@@ -14,7 +14,7 @@ from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.members import FORMER, LEARNER
 from paxoskv.kv.queries import Query
 from paxoskv.net import protocol
-from paxoskv.node.local_connection import Failed
+from paxoskv.node.client_port.local_connection import Failed
 
 VERSION = "3.5.30"
 """The version of etcd that clients are told. kubeadm requires 3.5.24.

@@ -17,8 +17,8 @@ from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.status import Code
 from paxoskv.interpreter import module_command
 from paxoskv.net import protocol
-from paxoskv.node.backups import PATIENCE_S
-from paxoskv.node.local_connection import Failed, LocalConnection
+from paxoskv.node.client_port.backups import PATIENCE_S
+from paxoskv.node.client_port.local_connection import Failed, LocalConnection
 
 log = logging.getLogger(__name__)
 

@@ -23,7 +23,7 @@ from paxoskv.kv.queries import emptying
 from paxoskv.kv.records import LEASE
 from paxoskv.kv.rights import BOUND_BYTES_MAX
 from paxoskv.net import protocol
-from paxoskv.node.watches import TooManyWatches
+from paxoskv.node.keys.watches import TooManyWatches
 
 PROGRESS_S = 5.0
 """A watch that asked for it hears the revision after this long without an event."""

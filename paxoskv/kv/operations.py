@@ -68,7 +68,7 @@ EXPIRING_COUNTERS = "expiring counters"
 STRICT_EXPIRY = "strict-expiry"
 """The feature by which an expired key is absent before it is removed, and removal keeps up with writes.
 
-No command needs it: see `paxoskv.node.upgrade`.
+No command needs it: see `paxoskv.node.members.upgrade`.
 """
 LARGE_STORE = "large-store"
 """The feature that lifts the limits on leases, on the keys of a lease, and on the keys that one write deletes."""

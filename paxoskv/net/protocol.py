@@ -85,7 +85,7 @@ Answers come in any order. The first item is the request's number, and the secon
                                                            {, [role, ...]}}]  those that may take backups
     any     [number, status, message, retry_after_ms {, more}]            status: one of the errors below
 
-Only the leader makes a change. Other nodes answer UNAVAILABLE. wish: one of `paxoskv.node.membership`. rehearse: 1 for
+Only the leader makes a change. Other nodes answer UNAVAILABLE. wish: see the node's `membership`. rehearse: 1 for
 a dry run. node: the one that was added or changed. phase2: the votes needed to choose a value. settled: 0 while a
 change is in progress. part: see `paxoskv.kv.members`. endpoint: the member's client address, or "" if unknown. behind:
 the number of slots that it lacks, or nil if it is not heard from.

@@ -4,28 +4,22 @@ The loop passes each event to the core immediately, and never waits for the disk
 everything that was queued during the previous commit as one transaction. Decisions about consensus and keys belong to
 `paxoskv.paxos` and `paxoskv.kv`.
 
-Where to start reading: `server` (startup and shutdown), `engine` (executes the core's effects), `service` (connects the
-parts that serve clients).
+Where to start reading: `server` (startup and shutdown), then `keys` and `replication`. Each line imports only lines
+below it:
 
-- Requests: `clients`, `requests`, `bundles` (many at once), `answers`, `logins`, `audit`, `local_connection` (for the
-  HTTP port).
-- Writes: `proposals`, `commit_delay` and `log_time` on the leader, `forwards` on a follower.
-- Reads: `reads`, `read_gates`, `browsing` (folders, and a key's history), `revision_times`.
-- Watches: `watches` (scheduling), `watch_groups` (positions in the history), `watch_index` (lookup by key).
-- Peer connections: `mesh`, `inbound`, `redial`, `peer_events`, `catch_up` (sends missing slots), `commits` (announces
-  chosen slots early).
-- Peer identity: `handshake`, `founders` (initial states), `liveness`, `credentials` (TLS).
-- Features: `announcements`, `upgrade`.
-- Membership: `membership`, `member_changes`, `roster` (addresses), `joining` and `newcomers` (the two sides of a join),
-  `preflight` (checks before a join), `obsolete` (directories of replaced members), `transfers` (of leadership),
-  `tolerance` (how many nodes can fail).
-- The state: `checkpointer`, `disk_room`, `state_transfer` (from a peer), `backups`, `digests` and `divergence`
-  (comparison with peers), `scrubber` (background checks for damage).
-- The process: `config`, `settings`, `process`, `supervisor`, `exits`, `service_manager` (systemd), `host`, `ports`,
-  `logs`.
-- The event loop: `turns`, `ticker`, `watchdog`.
-- Reporting: `status`, `counts`, `freshness`, `reasons`, `recent`, `footprint`.
-- Stopped nodes: `offline` (inspects a directory), `rescue` (recovers a state from it).
+- `process`: the event loop, signals, joining a cluster, stopped nodes.
+- `server` and `service`: build the parts and connect them.
+- `client_port`: connections and requests of our own clients.
+- `status`: what a node reports about itself.
+- `access`: logins and the audit log.
+- `members`: changes of members, of the leader and of the release.
+- `keys`: writes, reads and watches.
+- `state`: checkpoints, transfers and comparisons of the state.
+- `replication`: runs the Paxos core.
+- `peers`: the connections between nodes.
+- `config`: every setting of a node.
+- `runtime`: tasks, timers, logs, ports and certificates.
+- `settings` (how a setting is parsed) and `answers` (requests that wait).
 """
 
 from __future__ import annotations
@@ -41,6 +35,6 @@ if TYPE_CHECKING:
 
 def run(config: NodeConfig, doors: Iterable[Door] = ()) -> int:
     """Run a node until SIGTERM or SIGINT; return the exit code of its process. doors: further ports."""
-    from paxoskv.node.process import run as run_process
+    from paxoskv.node.process.main import run as run_process
 
     return run_process(config, doors)

@@ -15,7 +15,7 @@ from typing import Any
 from paxoskv.kv.limits import ITEMS_MAX, RULES, KvLimits
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX
 from paxoskv.net.tls import Files
-from paxoskv.node.credentials import TlsSettings
+from paxoskv.node.runtime.credentials import TlsSettings
 from paxoskv.node.settings import NODE_MAX, VARIABLE_PREFIX, ConfigError, Setting, parse, parse_address, read_toml
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from paxoskv.paxos.quorum import QuorumError, Quorums

@@ -24,39 +24,40 @@ from paxoskv.net.handshakes import TlsServer
 from paxoskv.net.peering import Roll, encode_refusal
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import BadCertificates
-from paxoskv.node import member_changes, redial
-from paxoskv.node.announcements import Announcements
-from paxoskv.node.backups import Backups
-from paxoskv.node.catch_up import CatchUp
-from paxoskv.node.checkpointer import Checkpointer, load
-from paxoskv.node.clients import SIGN_OF_LIFE_S, Clients, ClientStream
+from paxoskv.node.client_port.backups import Backups
+from paxoskv.node.client_port.clients import SIGN_OF_LIFE_S, Clients, ClientStream
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.credentials import Credentials
-from paxoskv.node.digests import Digests
-from paxoskv.node.disk_room import DiskRoom
-from paxoskv.node.divergence import Divergence
-from paxoskv.node.engine import Engine
-from paxoskv.node.exits import NOT_YET, USAGE, NodeFailure, Quarantined, Removed, as_failure
-from paxoskv.node.handshake import FEATURES, Handshake, PeerMemory
-from paxoskv.node.host import clock_for, room_for
-from paxoskv.node.inbound import Inbound
-from paxoskv.node.joining import kept
-from paxoskv.node.log_time import LogTime
-from paxoskv.node.member_changes import MemberChanges
-from paxoskv.node.membership import Membership
-from paxoskv.node.mesh import Mesh
-from paxoskv.node.ports import bind, cannot_listen
-from paxoskv.node.recent import Recent, Times
-from paxoskv.node.roster import Roster
-from paxoskv.node.scrubber import Scrubber
+from paxoskv.node.members import member_changes
+from paxoskv.node.members.member_changes import MemberChanges
+from paxoskv.node.members.upgrade import Upgrade
+from paxoskv.node.peers import redial
+from paxoskv.node.peers.announcements import Announcements
+from paxoskv.node.peers.handshake import FEATURES, Handshake, PeerMemory
+from paxoskv.node.peers.inbound import Inbound
+from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.peers.roster import Roster
+from paxoskv.node.process.joining import kept
+from paxoskv.node.replication.catch_up import CatchUp
+from paxoskv.node.replication.engine import Engine
+from paxoskv.node.replication.log_time import LogTime
+from paxoskv.node.replication.membership import Membership
+from paxoskv.node.replication.ticker import Ticker
+from paxoskv.node.runtime.credentials import Credentials
+from paxoskv.node.runtime.exits import NOT_YET, USAGE, NodeFailure, Quarantined, Removed, as_failure
+from paxoskv.node.runtime.host import clock_for, room_for
+from paxoskv.node.runtime.ports import bind, cannot_listen
+from paxoskv.node.runtime.supervisor import Supervisor
+from paxoskv.node.runtime.watchdog import Watchdog
 from paxoskv.node.service import Bounds, Service
 from paxoskv.node.settings import parse_address
-from paxoskv.node.state_transfer import StateTransfer
-from paxoskv.node.status import SLOTS_SHOWN, Health, Status
-from paxoskv.node.supervisor import Supervisor
-from paxoskv.node.ticker import Ticker
-from paxoskv.node.upgrade import Upgrade
-from paxoskv.node.watchdog import Watchdog
+from paxoskv.node.state.checkpointer import Checkpointer, load
+from paxoskv.node.state.digests import Digests
+from paxoskv.node.state.disk_room import DiskRoom
+from paxoskv.node.state.divergence import Divergence
+from paxoskv.node.state.scrubber import Scrubber
+from paxoskv.node.state.state_transfer import StateTransfer
+from paxoskv.node.status.recent import Recent, Times
+from paxoskv.node.status.report import SLOTS_SHOWN, Health, Status
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.log import Log
 from paxoskv.paxos.replica import Replica, Settings

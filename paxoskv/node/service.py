@@ -10,27 +10,27 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.replies import Reply
 from paxoskv.kv.rights import Rights
 from paxoskv.net import protocol
-from paxoskv.node import audit
-from paxoskv.node.browsing import Browsing
-from paxoskv.node.checkpointer import Checkpointer
-from paxoskv.node.commits import Commits
-from paxoskv.node.counts import Counts
-from paxoskv.node.divergence import Divergence
-from paxoskv.node.engine import Engine
-from paxoskv.node.forwards import Forwards
-from paxoskv.node.freshness import Freshness
-from paxoskv.node.log_time import LogTime
-from paxoskv.node.member_changes import MemberChanges
-from paxoskv.node.peer_events import PeerEvents
-from paxoskv.node.proposals import HasRoom, Proposals
-from paxoskv.node.read_gates import ReadGate, RevisionWaits, Scans
-from paxoskv.node.reads import Reads
-from paxoskv.node.requests import Requests
-from paxoskv.node.revision_times import Timekeeper
-from paxoskv.node.state_transfer import StateTransfer
-from paxoskv.node.transfers import Links, Transfers
-from paxoskv.node.turns import Turns
-from paxoskv.node.watches import Watches
+from paxoskv.node.access import audit
+from paxoskv.node.client_port.requests import Requests
+from paxoskv.node.keys.browsing import Browsing
+from paxoskv.node.keys.forwards import Forwards
+from paxoskv.node.keys.proposals import HasRoom, Proposals
+from paxoskv.node.keys.read_gates import ReadGate, RevisionWaits, Scans
+from paxoskv.node.keys.reads import Reads
+from paxoskv.node.keys.revision_times import Timekeeper
+from paxoskv.node.keys.watches import Watches
+from paxoskv.node.members.leader_transfer import Links, Transfers
+from paxoskv.node.members.member_changes import MemberChanges
+from paxoskv.node.peers.peer_events import PeerEvents
+from paxoskv.node.replication.commit_notices import Commits
+from paxoskv.node.replication.engine import Engine
+from paxoskv.node.replication.freshness import Freshness
+from paxoskv.node.replication.log_time import LogTime
+from paxoskv.node.runtime.turns import Turns
+from paxoskv.node.state.checkpointer import Checkpointer
+from paxoskv.node.state.divergence import Divergence
+from paxoskv.node.state.state_transfer import StateTransfer
+from paxoskv.node.status.counts import Counts
 from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.paxos.messages import Heartbeat, HeartbeatAck, Message
 

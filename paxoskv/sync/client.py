@@ -11,7 +11,8 @@ from ssl import SSLContext
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
-from paxoskv.client import client as aio, probe
+from paxoskv.client import client as aio
+from paxoskv.client.transport import probe
 from paxoskv.sync.exiting import call_at_exit
 from paxoskv.sync.facade import blocking
 from paxoskv.sync.store import Store

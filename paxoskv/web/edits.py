@@ -27,7 +27,7 @@ from paxoskv.kv.replies import APPLIED, DENIED, TOO_MANY_KEYS, Reply
 from paxoskv.kv.rights import READ, WRITE
 from paxoskv.net import protocol
 from paxoskv.node.answers import denial
-from paxoskv.node.local_connection import Failed, LocalConnection
+from paxoskv.node.client_port.local_connection import Failed, LocalConnection
 from paxoskv.web.visitor import Visitor
 
 TIMEOUT_S = 5.0

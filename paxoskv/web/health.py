@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from paxoskv.net import protocol
-from paxoskv.node.local_connection import Failed, LocalConnection
+from paxoskv.node.client_port.local_connection import Failed, LocalConnection
 from paxoskv.node.server import Node
 from paxoskv.node.service import Service
 

@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Any
 
 from paxoskv.kv.records import LEASE, VALUE, Record, lend
-from paxoskv.node.browsing import Change, changes_of
+from paxoskv.node.keys.browsing import Change, changes_of
 from paxoskv.web.edits import may_change
 from paxoskv.web.entries import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
 from paxoskv.web.reading import State, Work

@@ -15,7 +15,7 @@ from aiohttp import web
 from paxoskv.net.handshakes import TlsServer
 from paxoskv.net.tls import BadCertificates, Files, LiveServer, server_side
 from paxoskv.node.config import NO_HTTP, is_loopback
-from paxoskv.node.ports import bind
+from paxoskv.node.runtime.ports import bind
 from paxoskv.node.settings import parse_address
 from paxoskv.web.allowed_hosts import AllowedHosts
 from paxoskv.web.health import Check, report

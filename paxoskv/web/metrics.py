@@ -23,8 +23,8 @@ from prometheus_client.utils import floatToGoString
 from paxoskv.histogram import Histogram
 from paxoskv.net import protocol
 from paxoskv.net.link import PeerLink
-from paxoskv.node.footprint import Footprint
 from paxoskv.node.server import Node, Parts
+from paxoskv.node.status.footprint import Footprint
 
 PREFIX = "paxoskv_"
 

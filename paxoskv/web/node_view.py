@@ -6,9 +6,9 @@ import asyncio
 from ssl import SSLContext
 from typing import Any
 
-from paxoskv.client.survey import ASK_TIMEOUT_S_MAX, Survey, answered, ask_one, silent
+from paxoskv.client.admin.survey import ASK_TIMEOUT_S_MAX, Survey, answered, ask_one, silent
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.revision_times import Times
+from paxoskv.node.keys.revision_times import Times
 from paxoskv.node.server import Node
 from paxoskv.web.logins import Logins
 from paxoskv.web.slices import Slices

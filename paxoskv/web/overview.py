@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from paxoskv.client import advice
-from paxoskv.client.survey import Survey
+from paxoskv.client.admin import advice
+from paxoskv.client.admin.survey import Survey
 
 _ROLES = {"leader": "leads", "follower": "follows", "candidate": "stands for election"}
 

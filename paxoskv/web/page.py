@@ -70,9 +70,9 @@ from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.rights import WRITE, Rights
 from paxoskv.net import protocol
 from paxoskv.net.protocol import prefix_end
-from paxoskv.node.local_connection import Failed
-from paxoskv.node.logins import SECRET_CHARS_MAX
-from paxoskv.node.recent import STEP_S
+from paxoskv.node.access.logins import SECRET_CHARS_MAX
+from paxoskv.node.client_port.local_connection import Failed
+from paxoskv.node.status.recent import STEP_S
 from paxoskv.web import edits, history
 from paxoskv.web.entries import from_id, identity
 from paxoskv.web.history import NoValue

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 from paxoskv.kv.machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.answers import denial
-from paxoskv.node.browsing import Expiring, Readable
-from paxoskv.node.local_connection import Failed
+from paxoskv.node.client_port.local_connection import Failed
+from paxoskv.node.keys.browsing import Expiring, Readable
 from paxoskv.web.node_view import NodeView
 from paxoskv.web.slices import Steps
 from paxoskv.web.visitor import Visitor

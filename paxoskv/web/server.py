@@ -15,10 +15,10 @@ from paxoskv.etcd.api import Api
 from paxoskv.grpc.server import ServerConnection
 from paxoskv.net.handshakes import TlsServer
 from paxoskv.node.config import NodeConfig, is_loopback
-from paxoskv.node.credentials import Credentials
-from paxoskv.node.exits import USAGE, NodeFailure
-from paxoskv.node.host import SPARE, has_files_left
-from paxoskv.node.ports import bind, cannot_listen
+from paxoskv.node.runtime.credentials import Credentials
+from paxoskv.node.runtime.exits import USAGE, NodeFailure
+from paxoskv.node.runtime.host import SPARE, has_files_left
+from paxoskv.node.runtime.ports import bind, cannot_listen
 from paxoskv.node.server import BACKLOG, Node
 from paxoskv.node.settings import parse_address
 from paxoskv.web.allowed_hosts import AllowedHosts

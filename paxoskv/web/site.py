@@ -12,8 +12,8 @@ from paxoskv.etcd import errors
 from paxoskv.etcd.api import Api
 from paxoskv.etcd.maintenance import CLUSTER_VERSION, VERSION
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.footprint import footprint
 from paxoskv.node.server import Node
+from paxoskv.node.status.footprint import footprint
 from paxoskv.web import grpc_over_http1, health, metrics, websocket
 from paxoskv.web.gateway import Gateway, failure, json_response
 from paxoskv.web.node_view import NodeView

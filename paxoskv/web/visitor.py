@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from paxoskv.node.local_connection import LocalConnection
+from paxoskv.node.client_port.local_connection import LocalConnection
 from paxoskv.node.service import Service
 
 

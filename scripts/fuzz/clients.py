@@ -7,11 +7,11 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from paxoskv.client import answers
 from paxoskv.client.arguments import Endpoint, Interval
-from paxoskv.client.channel import Channel
-from paxoskv.client.connection import Connection
 from paxoskv.client.events import WatchStream
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.channel import Channel
+from paxoskv.client.transport.connection import Connection
 from paxoskv.errors import PaxoskvError
 from paxoskv.kv.schema import KINDS
 from paxoskv.net import protocol

@@ -11,9 +11,10 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from paxoskv.cli.txn import document, text as script
-from paxoskv.client import answers, events
+from paxoskv.cli.data.txn import document, text as script
+from paxoskv.client import events
 from paxoskv.client.arguments import parse_endpoints
+from paxoskv.client.transport import answers
 from paxoskv.errors import BadRequest
 from paxoskv.kv import commands
 from paxoskv.kv.gate import admit

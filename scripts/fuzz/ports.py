@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Iterable, Iterator, Sequence
 
 from paxoskv.kv.commands import BadBatch
-from paxoskv.node.exits import NodeFailure
+from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.replica import Replica
 from paxoskv.proof.simulator.cluster import CLIENT_PORT, PEER_PORT

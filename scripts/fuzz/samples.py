@@ -8,7 +8,7 @@ from paxoskv.kv import commands, operations
 from paxoskv.net import codec, peering, protocol
 from paxoskv.net.flow import MARK, MARKED, PIECE
 from paxoskv.net.peering import Life
-from paxoskv.node.mesh import DIGESTS, FORWARD, FORWARDED, IDLE
+from paxoskv.node.peers.mesh import DIGESTS, FORWARD, FORWARDED, IDLE
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot, Vote
 from paxoskv.paxos.messages import (
     Accept,

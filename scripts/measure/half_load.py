@@ -10,7 +10,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from paxoskv import Client, connect
-from paxoskv.cli.load import Keys
+from paxoskv.cli.proof.bench_worker import Keys
 
 CLIENTS = 64
 CONNECTIONS = 8

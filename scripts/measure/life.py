@@ -16,7 +16,7 @@ from typing import Any
 
 import click
 
-from paxoskv.node.checkpointer import GROWTH_BYTES_MIN
+from paxoskv.node.state.checkpointer import GROWTH_BYTES_MIN
 from scripts.measure.clusters import Cluster
 from scripts.measure.restarts import Nodes
 

@@ -14,9 +14,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from paxoskv.cli import member_changes
+from paxoskv.cli.common import member_changes
 from paxoskv.cli.local import layout as files
-from paxoskv.client import Client, connect, members
+from paxoskv.client import Client, connect
+from paxoskv.client.admin import members
 from paxoskv.launcher.process import NodeProcess
 from scripts.measure.clusters import Cluster, free_base
 from scripts.measure.half_load import half_load, quantile_ms

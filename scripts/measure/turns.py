@@ -15,7 +15,7 @@ from typing import NamedTuple
 import uvloop
 
 from paxoskv import connect
-from paxoskv.cli.load import Job, Tally, run_client
+from paxoskv.cli.proof.bench_worker import Job, Tally, run_client
 from paxoskv.client import Client
 from paxoskv.grpc import client as grpc
 from scripts.bench_etcd import HOST, Load, Plan, etcd_cluster, find_leader, quantile_ms

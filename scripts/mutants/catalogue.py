@@ -1,7 +1,7 @@
 """Reads the mutants out of the text files beside this one, one for each package of the product.
 
     lost-attempt-called-unavailable P25: an attempt without an answer leaves the outcome open
-    by tests/client/test_exactly_once.py
+    by tests/client/transport/test_exactly_once.py
     - self.uncertain |= self.in_flight and self.is_write
     + pass
 

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 from scripts.mutants.mutant import DoesNotApply, Mutant
 from scripts.mutants.workplace import TIMEOUT, BrokenRun, Finding, Seeds, Workplace
 
-SUITES = ("tests/paxos", "tests/paper", "tests/kv", "tests/net", "tests/fuzz", "tests/storage", "tests/node")
+SUITES = ("tests/paxos", "tests/paper", "tests/kv", "tests/net", "tests/scripts/fuzz", "tests/storage", "tests/node")
 LAST_SUITES = ("tests/client",)
 """What a mutant meets that survived the tests it names, the quick ones first."""
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from paxoskv import tls_context
-from paxoskv.cli.authority import Authority
+from paxoskv.cli.security.authority import Authority
 from paxoskv.launcher.nodes import deadline, poll, try_status
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.launcher.process import NodeProcess

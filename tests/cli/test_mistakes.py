@@ -10,12 +10,12 @@ import click
 import pytest
 
 import paxoskv.testing
-from paxoskv.cli import failures
 from paxoskv.cli.app import root
+from paxoskv.cli.common import failures
 from paxoskv.net import passwords
-from paxoskv.node import exits
+from paxoskv.node.runtime import exits
 from tests.cli.conftest import Call, Outcome, feed
-from tests.cli.test_local import born
+from tests.cli.local.test_local import born
 from tests.support import LOOPBACK, PortLease
 
 ARGUMENTS = {

@@ -11,10 +11,11 @@ from pathlib import Path
 import click
 import pytest
 
-from paxoskv.cli import app, failures, hints
+from paxoskv.cli import app
 from paxoskv.cli.app import root
-from paxoskv.cli.envfiles import check_variables
-from paxoskv.cli.output import asks_for_json, blob_field, table
+from paxoskv.cli.common import failures, hints
+from paxoskv.cli.common.envfiles import check_variables
+from paxoskv.cli.common.output import asks_for_json, blob_field, table
 from paxoskv.storage.precheck import JOURNAL_NAME
 from tests.cli.conftest import Call, Shell
 
@@ -327,7 +328,7 @@ def test_an_unforeseen_error_is_called_a_bug(call: Call, monkeypatch: pytest.Mon
     def fail(endpoints: str) -> None:
         raise ZeroDivisionError("made\nup")
 
-    monkeypatch.setattr("paxoskv.cli.surveys.parse_endpoints", fail)
+    monkeypatch.setattr("paxoskv.cli.diagnose.surveys.parse_endpoints", fail)
     outcome = call("status", "-o", "json")
     assert (outcome.code, outcome.document["code"]) == (failures.BUG, "internal")
     assert "ZeroDivisionError: made up: this is a bug" in outcome.err
@@ -343,7 +344,7 @@ def test_ctrl_c_is_no_error_message(call: Call, monkeypatch: pytest.MonkeyPatch)
     def interrupt(endpoints: str) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("paxoskv.cli.surveys.parse_endpoints", interrupt)
+    monkeypatch.setattr("paxoskv.cli.diagnose.surveys.parse_endpoints", interrupt)
     outcome = call("status")
     assert (outcome.code, outcome.out, outcome.err.strip()) == (failures.INTERRUPTED, b"", "")
 

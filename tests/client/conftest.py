@@ -12,7 +12,7 @@ from typing import Any, Self, TypeVar
 import pytest
 
 from paxoskv import client, sync
-from paxoskv.client import channel
+from paxoskv.client.transport import channel
 from tests.client.fake import FakeNode, fake_cluster
 
 THREADS_MAX = 64

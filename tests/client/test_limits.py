@@ -130,7 +130,7 @@ async def test_dead_navigator_fails_calls_instead_of_hanging_them(
     complaints: list[dict[str, object]] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: complaints.append(context))
     async with client.connect(node.endpoint) as kv:
-        monkeypatch.setattr("paxoskv.client.navigator.dial", None)
+        monkeypatch.setattr("paxoskv.client.transport.navigator.dial", None)
         await kv.get("k")
         node.cut()
         await eventually(lambda: not node.connections)

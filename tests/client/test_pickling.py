@@ -10,7 +10,7 @@ import pytest
 
 import paxoskv
 from paxoskv import client, errors, ops, sync
-from paxoskv.node.exits import NodeFailure, Quarantined
+from paxoskv.node.runtime.exits import NodeFailure, Quarantined
 from tests.client.fake import FakeNode
 
 MORE_ARGUMENTS: dict[str, tuple[Any, ...]] = {"Compacted": (17,), "Overloaded": (0.5,)}

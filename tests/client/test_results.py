@@ -14,7 +14,7 @@ import pytest
 
 from paxoskv import JSON, client, sync
 from paxoskv.client import Cache, Counter, Event, Lock, ops
-from paxoskv.client.bulk import KEYS_MAX
+from paxoskv.client.calls.bulk import KEYS_MAX
 from paxoskv.errors import BadRequest, NotANumber, TooLarge
 from paxoskv.sync.thread import LoopThread
 from tests.client.fake import FakeNode, refuse

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from paxoskv import client
-from paxoskv.client import events, ops, wire
+from paxoskv.client import events, ops
+from paxoskv.client.transport import wire
 from paxoskv.errors import BadRequest, Compacted, Overloaded, Unavailable
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol

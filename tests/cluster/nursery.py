@@ -18,7 +18,7 @@ from paxoskv.launcher.process import NodeProcess
 
 _PR_SET_PDEATHSIG = 1
 _FORKS = get_context("forkserver")
-_FORKS.set_forkserver_preload(["paxoskv.cli.node", "paxoskv.node.process", "aiosqlite", "uvloop"])
+_FORKS.set_forkserver_preload(["paxoskv.cli.admin.node", "paxoskv.node.process.main", "aiosqlite", "uvloop"])
 
 
 class ForkedProcess(NodeProcess):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.node.exits import JOURNAL_FAILED
+from paxoskv.node.runtime.exits import JOURNAL_FAILED
 from paxoskv.proof.testbed.shim import compiled
 from paxoskv.proof.testbed.shim.compiled import Shim
 from paxoskv.proof.testbed.shim.page import Page

@@ -18,7 +18,7 @@ import paxoskv
 from paxoskv.etcd import messages as m, methods
 from paxoskv.grpc.protobuf import MASK_64
 from paxoskv.grpc.status import RpcError
-from paxoskv.node.announcements import Announcements
+from paxoskv.node.peers.announcements import Announcements
 from scripts.bench_etcd import etcd_cluster, find_leader, stop
 from tests.certificates import Certificates
 from tests.cluster.clusters import Cluster

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from paxoskv.net import protocol
-from paxoskv.node.exits import QUARANTINED
+from paxoskv.node.runtime.exits import QUARANTINED
 from tests.cluster.clusters import Cluster, Node
 from tests.cluster.wire import plain_client
 from tests.support import PortLease

@@ -13,8 +13,8 @@ import pytest
 import pytest_asyncio
 
 import paxoskv
-from paxoskv.node import checkpointer
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.state import checkpointer
 from paxoskv.paxos import log
 from paxoskv.storage.checkpoints import NEWEST, OLDER
 from tests.nodes import Running

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from paxoskv.client import members
-from paxoskv.client.members import ADD, PROMOTE, REMOVE
+from paxoskv.client.admin import members
+from paxoskv.client.admin.members import ADD, PROMOTE, REMOVE
 from paxoskv.errors import Unavailable
 from tests.cluster.clusters import PATIENCE, Cluster, Node
 from tests.support import LOOPBACK, PortLease, eventually

@@ -18,8 +18,8 @@ import yaml
 
 import paxoskv
 from paxoskv import tls_context
-from paxoskv.cli.authority import Authority
-from paxoskv.client import members
+from paxoskv.cli.security.authority import Authority
+from paxoskv.client.admin import members
 from tests.cluster.clusters import PATIENCE, mortal
 from tests.manual import ROOT
 from tests.support import LOOPBACK, PortLease, eventually

@@ -6,9 +6,9 @@ import shutil
 
 import aiohttp
 
-from paxoskv.client import members
-from paxoskv.client.members import ADD
-from paxoskv.node.exits import USAGE
+from paxoskv.client.admin import members
+from paxoskv.client.admin.members import ADD
+from paxoskv.node.runtime.exits import USAGE
 from tests.cluster.clusters import END_TIMEOUT_S, PATIENCE, Cluster, Node
 from tests.support import LOOPBACK, eventually
 

@@ -21,9 +21,9 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.cli.authority import Authority
-from paxoskv.node import service_manager
-from paxoskv.node.service_manager import ServiceManager
+from paxoskv.cli.security.authority import Authority
+from paxoskv.node.process import service_manager
+from paxoskv.node.process.service_manager import ServiceManager
 from tests.cluster.clusters import END_TIMEOUT_S, START_TIMEOUT_S, mortal
 from tests.manual import read
 from tests.nodes import Running, config_in

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import paxoskv
-from paxoskv.cli.authority import Authority
+from paxoskv.cli.security.authority import Authority
 from paxoskv.embedded import attachment
 from paxoskv.storage.lockfile import holder
 from tests.embedded.conftest import PATIENCE_S

@@ -21,7 +21,7 @@ RESUME = "UNAVAILABLE paxoskv: users or permissions have changed: log in again, 
 @pytest.fixture(autouse=True)
 def cheap_passwords(monkeypatch):
     monkeypatch.setitem(passwords._COST, "n", 2)
-    monkeypatch.setattr("paxoskv.node.logins.FAILURE_PAUSE_S", 0)
+    monkeypatch.setattr("paxoskv.node.access.logins.FAILURE_PAUSE_S", 0)
 
 
 async def enable(etcd):
@@ -61,7 +61,7 @@ async def test_without_a_login_only_what_describes_the_cluster_is_served(etcd):
 
 @pytest.mark.parametrize("change", [(methods.USER_PASSWORD, "ana", "another"), (methods.USER_DELETE, "ana")])
 async def test_a_token_ends_with_its_password_and_not_with_time(etcd, ana, monkeypatch, change):
-    monkeypatch.setattr("paxoskv.node.logins.TOKEN_S", -1)
+    monkeypatch.setattr("paxoskv.node.access.logins.TOKEN_S", -1)
     await client.log_in(ana.channel, "ana", "secret")
     assert (await ana(methods.KEEP_ALIVE, await ana.grant())).TTL == 600
     await etcd(*change)
@@ -72,7 +72,7 @@ async def test_a_token_ends_with_its_password_and_not_with_time(etcd, ana, monke
 
 async def test_only_etcds_api_accepts_its_token_for_longer_than_others(ana, http, config, monkeypatch):
     exchanged = await ana(methods.AUTHENTICATE, "ana", ana.channel.metadata[b"token"].decode())
-    monkeypatch.setattr("paxoskv.node.logins.TOKEN_S", -1)
+    monkeypatch.setattr("paxoskv.node.access.logins.TOKEN_S", -1)
     old = (await ana(methods.AUTHENTICATE, "ana", "secret")).token
     with pytest.raises(paxoskv.LoginFailed):
         async with paxoskv.connect(config.listen_client, user="ana", password=old, timeout_s=30) as kv:

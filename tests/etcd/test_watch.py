@@ -4,7 +4,7 @@ import asyncio
 
 from paxoskv.etcd import messages as m, watch
 from paxoskv.etcd.methods import COMPACT, DELETE_RANGE
-from paxoskv.node import watches
+from paxoskv.node.keys import watches
 
 PROGRESS = m.WatchRequest(progress_request=m.Empty())
 
@@ -122,7 +122,7 @@ async def test_a_large_revision_comes_in_one_message_or_in_marked_fragments(etcd
 async def test_progress_never_falls_back_while_another_watch_catches_up(etcd, monkeypatch):
     monkeypatch.setattr(watch, "PROGRESS_S", 0)
     monkeypatch.setattr(watches, "SYNC_PROGRESS_S", 0)
-    monkeypatch.setattr("paxoskv.node.watch_groups.STRETCH_REVISIONS_MAX", 1)
+    monkeypatch.setattr("paxoskv.node.keys.watch_groups.STRETCH_REVISIONS_MAX", 1)
     with etcd.watch(b"k", progress_notify=True) as stream:
         await stream.receive()
         await asyncio.gather(*(etcd.put(b"other") for _ in range(1000)))

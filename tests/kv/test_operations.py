@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from paxoskv import client, sync
-from paxoskv.cli.txn.fields import OPERATIONS as FORMS
+from paxoskv.cli.data.txn.fields import OPERATIONS as FORMS
 from paxoskv.client import ops as client_ops
 from paxoskv.kv import commands, execution, operations as ops
 from paxoskv.kv.commands import COMPACT, EXTEND, GRANT, KEEP_ALIVE, REVOKE, BadCommand
@@ -66,7 +66,7 @@ def test_whoever_adds_an_operation_learns_what_else_has_to_know_it() -> None:
         "paxoskv/client/ops.py": [name for name in calls if not hasattr(client_ops, name)],
         "paxoskv/client/calls/": [name for name in calls if not hasattr(client.Store, name)],
         "paxoskv/sync/store.py": [name for name in calls if not hasattr(sync.Store, name)],
-        "paxoskv/cli/txn/fields.py": [name for name in calls if "_" not in name and name not in FORMS],
+        "paxoskv/cli/data/txn/fields.py": [name for name in calls if "_" not in name and name not in FORMS],
     }
     assert {path: names for path, names in lacking.items() if names} == {}
 

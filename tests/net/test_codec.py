@@ -10,7 +10,7 @@ from hypothesis import given, strategies as st
 
 from paxoskv.net import checks, codec, flow, protocol
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.node import mesh
+from paxoskv.node.peers import mesh
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.messages import (
     Accept,

@@ -15,7 +15,7 @@ import pytest
 from paxoskv.net import dialling
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.patience import Patience
-from paxoskv.node.ports import bind
+from paxoskv.node.runtime.ports import bind
 from tests.support import LOOPBACK, PortLease, eventually
 
 DEAF = "127.0.0.2"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxoskv.client import answers
+from paxoskv.client.transport import answers
 from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import blob, number
 

@@ -1,6 +1,6 @@
 """A journal in memory, as far as announcements need one."""
 
-from paxoskv.node.announcements import Announcements
+from paxoskv.node.peers.announcements import Announcements
 
 
 class Shelf:

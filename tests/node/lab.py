@@ -17,10 +17,10 @@ from paxoskv.kv.replies import Reply
 from paxoskv.net import protocol
 from paxoskv.net.stream import Act
 from paxoskv.node.answers import Waiter
-from paxoskv.node.engine import Engine
-from paxoskv.node.log_time import LogTime
+from paxoskv.node.replication.engine import Engine
+from paxoskv.node.replication.log_time import LogTime
+from paxoskv.node.runtime.turns import Turns
 from paxoskv.node.service import Bounds, Service
-from paxoskv.node.turns import Turns
 from paxoskv.paxos.ballot import NO_BALLOT
 from paxoskv.paxos.effects import Load, Write
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms

@@ -11,8 +11,8 @@ import pytest
 
 from paxoskv.kv.limits import KvLimits
 from paxoskv.node.config import ConfigError, NodeConfig, load, misspelt, settings
-from paxoskv.node.exits import USAGE, NodeFailure
-from paxoskv.node.host import boottime, clock_for
+from paxoskv.node.runtime.exits import USAGE, NodeFailure
+from paxoskv.node.runtime.host import boottime, clock_for
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 
 MEMBERS = "1=127.0.0.1:7401,2=127.0.0.1:7402,3=127.0.0.1:7403"

@@ -20,13 +20,14 @@ from paxoskv.errors import OutcomeUnknown, Unavailable
 from paxoskv.kv import commands
 from paxoskv.kv.machine import Machine
 from paxoskv.net import protocol
-from paxoskv.node import process, server
+from paxoskv.node import server
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.exits import BUG, NOT_YET, OK, USAGE, NodeFailure, Quarantined
-from paxoskv.node.handshake import REMOVED_REMEDY
-from paxoskv.node.obsolete import is_obsolete
-from paxoskv.node.ports import cannot_listen
-from paxoskv.node.process import run
+from paxoskv.node.peers.handshake import REMOVED_REMEDY
+from paxoskv.node.process import main as process
+from paxoskv.node.process.main import run
+from paxoskv.node.process.obsolete import is_obsolete
+from paxoskv.node.runtime.exits import BUG, NOT_YET, OK, USAGE, NodeFailure, Quarantined
+from paxoskv.node.runtime.ports import cannot_listen
 from tests.cluster.wire import plain_client, wire
 from tests.nodes import Running, config_in, failure_of, running
 from tests.support import LOOPBACK, PortLease, eventually
@@ -119,7 +120,7 @@ async def test_a_dead_task_ends_the_node_with_its_reason(
     config = config_in(tmp_path, ports)
     node = Running(config)
     await eventually(node.leads, 20, "a node that leads")
-    monkeypatch.setattr("paxoskv.node.proposals.Proposals.on_timer", lambda self: 1 // 0)
+    monkeypatch.setattr("paxoskv.node.keys.proposals.Proposals.on_timer", lambda self: 1 // 0)
     with pytest.raises(NodeFailure) as caught:
         await asyncio.wait_for(node.task, 20)
     assert (caught.value.code, "ZeroDivisionError" in str(caught.value)) == (BUG, True)

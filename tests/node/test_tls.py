@@ -15,7 +15,7 @@ import paxoskv
 from paxoskv import errors, tls_context
 from paxoskv.net.frames import FrameReader, frame
 from paxoskv.net.peering import Hello, Refused, decode_hello
-from paxoskv.node.exits import NOT_YET, USAGE
+from paxoskv.node.runtime.exits import NOT_YET, USAGE
 from paxoskv.web import http_port
 from tests.certificates import Certificates, issuing_authority
 from tests.nodes import Running, config_in, failure_of, running

@@ -11,9 +11,9 @@ import pytest
 
 import paxoskv
 from paxoskv.kv.machine import Machine
-from paxoskv.node import checkpointer
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.server import recover
+from paxoskv.node.state import checkpointer
 from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal

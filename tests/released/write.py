@@ -23,9 +23,9 @@ from paxoskv.kv import commands
 from paxoskv.kv.machine import Machine
 from paxoskv.net import codec, protocol
 from paxoskv.net.peering import Hello, InitialState, Life, Roll
-from paxoskv.node import checkpointer
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.server import recover, serve
+from paxoskv.node.state import checkpointer
 from paxoskv.paxos import messages
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.storage.checkpoints import Checkpoints

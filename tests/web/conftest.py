@@ -12,7 +12,7 @@ import pytest
 import pytest_asyncio
 
 import paxoskv
-from paxoskv.client import users
+from paxoskv.client.admin import users
 from paxoskv.kv import rights
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET
 from paxoskv.net import passwords

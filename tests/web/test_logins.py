@@ -12,7 +12,7 @@ from paxoskv.kv import commands, rights
 from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
-from paxoskv.node.logins import TOKEN_PREFIX, Logins as ClientLogins
+from paxoskv.node.access.logins import TOKEN_PREFIX, Logins as ClientLogins
 from paxoskv.web.logins import LOGIN_S, Logins
 from tests.kv.driver import Driver
 

@@ -11,8 +11,8 @@ import pytest
 
 import paxoskv
 from paxoskv import tls_context
-from paxoskv.cli.authority import Authority
-from paxoskv.client import users
+from paxoskv.cli.security.authority import Authority
+from paxoskv.client.admin import users
 from paxoskv.kv import rights
 from paxoskv.net import passwords
 from tests.support import LOOPBACK, PortLease, eventually

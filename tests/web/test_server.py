@@ -14,8 +14,8 @@ import aiohttp
 import pytest
 
 from paxoskv import tls_context
-from paxoskv.client.survey import ask
-from paxoskv.node.exits import NodeFailure
+from paxoskv.client.admin.survey import ask
+from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.node.server import serve
 from paxoskv.web import http1, http_port, server, switch
 from tests import nodes

@@ -11,10 +11,10 @@ import aiohttp
 import pytest
 
 import paxoskv
-from paxoskv.client import users
+from paxoskv.client.admin import users
 from paxoskv.kv import rights
 from paxoskv.net import passwords, protocol
-from paxoskv.node.local_connection import Failed, LocalConnection
+from paxoskv.node.client_port.local_connection import Failed, LocalConnection
 from paxoskv.web import slices
 from paxoskv.web.entries import to_id
 from paxoskv.web.logins import LOGIN_S

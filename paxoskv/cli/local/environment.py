@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from paxoskv.cli.failures import UsageFailure
+from paxoskv.cli.common.failures import UsageFailure
 from paxoskv.environment.choices import HOST
 from paxoskv.node.config import NO_HTTP, ConfigError, NodeConfig, load, misspelt, settings
 from paxoskv.node.settings import Setting

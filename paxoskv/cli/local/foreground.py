@@ -7,13 +7,13 @@ import signal
 from collections.abc import Collection
 from typing import Any
 
-from paxoskv.cli.failures import CORRUPT, DONE, UNAVAILABLE, USAGE
+from paxoskv.cli.common.failures import CORRUPT, DONE, UNAVAILABLE, USAGE
+from paxoskv.cli.common.output import print_result
 from paxoskv.cli.local import layout as files, processes
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, explain_exit
-from paxoskv.cli.output import print_result
-from paxoskv.client import survey
-from paxoskv.client.survey import Survey
+from paxoskv.client.admin import survey
+from paxoskv.client.admin.survey import Survey
 from paxoskv.launcher import detached
 
 LOOK_INTERVAL_S = 0.5

@@ -13,15 +13,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from paxoskv.cli.certs import DAYS_MAX, load_authority
-from paxoskv.cli.failures import UsageFailure
+from paxoskv.cli.common.failures import UsageFailure
+from paxoskv.cli.security.certs import DAYS_MAX, load_authority
 from paxoskv.environment import choices
 from paxoskv.environment.access import Access
 from paxoskv.environment.choices import ADMIN, CERTIFICATES, FILE_NAME, HOST, Choices
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET, PEER_PORT_OFFSET
 from paxoskv.launcher.process import config_text
 from paxoskv.node.config import NodeConfig, given, made, settings
-from paxoskv.node.joining import completed
+from paxoskv.node.process.joining import completed
 from paxoskv.storage.directory import UNFINISHED_NAME
 from paxoskv.storage.lockfile import holder
 

@@ -6,14 +6,15 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from paxoskv.cli.failures import UsageFailure
+from paxoskv.cli.common.failures import UsageFailure
+from paxoskv.cli.common.member_changes import PATIENCE_S, change, promote
+from paxoskv.cli.common.options import ClientOptions
+from paxoskv.cli.common.runner import perform
 from paxoskv.cli.local import layout as files, processes, startup, waiting
 from paxoskv.cli.local.layout import Layout
-from paxoskv.cli.member_changes import PATIENCE_S, change, promote
-from paxoskv.cli.options import ClientOptions
-from paxoskv.cli.runner import perform
-from paxoskv.client import Client, members
-from paxoskv.client.members import ADD, REMOVE, Membership
+from paxoskv.client import Client
+from paxoskv.client.admin import members
+from paxoskv.client.admin.members import ADD, REMOVE, Membership
 from paxoskv.environment.access import Access
 from paxoskv.environment.choices import HOST, NUMBER_MAX
 

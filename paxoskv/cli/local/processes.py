@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from paxoskv.cli.local.layout import Layout
-from paxoskv.client.survey import Survey
+from paxoskv.client.admin.survey import Survey
 from paxoskv.launcher.detached import send, state_of
 from paxoskv.launcher.process import NodeProcess
-from paxoskv.node import exits
 from paxoskv.node.config import settings
+from paxoskv.node.runtime import exits
 from paxoskv.storage.directory import reason_of_quarantine
 from paxoskv.storage.lockfile import holder
 from paxoskv.storage.precheck import JOURNAL_NAME

@@ -8,16 +8,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from paxoskv.cli.failures import CORRUPT, USAGE, Failure, UsageFailure
+from paxoskv.cli.common.failures import CORRUPT, USAGE, Failure, UsageFailure
+from paxoskv.cli.common.output import print_message
 from paxoskv.cli.local import layout as files
 from paxoskv.cli.local.environment import initial_settings
 from paxoskv.cli.local.layout import Layout
-from paxoskv.cli.output import print_message
 from paxoskv.environment.choices import HOST
 from paxoskv.launcher.ports import why_taken
 from paxoskv.node.config import NO_HTTP, ConfigError, NodeConfig
-from paxoskv.node.exits import as_failure
-from paxoskv.node.ports import warning_of
+from paxoskv.node.runtime.exits import as_failure
+from paxoskv.node.runtime.ports import warning_of
 from paxoskv.storage.directory import check_finished
 from paxoskv.storage.errors import DirectoryUnusable, StorageError
 from paxoskv.storage.journal import Journal

@@ -7,13 +7,13 @@ from collections.abc import Collection
 
 import click
 
-from paxoskv.cli.failures import CORRUPT, UNAVAILABLE, Failure
+from paxoskv.cli.common.failures import CORRUPT, UNAVAILABLE, Failure
+from paxoskv.cli.common.output import print_message
 from paxoskv.cli.local import processes
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started
-from paxoskv.cli.output import print_message
-from paxoskv.client import survey
-from paxoskv.client.survey import Survey
+from paxoskv.client.admin import survey
+from paxoskv.client.admin.survey import Survey
 from paxoskv.environment.choices import HOST
 from paxoskv.launcher.nodes import poll
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Literal, Protocol
 
-from paxoskv.client.answers import WriteAnswer, reply_to, result_of
 from paxoskv.client.arguments import to_key, to_revision, to_seconds
-from paxoskv.client.request import Parse
 from paxoskv.client.results import Entry, LeaseNumber
-from paxoskv.client.wire import Wire
+from paxoskv.client.transport.answers import WriteAnswer, reply_to, result_of
+from paxoskv.client.transport.request import Parse
+from paxoskv.client.transport.wire import Wire
 from paxoskv.errors import BadRequest, GuardFailed, Unavailable
 from paxoskv.kv import commands, operations, replies
 from paxoskv.kv.operations import Compare, Operation

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.client import answers
 from paxoskv.client.arguments import to_bytes, to_int, to_revision
 from paxoskv.client.calls.base import Calls, Consistency, Text, read_mode
-from paxoskv.client.request import Parse
 from paxoskv.client.results import Change, Child, HistoryResult, LsResult
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX

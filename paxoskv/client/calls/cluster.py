@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.client import answers
 from paxoskv.client.arguments import to_int
 from paxoskv.client.calls.base import Calls
-from paxoskv.client.probe import node_status
 from paxoskv.client.results import TransferResult, WriteResult
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.probe import node_status
 from paxoskv.errors import BadRequest
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX

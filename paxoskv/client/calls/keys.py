@@ -6,11 +6,10 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from functools import partial
 
-from paxoskv.client import answers, ops
-from paxoskv.client.answers import GetAnswer
+from paxoskv.client import ops
 from paxoskv.client.arguments import to_bytes, to_items, to_key, to_revision
-from paxoskv.client.bulk import write_all
 from paxoskv.client.calls.base import Calls, Consistency, LeaseLike, Text, attachment, explained, lease_id, read_mode
+from paxoskv.client.calls.bulk import write_all
 from paxoskv.client.results import (
     AppendResult,
     Ballot,
@@ -24,6 +23,8 @@ from paxoskv.client.results import (
     PutResult,
 )
 from paxoskv.client.steps import put_options, scoped
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.answers import GetAnswer
 from paxoskv.errors import BadRequest, NotANumber, NumberOverflow, TooLarge, Unavailable
 from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol

@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from functools import partial
 
-from paxoskv.client import answers
 from paxoskv.client.calls.base import Calls, LeaseLike, lease_id, to_ttl_ms
 from paxoskv.client.lease import Lease
 from paxoskv.client.results import GrantResult, LeaseInfo, LeaseNumber, RevokeResult
+from paxoskv.client.transport import answers
 from paxoskv.errors import LeaseNotFound, PaxoskvError
 from paxoskv.kv import commands
 from paxoskv.net import protocol

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from operator import attrgetter
 
-from paxoskv.client import answers, ops
-from paxoskv.client.answers import RangeAnswer
+from paxoskv.client import ops
 from paxoskv.client.arguments import Interval, Revisions, interval, to_bounds, to_int, to_revision
 from paxoskv.client.calls.base import Calls, Consistency, Text, explained, read_mode
 from paxoskv.client.results import (
@@ -19,6 +18,8 @@ from paxoskv.client.results import (
     WriteResult,
 )
 from paxoskv.client.steps import range_options, scoped
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.answers import RangeAnswer
 from paxoskv.errors import BadRequest, Unavailable
 from paxoskv.kv import commands, operations
 from paxoskv.net import protocol

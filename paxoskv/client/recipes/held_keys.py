@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Collection
 from contextlib import suppress
 
-from paxoskv.client.keeper import RENEWALS_PER_TTL
 from paxoskv.client.lease import Lease
 from paxoskv.client.store import Store
+from paxoskv.client.transport.keeper import RENEWALS_PER_TTL
 from paxoskv.errors import Compacted, LeaseNotFound, PaxoskvError, PermissionDenied
 
 DELAY_S = 0.02

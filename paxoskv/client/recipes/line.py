@@ -10,7 +10,6 @@ from typing import Any, NamedTuple, TypeVar
 from paxoskv.client.arguments import interval, to_key
 from paxoskv.client.caller import BLOCKED, Holder
 from paxoskv.client.calls.base import Text
-from paxoskv.client.keeper import LeaseOwner
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.observing import read_all
 from paxoskv.client.ops import Compare, guard
@@ -18,6 +17,7 @@ from paxoskv.client.recipes.held_keys import HeldKeys
 from paxoskv.client.recipes.waiters import Rule, split, waiters_now
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
+from paxoskv.client.transport.keeper import LeaseOwner
 from paxoskv.errors import (
     BadRequest,
     Compacted,

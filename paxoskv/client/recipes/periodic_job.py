@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from paxoskv.client.background import FOREVER_S
 from paxoskv.client.calls.base import Text
 from paxoskv.client.recipes.line import directory, unless_lost
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.periods import period_now, to_period_s
 from paxoskv.client.recipes.terms import Work, check_work
 from paxoskv.client.store import Store
+from paxoskv.client.transport.background import FOREVER_S
 from paxoskv.errors import LeaseLost
 
 

@@ -18,7 +18,6 @@ from typing import Any, NamedTuple
 
 from paxoskv.client import ops
 from paxoskv.client.arguments import to_limit_s
-from paxoskv.client.background import FOREVER_S
 from paxoskv.client.calls.base import Text
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.ops import Compare
@@ -27,6 +26,7 @@ from paxoskv.client.recipes.held_keys import HeldKeys
 from paxoskv.client.recipes.line import asking, described, directory, to_store, until
 from paxoskv.client.results import Entry, TxnResult
 from paxoskv.client.store import Store
+from paxoskv.client.transport.background import FOREVER_S
 from paxoskv.errors import (
     LeaseLost,
     LeaseNotFound,

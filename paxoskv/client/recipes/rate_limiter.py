@@ -18,7 +18,7 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.recipes.line import ANSWER_S, described, directory, to_store
 from paxoskv.client.recipes.periods import period_now, to_period_s
 from paxoskv.client.store import Store
-from paxoskv.client.wire import Wire
+from paxoskv.client.transport.wire import Wire
 from paxoskv.errors import BadRequest, LeaseNotFound, Overloaded, TooManyLeaseKeys, Unavailable
 from paxoskv.kv.operations import EXPIRING
 

@@ -10,11 +10,11 @@ from typing import Self
 from paxoskv.client.arguments import to_bytes, to_key
 from paxoskv.client.caller import BLOCKED
 from paxoskv.client.calls.base import Text
-from paxoskv.client.keeper import LeaseOwner
 from paxoskv.client.recipes.held_keys import HeldKeys
 from paxoskv.client.recipes.line import RETRY_S, ended, to_store
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
+from paxoskv.client.transport.keeper import LeaseOwner
 from paxoskv.errors import LeaseLost, OutcomeUnknown, Overloaded, Refused, Unavailable
 
 _TEMPORARY = (Unavailable, Overloaded, OutcomeUnknown, LeaseLost, Refused)

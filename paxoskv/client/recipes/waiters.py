@@ -14,12 +14,12 @@ from typing import NamedTuple
 from weakref import WeakSet
 
 from paxoskv.client.arguments import Interval, interval
-from paxoskv.client.connection import Connection
 from paxoskv.client.observing import read_all
 from paxoskv.client.results import Entry
 from paxoskv.client.steps import range_options
 from paxoskv.client.store import Store
-from paxoskv.client.wire import Wire
+from paxoskv.client.transport.connection import Connection
+from paxoskv.client.transport.wire import Wire
 from paxoskv.errors import BadRequest, Compacted, PermissionDenied
 from paxoskv.kv import lines
 from paxoskv.net import protocol

@@ -75,7 +75,7 @@ def perhaps_with_members(plan: Plan, kinds: Sequence[str], ruinous: Sequence[str
 
 def _with_rejoins(plan: Plan, ruinous: Sequence[str], rng: Random) -> Plan:
     """Return the plan with disks that are lost, and with newcomers that repeat their requests soon."""
-    knobs = {**plan.knobs, "paxoskv.node.joining.RETRY_S": rng.choice((0.05, 0.2))}
+    knobs = {**plan.knobs, "paxoskv.node.process.joining.RETRY_S": rng.choice((0.05, 0.2))}
     events = tuple(event for event in plan.events if event.kind not in ruinous)
     plan = replace(plan, forced={}, knobs=knobs, events=events)
     return _with(plan, REJOIN, rng.choice((1.0, 3.0)), rng.choice((2, 4, 16, 64)), rng)

@@ -7,8 +7,8 @@ from dataclasses import replace
 from random import Random
 
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.exits import BUG, JOURNAL_FAILED, NOT_YET, OK, QUARANTINED
-from paxoskv.node.joining import Joined
+from paxoskv.node.process.joining import Joined
+from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, NOT_YET, OK, QUARANTINED
 from paxoskv.proof.simulator.disk import Disk, Image
 from paxoskv.proof.simulator.instrumented import Watcher
 from paxoskv.proof.simulator.marks import Marks

@@ -6,6 +6,7 @@ A run also replaces the few places where production code uses randomness, the ne
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -25,29 +26,29 @@ KNOBS: dict[str, tuple[float, ...]] = {
     "paxoskv.paxos.acceptor.PART_VOTES_MAX": (1, 2),
     "paxoskv.paxos.acceptor.PART_BYTES_MAX": (40, 400),
     "paxoskv.paxos.learner.PART_BYTES_MAX": (40, 400),
-    "paxoskv.node.catch_up.PART_BYTES_MAX": (40, 400),
-    "paxoskv.node.engine.BACKLOG_BYTES_MAX": (300, 2_000),
-    "paxoskv.node.reads.PAGE_KEYS_MAX": (1, 3),
-    "paxoskv.node.reads.PAGE_BYTES_MAX": (8, 64),
-    "paxoskv.node.watch_groups.STRETCH_REVISIONS_MAX": (1, 4),
-    "paxoskv.node.watch_groups.STRETCH_BYTES_MAX": (1, 200),
-    "paxoskv.node.watch_groups.STRETCH_BYTES_MIN": (1, 100),
-    "paxoskv.node.checkpointer.GROWTH_BYTES_MIN": (50, 500, 5_000),
-    "paxoskv.node.checkpointer.PART_BYTES_MAX": (700, 5_000),
-    "paxoskv.node.checkpointer.VERIFIED_S": (0.1, 3.0),
-    "paxoskv.node.checkpointer.SERVED_S": (0.1, 2.0),
+    "paxoskv.node.replication.catch_up.PART_BYTES_MAX": (40, 400),
+    "paxoskv.node.replication.engine.BACKLOG_BYTES_MAX": (300, 2_000),
+    "paxoskv.node.keys.reads.PAGE_KEYS_MAX": (1, 3),
+    "paxoskv.node.keys.reads.PAGE_BYTES_MAX": (8, 64),
+    "paxoskv.node.keys.watch_groups.STRETCH_REVISIONS_MAX": (1, 4),
+    "paxoskv.node.keys.watch_groups.STRETCH_BYTES_MAX": (1, 200),
+    "paxoskv.node.keys.watch_groups.STRETCH_BYTES_MIN": (1, 100),
+    "paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN": (50, 500, 5_000),
+    "paxoskv.node.state.checkpointer.PART_BYTES_MAX": (700, 5_000),
+    "paxoskv.node.state.checkpointer.VERIFIED_S": (0.1, 3.0),
+    "paxoskv.node.state.checkpointer.SERVED_S": (0.1, 2.0),
     "paxoskv.kv.machine.MARK_SLOTS": (1, 7, 64),
-    "paxoskv.node.divergence.TELL_S": (0.05, 0.3),
-    "paxoskv.node.disk_room.LOOK_S": (0.05, 0.2),
+    "paxoskv.node.state.divergence.TELL_S": (0.05, 0.3),
+    "paxoskv.node.state.disk_room.LOOK_S": (0.05, 0.2),
     "paxoskv.kv.snapshot.PIECE_ITEMS": (1, 4),
     "paxoskv.kv.snapshot.PIECE_BYTES": (50, 500),
     "paxoskv.kv.sessions.SESSION_BYTES_MAX": (1, 200),
     "paxoskv.kv.snapshot.EVENTS_MAX": (1, 50),
     "paxoskv.storage.checkpoints.READ_BYTES": (40, 1_000),
     "paxoskv.storage.journal.TRIM_ROWS_MAX": (1, 5),
-    "paxoskv.node.read_gates.TURN_KEYS_MAX": (1, 5),
-    "paxoskv.node.watches.PROGRESS_S": (0.05, 0.5),
-    "paxoskv.node.watches.PROGRESS_REVISIONS_MIN": (1, 4),
+    "paxoskv.node.keys.read_gates.TURN_KEYS_MAX": (1, 5),
+    "paxoskv.node.keys.watches.PROGRESS_S": (0.05, 0.5),
+    "paxoskv.node.keys.watches.PROGRESS_REVISIONS_MIN": (1, 4),
     "paxoskv.client.events.HELD_BYTES_MAX": (1, 4_000),
     "paxoskv.storage.recovery.CHUNK_BYTES_MAX": (50, 500),
     "paxoskv.storage.journal.CHUNK_BYTES_MAX": (50, 500),
@@ -58,9 +59,9 @@ KNOBS: dict[str, tuple[float, ...]] = {
     "paxoskv.storage.writer.WAL_BYTES_MAX": (10_000, 60_000),
     "paxoskv.storage.writer.IDLE_CHECKPOINT_BYTES": (1, 10_000),
     "paxoskv.net.stream.FLUSH_BYTES": (1, 200),
-    "paxoskv.node.clients.PAUSE_BYTES": (50, 1_000),
-    "paxoskv.node.handshake.SAVE_S": (0.1, 1.0),
-    "paxoskv.node.scrubber.PAUSE_S": (0.001, 0.02),
+    "paxoskv.node.client_port.clients.PAUSE_BYTES": (50, 1_000),
+    "paxoskv.node.peers.handshake.SAVE_S": (0.1, 1.0),
+    "paxoskv.node.state.scrubber.PAUSE_S": (0.001, 0.02),
     "paxoskv.storage.inspection.ROWS_MAX": (1, 10),
 }
 """`module.NAME` -> values to choose from."""
@@ -69,8 +70,14 @@ TICK = "paxoskv.node.server.TICK_S"
 TICKS_S = (0.01, 0.02, 0.04)
 """The interval between ticks of a node's core. It is coarser than in production, to keep runs short."""
 
-_DIALLING = ("node.joining", "client.navigator", "client.connection")
+_DIALLING = ("node.process.joining", "client.transport.navigator", "client.transport.connection")
 """The modules that connect to hosts by name."""
+
+
+def current_name(saved: str) -> str:
+    """Return the name of a knob in a saved plan. A module may have moved to another folder since the plan was saved."""
+    moved = {re.sub(r"^(paxoskv\.\w+)\.\w+(\.\w+\.\w+)$", r"\1\2", name): name for name in KNOBS}
+    return moved.get(saved, saved)
 
 
 @contextmanager
@@ -83,12 +90,12 @@ def turned(settings: Mapping[str, float], limits: Mapping[str, int], world: Worl
     values: dict[str, Any] = {
         **settings,
         "paxoskv.net.link.random": world.rng("links' own"),
-        "paxoskv.node.forwards.random": world.rng("forwards' own"),
+        "paxoskv.node.keys.forwards.random": world.rng("forwards' own"),
         **{f"paxoskv.{place}.Dialler": SimulatedDialler for place in _DIALLING},
         "paxoskv.node.config.KvLimits": partial(KvLimits, **limits),
         "paxoskv.client.client.boot_s": lambda: asyncio.get_running_loop().time(),
         "paxoskv.client.client.Random": lambda: Random(clients.getrandbits(64)),
-        "paxoskv.node.divergence.quarantine": _no_file,
+        "paxoskv.node.state.divergence.quarantine": _no_file,
         "paxoskv.storage.journal.mark_open": _no_file,
         "paxoskv.storage.journal.unmark_open": _no_file,
     }

@@ -13,10 +13,10 @@ from paxoskv.kv.commands import BadBatch
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.peering import Roll
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.exits import BUG, OK, USAGE, NodeFailure, as_failure
-from paxoskv.node.joining import JoinRequest, _wait_for_answer
+from paxoskv.node.process.joining import JoinRequest, _wait_for_answer
+from paxoskv.node.runtime.exits import BUG, OK, USAGE, NodeFailure, as_failure
+from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.node.server import Node, recover, replica_arguments
-from paxoskv.node.supervisor import Supervisor
 from paxoskv.proof.simulator.disk import Disk, SimulatedBallast, SimulatedFolder
 from paxoskv.proof.simulator.instrumented import WatchedMachine, WatchedReplica, Watcher
 from paxoskv.proof.simulator.network import Network

@@ -11,12 +11,12 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from random import Random
 
-from paxoskv.client import members
+from paxoskv.client.admin import members
 from paxoskv.client.client import Client
 from paxoskv.errors import OutcomeUnknown, Overloaded, Unavailable
-from paxoskv.node.exits import QUARANTINED
-from paxoskv.node.joining import Joined, JoinRequest, _wait_for_answer
-from paxoskv.node.obsolete import is_final
+from paxoskv.node.process.joining import Joined, JoinRequest, _wait_for_answer
+from paxoskv.node.process.obsolete import is_final
+from paxoskv.node.runtime.exits import QUARANTINED
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.proof.simulator.cluster import CLIENT_PORT, PEER_PORT, Cluster
 from paxoskv.proof.simulator.model import Model

@@ -11,9 +11,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random
 
-from paxoskv.client import members
+from paxoskv.client.admin import members
+from paxoskv.client.admin.members import ADD, PROMOTE, REMOVE
 from paxoskv.client.client import Client
-from paxoskv.client.members import ADD, PROMOTE, REMOVE
 from paxoskv.errors import OutcomeUnknown, Overloaded, Unavailable
 from paxoskv.proof.simulator.cluster import CLIENT_PORT, Cluster
 from paxoskv.proof.simulator.electorate import Electorate

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import sys
 from collections.abc import Mapping
-from dataclasses import fields
+from dataclasses import fields, replace
 from typing import Any
 
 from paxoskv.kv.limits import KvLimits
@@ -13,6 +13,7 @@ from paxoskv.node.config import settings
 from paxoskv.node.settings import Setting
 from paxoskv.proof.simulator.client import Habits
 from paxoskv.proof.simulator.faults import CATALOGUE
+from paxoskv.proof.simulator.knobs import current_name
 from paxoskv.proof.simulator.links import Mood
 from paxoskv.proof.simulator.plan import Plan
 from paxoskv.proof.simulator.run import node_config
@@ -50,6 +51,8 @@ _POSITIVE = ("nodes", "programs", "forced.", "limits.", "knobs.", "habits.keys",
 def read_plan(text: str) -> Plan:
     """Return the plan in a document. Raises: ValueError, which names the invalid field."""
     plan = Plan.from_json(text)
+    if isinstance(plan.knobs, dict):
+        plan = replace(plan, knobs={current_name(name): value for name, value in plan.knobs.items()})
     for name in (field.name for field in fields(Plan)):
         value = getattr(plan, name)
         example = getattr(_EXAMPLE, name)

@@ -120,13 +120,13 @@ def _knobs(rng: Random) -> dict[str, float]:
 def _life(seed: int) -> dict[str, float]:
     """Make most runs write a checkpoint every few slots."""
     rng = Random(f"{seed}/life")
-    growth = "paxoskv.node.checkpointer.GROWTH_BYTES_MIN"
+    growth = "paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN"
     return {growth: rng.choice(KNOBS[growth])} if rng.random() < 0.7 else {}
 
 
 def _pipelining(seed: int) -> dict[str, float]:
     """Let half of the runs keep several batches in flight, which otherwise takes hundreds of clients."""
-    return {"paxoskv.node.proposals.PIPELINED_COMMANDS": 1} if Random(f"{seed}/pipelining").random() < 0.5 else {}
+    return {"paxoskv.node.keys.proposals.PIPELINED_COMMANDS": 1} if Random(f"{seed}/pipelining").random() < 0.5 else {}
 
 
 def _habits(rng: Random, seconds: float) -> dict[str, Any]:

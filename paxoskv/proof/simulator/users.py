@@ -11,7 +11,8 @@ from collections.abc import Awaitable, Callable, Iterable
 from random import Random
 from typing import Any, Final
 
-from paxoskv.client import ops, users
+from paxoskv.client import ops
+from paxoskv.client.admin import users
 from paxoskv.client.client import Client
 from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, PermissionDenied, Unavailable
 from paxoskv.kv import rights

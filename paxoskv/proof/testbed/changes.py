@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from paxoskv.client import Client, connect, members
-from paxoskv.client.members import ADD, PROMOTE, REMOVE
+from paxoskv.client import Client, connect
+from paxoskv.client.admin import members
+from paxoskv.client.admin.members import ADD, PROMOTE, REMOVE
 from paxoskv.errors import Unavailable
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.proof.testbed.cluster import LATER_MAX, Cluster

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from paxoskv import PaxoskvError, connect
-from paxoskv.node.exits import QUARANTINED
+from paxoskv.node.runtime.exits import QUARANTINED
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.shim.compiled import Shim
 from paxoskv.proof.verifier.exhaustive.crash import Files, read_files, write_files as put_files

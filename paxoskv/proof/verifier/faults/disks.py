@@ -6,7 +6,7 @@ import errno
 from collections.abc import AsyncIterator, Callable
 from random import Random
 
-from paxoskv.node.exits import JOURNAL_FAILED
+from paxoskv.node.runtime.exits import JOURNAL_FAILED
 from paxoskv.proof.testbed.shim.page import Page
 from paxoskv.proof.verifier.faults.base import Lane, Need, fault
 from paxoskv.proof.verifier.stage import Stage

@@ -16,7 +16,7 @@ from random import Random
 
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.launcher.process import NodeProcess
-from paxoskv.node.exits import NOT_YET, QUARANTINED
+from paxoskv.node.runtime.exits import NOT_YET, QUARANTINED
 from paxoskv.proof.verifier.faults.base import Lane, fault
 from paxoskv.proof.verifier.stage import ANSWER_TIMEOUT_S, CATCH_UP_TIMEOUT_S, Stage
 from paxoskv.storage.files import BALLAST_NAME

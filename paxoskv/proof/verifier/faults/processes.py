@@ -11,7 +11,7 @@ from pathlib import Path
 from random import Random
 
 from paxoskv.launcher.process import NodeProcess
-from paxoskv.node.exits import NOT_YET, OK
+from paxoskv.node.runtime.exits import NOT_YET, OK
 from paxoskv.proof.verifier.faults.base import Lane, fault, in_background
 from paxoskv.proof.verifier.faults.hostile import throw_garbage
 from paxoskv.proof.verifier.stage import ANSWER_TIMEOUT_S, Stage

@@ -1,0 +1,1 @@
+"""Commands on nodes and members: `node`, `cluster`, `member`, `transfer` and `upgrade`."""

@@ -1,0 +1,119 @@
+"""`node`: one server in this process."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import MISSING
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from paxoskv import node
+from paxoskv.cli.common.envfiles import check_variables
+from paxoskv.cli.common.failures import Failure, UsageFailure
+from paxoskv.cli.common.output import print_message
+from paxoskv.node.config import ConfigError, NodeConfig, given, made, misspelt, settings
+from paxoskv.node.process.joining import join, must_rejoin
+from paxoskv.node.process.preflight import check_settings, wait_for_certificates
+from paxoskv.node.process.service_manager import announced
+from paxoskv.node.runtime.exits import QUARANTINED, NodeFailure, as_failure
+from paxoskv.storage.directory import directory_id
+from paxoskv.storage.errors import StorageError
+
+if TYPE_CHECKING:
+    from paxoskv.node.server import Door
+
+
+def _setting_options(command: Callable[..., int]) -> Callable[..., int]:
+    """Add one option per setting, named after it. Their texts are parsed by the setting itself."""
+    for name, setting in reversed(settings().items()):
+        default = NodeConfig.__dataclass_fields__[name].default
+        known = "" if default in (MISSING, None, "", False) else f" (default: {default})"
+        text = f"{setting.help[0].upper()}{setting.help[1:]}: {setting.expected()}{known}."
+        if setting.kind is bool:
+            option = click.option(setting.flag, setting.key, is_flag=True, help=text)
+        else:
+            option = click.option(setting.flag, setting.key, metavar="X", help=text)
+        command = option(command)
+    return command
+
+
+@click.command("node")
+@click.option("--config", "file", type=click.Path(path_type=Path), help="TOML file with settings.")
+@_setting_options
+def node_command(file: Path | None, **flags: str | bool | None) -> int:
+    """Run one server until SIGTERM or Ctrl-C.
+
+    Every setting can be a flag, an environment variable (PAXOSKV_NODE, PAXOSKV_DIR, ...) or a key in the file (node,
+    dir, ...). Flags override the environment, which overrides the file.
+    """
+    values: dict[str, Any] = {}
+    try:
+        with _as_failures():
+            values = given(flags, os.environ, file)
+    finally:  # a stray character explains an invalid setting best
+        check_variables(os.environ, values.get("directory"))
+    for line in misspelt(os.environ):
+        print_message(f"warning: {line}")
+    while True:
+        with _as_failures():
+            config = made(join(values, settings(), print_message, _waiting), file)
+        if config.insecure:
+            print_message(_warning(config))
+        started_on = directory_id(config.directory)
+        code = node.run(config, _doors(config))
+        if code != QUARANTINED or not config.rejoin:
+            return code
+        was_exchanged = started_on not in (None, directory_id(config.directory))  # as by a disk that is mounted late
+        if not was_exchanged and not must_rejoin(values):
+            return code
+        values.pop("bootstrap", None)  # whatever is in the directory now, this cluster has been founded
+        print_message("starting again, because rejoin is set")
+
+
+@contextmanager
+def _as_failures() -> Iterator[None]:
+    """Translate the errors of a node that has not started yet."""
+    try:
+        yield
+    except ConfigError as error:
+        raise UsageFailure(str(error)) from None
+    except StorageError as error:
+        raise Failure(as_failure(error).code, "storage", str(error)) from None
+    except NodeFailure as failure:
+        raise Failure(failure.code, "usage", str(failure)) from None
+
+
+@asynccontextmanager
+async def _waiting(values: Mapping[str, Any]) -> AsyncIterator[None]:
+    """Check that the node could start, and answer probes on its HTTP port while it waits to join."""
+    from paxoskv.web.joining import waiting_port
+
+    await check_settings(values)
+    async with waiting_port(values):
+        await wait_for_certificates(values, print_message)
+        yield
+
+
+def _doors(config: NodeConfig) -> list[Door]:
+    """Return the node's additional ports. The HTTP code is imported only if that port is enabled."""
+    if config.http_address is None:
+        return [announced]
+    from paxoskv.web import http_port
+
+    return [http_port, announced]
+
+
+def _warning(config: NodeConfig) -> str:
+    if config.tls is not None:
+        return (
+            f"warning: insecure is set: anyone who can reach {config.listen_client} can read and change all"
+            " keys if tls_client_auth is optional and permissions are not enforced"
+        )
+    return (
+        f"warning: node {config.node} listens on {config.listen_client} and {config.listen_peer} without TLS"
+        " or passwords, because insecure is set: anyone who can reach these ports can read and change everything"
+    )

@@ -1,0 +1,1 @@
+"""Commands on backups and data directories: `backup`, `restore`, `recover` and `inspect`."""

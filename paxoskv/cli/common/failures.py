@@ -1,0 +1,146 @@
+"""Reports an error as a line on stderr, a JSON document on stdout with `-o json`, and an exit code."""
+
+from __future__ import annotations
+
+import os
+import traceback
+from contextlib import suppress
+
+import click
+from click.exceptions import NoArgsIsHelpError
+
+from paxoskv import errors
+from paxoskv.cli.common.hints import option_hint
+from paxoskv.cli.common.output import OutputLost, print_document, print_message
+from paxoskv.environment.access import BadEnvironment
+from paxoskv.environment.choices import DamagedChoices
+
+DONE = 0
+NOT_MET = 1
+"""The key was not found, a comparison failed, or what the store holds does not allow it."""
+USAGE = 2
+UNAVAILABLE = 3
+OUTCOME_UNKNOWN = 4
+CORRUPT = 5
+BUG = 70
+DENIED = 77
+"""The client has not logged in, or lacks the permission (EX_NOPERM of sysexits)."""
+OUTPUT_LOST = 74
+INTERRUPTED = 130
+UNREAD = 141
+"""The shell's exit code for SIGPIPE, which ends most commands when their reader closes the pipe."""
+
+TRACEBACK_VARIABLE = "PAXOSKV_TRACEBACK"
+
+_KINDS: tuple[tuple[type[Exception], int, str], ...] = (
+    (DamagedChoices, CORRUPT, "corrupt"),
+    (BadEnvironment, USAGE, "usage"),
+    (errors.TooLarge, USAGE, "too_large"),
+    (errors.BadRequest, USAGE, "bad_request"),
+    (errors.TlsRequired, USAGE, "tls_required"),
+    (errors.TlsNotOffered, USAGE, "tls_not_offered"),
+    (errors.CertificateExpired, USAGE, "certificate_expired"),
+    (errors.UnknownAuthority, USAGE, "unknown_authority"),
+    (errors.WrongHostName, USAGE, "wrong_host_name"),
+    (errors.CertificateRefused, USAGE, "certificate_refused"),
+    (errors.TlsError, USAGE, "tls_failed"),
+    (errors.ProtocolMismatch, USAGE, "protocol_mismatch"),
+    (errors.Overloaded, UNAVAILABLE, "overloaded"),
+    (errors.DiskFull, UNAVAILABLE, "disk_full"),
+    (errors.Unavailable, UNAVAILABLE, "unavailable"),
+    (errors.OutcomeUnknown, OUTCOME_UNKNOWN, "outcome_unknown"),
+    (errors.LeaseLost, OUTCOME_UNKNOWN, "lease_lost"),
+    (errors.Compacted, NOT_MET, "compacted"),
+    (errors.FutureRevision, NOT_MET, "future_revision"),
+    (errors.LeaseNotFound, NOT_MET, "lease_not_found"),
+    (errors.LeaseExists, NOT_MET, "lease_exists"),
+    (errors.NotANumber, NOT_MET, "not_a_number"),
+    (errors.NumberOverflow, NOT_MET, "number_overflow"),
+    (errors.PermissionDenied, DENIED, "permission_denied"),
+    (errors.LoginFailed, DENIED, "login_failed"),
+    (errors.Refused, NOT_MET, "refused"),
+    (click.ClickException, USAGE, "usage"),
+)
+
+
+class Failure(Exception):
+    """A command has failed. code: the exit code. kind: the error's name in JSON."""
+
+    def __init__(self, code: int, kind: str, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+        self.kind = kind
+
+
+class UsageFailure(Failure):
+    """The arguments, or the files that they name, cannot be used. Unlike UsageError, it does not refer to --help."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(USAGE, "usage", message)
+
+
+def unwritable(path: object, error: OSError) -> Failure:
+    """Return the failure for a file that cannot be written."""
+    return Failure(USAGE, "unwritable", f"cannot write {path}: {error.strerror or error}")
+
+
+def failure_of(kind: str, message: str) -> Failure:
+    """Return the failure for an error that another process has reported by its class name."""
+    found = ((code, name) for error, code, name in _KINDS if error.__name__ == kind)
+    return Failure(*next(found, (UNAVAILABLE, "unavailable")), message)
+
+
+def report(error: Exception, as_json: bool) -> int:
+    """Print `error`, and return the exit code."""
+    if os.environ.get(TRACEBACK_VARIABLE):
+        traceback.print_exception(error)
+    if isinstance(error, OutputLost):
+        return _report_lost(error)
+    if isinstance(error, NoArgsIsHelpError) and not as_json:
+        click.echo(error.format_message(), err=True)
+        return USAGE
+    code, kind, message = _describe(error)
+    line = " ".join(message.split())
+    print_message(line)
+    if as_json:
+        with suppress(OutputLost):  # the error is on stderr, and its exit code matters more
+            print_document({"error": line, "code": kind})
+    return code
+
+
+def _report_lost(error: OutputLost) -> int:
+    """Report that only the output failed. A closed pipe needs no message."""
+    if error.is_unread:
+        return UNREAD
+    print_message(f"cannot write the output ({error}); the command succeeded up to that point")
+    return OUTPUT_LOST
+
+
+def _describe(error: Exception) -> tuple[int, str, str]:
+    """Return (exit code, name of the kind, message)."""
+    if isinstance(error, Failure):
+        return error.code, error.kind, str(error)
+    if isinstance(error, click.UsageError):
+        command = error.ctx.command_path if error.ctx else "paxoskv"
+        message = "Missing command." if isinstance(error, NoArgsIsHelpError) else error.format_message()
+        if isinstance(error, click.NoSuchOption) and error.ctx:
+            hint = option_hint(error.ctx.info_name or "", error.option_name)
+            message = f"{error.message} Instead: {hint}." if hint else message + _as_argument(error.ctx)
+        return USAGE, "usage", f"{message} See {command} --help"
+    for kind, code, name in _KINDS:
+        if isinstance(error, kind):
+            message = error.format_message() if isinstance(error, click.ClickException) else str(error)
+            return code, name, message
+    if isinstance(error, OSError) and error.filename is not None:
+        return USAGE, "usage", f"cannot use {error.filename}: {error.strerror}"
+    hint = f"this is a bug, please report it (set {TRACEBACK_VARIABLE}=1 for the traceback)"
+    return BUG, "internal", f"{type(error).__name__}: {error}: {hint}"
+
+
+def _as_argument(ctx: click.Context) -> str:
+    """Explain how to pass an argument that begins with a dash. Return "" if the command takes no arguments."""
+    arguments = [piece for piece in ctx.command.collect_usage_pieces(ctx) if piece != ctx.command.options_metavar]
+    takes_any = any(isinstance(parameter, click.Argument) for parameter in ctx.command.params)
+    return (
+        f" If it is not an option, put -- before it: {ctx.command_path} -- {' '.join(arguments)}." if takes_any else ""
+    )

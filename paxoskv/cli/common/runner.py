@@ -1,0 +1,59 @@
+"""Runs a command's coroutine: with a connected client, or in an event loop that handles signals."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, TypeVar
+
+from paxoskv.cli.common.options import ClientOptions
+from paxoskv.cli.common.signals import stop_signals
+from paxoskv.client import Client, connect
+
+Result = TypeVar("Result")
+
+
+def perform(client: ClientOptions, work: Callable[[Client], Awaitable[Result]]) -> Result:
+    """Run `work` with a connected client in an event loop of its own. Raises: PaxoskvError."""
+    return asyncio.run(connected(client, work))
+
+
+async def connected(client: ClientOptions, work: Callable[[Client], Awaitable[Result]]) -> Result:
+    """Run `work` with a connected client in the running loop. Raises: PaxoskvError."""
+    async with connect(client.endpoints, timeout_s=client.timeout_s, **client.access.arguments()) as kv:
+        return await work(kv)
+
+
+def run_loop(work: Coroutine[Any, Any, Result]) -> Result:
+    """Run `work` with `run_fast`.
+
+    SIGTERM and SIGHUP act like Ctrl-C: they cancel `work`, which can then stop what it has started.
+    Raises: KeyboardInterrupt.
+    """
+    try:
+        return run_fast(_with_signals(work))
+    except asyncio.CancelledError:
+        raise KeyboardInterrupt from None
+
+
+def take_signals_for_interrupt() -> None:
+    """Make `stop_signals` cancel the calling task, even if SIGINT is ignored, as in a shell's background job."""
+    task = asyncio.current_task()
+    assert task is not None, "called from a coroutine"
+    for number in stop_signals():
+        asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+
+
+def run_fast(work: Coroutine[Any, Any, Result]) -> Result:
+    """Run `work` on uvloop if it is installed, and otherwise on asyncio's own loop."""
+    try:
+        import uvloop
+    except ImportError:
+        return asyncio.run(work)
+    result: Result = uvloop.run(work)
+    return result
+
+
+async def _with_signals(work: Coroutine[Any, Any, Result]) -> Result:
+    take_signals_for_interrupt()
+    return await work

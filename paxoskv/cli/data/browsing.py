@@ -1,0 +1,102 @@
+"""`ls` and `history`: one level of keys, and the changes of one key."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any, get_args
+
+import click
+
+from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
+from paxoskv.cli.common.options import ClientOptions, base64_option, client_options, shown, to_bytes
+from paxoskv.cli.common.output import blob_field, optional_document, place, print_document, print_message
+from paxoskv.cli.common.runner import perform
+from paxoskv.client import Change, Consistency
+
+consistency_option = click.option(
+    "--consistency",
+    type=click.Choice(get_args(Consistency)),
+    default="linearizable",
+    help="linearizable (the default) sees every completed write. stale reads from one node alone, without a quorum.",
+)
+
+
+@click.command("ls")
+@click.argument("prefix", default="")
+@click.option("--limit", type=click.IntRange(min=1), help="Print at most this many lines.")
+@click.option("--after", metavar="NAME", help="Start after this key or folder, to continue a listing.")
+@base64_option
+@consistency_option
+@client_options()
+def ls_command(client: ClientOptions, prefix: str, after: str | None, is_base64: bool, **others: Any) -> int:
+    """Print the keys and folders directly below PREFIX. A folder is followed by a tab and its number of keys.
+
+    A folder is a prefix that ends with the next "/". Only keys that you may read are listed and counted.
+
+    \b
+      paxoskv ls
+      paxoskv ls config/
+    """
+    start, last = to_bytes(prefix, is_base64), None if after is None else to_bytes(after, is_base64)
+    result = perform(client, lambda kv: kv.ls(start, after=last, **others))
+    if client.as_json:
+        children = [
+            {**blob_field("name", one.name), "is_folder": one.is_folder, "keys": one.keys} for one in result.children
+        ]
+        print_document({"children": children, "count": len(children), "more": result.more, **place(result)})
+        return DONE
+    for child in result.children:
+        click.echo(b"%b\t%d" % (child.name, child.keys) if child.is_folder else child.name)
+    return DONE
+
+
+@click.command("history")
+@click.argument("key")
+@click.option("--limit", type=click.IntRange(min=1), help="Print at most this many changes.")
+@click.option("--before", type=click.IntRange(min=1), metavar="R", help="Print only changes before revision R.")
+@base64_option
+@consistency_option
+@client_options()
+def history_command(client: ClientOptions, key: str, is_base64: bool, **others: Any) -> int:
+    """Print the changes of KEY, the newest first: REVISION, TIME, what happened and VALUE, separated by tabs.
+
+    Times are by the clock of the node that answers, and "-" if it does not know them. The exit code is 1 if the
+    history has no change of KEY.
+
+    \b
+      paxoskv history config/rate --limit 5
+    """
+    name = to_bytes(key, is_base64)
+    result = perform(client, lambda kv: kv.history(name, **others))
+    compacted = f"changes up to revision {result.compacted_revision} are compacted"
+    if not result.changes:
+        since = f"; {compacted}" if result.compacted_revision else ""
+        raise Failure(NOT_MET, "not_found", f"the history has no change of {shown(name)}{since}")
+    if client.as_json:
+        changes = [_document(change) for change in result.changes]
+        about = {"count": len(changes), "more": result.more, "compacted_revision": result.compacted_revision}
+        print_document({**blob_field("key", name), "changes": changes, **about, **place(result)})
+        return DONE
+    for change in result.changes:
+        head = f"{change.revision}\t{_time(change) or '-'}\t{_kind(change)}".encode()
+        click.echo(head if change.entry is None else head + b"\t" + change.entry.value)
+    oldest = result.changes[-1].entry
+    if not result.more and oldest is not None and oldest.version > 1:
+        print_message(f"the key is older than this history: {compacted}")
+    return DONE
+
+
+def _document(change: Change) -> dict[str, Any]:
+    times = {"time": _time(change), "time_s": change.time_s}
+    what = {"type": "delete" if change.entry is None else "put", "expired": change.has_expired}
+    return {"revision": change.revision, **times, **what, "entry": optional_document(change.entry)}
+
+
+def _time(change: Change) -> str | None:
+    if change.time_s is None:
+        return None
+    return datetime.fromtimestamp(change.time_s, UTC).astimezone().isoformat(timespec="seconds")
+
+
+def _kind(change: Change) -> str:
+    return "put" if change.entry is not None else "expired" if change.has_expired else "delete"

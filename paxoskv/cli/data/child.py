@@ -1,0 +1,161 @@
+"""Runs a command while a lock is held, and stops it when the lock is lost or a signal arrives.
+
+The command runs under `supervise.py`, which stops it even if this process is killed or paused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import shutil
+import signal
+import socket
+import struct
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from paxoskv.cli.common.failures import Failure
+from paxoskv.cli.common.runner import take_signals_for_interrupt
+from paxoskv.cli.common.signals import stop_signals
+from paxoskv.cli.data import supervise
+from paxoskv.client.recipes.locks import Holding
+from paxoskv.errors import LeaseLost
+
+NOT_EXECUTABLE = 126
+NOT_FOUND = 127
+
+_PAUSE_S_MIN = 0.01
+"""Minimum interval between updates to the supervisor, when the lock is about to expire."""
+
+
+def check_command(name: str) -> None:
+    """Check that a command exists, before waiting for the lock. Raises: Failure."""
+    is_there = os.path.exists(name) if os.sep in name else shutil.which(name, os.F_OK)
+    if not is_there:
+        raise _not_found(name)
+
+
+async def run_child(command: Sequence[str], variables: Mapping[str, str], holding: Holding) -> int:
+    """Run `command` and return its exit code, or 128 + N if signal N ended it. Call this within `run_loop`.
+
+    variables: added to its environment. If `holding` is lost, the command and its descendants get SIGTERM, and SIGKILL
+    10 s later. The same happens if this process gets SIGTERM or SIGHUP, or dies. The command handles Ctrl-C itself: it
+    gets SIGINT from the terminal, or from this process if there is no terminal.
+    Raises: Failure if it cannot be started; LeaseLost if the supervisor has stopped it, or not started it, for lack of
+    the lock.
+    """
+    ours, theirs = socket.socketpair()
+    with ours:
+        ours.setblocking(False)
+
+        def order(number: int = 0) -> None:
+            with suppress(OSError):  # the supervisor has exited or is stopped
+                ours.send(supervise.ORDER.pack(number, supervise.now_s() + holding.left_s))
+
+        order()
+        with theirs:
+            process = await _start(theirs, command, {**os.environ, **variables})
+        try:
+            with _signals(order):
+                await _ended(process, holding, order)
+        finally:
+            if process.returncode is None:
+                order(signal.SIGTERM)
+                await process.wait()
+        assert process.returncode is not None, "it was waited for"
+        return _exit_code(process.returncode, ours, command[0], holding)
+
+
+async def _start(
+    channel: socket.socket, command: Sequence[str], environment: Mapping[str, str]
+) -> asyncio.subprocess.Process:
+    """Start the supervisor with the command."""
+    has_terminal = _has_terminal()
+    return await asyncio.create_subprocess_exec(
+        *(sys.executable, "-I", "-S", str(Path(supervise.__file__))),
+        *(str(channel.fileno()), "terminal" if has_terminal else "session"),
+        *command,
+        env=environment,
+        pass_fds=[channel.fileno()],
+        start_new_session=not has_terminal,
+    )
+
+
+async def _ended(process: asyncio.subprocess.Process, holding: Holding, order: Callable[[int], None]) -> None:
+    """Wait until the supervisor exits. Meanwhile send it the lock's deadline, and SIGTERM if the lock is lost."""
+    ended = asyncio.create_task(process.wait())
+    lost = asyncio.create_task(holding.lost.wait())
+    try:
+        while not ended.done() and not lost.done():
+            order(0)
+            pause_s = max(holding.left_s / 4, _PAUSE_S_MIN)
+            await asyncio.wait([ended, lost], timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
+        if lost.done():
+            order(signal.SIGTERM)
+        await ended
+    finally:
+        ended.cancel()
+        lost.cancel()
+
+
+def _exit_code(code: int, channel: socket.socket, command: str, holding: Holding) -> int:
+    """Return the exit code of the command. Kill the command if its supervisor was killed.
+
+    Raises: as `run_child`.
+    """
+    try:
+        report = channel.recv(supervise.REPORT.size + len(supervise.OVERDUE))
+        error, pid = supervise.REPORT.unpack_from(report)
+    except (BlockingIOError, ConnectionResetError, struct.error):  # the supervisor ended before it could start anything
+        return 128 - code if code < 0 else code
+    if error == supervise.TOO_LATE:
+        holding.check()
+        raise LeaseLost(f"{command!r} was not started: the lock counted as lost while this process paused. Raise --ttl")
+    if error == errno.ENOENT:
+        raise _not_found(command)
+    if error:
+        raise Failure(NOT_EXECUTABLE, "command_not_executable", f"{command!r} cannot be run: {os.strerror(error)}")
+    if code < 0:
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(pid, signal.SIGKILL)
+        return 128 - code
+    if report[supervise.REPORT.size :] == supervise.OVERDUE:
+        holding.check()  # its error names the lock and the TTL
+        raise LeaseLost(f"{command!r} was stopped: the lock counted as lost while this process paused. Raise --ttl")
+    return code
+
+
+def _not_found(command: str) -> Failure:
+    return Failure(NOT_FOUND, "command_not_found", f"there is no command {command!r}")
+
+
+@contextmanager
+def _signals(order: Callable[[int], None]) -> Iterator[None]:
+    """Forward stop signals to the command. Forward SIGINT too, unless the terminal has already sent it."""
+    loop = asyncio.get_running_loop()
+    before = signal.getsignal(signal.SIGINT)
+
+    def on_interrupt() -> None:
+        if not _has_terminal():
+            order(signal.SIGINT)
+
+    for number in stop_signals():
+        loop.add_signal_handler(number, order, signal.SIGTERM)
+    loop.add_signal_handler(signal.SIGINT, on_interrupt)
+    try:
+        yield
+    finally:
+        loop.remove_signal_handler(signal.SIGINT)
+        signal.signal(signal.SIGINT, before)
+        take_signals_for_interrupt()
+
+
+def _has_terminal() -> bool:
+    """Whether this process is in the foreground of a terminal, which sends Ctrl-C to the command too."""
+    try:
+        return os.tcgetpgrp(0) == os.getpgrp()
+    except OSError:
+        return False

@@ -1,0 +1,117 @@
+"""`delete` and `compact`: remove keys, and their history."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from paxoskv.cli.common.failures import DONE, NOT_MET
+from paxoskv.cli.common.options import (
+    ClientOptions,
+    base64_option,
+    check_raw,
+    client_options,
+    end_option,
+    prefix_option,
+    print_value,
+    raw_option,
+    shown,
+    span,
+)
+from paxoskv.cli.common.output import (
+    entry_document,
+    optional_document,
+    place,
+    print_document,
+    print_entries,
+    print_message,
+    print_result,
+)
+from paxoskv.cli.common.runner import perform
+from paxoskv.client import DeleteRangeResult, DeleteResult
+
+
+@click.command("delete")
+@click.argument("key")
+@prefix_option
+@end_option
+@click.option("--limit", type=click.IntRange(min=1), help="Delete at most this many keys.")
+@click.option("--previous", is_flag=True, help="Print the deleted values.")
+@raw_option
+@base64_option
+@client_options()
+def delete_command(
+    client: ClientOptions,
+    key: str,
+    is_prefix: bool,
+    end: str | None,
+    limit: int | None,
+    previous: bool,
+    is_raw: bool,
+    is_base64: bool,
+) -> int:
+    """Delete KEY. The exit code is 1 if it does not exist.
+
+    A range of keys is deleted at one revision. If it is too large for that, use --limit to delete it in parts.
+
+    \b
+      paxoskv delete config/color
+      paxoskv delete jobs/ --prefix
+      paxoskv delete a --range c          from a up to but excluding c
+    """
+    where = span(key, is_prefix, end, is_base64)
+    check_raw(is_raw, client.as_json, has_value=previous and "key" in where)
+    if "key" in where:
+        if limit is not None:
+            raise click.UsageError("--limit requires --prefix or --range.")
+        result = perform(client, lambda kv: kv.delete(where["key"], previous=previous))
+        return _print_one(client, where["key"], result, previous, is_raw)
+    several = perform(client, lambda kv: kv.delete_range(**where, limit=limit or 0, previous=previous))
+    return _print_several(client, several, previous)
+
+
+@click.command("compact")
+@click.argument("revision", type=click.IntRange(min=1))
+@client_options()
+def compact_command(client: ClientOptions, revision: int) -> int:
+    """Discard the values from before REVISION, and the changes up to it.
+
+    Older revisions can no longer be read or watched. Current values are not affected.
+    """
+    result = perform(client, lambda kv: kv.compact(revision))
+    print_result(
+        client.as_json,
+        {"compacted_revision": revision, **place(result)},
+        f"compacted the history before revision {revision}",
+    )
+    return DONE
+
+
+def _print_one(client: ClientOptions, key: bytes, result: DeleteResult, previous: bool, is_raw: bool) -> int:
+    if client.as_json:
+        before: dict[str, Any] = {"previous": optional_document(result.previous)} if previous else {}
+        print_document({"deleted": result.deleted, **place(result), **before})
+    elif result.previous is not None:
+        print_value(result.previous.value, is_raw)
+    elif result.deleted:
+        click.echo(f"deleted, revision {result.revision}")
+    if not result.deleted:
+        print_message(f"key {shown(key)} does not exist, nothing was deleted")
+        return NOT_MET
+    return DONE
+
+
+def _print_several(client: ClientOptions, result: DeleteRangeResult, previous: bool) -> int:
+    if client.as_json:
+        before = {"previous": [entry_document(entry) for entry in result.previous]} if previous else {}
+        print_document({"deleted": result.deleted, "more": result.more, **place(result), **before})
+    elif previous:
+        print_entries(result.previous)
+    elif result.deleted:
+        rest = ", there are more" if result.more else ""
+        click.echo(f"deleted {result.deleted}, revision {result.revision}{rest}")
+    if not result.deleted:
+        print_message("there are no such keys, nothing was deleted")
+        return NOT_MET
+    return DONE

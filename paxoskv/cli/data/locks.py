@@ -1,0 +1,260 @@
+"""`lock` and `elect`: hold a lock or leadership while a command runs, or until Ctrl-C."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import Any
+
+import click
+
+from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
+from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
+from paxoskv.cli.common.output import blob_field, optional_document, print_document
+from paxoskv.cli.common.runner import connected, perform, run_loop
+from paxoskv.cli.data.child import check_command, run_child
+from paxoskv.client import Client, Election, Lock, PeriodicJob
+from paxoskv.client.recipes.locks import Holding
+from paxoskv.client.recipes.periods import LONGEST_S
+from paxoskv.errors import LeaseLost, NoAnswer
+
+_COMMAND_COMES_LAST = {"ignore_unknown_options": True, "allow_interspersed_args": False}
+"""Everything after NAME belongs to CMD, including options."""
+
+_ttl_option = click.option(
+    "--ttl",
+    "ttl_s",
+    type=Seconds(0.5, 86_400),
+    default=10.0,
+    metavar="S",
+    help="Seconds without a keepalive after which the lock or leadership expires (default: 10).",
+)
+_wait_option = click.option(
+    "--wait",
+    "wait_s",
+    type=Seconds(0, 1e9),
+    metavar="S",
+    help="Exit with code 1 after waiting S seconds. 0 does not wait (default: no limit).",
+)
+
+_who_option = click.option(
+    "--who", is_flag=True, help="List the holder and the waiters in order. Exit code 1 if there are none."
+)
+
+
+@click.command("lock", context_settings=_COMMAND_COMES_LAST)
+@_ttl_option
+@_wait_option
+@_who_option
+@click.option(
+    "--once-per",
+    "period_s",
+    type=Seconds(1, LONGEST_S),
+    metavar="S",
+    help="Run CMD once per period across all hosts: 3600 for each hour, 86400 for each day (UTC).",
+)
+@click.argument("name")
+@click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="CMD...")
+@client_options()
+def lock_command(
+    client: ClientOptions,
+    name: str,
+    command: tuple[str, ...],
+    ttl_s: float,
+    wait_s: float | None,
+    who: bool,
+    period_s: float | None,
+) -> int:
+    """Run CMD while holding the lock NAME, and exit with its exit code. Put options before NAME.
+
+    Waiters, including `etcdctl lock NAME`, get the lock in order of arrival. CMD gets these environment variables:
+
+    \b
+      PAXOSKV_LOCK_TOKEN   a fencing token that increases with each holder
+      PAXOSKV_LOCK_KEY     the lock's key: compare created("KEY") = TOKEN in a txn, so that
+                           the write fails once the lock is lost
+      PAXOSKV_LOCK_NAME, PAXOSKV_ENDPOINTS
+
+    The lock is released when CMD exits, including after Ctrl-C. SIGTERM is forwarded to CMD. The lock is lost if its
+    key is deleted, or if no node is reachable or this machine pauses for longer than --ttl. CMD and its descendants
+    then get SIGTERM, and SIGKILL 10 s later, and the exit code is 4. If this command is killed or its terminal closes,
+    they are stopped before anyone else can get the lock.
+
+    With --once-per, cron can start this command on every host. One host runs CMD. The others wait for it to finish and
+    exit with code 0. If CMD fails or its host dies, the next host runs it.
+
+    \b
+      paxoskv lock images ./shrink.sh --all
+      paxoskv lock --wait 0 images ./shrink.sh             exit code 1 if the lock is taken
+      paxoskv lock --once-per 86400 nightly ./backup.sh    once a day, whichever host comes first
+      paxoskv lock --who images
+    """
+    words = _words(command)
+    if who:
+        if words:
+            raise click.UsageError("--who does not run a command: omit CMD.")
+        return perform(client, lambda kv: _show(_lock(kv, name, period_s), client.as_json))
+    if not words:
+        raise click.UsageError("Missing argument 'CMD...'.")
+
+    async def work(kv: Client) -> int:
+        return await _run(client, _lock(kv, name, period_s, ttl_s=ttl_s, value=_owner()), name, words, wait_s)
+
+    return run_loop(connected(client, work))
+
+
+def _lock(kv: Client, name: str, period_s: float | None, **more: Any) -> Lock | PeriodicJob:
+    """Return the lock, or the periodic job if there is a period."""
+    if period_s is None:
+        return Lock(kv, os.fsencode(name), **more)
+    return PeriodicJob(kv, os.fsencode(name), period_s, **more)
+
+
+@click.command("elect")
+@_ttl_option
+@_wait_option
+@_who_option
+@click.option("--listen", is_flag=True, help="Only print the leader, and each new one, until Ctrl-C.")
+@click.argument("name")
+@click.argument("value", required=False)
+@click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="[CMD...]")
+@client_options()
+def elect_command(
+    client: ClientOptions,
+    name: str,
+    value: str | None,
+    command: tuple[str, ...],
+    who: bool,
+    listen: bool,
+    **waiting: Any,
+) -> int:
+    """Campaign in the election NAME. Once elected, lead until Ctrl-C or until CMD exits.
+
+    VALUE identifies the leader to observers. CMD is run as by `paxoskv lock`; put -- before it if it has options. The
+    exit code is 4 if leadership is lost.
+
+    \b
+      paxoskv elect scheduler host7:80
+      paxoskv elect scheduler host7:80 -- ./scheduler.sh --now
+      paxoskv elect --listen scheduler
+    """
+    if (who, listen, value is not None).count(True) != 1:
+        raise click.UsageError("Give exactly one of VALUE, --listen and --who.")
+    if who:
+        return perform(client, lambda kv: _show(Election(kv, os.fsencode(name)), client.as_json))
+    if listen:
+        return run_loop(connected(client, lambda kv: _listen(kv, name, client.as_json)))
+    return run_loop(
+        connected(client, lambda kv: _campaign(kv, client, name, os.fsencode(value or ""), command, **waiting))
+    )
+
+
+def _words(command: Sequence[str]) -> Sequence[str]:
+    """Return CMD without a leading --. Raises: UsageError if it begins with an option."""
+    if command[:1] == ("--",):
+        return command[1:]
+    if command and command[0].startswith("-"):
+        raise click.UsageError(f"{command[0]!r} is not a command: put paxoskv's options before the NAME.")
+    return command
+
+
+async def _campaign(
+    kv: Client,
+    client: ClientOptions,
+    name: str,
+    value: bytes,
+    command: Sequence[str],
+    ttl_s: float,
+    wait_s: float | None,
+) -> int:
+    """Campaign, and lead while the command runs, or until we are interrupted. Raises: LeaseLost, Failure."""
+    election = Election(kv, os.fsencode(name), value=value, ttl_s=ttl_s)
+    if command:
+        return await _run(client, election, name, command, wait_s)
+    async with _held(election, name, wait_s):
+        if client.as_json:
+            print_document({**blob_field("key", election.key), **blob_field("value", value), "token": election.token})
+        else:
+            click.echo(f"elected, token {election.token}")
+        await election.lost.wait()
+    return DONE
+
+
+async def _listen(kv: Client, name: str, as_json: bool) -> int:
+    """Print the leader, now and after every change."""
+    async for leader in Election(kv, os.fsencode(name)).observe():
+        if as_json:
+            print_document({"leader": optional_document(leader)})
+        else:
+            click.echo(leader.value if leader is not None else b"")
+    return DONE
+
+
+async def _show(holding: Holding, as_json: bool) -> int:
+    """Print the holder and the waiters."""
+    found = await holding.contenders()
+    if as_json:
+        documents = [
+            {**blob_field("value", one.value), "token": one.token, "holds": one.is_holder, **blob_field("key", one.key)}
+            for one in found
+        ]
+        print_document({"contenders": documents})
+    else:
+        for one in found:
+            who = one.value if one.value or one.key.startswith(holding._directory) else b"etcd client " + one.key
+            click.echo(f"{'holds' if one.is_holder else 'waits'}  {one.token}  ".encode() + who)
+    return DONE if found else NOT_MET
+
+
+async def _run(client: ClientOptions, holding: Holding, name: str, command: Sequence[str], wait_s: float | None) -> int:
+    """Run the command while holding the lock, and return its exit code. Raises: LeaseLost, Failure.
+
+    A job that is already done in this period is not run. A job whose command fails does not count as done.
+    """
+    check_command(command[0])
+    job = holding if isinstance(holding, PeriodicJob) else None
+    period = job.period if job else 0
+    if job and await job.is_done(period):
+        return DONE
+    async with _held(holding, name, wait_s):
+        if job and await job.is_done(period):
+            return DONE
+        variables = {
+            "PAXOSKV_LOCK_TOKEN": str(holding.token),
+            "PAXOSKV_LOCK_KEY": os.fsdecode(holding.key),
+            "PAXOSKV_LOCK_NAME": name,
+            "PAXOSKV_ENDPOINTS": client.endpoints,
+            **client.access.variables(),
+        }
+        code = await run_child(command, variables, holding)
+        if job and code == DONE:
+            await job.finish(period)
+        return code
+
+
+@asynccontextmanager
+async def _held(holding: Holding, name: str, wait_s: float | None) -> AsyncIterator[None]:
+    """Hold the lock during the block.
+
+    Raises: LeaseLost if it is lost; Failure if another client holds it; Unavailable if no node answers.
+    """
+    try:
+        await holding.acquire(wait_s)
+    except NoAnswer:
+        raise
+    except TimeoutError:
+        raise Failure(NOT_MET, "not_acquired", f"{name!r} is held by somebody else after {wait_s:g} s") from None
+    try:
+        yield
+    except BaseException:
+        with suppress(LeaseLost):  # the original error is more useful
+            await holding.release()
+        raise
+    await holding.release()
+
+
+def _owner() -> str:
+    """Return the value of the lock's entry, which identifies this process."""
+    return f"{socket.gethostname()} process {os.getpid()}"

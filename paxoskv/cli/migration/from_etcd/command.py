@@ -1,0 +1,108 @@
+"""The options, signals and output of `import --from-etcd`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import signal
+import ssl
+from typing import NamedTuple
+
+import click
+
+from paxoskv.cli.common.failures import DONE, UsageFailure
+from paxoskv.cli.common.options import ClientOptions
+from paxoskv.cli.common.output import print_document
+from paxoskv.cli.common.progress import ProgressLine
+from paxoskv.cli.common.runner import perform
+from paxoskv.cli.common.signals import stop_signals
+from paxoskv.cli.migration.from_etcd.mirror import Mirror
+from paxoskv.cli.migration.from_etcd.revision import Revision
+from paxoskv.cli.migration.from_etcd.source import Source
+from paxoskv.client import Client
+from paxoskv.client.arguments import parse_endpoints
+from paxoskv.proof.checker.words import count_text
+
+PASSWORD_VARIABLE = "ETCDCTL_PASSWORD"
+OUTAGE_S = 60.0
+"""How long a write waits for our own cluster, at least."""
+
+
+class EtcdOptions(NamedTuple):
+    """The options that only an import from etcd has."""
+
+    from_etcd: str
+    once: bool
+    delete: bool
+    keep_revision: bool
+    etcd_ca: str | None
+    etcd_cert: str | None
+    etcd_key: str | None
+    etcd_user: str | None
+
+
+def import_from_etcd(client: ClientOptions, options: EtcdOptions, prefix: bytes, overwrite: bool) -> int:
+    """Run the import, and print its result. Raises: Failure, PaxoskvError, UsageError."""
+    progress = ProgressLine()
+    endpoints = parse_endpoints(re.sub(r"https?://|/(?=,|$)", "", options.from_etcd))
+    source = Source(endpoints, _tls(options), _login(options.etcd_user), client.timeout_s, progress.tell)
+
+    async def run(kv: Client) -> Mirror:
+        target = (kv.scoped(prefix) if prefix else kv).with_timeout(max(client.timeout_s, OUTAGE_S))
+        revision = None if options.keep_revision else Revision(kv, target, progress)
+        mirror = Mirror(source, target, overwrite, options.delete, progress, revision)
+        if options.once:
+            mirror.stop()
+        await mirror.run(lambda: _on_following(mirror, progress))
+        return mirror
+
+    try:
+        mirror = perform(client, run)
+    finally:
+        progress.end()
+    if client.as_json:
+        counts = {"keys": len(mirror.keys), "leases": len(mirror.leases), "writes": mirror.writes}
+        print_document({"etcd_revision": mirror.revision, **counts, "foreign_keys": mirror.foreign})
+    else:
+        click.echo(f"{_state(mirror)}, {count_text(len(mirror.leases), 'lease')}")
+    return DONE
+
+
+def _state(mirror: Mirror) -> str:
+    return f"etcd's revision {mirror.revision}: {count_text(len(mirror.keys), 'key')}"
+
+
+def _on_following(mirror: Mirror, progress: ProgressLine) -> None:
+    """Until the copy is complete, a signal aborts the import. From now on it lets the import catch up and end."""
+    loop = asyncio.get_running_loop()
+
+    def stop() -> None:
+        loop.remove_signal_handler(signal.SIGINT)
+        progress.tell("catching up; Ctrl-C aborts")
+        mirror.stop()
+
+    for number in (signal.SIGINT, *stop_signals()):
+        loop.add_signal_handler(number, stop)
+    progress.tell(f"copied {_state(mirror)}; following its changes until Ctrl-C")
+
+
+def _tls(options: EtcdOptions) -> ssl.SSLContext | None:
+    if (options.etcd_cert is None) != (options.etcd_key is None):
+        raise click.UsageError("Give both --etcd-cert and --etcd-key.")
+    if not (options.etcd_ca or options.etcd_cert or "https://" in options.from_etcd):
+        return None
+    try:
+        context = ssl.create_default_context(cafile=options.etcd_ca)
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # etcd's own clients accept certificates without key ids
+        if options.etcd_cert is not None:
+            context.load_cert_chain(options.etcd_cert, options.etcd_key)
+    except OSError as error:
+        raise UsageFailure(f"cannot load the PEM files for etcd: {error}") from None
+    return context
+
+
+def _login(user: str | None) -> tuple[str, str] | None:
+    if user is not None and not os.environ.get(PASSWORD_VARIABLE):
+        raise click.UsageError(f"--etcd-user takes only the name, and needs the password in {PASSWORD_VARIABLE}.")
+    return None if user is None else (user, os.environ[PASSWORD_VARIABLE])

@@ -1,0 +1,247 @@
+"""Parses files of keys and values: JSON Lines with the fields of `get -o json`, or the output of `range -o json`."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, BinaryIO, NamedTuple
+
+from paxoskv.cli.migration import import_formats
+from paxoskv.cli.migration.import_formats import CONSUL, ETCD, NOTHING, OURS
+from paxoskv.cli.migration.import_remarks import Remarks, from_base64
+from paxoskv.errors import BadRequest
+from paxoskv.textfiles import json_hint, unique_fields, utf8_lines
+from paxoskv.untrusted import shown
+
+LINE_BYTES_MAX = 256 << 20
+"""Each line is read whole. Lines of an export have a few MiB at most, but `range -o json` prints only one line."""
+
+_decode = json.JSONDecoder(object_pairs_hook=unique_fields).decode
+
+
+class BadLine(BadRequest):
+    """A line cannot be imported. The message gives its number and the reason."""
+
+    def __init__(self, number: int, problem: str) -> None:
+        super().__init__(f"line {number}: {problem}")
+
+
+class WrongFile(BadRequest):
+    """The file is not an export. The message says what it is, and what to do with it."""
+
+
+class Line(NamedTuple):
+    """A key in a file, with its line number. has_lease: it had a lease or a TTL when it was exported.
+
+    has_flags: it had non-zero flags in Consul. ttl_s: the time that it has left, if the file tells; 0 if it has
+    expired. bad_ttl: why its expiry cannot be read, which matters only if TTLs are kept.
+    """
+
+    number: int
+    key: bytes
+    value: bytes
+    has_lease: bool
+    has_flags: bool = False
+    ttl_s: float | None = None
+    bad_ttl: str | None = None
+
+
+class _Bounded:
+    """A file whose reads are limited to LINE_BYTES_MAX, to bound the memory use."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self._number = 0
+
+    def readline(self) -> bytes:
+        """Return the next line. Raises: BadLine, WrongFile."""
+        self._number += 1
+        line = self._file.readline(LINE_BYTES_MAX + 1)
+        if self._number == 1 and (name := import_formats.name_of(line, "import")):
+            raise WrongFile(f"this is {name}")
+        return self._checked(line)
+
+    def read(self) -> bytes:
+        """Return the rest. Raises: BadLine."""
+        return self._checked(self._file.read(LINE_BYTES_MAX + 1))
+
+    def _checked(self, data: bytes) -> bytes:
+        if len(data) > LINE_BYTES_MAX:
+            problem = f"more than {LINE_BYTES_MAX >> 20} MiB would have to be read at once"
+            raise BadLine(self._number, f"{problem}: write one key per line, in UTF-8, as `paxoskv export` does")
+        return data
+
+
+def read_entries(file: BinaryIO, format: str | None = None, remarks: Remarks | None = None) -> Iterator[Line]:
+    """Yield the entries of a file as soon as they arrive.
+
+    format: one of `import_formats.MARKS`, or None to detect the format from the fields.
+    remarks: collects the warnings.
+    Raises: BadLine, WrongFile, NotText.
+    """
+    reader = _Reader(format, remarks or Remarks())
+    for number, document in _documents(utf8_lines(_Bounded(file))):
+        yield from reader.entries_in(document, number)
+
+
+def _documents(lines: Iterator[bytes]) -> Iterator[tuple[int, Any]]:
+    """Yield each JSON document with its first line. A document may span several lines, as in the output of `jq`.
+
+    An incomplete document is parsed again when its number of lines has doubled. Errors are thus found early, and a long
+    document takes linear time.
+    """
+    text, begins, depth, next_try = "", 0, 0, 0
+    for number, line in enumerate(lines, start=1):
+        if not begins and not line.strip():
+            continue
+        begins = begins or number
+        text += line.decode()
+        if begins < number:
+            depth += _depth(line)
+            if depth > 0 and number < next_try:
+                continue
+        try:
+            document = _parsed(text, begins, is_whole=begins < number and depth <= 0)
+        except _Unfinished:
+            depth = depth or _depth(line)
+            next_try = 2 * number - begins + 1
+            if len(text) > LINE_BYTES_MAX:
+                problem = f"a document of more than {LINE_BYTES_MAX >> 20} MiB begins here: write one key per line"
+                raise BadLine(begins, problem) from None
+        else:
+            yield begins, document
+            text, begins, depth = "", 0, 0
+    if begins:
+        _parsed(text, begins, is_whole=True)
+
+
+class _Unfinished(Exception):
+    """A document is valid so far, but incomplete."""
+
+
+_TOKEN = re.compile(rb'"(?:[^"\\]|\\.)*"|[\[{]|[\]}]')
+
+
+def _depth(line: bytes) -> int:
+    """Return the number of opening minus closing brackets in a line, ignoring those in strings."""
+    tokens = _TOKEN.findall(line)
+    return sum((token in b"[{") - (token in b"]}") for token in tokens if len(token) == 1)
+
+
+def _parsed(text: str, begins: int, is_whole: bool = False) -> Any:
+    """Return the document in a text. is_whole: nothing follows. Raises: BadLine; _Unfinished."""
+    text = text.strip()
+    try:
+        return _decode(text)
+    except json.JSONDecodeError as error:
+        if error.pos >= len(text) and not is_whole:
+            raise _Unfinished from None
+        if error.lineno == 1:
+            raise BadLine(begins, f"invalid JSON ({error}){json_hint(error)}") from None
+        problem = f"the document that begins in line {begins} cannot be read ({error.msg}){json_hint(error)}"
+        raise BadLine(begins + error.lineno - 1, problem) from None
+    except (RecursionError, ValueError) as error:
+        raise BadLine(begins, f"invalid JSON ({error})") from None
+
+
+class _Reader:
+    """Finds the entries in the documents of one file, and their format. format: the one that the user has named."""
+
+    def __init__(self, format: str | None, remarks: Remarks) -> None:
+        self._format = format
+        self._remarks = remarks
+        self._encoded: tuple[int, str] | None = None
+        """The line and the format of the first entry of Consul or etcd, whose values are base64."""
+        self._doubtful: int | None = None
+        """The line of the first entry without a format whose value could be base64."""
+
+    def entries_in(self, document: Any, number: int) -> Iterator[Line]:
+        """Yield the entries in a document: one, or a list of them. Raises: BadLine."""
+        entries, formats = document, set()
+        if isinstance(document, dict) and "key" not in document:
+            is_etcd = "header" in document or "kvs" in document
+            name = "kvs" if is_etcd else "entries"
+            entries = document.get(name, [] if is_etcd else None)
+            if isinstance(entries, list):
+                self._remarks.note_list(document, name, number)
+                formats = {ETCD} if is_etcd else set()
+        if not isinstance(entries, list):
+            has_value = isinstance(document, dict) and document.get("value") is not None
+            yield self._entry(document, number, "", [], has_value)
+            return
+        objects = [entry for entry in entries if isinstance(entry, dict)]
+        has_values = any(entry.get("value") is not None for entry in objects)
+        of_list = sorted(formats or {name for entry in objects for name in import_formats.formats_of(entry)})
+        for place, entry in enumerate(entries, start=1):
+            yield self._entry(entry, number, f"entry {place} ", of_list, has_values)
+
+    def _entry(self, document: Any, number: int, which: str, of_list: list[str], has_values: bool) -> Line:
+        """Return the entry in a document. of_list: the formats in its list. has_values: whether any key has a value.
+
+        Raises: BadLine, whose description begins with `which`.
+        """
+        if not isinstance(document, dict):
+            hint = ": `redis-cli --json` prints values without their keys, see `paxoskv docs export`"
+            problem = f'is not an object with "key" and "value"{hint * isinstance(document, str)}: {shown(document)}'
+            raise BadLine(number, which + problem)
+        writers = [self._format] if self._format else import_formats.formats_of(document) or of_list
+        if len(writers) > 1:
+            raise BadLine(number, f"{which}has fields of {' and of '.join(writers)}: choose one with --format")
+        writer = writers[0] if writers else OURS
+        if writer == ETCD and not (self._format or has_values):
+            problem = "has no value, nor has any other key. etcd omits empty values, and `etcdctl get --keys-only`"
+            raise BadLine(number, f"{which}{problem} omits all. If the values are empty, use --format etcd")
+        line = _line(import_formats.converted(document, writer), number, which)
+        if not writers:
+            self._remarks.note_unmarked(line.value)
+            if self._doubtful is None and from_base64(line.value):
+                self._doubtful = number
+        elif writer in (CONSUL, ETCD):
+            self._encoded = self._encoded or (number, writer)
+        if self._doubtful and self._encoded:
+            raise BadLine(
+                number,
+                f"line {self._encoded[0]} is from {self._encoded[1]}, whose values are base64, but line"
+                f" {self._doubtful} lacks its fields and may be plain text: choose with --format, and add --overwrite",
+            )
+        self._remarks.entries += 1
+        self._remarks.note_unused(import_formats.unused_fields(document, writer))
+        return line
+
+
+def _line(entry: Mapping[str, Any], number: int, which: str) -> Line:
+    """Return an entry that has the fields of our export. Raises: BadLine."""
+    key, value = _blob(entry, "key", number, which), _blob(entry, "value", number, which)
+    if not key:
+        raise BadLine(number, f"{which}has an empty key")
+    has_flags = entry.get("flags") not in NOTHING
+    try:
+        ttl_s = import_formats.ttl_of(entry)
+    except ValueError as error:
+        return Line(number, key, value, has_lease=True, has_flags=has_flags, bad_ttl=f"{which}{error}")
+    has_lease = ttl_s is not None or entry.get("lease") not in NOTHING or bool(entry.get("expires"))
+    return Line(number, key, value, has_lease, has_flags, ttl_s)
+
+
+def _blob(document: Mapping[str, Any], name: str, number: int, which: str) -> bytes:
+    encoded = f"{name}_base64"
+    given = [field for field in (name, encoded) if document.get(field) is not None]
+    if len(given) != 1:
+        problem = f'has both "{name}" and "{encoded}"' if given else f'has neither "{name}" nor "{encoded}"'
+        if not given and name == "key" and isinstance(document.get("error"), str):
+            problem = (
+                f"is the error message of an export that failed, so the file is incomplete: {shown(document['error'])}"
+            )
+        elif not given and name == "key" and all(isinstance(value, str) for value in document.values()):
+            problem += ": convert an object of keys and values with `jq 'to_entries[]'`"
+        raise BadLine(number, which + problem)
+    content = document[given[0]]
+    if not isinstance(content, str):
+        hint = ". Only the strings of Redis can be imported: see `paxoskv docs export`" * ("type" in document)
+        raise BadLine(number, f'{which}has a "{given[0]}" that is not a string: {shown(content)}{hint}')
+    try:
+        return content.encode() if given[0] == name else base64.b64decode(content, validate=True)
+    except ValueError as error:  # a lone surrogate, or invalid base64
+        raise BadLine(number, f'{which}has a "{given[0]}" that cannot be read: {error}') from None

@@ -1,0 +1,1 @@
+"""Commands on access: `users`, `roles`, and `certs` with its `authority`."""

@@ -1,0 +1,269 @@
+"""A small certificate authority (CA) in a directory. It issues and renews the certificates of one cluster.
+
+    ca.pem, ca.key                 the CA; its key is needed only to issue certificates
+    node-2.pem, node-2.key         of a node
+    client-ana.pem, client-ana.key of a client
+
+Keys have mode 0600. Only `renew` overwrites files. It keeps the keys, and replaces certificates atomically.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from paxoskv.cli.common.failures import UsageFailure, unwritable
+
+AUTHORITY = "ca"
+_CLUSTER = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
+_CLIENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.@-]{0,47}")
+_EARLIER = timedelta(hours=1)
+"""Certificates are backdated by this much, for machines whose clocks are behind."""
+
+
+@dataclass(frozen=True, slots=True)
+class Certificate:
+    """A certificate. name: its file name without the extension. names: the hosts, node or client that it is for."""
+
+    file: Path
+    name: str
+    names: Sequence[str]
+    expires: datetime
+
+    @property
+    def days_left(self) -> int:
+        """The number of days until it expires."""
+        return (self.expires - datetime.now(UTC)).days
+
+
+class Authority:
+    """The authority in a directory. Raises: Failure if there is none."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._certificate = _read(
+            directory / f"{AUTHORITY}.pem", f"create a CA with `paxoskv certs init --dir {directory}`"
+        )
+        self._key = _read_key(directory / f"{AUTHORITY}.key")
+
+    @classmethod
+    def found(cls, directory: Path, cluster: str, days: int) -> Authority:
+        """Create the CA of a cluster, and its directory if necessary. Raises: Failure."""
+        if not _CLUSTER.fullmatch(cluster):
+            raise UsageFailure(
+                f"{cluster!r} is not a valid cluster name: use up to 40 lowercase letters, digits and dashes"
+            )
+        key = ec.generate_private_key(ec.SECP256R1())
+        subject = _subject(f"{cluster} authority", cluster)
+        builder = (
+            _valid(x509.CertificateBuilder(), days)
+            .subject_name(subject)
+            .issuer_name(subject)
+            .public_key(key.public_key())
+            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+            .add_extension(_usage(signs_certificates=True), critical=True)
+            .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        )
+        try:
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        except OSError as error:
+            raise unwritable(directory, error) from None
+        _write_pair(directory / AUTHORITY, builder.sign(key, hashes.SHA256()), key)
+        return cls(directory)
+
+    @property
+    def cluster(self) -> str:
+        """The cluster that the authority was made for."""
+        return str(self._certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)[0].value)
+
+    def node(self, number: int | str, hosts: Iterable[str], days: int) -> Certificate:
+        """Make the certificate of a node that clients reach at `hosts`, names or addresses. Raises: Failure.
+
+        number: `ANY` for a certificate that is valid for all nodes.
+        """
+        names: list[x509.GeneralName] = [x509.DNSName(f"node-{number}.{self.cluster}")]
+        names += [_general_name(host) for host in dict.fromkeys(hosts)]
+        usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+        return self._certify(f"node-{number}", f"node-{number}.{self.cluster}", usages, days, names)
+
+    def client(self, name: str, days: int) -> Certificate:
+        """Make the certificate of a client. Raises: Failure."""
+        if not _CLIENT.fullmatch(name):
+            raise UsageFailure(f"{name!r} is not a valid client name: use up to 48 letters, digits and _ . @ -")
+        return self._certify(f"client-{name}", name, [ExtendedKeyUsageOID.CLIENT_AUTH], days)
+
+    def renew(self, name: str, days: int) -> Certificate:
+        """Replace a certificate, or the CA's own, with a new one that has the same key and names."""
+        file = self._directory / f"{name}.pem"
+        old = _read(file, f"`paxoskv certs show --dir {self._directory}` lists them")
+        try:
+            old.verify_directly_issued_by(self._certificate)
+        except (ValueError, TypeError, InvalidSignature):
+            raise UsageFailure(f"{file} was not issued by the CA in {self._directory}: nothing was renewed") from None
+        builder = _valid(x509.CertificateBuilder(), days, None if name == AUTHORITY else self._certificate)
+        builder = builder.subject_name(old.subject).issuer_name(old.issuer).public_key(old.public_key())
+        for extension in old.extensions:
+            builder = builder.add_extension(extension.value, extension.critical)
+        draft = file.with_suffix(".pem.new")
+        try:
+            draft.write_bytes(builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
+            draft.replace(file)
+        except OSError as error:
+            raise unwritable(file, error) from None
+        return look(file)
+
+    def _certify(
+        self,
+        file: str,
+        name: str,
+        usages: list[x509.ObjectIdentifier],
+        days: int,
+        names: Sequence[x509.GeneralName] = (),
+    ) -> Certificate:
+        key = ec.generate_private_key(ec.SECP256R1())
+        builder = (
+            _valid(x509.CertificateBuilder(), days, self._certificate)
+            .subject_name(_subject(name, self.cluster))
+            .issuer_name(self._certificate.subject)
+            .public_key(key.public_key())
+            .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+            .add_extension(_usage(signs_certificates=False), critical=True)
+            .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+            .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
+        )
+        if names:
+            builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+        _write_pair(self._directory / file, builder.sign(self._key, hashes.SHA256()), key)
+        return look(self._directory / f"{file}.pem")
+
+
+def look(file: Path) -> Certificate:
+    """Read the certificate in a file. Raises: Failure."""
+    certificate = _read(file, "give the path of a PEM certificate")
+    try:
+        alternatives = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        names = [str(name.value) for name in alternatives]
+    except x509.ExtensionNotFound:
+        names = [str(part.value) for part in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
+    return Certificate(file, file.stem, names, certificate.not_valid_after_utc)
+
+
+def certificates_in(directory: Path) -> list[Certificate]:
+    """Return the certificates in a directory, the CA first. Raises: Failure."""
+    files = sorted(directory.glob("*.pem"), key=lambda file: (file.stem != AUTHORITY, file.stem))
+    if not files:
+        raise UsageFailure(f"there is no certificate in {directory}: create a CA with `paxoskv certs init`")
+    return [look(file) for file in files]
+
+
+def _valid(
+    builder: x509.CertificateBuilder, days: int, issuer: x509.Certificate | None = None
+) -> x509.CertificateBuilder:
+    """Return a builder for `days` from now on, but not beyond the end of the issuer. Raises: Failure."""
+    now = datetime.now(UTC)
+    end = now + timedelta(days=days)
+    if issuer is not None:
+        if issuer.not_valid_after_utc <= now:
+            raise UsageFailure(
+                "the CA has expired: run `paxoskv certs renew ca`, then copy ca.pem to all nodes and clients"
+            )
+        end = min(end, issuer.not_valid_after_utc)
+    return builder.serial_number(x509.random_serial_number()).not_valid_before(now - _EARLIER).not_valid_after(end)
+
+
+def _subject(name: str, cluster: str) -> x509.Name:
+    return x509.Name(
+        [x509.NameAttribute(NameOID.ORGANIZATION_NAME, cluster), x509.NameAttribute(NameOID.COMMON_NAME, name)]
+    )
+
+
+def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
+    return x509.KeyUsage(
+        digital_signature=not signs_certificates,
+        key_cert_sign=signs_certificates,
+        crl_sign=signs_certificates,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+
+
+def _general_name(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(host))
+    except ValueError:
+        pass
+    try:
+        return x509.DNSName(host.encode("idna").decode())
+    except UnicodeError:
+        raise UsageFailure(f"{host!r} is not a host name or an IP address") from None
+
+
+def _write_pair(stem: Path, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
+    """Write a new key and its certificate, both or none. Raises: Failure if one of them exists."""
+    text = key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+    parts = (
+        (stem.with_name(f"{stem.name}.key"), text, 0o600),
+        (stem.with_name(f"{stem.name}.pem"), certificate.public_bytes(serialization.Encoding.PEM), 0o644),
+    )
+    written: list[Path] = []
+    try:
+        for file, content, mode in parts:
+            with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as stream:
+                written.append(file)
+                stream.write(content)
+                stream.flush()
+                os.fsync(stream.fileno())
+    except BaseException as error:
+        for file in written:
+            file.unlink()
+        if not isinstance(error, OSError):
+            raise
+        if isinstance(error, FileExistsError):
+            raise UsageFailure(
+                f"{error.filename} exists and was not overwritten. Extend it with `paxoskv certs renew {stem.name}`,"
+                " or remove both files first to get a new key"
+            ) from None
+        raise UsageFailure(f"cannot write {error.filename or stem}: {error.strerror or error}") from None
+
+
+def _read(file: Path, remedy: str) -> x509.Certificate:
+    try:
+        return x509.load_pem_x509_certificate(file.read_bytes())
+    except FileNotFoundError:
+        raise UsageFailure(f"there is no {file}: {remedy}") from None
+    except OSError as error:
+        raise UsageFailure(f"cannot read {file}: {error.strerror or error}") from None
+    except ValueError:
+        raise UsageFailure(f"{file} contains no PEM certificate") from None
+
+
+def _read_key(file: Path) -> ec.EllipticCurvePrivateKey:
+    try:
+        key = serialization.load_pem_private_key(file.read_bytes(), None)
+    except OSError as error:
+        raise UsageFailure(
+            f"cannot read {file}, which is needed to issue certificates: {error.strerror or error}"
+        ) from None
+    except (ValueError, TypeError):
+        key = None
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise UsageFailure(f"{file} is not a key created by `paxoskv certs init`")
+    return key

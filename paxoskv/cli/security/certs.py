@@ -1,0 +1,161 @@
+"""`certs`: create a CA, and certificates for the nodes and clients of a cluster."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from paxoskv.cli.common.failures import DONE, UsageFailure
+from paxoskv.cli.common.hints import HelpfulGroup
+from paxoskv.cli.common.options import output_option
+from paxoskv.cli.common.output import print_document, table
+from paxoskv.net.node_names import ANY
+
+if TYPE_CHECKING:
+    from types import ModuleType
+
+    from paxoskv.cli.security.authority import Certificate
+
+DAYS_MAX = 36_500
+NODE_MAX = 999_999_999
+
+_directory_option = click.option(
+    "--dir",
+    "directory",
+    type=click.Path(file_okay=False, path_type=Path),
+    default=Path("certs"),
+    help="Directory of the CA and its certificates (default: certs).",
+)
+
+
+def _days_option(default: int) -> Callable[[Callable[..., int]], Callable[..., int]]:
+    kind = click.IntRange(1, DAYS_MAX)
+    return click.option("--days", type=kind, default=default, help=f"Validity in days (default: {default}).")
+
+
+AUTHORITY_DAYS = 3650
+DAYS = 365
+
+
+def load_authority() -> ModuleType:
+    """Import the module that creates certificates. Raises: Failure if cryptography is not installed."""
+    try:
+        from paxoskv.cli.security import authority
+    except ModuleNotFoundError as error:
+        if error.name is None or error.name.partition(".")[0] != "cryptography":
+            raise
+        raise UsageFailure(
+            f"creating certificates needs the cryptography package: {sys.executable} -m pip install 'paxoskv[certs]'."
+            " Nodes and clients do not need it, and accept certificates from other tools"
+        ) from None
+    return authority
+
+
+class NodeNumber(click.IntRange):
+    """The number of a node, or `any`."""
+
+    def __init__(self) -> None:
+        super().__init__(1, NODE_MAX)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return ANY if value == ANY else super().convert(value, param, ctx)
+
+
+@click.group("certs", cls=HelpfulGroup, short_help="Manage TLS certificates.")
+def certs_command() -> None:
+    """Create a certificate authority (CA), and certificates for the nodes and clients of one cluster."""
+
+
+@certs_command.command("init", short_help="Create the CA.")
+@click.option("--name", default="paxoskv", metavar="CLUSTER", help="Cluster name in certificates (default: paxoskv).")
+@_days_option(AUTHORITY_DAYS)
+@_directory_option
+@output_option
+def init_command(name: str, days: int, directory: Path, as_json: bool) -> int:
+    """Create the CA. Its certificate ca.pem is public. Keep its key ca.key on this machine."""
+    authority = load_authority()
+    authority.Authority.found(directory, name, days)
+    return _print([authority.look(directory / "ca.pem")], as_json)
+
+
+@certs_command.command("node", short_help="Create a node certificate.")
+@click.argument("node", type=NodeNumber(), metavar="NODE|any")
+@click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    required=True,
+    metavar="HOST",
+    help="Name or address that clients use. May be repeated.",
+)
+@_days_option(DAYS)
+@_directory_option
+@output_option
+def node_command(node: int | str, hosts: tuple[str, ...], days: int, directory: Path, as_json: bool) -> int:
+    """Create the certificate of NODE: node-N.pem and node-N.key.
+
+    `any` creates one certificate for all nodes. Use it with --rejoin, which gives a node a new number.
+    """
+    return _print([load_authority().Authority(directory).node(node, hosts, days)], as_json)
+
+
+@certs_command.command("client", short_help="Create a client certificate.")
+@click.argument("name")
+@_days_option(DAYS)
+@_directory_option
+@output_option
+def client_command(name: str, days: int, directory: Path, as_json: bool) -> int:
+    """Create the certificate of the client NAME: client-NAME.pem and client-NAME.key."""
+    return _print([load_authority().Authority(directory).client(name, days)], as_json)
+
+
+@certs_command.command("renew", short_help="Renew certificates.")
+@click.argument("names", nargs=-1, metavar="[NAME]...")
+@click.option("--days", type=click.IntRange(1, DAYS_MAX), help="Validity (default: 365; ca: 3650).")
+@_directory_option
+@output_option
+def renew_command(names: tuple[str, ...], days: int | None, directory: Path, as_json: bool) -> int:
+    """Renew certificates, keeping their keys and names.
+
+    NAME is, for example, node-1, client-ana or ca. The default is all except ca. Nodes load renewed files
+    automatically.
+    """
+    authority = load_authority()
+    if not names:
+        names = tuple(each.name for each in authority.certificates_in(directory) if each.name != authority.AUTHORITY)
+    issuer = authority.Authority(directory)
+    usual = {authority.AUTHORITY: AUTHORITY_DAYS}
+    return _print([issuer.renew(name, days or usual.get(name, DAYS)) for name in names], as_json)
+
+
+@certs_command.command("show", short_help="Show certificates and their expiry.")
+@click.argument("files", nargs=-1, type=click.Path(dir_okay=False, path_type=Path), metavar="[FILE]...")
+@_directory_option
+@output_option
+def show_command(files: tuple[Path, ...], directory: Path, as_json: bool) -> int:
+    """Show the names and expiry of the certificates in the FILEs, or in --dir."""
+    authority = load_authority()
+    return _print([authority.look(file) for file in files] or authority.certificates_in(directory), as_json)
+
+
+def _print(certificates: Iterable[Certificate], as_json: bool) -> int:
+    rows: list[dict[str, Any]] = [
+        {
+            "name": each.name,
+            "file": str(each.file),
+            "names": list(each.names),
+            "expires": each.expires.isoformat(),
+            "days_left": each.days_left,
+        }
+        for each in certificates
+    ]
+    if as_json:
+        print_document({"certificates": rows})
+        return DONE
+    cells = [[row["name"], row["expires"][:10], str(row["days_left"]), ", ".join(row["names"])] for row in rows]
+    click.echo(table([["NAME", "ENDS", "DAYS LEFT", "FOR"], *cells]))
+    return DONE

@@ -1,0 +1,124 @@
+"""`role`: manage roles and their permissions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import click
+
+from paxoskv.cli.common.failures import DONE
+from paxoskv.cli.common.hints import HelpfulGroup
+from paxoskv.cli.common.options import (
+    ClientOptions,
+    base64_option,
+    client_options,
+    end_option,
+    prefix_option,
+    span,
+    to_bytes,
+)
+from paxoskv.cli.common.output import blob_field, print_document, print_message, table
+from paxoskv.cli.common.runner import perform
+from paxoskv.cli.security.users import change, tell
+from paxoskv.client.admin import users
+from paxoskv.kv import rights
+from paxoskv.net.protocol import prefix_end
+
+_ACCESS = {"read": rights.READ, "write": rights.WRITE, "both": rights.READ | rights.WRITE}
+_NAMES = {access: name for name, access in _ACCESS.items()}
+
+
+def _keys(command: Callable[..., int]) -> Callable[..., int]:
+    """Add the arguments ROLE and KEY, and the options that turn KEY into a prefix or an interval."""
+    for decorate in (client_options(), base64_option, end_option, prefix_option, click.argument("key")):
+        command = decorate(command)
+    return click.argument("role")(command)
+
+
+@click.group("role", cls=HelpfulGroup, short_help="Manage roles and their permissions.")
+def role_command() -> None:
+    """Manage roles. A role allows reading or writing certain keys. Access is denied unless a role allows it."""
+
+
+@role_command.command("allow", short_help="Let a role read or write keys.")
+@click.option("--access", type=click.Choice(list(_ACCESS)), default="both", help="Access to allow (default: both).")
+@_keys
+def allow_command(
+    client: ClientOptions, role: str, key: str, is_prefix: bool, end: str | None, is_base64: bool, access: str
+) -> int:
+    """Allow ROLE to read or write KEY, or a range of keys. An empty KEY with --prefix means all keys."""
+    start, stop = _interval(key, is_prefix, end, is_base64)
+    return change(client, f"permission granted to {role}", (rights.ALLOW, role, start, stop, _ACCESS[access]))
+
+
+@role_command.command("forbid", short_help="Revoke a permission.")
+@_keys
+def forbid_command(
+    client: ClientOptions, role: str, key: str, is_prefix: bool, end: str | None, is_base64: bool
+) -> int:
+    """Revoke the permission that `allow` granted for exactly these keys. Other permissions are not affected.
+
+    The exit code is 1 if ROLE has no such permission, but has access to some of the keys through another.
+    """
+    start, stop = _interval(key, is_prefix, end, is_base64)
+    result = perform(client, lambda kv: users.forbid(kv, role, start, stop))
+    if not result.has_role:
+        print_message(f"warning: there is no role {role!r}: `paxoskv role list` shows all")
+    if not result.was_revoked:
+        return tell(client, f"{role} has no access to these keys, so nothing has changed")
+    if result.has_others:
+        return tell(client, f"permission revoked, but {role} has others for some of these keys: see `role list`")
+    return tell(client, f"permission revoked from {role}")
+
+
+@role_command.command("allow-backup", short_help="Let a role take backups.")
+@click.argument("role")
+@client_options()
+def allow_backup_command(client: ClientOptions, role: str) -> int:
+    """Allow ROLE to run `paxoskv backup`. A backup contains all keys and password hashes, so keep it secret."""
+    return change(client, f"{role} may take backups", (rights.COPY, role, 1))
+
+
+@role_command.command("forbid-backup", short_help="Revoke the backup permission.")
+@click.argument("role")
+@client_options()
+def forbid_backup_command(client: ClientOptions, role: str) -> int:
+    """Revoke ROLE's permission to take backups."""
+    return change(client, f"{role} may not take backups", (rights.COPY, role, 0))
+
+
+@role_command.command("delete", short_help="Remove a role.")
+@click.argument("role")
+@client_options()
+def delete_command(client: ClientOptions, role: str) -> int:
+    """Delete ROLE, and revoke it from all users."""
+    return change(client, f"role {role} deleted", (rights.DROP_ROLE, role))
+
+
+@role_command.command("list", short_help="List roles and their permissions.")
+@client_options()
+def list_command(client: ClientOptions) -> int:
+    """List each role's key ranges (from START up to but excluding END) and backup permission."""
+    known = perform(client, users.known)
+    roles = known.roles
+    grants = [(name, *grant) for name, its in sorted(roles.items()) for grant in its]
+    if client.as_json:
+        rows = [
+            {"role": name, **blob_field("start", start), **blob_field("end", end), "access": _NAMES[access]}
+            for name, start, end, access in grants
+        ]
+        print_document({"roles": sorted(roles), "grants": rows, "backup": list(known.copiers)})
+        return DONE
+    cells = [[name, _NAMES[access], repr(start)[1:], repr(end)[1:]] for name, start, end, access in grants]
+    cells += [[name, "backup", "", ""] for name in known.copiers]
+    click.echo(table([["ROLE", "ACCESS", "START", "END"], *cells]))
+    return DONE
+
+
+def _interval(key: str, is_prefix: bool, end: str | None, is_base64: bool) -> tuple[bytes, bytes]:
+    """Return the start and end of the named keys. An end of b"" means no upper bound. Raises: UsageError."""
+    start = to_bytes(key, is_base64)
+    named = span(key, is_prefix, end, is_base64)
+    if "key" in named and not start:
+        raise click.UsageError("KEY must not be empty, except with --prefix, where it means all keys.")
+    return start, named.get("end", prefix_end(start) if is_prefix else start + b"\0")

@@ -1,0 +1,238 @@
+"""Describes a cluster's problems and their remedies, based on the status of its members."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from statistics import median
+
+from paxoskv.client.admin.availability import (
+    BEHIND_SLOTS,
+    ERROR,
+    WARNING,
+    Problem,
+    Row,
+    absences,
+    answers,
+    build_of,
+    headcount,
+    is_counted,
+    is_unknown,
+    no_service,
+    numbers,
+    tolerated,
+)
+from paxoskv.client.admin.survey import Survey
+
+SLOW_SYNC_MS = 100
+"""Users notice if a write occasionally waits this long for the disk, and it comes close to causing an election."""
+
+CERTIFICATE_DAYS = 30
+"""A certificate that expires within this many days should be renewed."""
+
+AUTHORITY_DAYS = 60
+"""An authority that expires within this many days should be replaced, which requires new certificates for all."""
+
+CLOCKS_APART_S = 1.0
+"""Clocks that differ by more are not synchronized. A query over a slow link can be wrong by half of this."""
+
+__all__ = [
+    "BEHIND_SLOTS",
+    "ERROR",
+    "WARNING",
+    "Problem",
+    "answers",
+    "build_of",
+    "heading",
+    "problems",
+    "tolerated",
+    "versions",
+    "way_back",
+]
+
+
+def problems(survey: Survey) -> list[Problem]:
+    """Return the cluster's problems, the worst first."""
+    found = [
+        *no_service(survey),
+        *absences(survey),
+        *_strangers(survey),
+        *_different(survey),
+        *_shut_out(survey),
+        *_versions(survey),
+        *_certificates(survey),
+        *_slow_disks(survey),
+        *_clocks(survey),
+    ]
+    return sorted(found, key=lambda problem: problem.severity)
+
+
+def heading(survey: Survey, found: list[Problem]) -> str:
+    """Return the verdict with the facts that matter, in a line."""
+    leads = "no leader is known" if survey.leader is None else f"node {survey.leader} leads"
+    return ", ".join(filter(None, (f"{verdict(survey, found)}: {leads}", headcount(survey), tolerated(survey))))
+
+
+def verdict(survey: Survey, found: list[Problem]) -> str:
+    """Return the cluster's condition in a few words."""
+    if is_unknown(survey):
+        return "It is unknown whether the cluster accepts writes"
+    if not survey.serves:
+        return "The cluster takes no writes"
+    if not found:
+        return "All is well"
+    return (
+        "It works, with one thing to look at" if len(found) == 1 else f"It works, with {len(found)} things to look at"
+    )
+
+
+def _strangers(survey: Survey) -> Iterator[Problem]:
+    """Report endpoints of several clusters, because their combined status describes none of them."""
+    clusters = {row["cluster"] for row in survey.rows if row.get("cluster")}
+    if len(clusters) > 1:
+        what = f"The nodes belong to {len(clusters)} clusters: {', '.join(sorted(clusters))}"
+        yield Problem(
+            ERROR, what, "List the endpoints of only one cluster, and check whether a node has the wrong directory."
+        )
+
+
+def _different(survey: Survey) -> Iterator[Problem]:
+    """Report members that have applied the same slots but hold different states, which is a serious fault.
+
+    Founders that began with different states are left out, because they report the problem and its remedy themselves.
+    """
+    first: dict[tuple[str | None, int], Row] = {}
+    for row in survey.rows:
+        if not is_counted(row):
+            continue
+        other = first.setdefault((row.get("cluster"), row["applied_slot"]), row)
+        if other["digest"] != row["digest"] and not (_is_apart(other, row) or _is_apart(row, other)):
+            remedy = "One of them must not be trusted. Keep the directories of both, and report it."
+            what = f"Nodes {other['node']} and {row['node']} hold different states"
+            yield Problem(ERROR, what, remedy, numbers(other, row))
+
+
+def _is_apart(row: Row, other: Row) -> bool:
+    """Whether a node says that another one began with a different state."""
+    apart = row.get("founded_otherwise")
+    return isinstance(apart, (list, tuple)) and other["node"] in apart
+
+
+def versions(survey: Survey) -> str | None:
+    """Return which nodes run which version, None if it is the same on all that answer."""
+    running = _running(survey)
+    if len(running) < 2:
+        return None
+    return "; ".join(f"{version} on {_named(nodes)}" for version, nodes in running.items())
+
+
+def way_back(survey: Survey) -> str | None:
+    """Return whether the nodes can go back to the previous release, or None if they do not report it.
+
+    An open way back is not among the problems, because an operator may want to keep it open for a while.
+    """
+    if survey.can_downgrade is None:
+        return None
+    way = "the way back to the previous release is"
+    if not survey.can_downgrade:
+        return f"{way} closed"
+    if older := _older(survey):
+        return f"{way} open. Not upgraded yet: {_named(older)}"
+    if not any(row.get("was_upgraded") is True for row in survey.rows):
+        return f"{way} open until the first lease or TTL"
+    return f"{way} open. To close it and turn on strict expiry, run `paxoskv upgrade finish`"
+
+
+def _older(survey: Survey) -> list[int]:
+    """Return the nodes that run an earlier release, which reports nothing about the way back."""
+    return [row["node"] for row in filter(answers, survey.rows) if "can_downgrade" not in row]
+
+
+def _named(nodes: list[int]) -> str:
+    return f"{'node' if len(nodes) == 1 else 'nodes'} {', '.join(map(str, nodes))}"
+
+
+def _shut_out(survey: Survey) -> Iterator[Problem]:
+    if survey.can_downgrade is False and (older := _older(survey)):
+        what = f"The way back to the previous release is closed, so the members refuse {_named(older)}"
+        yield Problem(ERROR, what, f"Upgrade {_named(older)}. No data is lost.", tuple(older))
+
+
+def _running(survey: Survey) -> dict[str, list[int]]:
+    """Return the nodes that run each build."""
+    running: dict[str, list[int]] = {}
+    for row in filter(answers, survey.rows):
+        running.setdefault(build_of(row) or "an older one", []).append(row["node"])
+    return running
+
+
+def _left_out(running: dict[str, list[int]]) -> list[int]:
+    """Return the nodes that an upgrade has missed: all except those on the newest, and then commonest, build."""
+
+    def rank(build: str) -> tuple[list[int], int]:
+        version = build.partition("+")[0].split(".")
+        return [int(part) for part in version if part.isdecimal()], len(running[build])
+
+    newest = max(running, key=rank)
+    return sorted(node for build, nodes in running.items() if build != newest for node in nodes)
+
+
+def _versions(survey: Survey) -> Iterator[Problem]:
+    if different := versions(survey):
+        nodes = _left_out(_running(survey))
+        remedy = f"Upgrade {_named(nodes)}, or continue the upgrade. New features work once every member supports them."
+        yield Problem(WARNING, f"The nodes run different versions: {different}", remedy, tuple(nodes))
+
+
+def _certificates(survey: Survey) -> Iterator[Problem]:
+    for row in survey.rows:
+        days = row.get("certificate_days_left")
+        if type(days) is int and days < CERTIFICATE_DAYS:
+            remedy = "Renew it (`paxoskv certs renew`) and copy it over the old one: no restart is needed."
+            yield Problem(WARNING, f"The certificate of node {row['node']} {_ends_in(days)}", remedy, numbers(row))
+    left = {row["node"]: row.get("authority_days_left") for row in survey.rows}
+    ending = {node: days for node, days in left.items() if type(days) is int and days < AUTHORITY_DAYS}
+    if ending:
+        what = f"A CA {_ends_in(min(ending.values()))}, which invalidates all its certificates"
+        remedy = "Renew or replace it; no restart is needed. See “Replacing the CA” in `paxoskv docs security`."
+        yield Problem(WARNING, what, remedy, tuple(ending))
+
+
+def _ends_in(days: int) -> str:
+    return f"expires in {days} {'day' if days == 1 else 'days'}" if days > 0 else "expires today or has expired"
+
+
+def _slow_disks(survey: Survey) -> Iterator[Problem]:
+    for row in survey.rows:
+        sync_ms = row.get("fsync_p99_ms")
+        if type(sync_ms) is float and sync_ms > SLOW_SYNC_MS:
+            what = f"The disk of node {row['node']} is slow: one sync in a hundred takes {sync_ms:.0f} ms or more"
+            remedy = (
+                "Writes wait for the disk. Give the node a dedicated disk with fast syncs, or find out what else uses"
+                " it."
+            )
+            yield Problem(WARNING, what, remedy, numbers(row))
+
+
+def _clocks(survey: Survey) -> Iterator[Problem]:
+    """Compare the nodes' clocks only with each other, because the client's own clock may be the wrong one."""
+    remedy = (
+        "Synchronize the clocks with NTP (chrony, systemd-timesyncd). Certificate checks and log timestamps depend on"
+        " them."
+    )
+    ahead_s = {
+        row["node"]: row["clock_ahead_s"]
+        for row in survey.rows
+        if type(row.get("clock_ahead_s")) is float and row["node"]
+    }
+    if len(ahead_s) == 2:
+        (one, one_s), (other, other_s) = ahead_s.items()
+        if (apart_s := abs(one_s - other_s)) > CLOCKS_APART_S:
+            yield Problem(
+                WARNING, f"The clocks of nodes {one} and {other} are {apart_s:,.0f} s apart", remedy, (one, other)
+            )
+        return
+    usual_s = median(ahead_s.values()) if ahead_s else 0.0
+    for node, node_s in ahead_s.items():
+        if (apart_s := abs(node_s - usual_s)) > CLOCKS_APART_S:
+            side = "ahead of" if node_s > usual_s else "behind"
+            yield Problem(WARNING, f"The clock of node {node} is {apart_s:,.0f} s {side} the others", remedy, (node,))

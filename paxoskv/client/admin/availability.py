@@ -1,0 +1,262 @@
+"""Diagnoses members that are missing, unhealthy or behind, based on what the members report about each other.
+
+The list of endpoints may be outdated, incomplete or mistyped. It only determines which nodes are queried.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from pathlib import PurePath
+from typing import Any, NamedTuple
+
+from paxoskv.client.admin.survey import MISMATCH, REFUSED, VOTER, MemberView, Survey
+
+ERROR, WARNING = "error", "warning"
+
+BEHIND_SLOTS = 1_000
+"""A member that is this far behind cannot stand in for a failing one, whatever the others report."""
+
+LEVEL_SLOTS = 256
+"""A member that lacks at most this many slots catches up at once, so the others count on it."""
+
+Row = Mapping[str, Any]
+
+
+class Problem(NamedTuple):
+    """severity: ERROR if clients are affected, otherwise WARNING. nodes: the nodes concerned."""
+
+    severity: str
+    what: str
+    remedy: str
+    nodes: tuple[int, ...] = ()
+
+
+def answers(row: Row) -> bool:
+    """Whether a node returned its status."""
+    return row["role"] is not None
+
+
+def name_of(row: Row) -> str:
+    """Return a node's name for messages. The number of a node that never answered may be unknown."""
+    return f"Node {row['node']}" if row["node"] else f"The node at {row['endpoint']}"
+
+
+def numbers(*rows: Row) -> tuple[int, ...]:
+    """Return the numbers of nodes, as far as they are known."""
+    return tuple(row["node"] for row in rows if row["node"])
+
+
+def build_of(row: Row) -> str:
+    """Return a node's version, with the commit if it reports one, or "" for an older node."""
+    return "+".join(str(row[name]) for name in ("version", "commit") if row.get(name))
+
+
+def headcount(survey: Survey) -> str:
+    """Return how many of the members answer, in words."""
+    members = {member.node for member in survey.members}
+    there = sum(1 for row in survey.rows if answers(row) and (not members or row["node"] in members))
+    return f"{there} of {len(members) or len(survey.rows)} nodes answer"
+
+
+def tolerated(survey: Survey) -> str | None:
+    """Return in words how many more nodes may fail. None if that is unknown, or if the cluster can never lose one."""
+    tolerance = survey.failure_tolerance
+    if tolerance is None or not survey.failure_tolerance_max:
+        return None
+    if tolerance == 0:
+        return "no other node may fail now"
+    return f"{tolerance} more {'node' if tolerance == 1 else 'nodes'} may fail"
+
+
+def no_service(survey: Survey) -> Iterator[Problem]:
+    """Yield the reasons why the cluster accepts no writes."""
+    if survey.serves:
+        return
+    there, members = sum(map(answers, survey.rows)), len(survey.voters) or len(survey.rows)
+    if survey.members:
+        heard = {row["node"] for row in survey.rows if answers(row)}
+        there = sum(1 for member in survey.voters if survey.reaches(member) or member.node in heard)
+    if is_unknown(survey) and any(row.get("unreachable") == MISMATCH for row in survey.rows):
+        what = f"Only {there} of {members} members accept our connection; others are running but the handshake fails"
+        yield Problem(ERROR, what, "The cluster may be healthy. Fix the connection problems below, and try again.")
+    elif is_unknown(survey):
+        what = "No node answers, so the members and their health are unknown"
+        yield Problem(ERROR, what, "Start the nodes, or correct the list of endpoints.")
+    elif there < survey.needed:
+        what = f"Only {there} of {members} members answer, but a quorum needs {survey.needed}"
+        yield Problem(ERROR, what, "Start the other nodes. No acknowledged write is lost in the meantime.")
+    elif survey.leader is None:
+        what = "Enough members are running, but there is no leader"
+        remedy = (
+            "An election takes less than a second. If this persists, check that they can reach each other's peer ports."
+        )
+        yield Problem(ERROR, what, remedy)
+    else:
+        what = f"Node {survey.leader} leads, but too few members are healthy: a quorum needs {survey.needed}"
+        yield Problem(ERROR, what, "Repair the unhealthy nodes.")
+
+
+def is_unknown(survey: Survey) -> bool:
+    """Whether the cluster's state may be unknown only because of our connection or our list of endpoints."""
+    if survey.members or survey.serves:
+        return False
+    there = sum(map(answers, survey.rows))
+    shut = sum(1 for row in survey.rows if row.get("unreachable") == MISMATCH)
+    knows_processes = any("process" in row for row in survey.rows)
+    return there < survey.needed <= there + shut or (there == 0 and not knows_processes)
+
+
+def absences(survey: Survey) -> Iterator[Problem]:
+    """Yield the problems of missing, unhealthy and lagging members."""
+    silent = [row for row in survey.rows if not answers(row)]
+    if survey.members:
+        yield from _absent(survey, silent)
+    else:
+        yield from (_silent(survey, row) for row in silent)
+    yield from _unwell(survey)
+    yield from _behind(survey)
+
+
+def _absent(survey: Survey, silent: list[Row]) -> Iterator[Problem]:
+    """Yield the members that the others report as missing, and the endpoints that belong to no member."""
+    rows = {row["node"]: row for row in survey.rows if row["node"]}
+    found = [problem for member in survey.members if (problem := _about(survey, member, rows.get(member.node)))]
+    yield from found
+    yield from _former(survey)
+    yield from _nowhere(survey, [row for row in silent if not row["node"]])
+    yield from _gaps(survey, {node for problem in found for node in problem.nodes})
+
+
+def _about(survey: Survey, member: MemberView, row: Row | None) -> Problem | None:
+    """Return a member's problem, or None if it has none beyond those in its own status."""
+    row = row or {"node": member.node, "endpoint": member.endpoint, "role": None, "error": "it was not queried"}
+    severity = WARNING if survey.serves or member.part != VOTER else ERROR
+    if not answers(row):
+        if not survey.reaches(member) or row.get("process") in ("down", "paused"):
+            return _silent(survey, row, member)
+        what = f"Node {member.node} is working, but does not answer us"
+        remedy = "The other members can reach it. Check the network from here, and the address that it advertises."
+        return Problem(WARNING, what, f"{remedy} ({row['error']})", (member.node,))
+    if not survey.reaches(member):
+        what = f"Node {member.node} is running, but the other members cannot reach it"
+        remedy = (
+            f"They connect to {member.address}. Check that node {member.node} listens for peers there, and that no"
+            f" firewall blocks it. If it has moved, run `paxoskv member move {member.node}=HOST:PORT`."
+        )
+        return Problem(severity, what, remedy + _rest(survey, member), (member.node,))
+    return None
+
+
+def _silent(survey: Survey, row: Row, member: MemberView | None = None) -> Problem:
+    """Return the problem of a node that does not answer."""
+    severity = WARNING if survey.serves or (member is not None and member.part != VOTER) else ERROR
+    what = "is in quarantine" if row.get("quarantined") else "does not answer"
+    remedy = f"{_revival(row)}{_rest(survey, member)} ({row['error']})"
+    return Problem(severity, f"{name_of(row)} {what}", remedy, numbers(row))
+
+
+def _rest(survey: Survey, member: MemberView | None) -> str:
+    """Return in words how many other members may fail in addition to this missing one."""
+    if not survey.serves:
+        return ""
+    if member is not None and member.part != VOTER:
+        return " It is not a voter, so writes continue without it."
+    spare = survey.failure_tolerance
+    if spare is None:  # older nodes do not report it
+        spare = sum(map(answers, survey.rows)) - survey.needed
+    return f" {spare} more may fail." if spare > 0 else " No other member may fail now."
+
+
+def _revival(row: Row) -> str:
+    """Return the remedy for a node that does not answer."""
+    if row.get("quarantined"):
+        return "Its files are older than its peers remember. Put the original files back, or replace the node."
+    if row.get("process") == "paused":
+        return f"Its process is paused: `{_command('resume', row)}`."
+    if row.get("process") == "down":
+        return f"Its process has exited: `{_command('start', row)}`. See {row['log']} for the cause."
+    if row.get("unreachable") == MISMATCH:
+        return "It is running, but its certificates or version do not match ours. See the reason for details."
+    if row.get("unreachable") == REFUSED:
+        start = "Its process is not running. Start it, and check the end of its log."
+        return start if row["node"] else f"{start} If it was replaced or removed, remove its endpoint from the list."
+    return "Check its machine, its process, its log, and the network from here."
+
+
+def _command(verb: str, row: Row) -> str:
+    """Return the command line for a local node, whose log is in its cluster's directory."""
+    return shlex.join(["paxoskv", "cluster", verb, str(row["node"]), "--dir", str(PurePath(row["log"]).parent)])
+
+
+def _unwell(survey: Survey) -> Iterator[Problem]:
+    members = {member.node: member for member in survey.members}
+    for row in survey.rows:
+        if answers(row) and not row["healthy"]:
+            remedy = (
+                "The other nodes continue. It recovers once the cause is fixed. If its disk is full, free some space."
+            )
+            if row.get("founded_otherwise"):
+                remedy = (
+                    "The matching members continue without it. See “Mismatched initial states” in `paxoskv docs"
+                    " repairs`."
+                )
+            remedy += _rest(survey, members.get(row["node"]))
+            yield Problem(WARNING, f"{name_of(row)}: {row['error']}", remedy, numbers(row))
+
+
+def _behind(survey: Survey) -> Iterator[Problem]:
+    """Yield the members that lag, by their own status (which may be slightly older) or by the others' reports."""
+    members = {member.node: member for member in survey.members}
+    there = [row for row in survey.rows if is_counted(row)]
+    newest_slot = max((row["commit_slot"] for row in there), default=0)
+    for row in there:
+        member = members.get(row["node"])
+        told = 0 if member is None or member.behind is None else member.behind
+        if (missing := max(newest_slot - row["applied_slot"], told)) > BEHIND_SLOTS or told > LEVEL_SLOTS:
+            remedy = (
+                f"It catches up by itself. If the gap grows, its disk or its link is too slow.{_rest(survey, member)}"
+            )
+            yield Problem(WARNING, f"{name_of(row)} is {missing:,} slots behind", remedy, numbers(row))
+
+
+def is_counted(row: Row) -> bool:
+    """Whether a member reports its slots as numbers. A status may contain anything."""
+    return answers(row) and type(row["commit_slot"]) is int and type(row["applied_slot"]) is int
+
+
+def _former(survey: Survey) -> Iterator[Problem]:
+    """Yield the nodes that are still running although they were removed."""
+    assert survey.witness is not None, "somebody tells who the members are"
+    members = {member.node for member in survey.members}
+    for row in survey.rows:
+        if answers(row) and row["node"] not in members and row.get("cluster") == survey.witness.get("cluster"):
+            remedy = "It has not learned of its removal yet. Stop it, and remove its endpoint from the list."
+            yield Problem(WARNING, f"Node {row['node']} is running, but is no longer a member", remedy, numbers(row))
+
+
+def _nowhere(survey: Survey, lost: list[Row]) -> Iterator[Problem]:
+    """Yield the endpoints that have no known member. A member whose endpoint is unknown may be at one of them."""
+    there = {row["node"] for row in survey.rows if answers(row)}
+    away = [member for member in survey.members if not survey.reaches(member) and member.node not in there]
+    if len(lost) <= sum(1 for member in away if not member.endpoint):
+        return
+    for row in lost:
+        what = f"No member serves clients at {row['endpoint']}"
+        if row.get("unreachable") == MISMATCH:
+            what = f"The handshake with the server at {row['endpoint']} fails"
+        other = f" It may be an alias for the endpoint of node {away[0].node}." if away else ""
+        remedy = f"Correct the list of endpoints: this one is mistyped, or its node has moved or was removed.{other}"
+        yield Problem(WARNING, what, f"{remedy} ({row['error']})")
+
+
+def _gaps(survey: Survey, told: set[int]) -> Iterator[Problem]:
+    """Yield the pairs of otherwise healthy members that cannot reach each other."""
+    assert survey.witness is not None, "somebody tells who the members are"
+    unwell = told | {row["node"] for row in survey.rows if answers(row) and not row["healthy"]}
+    unwell |= {member.node for member in survey.members if (member.behind or 0) > LEVEL_SLOTS}
+    pairs = survey.witness.get("gaps")
+    apart = [pair for pair in pairs if unwell.isdisjoint(pair)] if isinstance(pairs, (tuple, list)) else []
+    for one, other in apart:
+        remedy = f"Check the network between their peer ports.{_rest(survey, None)}"
+        yield Problem(WARNING, f"Nodes {one} and {other} do not reach each other", remedy, (one, other))

@@ -1,0 +1,245 @@
+"""Queries the status of several nodes concurrently, and combines their answers."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from ssl import SSLContext
+from types import NoneType
+from typing import Any, NamedTuple
+
+from paxoskv.client.transport.connection import NOTHING_LISTENS
+from paxoskv.client.transport.probe import node_status
+from paxoskv.errors import PaxoskvError, ProtocolMismatch
+
+ASK_TIMEOUT_S_MAX = 1.0
+"""A node that does not return its status within this time is not healthy."""
+
+REFUSED, SILENT, MISMATCH = "refused", "silent", "mismatch"
+"""Why a node is unreachable: nothing listens, it does not answer, or its certificates or version do not match."""
+
+FIELDS = (
+    "role",
+    "ballot",
+    "commit_slot",
+    "applied_slot",
+    "checkpoint_slot",
+    "compacted_slot",
+    "revision",
+    "digest",
+)
+
+
+VOTER = "voter"
+
+
+class MemberView(NamedTuple):
+    """A member as another one sees it. part: "voter" or "learner". address: for peers. endpoint: for clients, or "".
+
+    behind: the number of slots that it lacks, or None if the other member cannot reach it.
+    """
+
+    node: int
+    part: str
+    address: str
+    endpoint: str
+    behind: int | None
+
+
+@dataclass(frozen=True)
+class Survey:
+    """The rows of all queried nodes, in the order of the endpoints.
+
+    The members themselves report who belongs to the cluster, because a list of endpoints may be outdated, incomplete or
+    mistyped. Nodes older than 0.2.0 do not report it. Every queried node then counts as a voter.
+    """
+
+    rows: tuple[Mapping[str, Any], ...]
+
+    @cached_property
+    def witness(self) -> Mapping[str, Any] | None:
+        """The row of the node that is best informed about the members. That is the leader, if it answers."""
+        telling = [row for row in self.rows if _members(row)]
+        return max(telling, key=_knowledge, default=None)
+
+    @cached_property
+    def members(self) -> tuple[MemberView, ...]:
+        """All members, or none if no node reports them."""
+        return () if self.witness is None else _members(self.witness)
+
+    @property
+    def voters(self) -> list[MemberView]:
+        """The members that vote."""
+        return [member for member in self.members if member.part == VOTER]
+
+    def reaches(self, member: MemberView) -> bool:
+        """Whether the witness is in touch with a member, or is that member."""
+        return member.behind is not None
+
+    @property
+    def leader(self) -> int | None:
+        """The node that reports itself as the leader. If several do, the one with the highest ballot.
+
+        Only current voters count, because former members may consider one of themselves the leader. A follower's
+        opinion counts while it reaches that leader, and in older versions only if every queried node has answered.
+        """
+        voters = {member.node: member for member in self.voters}
+        leading = [row for row in self.rows if row["healthy"] and row["role"] == "leader"]
+        leading = [row for row in leading if not voters or row["node"] in voters]
+        if leading:
+            node: int = max(leading, key=lambda row: tuple(row["ballot"]))["node"]
+            return node
+        answering = {row["node"] for row in self.rows if row["role"] is not None}
+        if self.witness is not None:
+            believed = voters.get(self.witness.get("leader", 0))
+            is_there = believed is not None and self.reaches(believed) and believed.node not in answering
+            return believed.node if believed is not None and is_there else None
+        told: set[int] = {row["leader"] for row in self.rows if row.get("leader")} - answering
+        return told.pop() if len(told) == 1 and all(row["healthy"] for row in self.rows) else None
+
+    @property
+    def serves(self) -> bool:
+        """Whether a leader is known, and enough nodes are healthy to choose a value."""
+        return self.leader is not None and self.able >= self.needed
+
+    @property
+    def able(self) -> int:
+        """How many nodes can vote."""
+        if not self.members:
+            return sum(1 for row in self.rows if row["healthy"])
+        unwell = {row["node"] for row in self.rows if row["role"] is not None and not row["healthy"]}
+        return sum(1 for member in self.voters if self.reaches(member) and member.node not in unwell)
+
+    @property
+    def needed(self) -> int:
+        """How many of them it takes to choose a value."""
+        majority = (len(self.voters) or len(self.rows)) // 2 + 1
+        quorums: list[int] = [row["phase2_quorum"] for row in self.rows if row.get("phase2_quorum")]
+        return min([majority, *quorums])
+
+    @property
+    def failure_tolerance(self) -> int | None:
+        """How many voters, whichever they are, may fail now without stopping the cluster. None if not reported."""
+        if self.witness is None:
+            return None
+        return _number(self.witness, "failure_tolerance") if self.serves else 0
+
+    @property
+    def failure_tolerance_max(self) -> int | None:
+        """The failure tolerance if all members were healthy and connected."""
+        return None if self.witness is None else _number(self.witness, "failure_tolerance_max")
+
+    @property
+    def can_downgrade(self) -> bool | None:
+        """Whether the nodes can go back to the previous release. None if no node reports it."""
+        told = [row["can_downgrade"] for row in self.rows if type(row.get("can_downgrade")) is bool]
+        return all(told) if told else None
+
+    def document(self) -> dict[str, Any]:
+        """Return the document that `paxoskv status` prints."""
+        cluster = next((row["cluster"] for row in self.rows if row.get("cluster")), None)
+        return {
+            "cluster": cluster,
+            "leader": self.leader,
+            "failure_tolerance": self.failure_tolerance,
+            "failure_tolerance_max": self.failure_tolerance_max,
+            "can_downgrade": self.can_downgrade,
+            "nodes": [dict(row) for row in self.rows],
+        }
+
+
+def _members(row: Mapping[str, Any]) -> tuple[MemberView, ...]:
+    """Return the members that a node reports. Its status may contain anything."""
+    told = row.get("members")
+    if row["role"] is None or not isinstance(told, (tuple, list)):
+        return ()
+    members = [
+        MemberView._make(one.get(name) for name in MemberView._fields) for one in told if isinstance(one, Mapping)
+    ]
+    kinds = ((int,), (str,), (str,), (str,), (int, NoneType))
+    is_sound = all(type(field) in kind for member in members for field, kind in zip(member, kinds, strict=True))
+    return tuple(members) if is_sound else ()
+
+
+def _knowledge(row: Mapping[str, Any]) -> tuple[Any, ...]:
+    """Return the rank of a node as a witness. Newer members, being the leader and a higher ballot count."""
+    ballot = tuple(row["ballot"] or ())
+    return _number(row, "members_slot") or 0, row["healthy"], row["role"] == "leader", bool(row.get("leader")), ballot
+
+
+def _number(row: Mapping[str, Any], name: str) -> int | None:
+    return row[name] if type(row.get(name)) is int else None
+
+
+async def look(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None) -> Survey:
+    """Query the nodes at `endpoints`, and then all members that are not among them. The arguments are those of `ask`.
+
+    A silent node gets its number if the members know its endpoint, or if only one member is unaccounted for.
+    """
+    asked = await ask(endpoints, timeout_s, ssl=ssl)
+    at = {member.endpoint: member.node for member in asked.members if member.endpoint}
+    rows = [{**row, "node": row["node"] or at.get(row["endpoint"])} for row in asked.rows]
+    nameless = [row for row in rows if row["node"] is None]
+    homeless = [member.node for member in asked.members if not member.endpoint]
+    if len(nameless) == len(homeless) == 1:
+        nameless[0]["node"] = homeless[0]
+    seen = {row["node"] for row in rows}
+    left_out = [member for member in asked.members if member.node not in seen]
+    told = await asyncio.gather(*(_ask_member(member, timeout_s, ssl) for member in left_out))
+    parts = {member.node: member.part for member in asked.members}
+    rows += [{**row, "node": member.node} for member, row in zip(left_out, told, strict=True)]
+    return Survey(tuple({**row, "part": parts.get(row["node"])} for row in rows))
+
+
+async def _ask_member(member: MemberView, timeout_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
+    if not member.endpoint:
+        return silent(None, "no contact yet, so its client address is unknown")
+    return await ask_one(member.endpoint, timeout_s, ssl)
+
+
+async def ask(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None) -> Survey:
+    """Query the nodes at `endpoints` within `timeout_s`. No failure of a node raises an error.
+
+    ssl: as for `connect`.
+    """
+    answers = await asyncio.gather(*(ask_one(endpoint, timeout_s, ssl) for endpoint in endpoints))
+    return Survey(tuple(answers))
+
+
+async def ask_one(endpoint: str, timeout_s: float, ssl: SSLContext | None) -> dict[str, Any]:
+    """Return the row of one node."""
+    began_s = time.monotonic()
+    try:
+        told = await node_status(endpoint, timeout_s=min(timeout_s, ASK_TIMEOUT_S_MAX), ssl=ssl)
+    except PaxoskvError as error:
+        return silent(endpoint, str(error), _how(error))
+    return answered(endpoint, told, time.monotonic() - began_s)
+
+
+def answered(endpoint: str, told: Mapping[str, Any], took_s: float = 0.0) -> dict[str, Any]:
+    """Return the row for a node's status. Fields that this version does not know are passed on.
+
+    took_s: the duration of the query. Half of it bounds the error of `clock_ahead_s`, the offset of the node's clock.
+    """
+    row = {"healthy": True, "error": None, **_blank(endpoint), **told, "endpoint": endpoint}
+    if type(node_s := told.get("time_s")) is float:
+        row["clock_ahead_s"] = round(node_s - (time.time() - took_s / 2), 3)
+    return row
+
+
+def silent(endpoint: str | None, error: str, unreachable: str = SILENT) -> dict[str, Any]:
+    """Return the row of a node that does not answer. unreachable: REFUSED, SILENT or MISMATCH."""
+    return {**_blank(endpoint), "healthy": False, "error": error, "unreachable": unreachable}
+
+
+def _how(error: PaxoskvError) -> str:
+    if isinstance(error, ProtocolMismatch):
+        return MISMATCH
+    return REFUSED if NOTHING_LISTENS in str(error) else SILENT
+
+
+def _blank(endpoint: str | None) -> dict[str, Any]:
+    return {"node": None, "endpoint": endpoint, **dict.fromkeys(FIELDS)}

@@ -1,0 +1,123 @@
+"""Users and roles, for the commands that administer them."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from paxoskv.client.calls.base import Calls
+from paxoskv.client.transport import answers
+from paxoskv.errors import PaxoskvError, PermissionDenied, Refused
+from paxoskv.kv import commands, rights
+from paxoskv.kv.rights import Action
+from paxoskv.net import protocol
+from paxoskv.net.checks import blob, items, number, text
+from paxoskv.untrusted import shown
+
+
+class Known(NamedTuple):
+    """All users and roles. users: (name, number of passwords, roles). roles: name -> (start, end, access).
+
+    takes_hard: whether all members can check the default verifier of `make_verifier`.
+    copiers: the roles that may take backups.
+    """
+
+    is_enforced: bool
+    users: tuple[tuple[str, int, tuple[str, ...]], ...]
+    roles: dict[str, tuple[tuple[bytes, bytes, int], ...]]
+    takes_hard: bool = False
+    copiers: tuple[str, ...] = ()
+
+
+async def govern(kv: Calls, *actions: Action) -> None:
+    """Apply changes in order. Raises: PermissionDenied, Refused."""
+    for action in actions:
+        try:
+            await kv._write(answers.write_answer, commands.govern, action)
+        except PermissionDenied as denied:
+            raise PermissionDenied(await _why_denied(kv, action) or str(denied)) from None
+
+
+async def _why_denied(kv: Calls, action: Action) -> str | None:
+    """Return why even an administrator may not do this, or None if the caller is not one."""
+    if action[0] == rights.SET_PASSWORD and action[2] and action[3]:
+        return (
+            f"no role allows that, or {action[1]} already has two passwords: run `paxoskv user password {action[1]}"
+            " --drop-old` first"
+        )
+    try:
+        now = await known(kv)
+    except PaxoskvError:
+        return None
+    counts = len(now.users), len(now.roles), *map(len, now.roles.values())
+    if max(counts) >= rights.COUNT_MAX:
+        return f"the limit is {rights.COUNT_MAX:,} each for users, roles, and permissions per role"
+    if now.is_enforced:
+        return (
+            "to prevent a lockout, administrators cannot remove their own admin role, password or user: ask another"
+            " administrator"
+        )
+    if action[0] == rights.ENFORCE:
+        return (
+            "to prevent a lockout, only a logged-in administrator can enforce permissions: run `paxoskv user grant"
+            " NAME admin`, then `paxoskv --user NAME user enforce on`"
+        )
+    return None
+
+
+class Forbidden(NamedTuple):
+    """The result of `forbid`. has_others: another permission of the role covers some of the keys."""
+
+    has_role: bool
+    was_revoked: bool = False
+    has_others: bool = False
+
+
+async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> Forbidden:
+    """Remove a role's permission for exactly these bounds, if it has one.
+
+    The log has no reply for a missing permission, so this looks for it first.
+    Raises: PermissionDenied; Refused if nothing was removed and the role has access to some of the keys.
+    """
+    if role == rights.ADMIN:
+        raise Refused(f"the role {shown(role)} always has access to all keys: revoke it from its users instead")
+    grants = (await known(kv)).roles.get(role)
+    if grants is None:
+        return Forbidden(has_role=False)
+    others = [grant for grant in grants if grant[:2] != (start, end)]
+    has_others = any((not end or first < end) and (not last or start < last) for first, last, _ in others)
+    has_entry = len(others) < len(grants)
+    if has_entry:
+        await govern(kv, (rights.ALLOW, role, start, end, 0))
+    elif has_others:
+        raise Refused(
+            f"the role {shown(role)} keeps its access, because it has no entry for exactly these keys, so nothing has"
+            " changed: `paxoskv role list` shows its entries. Use --prefix for a prefix entry"
+        )
+    return Forbidden(has_role=True, was_revoked=has_entry, has_others=has_others)
+
+
+async def known(kv: Calls) -> Known:
+    """Return users and roles. Raises: PermissionDenied."""
+    found: Known = await kv._read(_parse, protocol.RIGHTS)
+    return found
+
+
+def _parse(answer: tuple[Any, ...]) -> Known:
+    """`[number, OK, ballot, revision, slot, enforced, [user, ...], [role, ...] {, takes_hard {, [copier, ...]}}]`."""
+    answers.sync_answer(answer)
+    enforced, users, roles = items(answer[5:8], 3)
+    return Known(
+        bool(number(enforced)),
+        tuple(_user(*items(user, 3)) for user in items(users)),
+        {text(name): tuple(_grant(*items(grant, 3)) for grant in items(grants)) for name, grants in items(roles)},
+        bool(answer[8:] and number(answer[8])),
+        tuple(text(role) for role in items(answer[9])) if len(answer) > 9 else (),
+    )
+
+
+def _user(name: Any, passwords: Any, roles: Any) -> tuple[str, int, tuple[str, ...]]:
+    return text(name), number(passwords), tuple(text(role) for role in items(roles))
+
+
+def _grant(start: Any, end: Any, access: Any) -> tuple[bytes, bytes, int]:
+    return blob(start), blob(end), number(access)

@@ -1,0 +1,390 @@
+"""All open requests of one client on one connection at a time.
+
+It numbers, sends, matches answers, retries what may be retried, and ends what is overdue. Which node it talks to is
+the navigator's choice. Costs nothing per request but a dict entry and a future: one timer serves all deadlines.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from functools import partial
+from random import Random
+from typing import Any
+
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.connection import Connection
+from paxoskv.client.transport.request import Parse, Request, backoff_s
+from paxoskv.client.transport.watch_streams import WatchStreams
+from paxoskv.errors import PaxoskvError, TooLarge, Unavailable
+from paxoskv.kv.limits import KvLimits
+from paxoskv.net import protocol
+from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
+from paxoskv.net.shapes import Messages
+from paxoskv.packing import pack
+
+_REFUSALS_BEFORE_LEAVING = 3
+"""The client leaves a node that has answered this many attempts of one request with "unavailable"."""
+
+_HELPLESS = (protocol.UNAVAILABLE, protocol.DISK_FULL)
+
+_TIMER_RESOLUTION_S = 0.001
+
+_LIMITS = KvLimits()
+_ALLOWED = (
+    f"unless the nodes are configured otherwise, at most {_LIMITS.value_bytes_max} are allowed in a value, "
+    f"{_LIMITS.key_bytes_max} in a key and {_LIMITS.command_bytes_max} in a transaction"
+)
+"""For the error of a request that fits into no frame. The real limits are lower, and known only to the nodes."""
+
+_FRESH_S = 1.0
+"""A node whose progress is no older counts as in touch with the others."""
+
+
+class Channel:
+    """The requests of a client, and the connection they use now.
+
+    silence_s: a connection that owes answers and is silent for this long is closed (a paused node, R22). If the
+    welcome took longer, that time is used instead, because answers may be as slow.
+    in_flight_max: requests sent and unanswered; further ones wait here, their deadlines running, urgent ones first.
+    attention: set when the navigator has something to do. trouble: why there is no connection.
+    is_failing: requests have been refused or have timed out at this node for `silence_s`. The navigator resets it.
+    streams: the watches, which use the same connection as the requests.
+    closed_because: why it takes no more requests and watches, "" while it does.
+    """
+
+    def __init__(self, silence_s: float, in_flight_max: int, random: Random) -> None:
+        self.connection: Connection | None = None
+        self.attention = asyncio.Event()
+        self.trouble = "no connection was made yet"
+        self.is_failing = False
+        self._failing_since_s: float | None = None
+        self._silence_s_min = self._silence_s = silence_s
+        self._in_flight_max = in_flight_max
+        self._random = random
+        self._loop = asyncio.get_running_loop()
+        self._number = 0
+        self._open: dict[int, Request] = {}
+        self._waiting: deque[Request] = deque()
+        self._in_flight = 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_s = 0.0
+        self.closed_because = ""
+        self.streams = WatchStreams(self.take_number, self._has_room, self.leave, random)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether any request or watch is open."""
+        return bool(self._open) or len(self.streams) > 0
+
+    def take_number(self) -> int:
+        """Return the number of a new request."""
+        self._number += 1
+        return self._number
+
+    # For callers
+
+    def request(self, parse: Parse, deadline_s: float, is_write: bool, kind: int, *fields: Any) -> Request:
+        """Make a request, which travels as `[kind, number, *fields]`.
+
+        Raises: TooLarge if no frame can hold it.
+        """
+        self._number = number = self._number + 1
+        payload = pack((kind, number) + fields)  # noqa: RUF005 - unpacking builds a list first
+        if len(payload) > CLIENT_FRAME_BYTES_MAX:
+            raise TooLarge(f"the request has {len(payload)} bytes: {_ALLOWED}")
+        return Request(number, payload, parse, deadline_s, is_write, self._loop.create_future())
+
+    def reword(self, request: Request, kind: int, *fields: Any) -> None:
+        """Replace the payload of a request that is not open, unless the new one would not fit into a frame."""
+        payload = pack((kind, request.number, *fields))
+        if len(payload) <= CLIENT_FRAME_BYTES_MAX:
+            request.payload = payload
+
+    def perform(self, request: Request) -> asyncio.Future[Any]:
+        """Send a request, and return the future of its result. The caller awaits it at once.
+
+        Raises: PaxoskvError, here or from the future. A request whose caller is cancelled is not sent again (P39).
+        """
+        if self.closed_because:
+            raise RuntimeError(self.closed_because)
+        if request.deadline_s <= self._loop.time():
+            raise request.give_up(self._why_overdue(request))
+        self._open[request.number] = request
+        self._send_or_wait(request)
+        if self._timer is None or request.deadline_s < self._timer_s:
+            self._set_timer()
+        return request.outcome
+
+    def repeat(self, request: Request) -> asyncio.Future[Any]:
+        """Perform a request again that has finished."""
+        request.outcome = self._loop.create_future()
+        request.last_loss = ""
+        return self.perform(request)
+
+    def close(self, reason: str) -> None:
+        """End every request and watch, and take no more."""
+        self.closed_because = self.closed_because or reason
+        for request in list(self._open.values()):
+            self._finish(request, request.give_up(reason))
+        self._waiting.clear()
+        self.streams.fail_all(Unavailable(reason))
+        if self._timer is not None:
+            self._timer.cancel()
+
+    # For the navigator
+
+    def refuse(self, error: PaxoskvError) -> None:
+        """End every request and watch, because no node will serve them. New ones are still accepted."""
+        for request in list(self._open.values()):
+            self._finish(request, request.refuse(error))
+        self._waiting.clear()
+        self.streams.fail_all(error)
+
+    def adopt(self, connection: Connection) -> None:
+        """Switch to `connection`, and resend the requests that the previous one has not answered."""
+        before, self.connection = self.connection, connection
+        self.is_failing, self._failing_since_s = False, None
+        self._silence_s = max(self._silence_s_min, connection.greeting_s)
+        self.streams.lose()
+        self._take_back()
+        if before is not None:
+            before.abort("the client moved to another node")
+        self._pump()
+        self.streams.adopt(connection)
+        self._set_timer()
+
+    def leave(self, reason: str) -> None:
+        """Give up the present connection, if any."""
+        if self.connection is not None:
+            self.connection.abort(reason)
+            self.on_lost(self.connection, reason)
+
+    # Listener of connections
+
+    def on_answer(self, connection: Connection, number: int, status: int, answer: tuple[Any, ...]) -> None:
+        """Handle an answer. A late one is ignored (P31)."""
+        request = self._open.get(number)
+        if request is None and connection is self.connection:
+            if status == protocol.OVERLOADED:  # a watch leaves the node by itself after other refusals
+                self._note_failure()
+            self.streams.on_answer(connection, number, status, answer)
+            self._go_on()
+            return
+        if connection is not self.connection or request is None or not request.in_flight:
+            return
+        if status == protocol.OK:
+            outcome = request.parse(answer)
+            connection.proven = True
+            self._in_flight -= 1
+            request.in_flight = False
+            self._finish(request, outcome)
+        else:
+            self._on_refusal(request, answers.refusal(answer))
+        self._go_on()
+
+    def on_checked(self, connection: Connection, parse: Parse, checked: Messages) -> None:
+        """Take answers that need no `parse` any more, if that is the one of their request."""
+        if connection is not self.connection:
+            return
+        for answer in checked:
+            number = answer[0]
+            request = self._open.get(number)
+            if request is None or request.parse is not parse or not request.in_flight or request.outcome.done():
+                self.on_answer(connection, number, protocol.OK, answer)
+                continue
+            connection.proven = True
+            self._in_flight -= 1
+            request.in_flight = False
+            del self._open[number]
+            request.outcome.set_result(answer[2:])
+        self._go_on()
+
+    def on_news(self, connection: Connection) -> None:
+        """Perhaps another node leads now."""
+        if connection is self.connection:
+            self.attention.set()
+
+    def on_events(self, connection: Connection, answer: tuple[Any, ...]) -> None:
+        """Pass events to the watches. Events on an old connection are ignored: the new one repeats them."""
+        if connection is self.connection:
+            self.streams.on_events(answer)
+
+    def on_progress(self, connection: Connection, revision: int, age_s: float | None) -> None:
+        """The watches have received all their events up to `revision`."""
+        if connection is self.connection:
+            self.streams.on_progress(revision, age_s is not None and age_s <= _FRESH_S)
+
+    def on_writable(self, connection: Connection) -> None:
+        """Send what had to wait."""
+        if connection is self.connection:
+            self._pump()
+            self.streams.pump()
+
+    def on_lost(self, connection: Connection, reason: str) -> None:
+        """Queue the unanswered requests for the next connection. The loss of an old connection is ignored."""
+        if connection is not self.connection:
+            return
+        self.connection = None
+        self.trouble = f"{connection.endpoint}: {reason}"
+        for request in self._open.values():
+            request.last_loss = self.trouble
+        self._take_back()
+        self.streams.lose()
+        self.attention.set()
+
+    # Sending
+
+    def _send_or_wait(self, request: Request) -> None:
+        connection = self.connection
+        if connection is not None and self._has_room(connection):
+            if not self._in_flight and not self._is_owed(connection):
+                connection.heard_s = self._loop.time()
+            self._in_flight += 1
+            request.in_flight = True
+            connection.send(request.payload)
+            return
+        self._watch_caller(request)
+        if request.is_urgent:
+            self._waiting.appendleft(request)
+        else:
+            self._waiting.append(request)
+        if connection is None:
+            self.attention.set()
+
+    def _has_room(self, connection: Connection) -> bool:
+        """Whether another request may be sent: watches that are asked for are under way as well."""
+        in_flight = self._in_flight + len(self.streams.unanswered)
+        return in_flight < self._in_flight_max and connection.is_writable and connection.closed_because is None
+
+    def _is_owed(self, connection: Connection) -> bool:
+        """Whether the node has to say something: time limits may be shorter than the longest silence."""
+        return self._in_flight > 0 or connection.heard_s < connection.owing_s
+
+    def _go_on(self) -> None:
+        """Send what waits for an answer to arrive: watches first, since few programs begin them all the time."""
+        if self.streams.asking:
+            self.streams.pump()
+        if self._waiting:
+            self._pump()
+
+    def _pump(self) -> None:
+        """Send what waits, as far as the connection and the limit allow."""
+        connection = self.connection
+        while self._waiting and connection is not None and self._has_room(connection):
+            request = self._waiting.popleft()
+            if not request.outcome.done():
+                self._send_or_wait(request)
+
+    def _take_back(self) -> None:
+        """Put the requests in flight at the front of the queue, except those whose callers have given up."""
+        lost = [request for request in self._open.values() if request.in_flight]
+        self._in_flight = 0
+        for request in reversed(lost):
+            request.lose_attempt()
+            if request.outcome.done():
+                del self._open[request.number]
+            else:
+                self._watch_caller(request)
+                self._waiting.appendleft(request)
+
+    # Ending and retrying
+
+    def _finish(self, request: Request, outcome: Any) -> None:
+        del self._open[request.number]
+        if request.timer is not None:
+            request.timer.cancel()
+            request.timer = None
+        if request.outcome.done():
+            return
+        if isinstance(outcome, PaxoskvError):
+            request.outcome.set_exception(outcome)
+        else:
+            request.outcome.set_result(outcome)
+
+    def _watch_caller(self, request: Request) -> None:
+        """Drop a request that has to wait if its caller is cancelled. Most never wait, and need no callback."""
+        if request.watched is not request.outcome:
+            request.watched = request.outcome
+            request.outcome.add_done_callback(partial(self._abandon, request))
+
+    def _abandon(self, request: Request, outcome: asyncio.Future[Any]) -> None:
+        """An attempt in flight keeps its place until its answer arrives, but is not repeated."""
+        if outcome.cancelled() and not request.in_flight and request.number in self._open:
+            self._finish(request, None)
+
+    def _on_refusal(self, request: Request, refusal: answers.Refusal) -> None:
+        """End the request, or try again after a pause; leave a node that cannot serve."""
+        self._in_flight -= 1
+        request.in_flight = False
+        final = request.turn_down(refusal)
+        if final is not None or request.outcome.done():
+            self._finish(request, final)
+            return
+        pause_s = max(backoff_s(request.retries, self._random), refusal.retry_after_s)
+        self._watch_caller(request)
+        request.timer = self._loop.call_later(pause_s, self._retry, request)
+        helpless = refusal.status in _HELPLESS and request.retries % _REFUSALS_BEFORE_LEAVING == 0
+        if helpless or refusal.status == protocol.SHUTTING_DOWN:
+            self.leave(refusal.message)
+        else:
+            self._note_failure()
+
+    def _note_failure(self) -> None:
+        """Have the navigator check a node at which attempts keep failing, at most once in `silence_s`.
+
+        Successes do not reset the time: a node that is cut off still answers stale reads.
+        """
+        now_s = self._loop.time()
+        if self._failing_since_s is None:
+            self._failing_since_s = now_s
+        elif now_s - self._failing_since_s >= self._silence_s:
+            self._failing_since_s = now_s
+            self.is_failing = True
+            self.attention.set()
+
+    def _retry(self, request: Request) -> None:
+        request.timer = None
+        if not request.outcome.done():
+            self._send_or_wait(request)
+
+    # The one timer
+
+    def _set_timer(self) -> None:
+        """Wake up for the nearest deadline, or when the connection has been silent for too long."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        if not self._open:
+            return
+        connection = self.connection
+        since_s = connection.heard_s if connection is not None and self._is_owed(connection) else self._loop.time()
+        nearest_s = min(request.deadline_s for request in self._open.values())
+        half_s = since_s + self._silence_s / 2  # for a look, which the one at the end is compared with
+        self._timer_s = min(nearest_s, half_s if half_s > self._loop.time() else since_s + self._silence_s)
+        self._timer = self._loop.call_at(self._timer_s, self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._timer = None
+        now_s = self._loop.time() + _TIMER_RESOLUTION_S
+        connection = self.connection
+        if connection is not None and self._is_owed(connection):
+            connection.look_whether_it_takes()
+            if now_s - connection.heard_s >= self._silence_s:
+                self.leave(f"silent for {self._silence_s:g} s while requests waited")
+        for request in [one for one in self._open.values() if one.deadline_s <= now_s]:
+            if request.in_flight and connection is not None:
+                self._in_flight -= 1
+                connection.owing_s = now_s
+                self._note_failure()
+            self._finish(request, request.give_up(self._why_overdue(request)))
+        self._waiting = deque(request for request in self._waiting if not request.outcome.done())
+        self._pump()
+        self._set_timer()
+
+    def _why_overdue(self, request: Request) -> str:
+        """Explain a timeout. A lost connection is named too, because it may have used up most of the time."""
+        if self.connection is None:
+            return self.trouble
+        late = f"{self.connection.endpoint} did not answer in time"
+        return f"{late}, after a connection was lost ({request.last_loss})" if request.last_loss else late

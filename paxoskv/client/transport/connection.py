@@ -1,0 +1,339 @@
+"""One connection to one node: the handshake, then outgoing requests and incoming answers and notifications.
+
+It does not track requests or choose nodes. Its listener does both.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from typing import Any, Protocol
+
+from paxoskv.client.arguments import Endpoint, parse_endpoint
+from paxoskv.client.tls import to_tls_error
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.login import PLAIN, Login, Security
+from paxoskv.client.transport.request import Parse
+from paxoskv.errors import BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
+from paxoskv.net import protocol, shapes
+from paxoskv.net.checks import NUMBER_MAX, items, number, text, words
+from paxoskv.net.dialling import ANSWER_S_MAX, Dialler
+from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, CLIENT_FRAME_BYTES_MAX
+from paxoskv.net.patience import Patience
+from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.stream import FLUSH_BYTES, FrameStream
+from paxoskv.untrusted import shown
+
+WRITE_BYTES_MAX = 1 << 20
+"""Above this many buffered bytes the connection asks for a pause (P41), so it never reaches its hard limit."""
+
+
+NOTHING_LISTENS = "connection refused, nothing listens there"
+
+LOGIN_NUMBER = NUMBER_MAX
+"""The number of the login request. Other requests are numbered from 1."""
+LOGIN_TIMEOUT_S = 10.0
+
+
+class Listener(Protocol):
+    """Receives the events of a connection after its welcome."""
+
+    def on_answer(self, connection: Connection, request: int, status: int, answer: tuple[Any, ...]) -> None:
+        """An answer arrived. Raises: ProtocolError, which closes the connection."""
+
+    def on_checked(self, connection: Connection, parse: Parse, checked: shapes.Messages) -> None:
+        """OK answers arrived, of which `parse` would return the fields after the status. Raises: ProtocolError."""
+
+    def on_news(self, connection: Connection) -> None:
+        """`leader` and `leader_endpoint` were updated."""
+
+    def on_events(self, connection: Connection, answer: tuple[Any, ...]) -> None:
+        """Events for watches arrived. Raises: ProtocolError, which closes the connection."""
+
+    def on_progress(self, connection: Connection, revision: int, age_s: float | None) -> None:
+        """Every watch of the connection has all events up to `revision`. age_s: since the node was last up to date."""
+
+    def on_writable(self, connection: Connection) -> None:
+        """The transport takes requests again."""
+
+    def on_lost(self, connection: Connection, reason: str) -> None:
+        """The connection has closed. Open requests will not be answered."""
+
+
+class Connection(FrameStream):
+    """A connection from its first byte to its end, made by `dial`.
+
+    cluster, node: from the welcome.
+    leader: the leader known to this node, or 0. leader_endpoint: its client address.
+    members: the client addresses of all members known to this node.
+    heard_s: the loop time of the last byte received. The owner also advances it when it begins to wait.
+    proven: whether the connection has done any work yet. The owner sets it.
+    owing_s: when the owner last gave up waiting for an answer. The node counts as silent until it sends more.
+    greeting_s: how long connecting and the handshake took.
+    is_writable: whether the transport has room for more requests.
+    gone: done once the connection has closed.
+    """
+
+    hello_s = ANSWER_S_MAX
+
+    def __init__(self, endpoint: Endpoint, listener: Listener) -> None:
+        super().__init__(WRITE_BYTES_MAX + FLUSH_BYTES + 2 * CLIENT_FRAME_BYTES_MAX)
+        self.endpoint = endpoint
+        self.cluster = ""
+        self.node = 0
+        self.leader = 0
+        self.leader_endpoint: Endpoint | None = None
+        self.members: tuple[Endpoint, ...] = ()
+        self.heard_s = 0.0
+        self.proven = False
+        self.owing_s = 0.0
+        self.greeting_s = 0.0
+        self._look = (0.0, 0)
+        self._listener = listener
+        self.is_writable = True
+        self._mismatch: ProtocolMismatch | None = None
+        self._decided = self._loop.create_future()
+        self.gone = self._loop.create_future()
+        self._welcomed = False
+        self._login_answer: asyncio.Future[tuple[Any, ...] | None] | None = None
+
+    async def welcome(self) -> None:
+        """Wait for the node's welcome. Raises: Unavailable if it refused or closed, ProtocolMismatch."""
+        await self._decided
+        if self._mismatch is not None:
+            raise self._mismatch
+        if self.closed_because is not None:
+            raise Unavailable(f"{self.endpoint}: {self.closed_because}")
+
+    async def log_in(self, login: Login) -> None:
+        """Log in, trying each secret in turn. Raises: LoginFailed; LoginDoubted; Unavailable."""
+        refusal: tuple[Any, ...] = ()
+        for secret in login.secrets():
+            self._login_answer = self._loop.create_future()
+            self.send(protocol.encode(protocol.LOGIN, LOGIN_NUMBER, login.user, secret))
+            try:
+                async with asyncio.timeout(LOGIN_TIMEOUT_S):
+                    answer = await self._login_answer
+            except TimeoutError:
+                raise Unavailable(f"{self.endpoint}: no answer to a login within {LOGIN_TIMEOUT_S:g} s") from None
+            if answer is None:
+                raise Unavailable(f"{self.endpoint}: {self.closed_because}")
+            if answer[1] == protocol.OK:
+                login.token = text(answer[2])
+                return
+            if answer[1] != protocol.DENIED:
+                raise Unavailable(f"{self.endpoint}: no login: {words(answer[2])}")
+            refusal = answer
+        is_final = len(refusal) > 4 and bool(refusal[4])
+        message = f"{self.endpoint} refuses {login.user}: {words(refusal[2])}"
+        raise LoginFailed(message) if is_final else LoginDoubted(message)
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether nothing of the connection is left in the event loop."""
+        return self.gone.done()
+
+    async def wait_gone(self) -> None:
+        """Wait for `is_gone`, after `abort`."""
+        if self._transport is not None:
+            await asyncio.shield(self.gone)  # a cancelled waiter must not cancel the future
+
+    # FrameStream
+
+    def on_payload(self, payload: bytes) -> None:
+        if not self._welcomed:
+            self._on_welcome(protocol.decode(payload))
+        elif checked := shapes.GET_ANSWERS.read(payload):
+            self._listener.on_checked(self, answers.get_answer, checked)
+        elif checked := shapes.PUT_ANSWERS.read(payload):
+            self._listener.on_checked(self, answers.write_answer, checked)
+        elif checked := shapes.PUT_WITH_ANSWERS.read(payload):
+            self._listener.on_checked(self, answers.put_with_answer, checked)
+        elif pages := shapes.RANGE_ANSWERS.read(payload) or shapes.AGED_RANGE_ANSWERS.read(payload):
+            self._on_messages(pages)
+        else:
+            self._on_messages(protocol.decode(payload))
+
+    def _on_messages(self, fields: tuple[Any, ...]) -> None:
+        for message in fields if type(fields[0]) is tuple else (fields,):
+            if self.closed_because is not None:
+                return
+            if type(message) is not tuple or len(message) < 2 or not type(message[0]) is type(message[1]) is int:
+                raise ProtocolError("an answer begins with the number of its request and a status")
+            request = message[0]
+            if request == LOGIN_NUMBER:
+                if len(message) < 3 or self._login_answer is None or self._login_answer.done():
+                    raise ProtocolError("an unexpected answer to a login")
+                self._login_answer.set_result(message)
+            elif request:
+                self._listener.on_answer(self, request, message[1], message)
+            else:
+                self._on_news(message)
+
+    def look_whether_it_takes(self) -> None:
+        """Count it as a sign of life if the node has accepted more of the pending data since the last call.
+
+        A large value takes a long time on a slow link, and the node sends nothing meanwhile.
+        """
+        untaken_bytes = self.untaken_bytes
+        taken_bytes = self.traffic.sent_bytes - untaken_bytes
+        if self._look[0] == self.heard_s and taken_bytes > self._look[1]:
+            self.heard_s = self._loop.time()
+        self._look = (self.heard_s if untaken_bytes else 0.0, taken_bytes)
+
+    def on_closed(self, reason: str) -> None:
+        self.gone.set_result(None)
+        if self._login_answer is not None and not self._login_answer.done():
+            self._login_answer.set_result(None)
+        self._decide()
+        self._listener.on_lost(self, reason)
+
+    def refuse(self, reason: str) -> None:
+        """Close because of the node's fault. It could not act on the reason, so nothing is sent or waited for."""
+        if not self._welcomed:
+            self._mismatch = ProtocolMismatch(
+                f"{self.endpoint} does not answer as a paxoskv node does on its client port ({reason}): check the port"
+            )
+        self.abort(reason)
+
+    # asyncio.Protocol
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if self._transport is not None:
+            self._transport.set_write_buffer_limits(high=WRITE_BYTES_MAX)
+        self.send(protocol.encode(protocol.MAGIC, protocol.PROTOCOL, protocol.CLIENT_FEATURES))
+
+    def connection_lost(self, error: Exception | None) -> None:
+        """Report a rejected certificate. Under TLS 1.3 the rejection arrives after the handshake seems complete."""
+        if isinstance(error, ssl.SSLError) and not self._welcomed:
+            self._mismatch = to_tls_error(self.endpoint, error)
+        super().connection_lost(error)
+
+    def data_received(self, data: bytes) -> None:
+        self.heard_s = self._loop.time()
+        super().data_received(data)
+
+    def pause_writing(self) -> None:
+        self.is_writable = False
+
+    def resume_writing(self) -> None:
+        self.is_writable = True
+        self._listener.on_writable(self)
+
+    def _on_welcome(self, fields: tuple[Any, ...]) -> None:
+        if fields[0] != protocol.MAGIC:
+            raise ProtocolError(f"a welcome begins with {protocol.MAGIC!r}, not {shown(fields[0])}")
+        if len(fields) >= 4 and fields[1] == 0 and fields[3] == protocol.WANTS_TLS:
+            self._mismatch = TlsRequired(f"{self.endpoint} speaks TLS only: connect with ssl=, or --ca FILE")
+            self.abort("it speaks TLS only")
+            return
+        if len(fields) >= 3 and fields[1] == 0:
+            self.abort(f"refused: {words(fields[2])}")
+            return
+        if len(fields) < 6 or fields[1] != protocol.PROTOCOL:
+            raise ProtocolError(f"a welcome of protocol {protocol.PROTOCOL} was expected")
+        self.cluster, self.node = words(fields[2]), number(fields[3])
+        self._take_leader(*fields[4:7])
+        if len(fields) > 7 and type(fields[7]) is tuple and protocol.BUNDLES in fields[7]:
+            self.start_bundling()
+        self._welcomed = True
+        self.hello_done(ANSWER_FRAME_BYTES_MAX)
+        self._decide()
+
+    def _on_news(self, fields: tuple[Any, ...]) -> None:
+        """Handle a notification. Unknown kinds, from a newer node, are ignored."""
+        if fields[1] == protocol.EVENTS:
+            self._listener.on_events(self, fields)
+        elif fields[1] == protocol.GOODBYE:
+            self.abort(f"the node closed the connection: {words(fields[2]) if len(fields) > 2 else ''}")
+        elif fields[1] == protocol.LEADER:
+            if len(fields) < 4:
+                raise ProtocolError("a leader notice must have a node and an endpoint")
+            self._take_leader(*fields[2:5])
+            self._listener.on_news(self)
+        elif fields[1] == protocol.PROGRESS:
+            if len(fields) < 4:
+                raise ProtocolError("a progress notice must have a revision and an age")
+            age_s = None if fields[3] is None else number(fields[3]) / 1000
+            self._listener.on_progress(self, number(fields[2]), age_s)
+
+    def _take_leader(self, leader: Any, endpoint: Any, endpoints: Any = ()) -> None:
+        try:
+            self.leader_endpoint = parse_endpoint(text(endpoint)) if number(leader) and endpoint else None
+            self.members = tuple(parse_endpoint(text(one)) for one in items(endpoints))
+        except BadRequest as error:
+            raise ProtocolError(f"malformed endpoint of a node: {error}") from None
+        self.leader = number(leader)
+
+    def _decide(self) -> None:
+        if not self._decided.done():
+            self._decided.set_result(None)
+
+
+class AnotherCluster(ProtocolMismatch):
+    """The node belongs to another cluster, in which this client's sessions and revisions are meaningless."""
+
+
+class LoginDoubted(LoginFailed):
+    """A node older than 0.2.0 has refused a login. It may not have applied the new password yet."""
+
+
+class Silence(Unavailable):
+    """No welcome arrived in time. The node may be fine, if the network is slow or this process is busy."""
+
+
+async def dial(
+    endpoint: Endpoint,
+    listener: Listener,
+    timeout_s: float,
+    security: Security = PLAIN,
+    dialler: Dialler | None = None,
+    cluster: str | None = None,
+) -> Connection:
+    """Connect to `endpoint` and exchange greetings, within `timeout_s` for both.
+
+    security: the TLS context and the login. The login may take longer than `timeout_s`, since checking a password is
+    slow.
+    dialler: this endpoint's dialler, which has adapted to earlier attempts.
+    cluster: the cluster that the node must belong to, or None for any.
+    The listener's `on_lost` may be called before this function has returned the connection.
+    Raises: Unavailable, if the connection or the hello is refused; its subclass Silence; ProtocolMismatch; LoginFailed.
+    """
+    connection, loop = Connection(endpoint, listener), asyncio.get_running_loop()
+    dialler = dialler or Dialler(endpoint.host, endpoint.port, security.context)
+    begun_s = loop.time()
+    try:
+        async with Patience(timeout_s):
+            await dialler.connect(lambda: connection, timeout_s)
+            await connection.welcome()
+        dialler.on_answer()
+        connection.greeting_s = loop.time() - begun_s
+        if cluster is not None:
+            check_cluster(connection, cluster)
+        if security.login is not None:
+            await connection.log_in(security.login)
+    except TimeoutError:
+        connection.abort("no welcome in time")
+        raise Silence(f"{endpoint}: no welcome within {loop.time() - begun_s:.2g} s") from None
+    except ConnectionRefusedError:
+        raise Unavailable(f"{endpoint}: {NOTHING_LISTENS}") from None
+    except ssl.SSLError as error:
+        raise to_tls_error(endpoint, error) from None
+    except OSError as error:
+        raise Unavailable(f"{endpoint}: {error.strerror or error}") from None
+    except BaseException:
+        connection.abort("given up")
+        raise
+    return connection
+
+
+def check_cluster(connection: Connection, cluster: str) -> None:
+    """Close the connection if the node belongs to another cluster. Raises: AnotherCluster."""
+    if connection.cluster != cluster:
+        connection.abort("another cluster")
+        raise AnotherCluster(
+            f"{connection.endpoint} belongs to cluster {connection.cluster:.40}, not {cluster:.40}: another cluster"
+            " answers there, perhaps one that was restored. Create a new client, or list the nodes of only one"
+            " cluster"
+        )

@@ -1,0 +1,291 @@
+"""Renews a client's leases, many per command, and decides by the client's own clock whether they are alive."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+import time
+import weakref
+from collections.abc import Callable
+from functools import partial
+
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.background import FOREVER_S, BackgroundTasks, Cleanups
+from paxoskv.client.transport.session import Writer
+from paxoskv.errors import LeaseNotFound, OutcomeUnknown, PaxoskvError
+from paxoskv.kv import commands
+
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+
+boot_s: Callable[[], float] = partial(time.clock_gettime, _CLOCK)
+"""Return seconds that are unaffected by clock jumps (P30) and include time spent suspended (P24)."""
+
+RENEWALS_PER_TTL = 3
+"""A lease is renewed after a third of its TTL. The renewal is retried until it succeeds or the lease expires."""
+
+_EARLY = 0.1
+"""A renewal also includes the leases that are due within this fraction of their TTL."""
+_RETRY = 0.05
+_AGAIN_S = 0.2
+_BATCH_MAX = 1024
+
+log = logging.getLogger("paxoskv.client.keeper")  # the manual names it
+
+
+class LeaseOwner:
+    """The object for which a lease is kept alive.
+
+    what: its name in the log. thread: the thread that acquired it through the blocking client, if any.
+    """
+
+    __slots__ = ("_owner", "_thread", "_told", "_what")
+
+    def __init__(self, owner: object, what: str, thread: threading.Thread | None) -> None:
+        self._owner = weakref.ref(owner)
+        self._what = what
+        self._thread = thread
+        self._told = ""
+
+    def is_gone(self) -> bool:
+        """Whether the lease can never be released: the owner is garbage-collected and the acquiring thread has ended.
+
+        If only one of these is true, the program may still rely on the lease, so this only logs a warning.
+        """
+        is_forgotten = self._owner() is None
+        has_ended = self._thread is not None and not self._thread.is_alive()
+        if is_forgotten and has_ended:
+            self._tell("is no longer renewed: the thread that acquired it exited without releasing it")
+        elif is_forgotten:
+            self._tell("is kept until the client is closed, although nothing refers to it any more")
+        elif has_ended:
+            self._tell("is kept until it is released, although the thread that acquired it has exited")
+        return is_forgotten and has_ended
+
+    def _tell(self, news: str) -> None:
+        if news != self._told:
+            log.warning("%s %s", self._what, news)
+            self._told = news
+
+
+class KeptLease:
+    """A lease that is kept alive.
+
+    expires_s: the lease is certainly alive until this time of our clock. It counts from just before the last successful
+    renewal was sent (P24, P26). renew_s: when the next renewal is due.
+    lost: set permanently when the lease has ended, or may have. problem: why the last renewal failed, or "".
+    needs_key: a recipe holds something only while the lease has a key. has_lost_key: such a key was deleted.
+    on_end: called when it is no longer kept.
+    """
+
+    __slots__ = (
+        "_clock",
+        "expires_s",
+        "has_lost_key",
+        "id",
+        "is_renewing",
+        "lease_owner",
+        "lost",
+        "needs_key",
+        "on_end",
+        "problem",
+        "renew_s",
+        "ttl_s",
+    )
+
+    def __init__(
+        self, id: int, ttl_s: float, sent_s: float, clock: Callable[[], float], lease_owner: LeaseOwner
+    ) -> None:
+        self.id = id
+        self.ttl_s = ttl_s
+        self.lease_owner = lease_owner
+        self.lost = asyncio.Event()
+        self.is_renewing = self.needs_key = self.has_lost_key = False
+        self.on_end: Callable[[], None] = _nothing
+        self._clock = clock
+        self.renew(sent_s)
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether it may have ended. This reads the clock, so it is accurate right after a pause."""
+        return self.lost.is_set() or self._clock() >= self.expires_s
+
+    @property
+    def left_s(self) -> float:
+        """Seconds for which it is certain to live without another renewal. 0 once it is lost."""
+        return 0.0 if self.is_lost else max(self.expires_s - self._clock(), 0.0)
+
+    def renew(self, sent_s: float) -> None:
+        """Record a successful grant or renewal that was sent at `sent_s`."""
+        self.problem = ""
+        self.expires_s = sent_s + self.ttl_s
+        self.renew_s = sent_s + self.ttl_s / RENEWALS_PER_TTL
+
+
+def _nothing() -> None:
+    """The default of `KeptLease.on_end`."""
+
+
+class LeaseKeeper:
+    """Renews all leases of a client, in one task that runs while there are any.
+
+    clock: monotonic seconds, including suspended time. is_closed: whether it accepts no more leases.
+    client: returns the object whose garbage collection closes the client. The keeper refers to it while it has leases.
+    """
+
+    def __init__(
+        self, writer: Writer, clock: Callable[[], float], background: BackgroundTasks, cleanups: Cleanups
+    ) -> None:
+        self.clock = clock
+        self.background = background
+        self._cleanups = cleanups
+        self._writer = writer
+        self._loop = asyncio.get_running_loop()
+        self._kept: dict[KeptLease, None] = {}
+        self._wake = asyncio.Event()
+        self._wakes_s = 0.0
+        self._task: asyncio.Task[None] | None = None
+        self.is_closed = False
+        self.client: Callable[[], object] = lambda: None
+        self._client: object = None
+
+    def keep(self, id: int, ttl_s: float, sent_s: float, lease_owner: LeaseOwner) -> KeptLease:
+        """Keep a lease alive that was granted by a request sent at `sent_s`."""
+        kept = KeptLease(id, ttl_s, sent_s, self.clock, lease_owner)
+        self._kept[kept] = None
+        self._client = self.client()
+        if self._task is None:
+            self._task = self.background.begin(self._run(), "lease keeper")
+        elif kept.renew_s < self._wakes_s:  # otherwise every new lease would cause a scan of all
+            self._wake.set()
+        return kept
+
+    def drop(self, kept: KeptLease) -> None:
+        """Stop renewing a lease."""
+        if kept in self._kept:
+            self._remove(kept)
+        if not self._kept:
+            self._wake.set()
+
+    def lose_key(self, kept: KeptLease) -> None:
+        """Mark a lease as lost, because a key that its owner relies on was deleted."""
+        if not kept.is_lost:  # otherwise the key went with the lease
+            kept.has_lost_key = True
+        self._lose(kept)
+
+    def close(self) -> None:
+        """Stop renewing, and mark all remaining leases as lost."""
+        self.is_closed = True
+        for kept in list(self._kept):
+            self._lose(kept)
+
+    def give_back(self) -> None:
+        """Close, and revoke the remaining leases, so that other clients need not wait for them to expire."""
+        left = list(self._kept)
+        self.close()  # first, because holders must stop before their successors start
+        for kept in left:
+            self.revoke(kept.id)
+
+    def revoke(self, lease: int, kept: KeptLease | None = None) -> asyncio.Task[bool]:
+        """Start revoking a lease, with retries until that succeeds or the lease has ended.
+
+        The task returns whether the lease still existed, as far as known. If not, others may have taken over.
+        kept: learns whether the lease had the key that it needs.
+        """
+        return self._cleanups.begin(partial(self._revoked, lease, kept))
+
+    async def _revoked(self, lease: int, kept: KeptLease | None) -> bool:
+        was_tried = False
+        while not self._writer.is_closed:
+            try:
+                deadline_s = self._loop.time() + FOREVER_S
+                _, reply = await self._writer.write(
+                    deadline_s, answers.reply_to(commands.REVOKE), commands.revoke, (lease,)
+                )
+            except LeaseNotFound:
+                return was_tried
+            except OutcomeUnknown:
+                was_tried = True
+                await asyncio.sleep(_AGAIN_S)
+            except PaxoskvError:  # not permitted, so the lease has to expire
+                break
+            else:
+                _, _, _, deleted = reply[:4]
+                if kept is not None and kept.needs_key and not deleted:
+                    kept.has_lost_key = True
+                break
+        return True
+
+    async def _run(self) -> None:
+        while self._kept:
+            now_s = self.clock()
+            for kept in [kept for kept in self._kept if kept.is_lost]:
+                self._lose(kept)
+            self._renew_due(now_s)
+            self._wakes_s = self._next_s()
+            await self._pause(self._wakes_s - now_s)
+        self._task = None
+
+    def _renew_due(self, now_s: float) -> None:
+        idle = [kept for kept in self._kept if not kept.is_renewing]
+        if not any(kept.renew_s <= now_s for kept in idle):
+            return
+        due = sorted((kept for kept in idle if kept.renew_s <= now_s + _EARLY * kept.ttl_s), key=lambda kept: kept.id)
+        for kept in due:
+            if kept.lease_owner.is_gone():
+                self._lose(kept)
+        due = [kept for kept in due if kept in self._kept]
+        for first in range(0, len(due), _BATCH_MAX):
+            self.background.begin(self._renew(due[first : first + _BATCH_MAX]), "lease renewal")
+
+    async def _renew(self, batch: list[KeptLease]) -> None:
+        """Renew leases with one command. Failed renewals are retried soon, until the lease expires."""
+        for kept in batch:
+            kept.is_renewing = True
+        sent_s = self.clock()
+        left_s = min(kept.expires_s for kept in batch) - sent_s
+        try:
+            command = commands.keep_alive(kept.id for kept in batch)
+            _, reply = await self._writer.write_freely(
+                self._loop.time() + left_s, answers.reply_to(commands.KEEP_ALIVE), command
+            )
+        except PaxoskvError as error:
+            for kept in batch:
+                kept.problem = str(error)
+                kept.renew_s = self.clock() + _RETRY * kept.ttl_s
+        else:
+            for kept, ttl_ms in zip(batch, reply[3], strict=True):
+                if ttl_ms:
+                    kept.renew(sent_s)
+                else:
+                    self._lose(kept)
+        finally:
+            for kept in batch:
+                kept.is_renewing = False
+            self._wake.set()
+
+    def _lose(self, kept: KeptLease) -> None:
+        if kept in self._kept:
+            self._remove(kept)
+            kept.lost.set()
+
+    def _remove(self, kept: KeptLease) -> None:
+        del self._kept[kept]
+        kept.on_end()
+        kept.on_end = _nothing
+        if not self._kept:
+            self._client = None
+
+    def _next_s(self) -> float:
+        """Return the time of the next renewal or expiry."""
+        renewals = (kept.renew_s for kept in self._kept if not kept.is_renewing)
+        expiries = (kept.expires_s for kept in self._kept)
+        return min([*renewals, *expiries], default=self.clock())
+
+    async def _pause(self, pause_s: float) -> None:
+        self._wake.clear()
+        try:
+            async with asyncio.timeout(max(pause_s, 0.0)):
+                await self._wake.wait()
+        except TimeoutError:
+            return

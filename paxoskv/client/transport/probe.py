@@ -1,0 +1,126 @@
+"""A separate connection to one given node, for its status or for a backup."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from ssl import SSLContext
+from typing import Any
+
+from paxoskv.client.arguments import Endpoint, parse_endpoint, to_timeout_s
+from paxoskv.client.tls import to_context
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.connection import Connection, dial
+from paxoskv.client.transport.login import Security
+from paxoskv.client.transport.request import Parse
+from paxoskv.errors import BadRequest, DiskFull, Overloaded, PaxoskvError, PermissionDenied, Unavailable
+from paxoskv.net import protocol
+from paxoskv.net.frames import frame
+from paxoskv.net.shapes import Messages
+
+_ERRORS: dict[int, Callable[[str], PaxoskvError]] = {
+    protocol.BAD_REQUEST: BadRequest,
+    protocol.DISK_FULL: DiskFull,
+    protocol.DENIED: PermissionDenied,
+}
+
+
+class Probe:
+    """Sends one request at a time. `probing` creates it and connects it to a node."""
+
+    connection: Connection
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._number = 0
+        self._parse: Parse
+        self._answered: asyncio.Future[Any] = self._loop.create_future()
+
+    async def ask(self, silence_s: float, parse: Parse, kind: int, *fields: Any) -> Any:
+        """Send a request, and return its parsed answer. There is no time limit while the node shows signs of life.
+
+        Raises: Unavailable if it is silent for `silence_s` or disconnects; BadRequest, Overloaded, DiskFull.
+        """
+        connection, loop = self.connection, self._loop
+        if connection.closed_because is not None:
+            raise Unavailable(f"{connection.endpoint}: {connection.closed_because}")
+        self._number += 1
+        self._parse, self._answered = parse, loop.create_future()
+        connection.heard_s = loop.time()
+        connection.send_frame(frame(protocol.encode(kind, self._number, *fields)))
+        while not self._answered.done():
+            left_s = connection.heard_s + silence_s - loop.time()
+            if left_s <= 0:
+                raise Unavailable(f"{connection.endpoint}: no answer within {silence_s:g} s")
+            await asyncio.wait([self._answered], timeout=left_s)
+        outcome = self._answered.result()
+        if isinstance(outcome, PaxoskvError):
+            raise outcome
+        return outcome
+
+    def on_answer(self, connection: Connection, request: int, status: int, answer: tuple[Any, ...]) -> None:
+        """Take the answer to the last request, and ignore late ones. Raises: ProtocolError."""
+        if request == self._number:
+            self._settle(self._parse(answer) if status == protocol.OK else _error(connection, answer))
+
+    def on_checked(self, connection: Connection, parse: Parse, checked: Messages) -> None:
+        """Take answers like any others."""
+        for answer in checked:
+            self.on_answer(connection, answer[0], protocol.OK, answer)
+
+    def on_news(self, connection: Connection) -> None:
+        """A probe does not follow the leader."""
+
+    def on_events(self, connection: Connection, answer: tuple[Any, ...]) -> None:
+        """There is no watch."""
+
+    def on_progress(self, connection: Connection, revision: int, age_s: float | None) -> None:
+        """There is no watch."""
+
+    def on_writable(self, connection: Connection) -> None:
+        """One small request never fills a transport."""
+
+    def on_lost(self, connection: Connection, reason: str) -> None:
+        """No answer will come."""
+        self._settle(Unavailable(f"{connection.endpoint}: {reason}"))
+
+    def _settle(self, outcome: Any) -> None:
+        if not self._answered.done():
+            self._answered.set_result(outcome)
+
+
+def _error(connection: Connection, answer: tuple[Any, ...]) -> PaxoskvError:
+    refusal = answers.refusal(answer)
+    message = f"{connection.endpoint}: {refusal.message}"
+    if refusal.status == protocol.OVERLOADED:
+        return Overloaded(message, refusal.retry_after_s)
+    return _ERRORS.get(refusal.status, Unavailable)(message)
+
+
+@asynccontextmanager
+async def probing(where: Endpoint, timeout_s: float, security: Security) -> AsyncIterator[Probe]:
+    """Connect to a node for a block of code. Raises: Unavailable, ProtocolMismatch, LoginFailed."""
+    probe = Probe()
+    probe.connection = await dial(where, probe, timeout_s, security)
+    try:
+        yield probe
+    finally:
+        probe.connection.abort("all was said")
+        await probe.connection.wait_gone()
+
+
+async def node_status(endpoint: str, *, timeout_s: float = 1.0, ssl: SSLContext | None = None) -> dict[str, Any]:
+    """Return the status of the node at `endpoint` ("host:port"). This needs no client and no healthy cluster.
+
+    ssl: as for `connect`.
+    Raises: Unavailable if it cannot be reached or does not answer within `timeout_s`; ProtocolMismatch; BadRequest;
+    TypeError.
+    """
+    where, timeout_s = parse_endpoint(endpoint), to_timeout_s(timeout_s)
+    try:
+        async with asyncio.timeout(timeout_s), probing(where, timeout_s, Security(to_context(ssl))) as probe:
+            status: dict[str, Any] = await probe.ask(timeout_s, answers.status_answer, protocol.STATUS)
+            return status
+    except TimeoutError:
+        raise Unavailable(f"{where}: no answer within {timeout_s:g} s") from None

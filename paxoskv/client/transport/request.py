@@ -1,0 +1,137 @@
+"""One request of a caller through all its attempts: whether to retry, after which pause, and what its end means."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from copy import copy
+from random import Random
+from typing import Any
+
+from msgspec import Struct
+
+from paxoskv.client.transport.answers import Refusal
+from paxoskv.errors import (
+    BadRequest,
+    Compacted,
+    DiskFull,
+    FutureRevision,
+    OutcomeUnknown,
+    Overloaded,
+    PaxoskvError,
+    PermissionDenied,
+    TooLarge,
+    Unavailable,
+)
+from paxoskv.net import protocol
+
+FIRST_S = 0.01
+LONGEST_S = 0.1
+_DOUBLINGS_MAX = 8
+
+
+def backoff_s(attempts: int, random: Random) -> float:
+    """Return the pause after `attempts` failures in a row (from 1): 10 ms doubling to 100 ms, of it 50 to 100 %."""
+    doublings = min(attempts - 1, _DOUBLINGS_MAX)
+    longest_s: float = min(LONGEST_S, FIRST_S * 2**doublings)
+    return longest_s * (0.5 + random.random() / 2)
+
+
+Parse = Callable[[tuple[Any, ...]], Any]
+
+_SURELY_NOT_APPLIED = {
+    protocol.BAD_REQUEST,
+    protocol.TOO_LARGE,
+    protocol.UNAVAILABLE,
+    protocol.OVERLOADED,
+    protocol.SHUTTING_DOWN,
+    protocol.DISK_FULL,
+    protocol.COMPACTED,
+    protocol.FUTURE_REVISION,
+    protocol.NOT_TRANSFERRED,
+    protocol.NOT_CHANGED,
+    protocol.DENIED,
+}
+_FINAL: dict[int, Callable[[str], PaxoskvError]] = {
+    protocol.BAD_REQUEST: BadRequest,
+    protocol.TOO_LARGE: TooLarge,
+    protocol.FUTURE_REVISION: FutureRevision,
+    protocol.NOT_TRANSFERRED: Unavailable,
+    protocol.NOT_CHANGED: Unavailable,
+    protocol.DENIED: PermissionDenied,
+}
+
+
+class Request(Struct, eq=False):
+    """A request and what became of its attempts. Every attempt asks for the same, under the same numbers (P25).
+
+    number: of the request, on every connection. payload: the encoded request. parse: makes the result of an OK
+    answer. deadline_s: loop time. is_write: whether a lost attempt may have changed the store; reads and the opening
+    of a session may be repeated freely. is_urgent: goes before all others that wait for their turn.
+    outcome: the result or a PaxoskvError. Once it is done or cancelled, the request is not sent again.
+    watched: the same future, once the channel has a callback on it.
+    in_flight: sent on the present connection, unanswered. uncertain: an earlier attempt may have been applied.
+    retries: attempts that a node turned down. last_refusal: its words. timer: ends the pause before the next attempt.
+    last_loss: why a connection was last lost while the request was open, or "".
+    """
+
+    number: int
+    payload: bytes
+    parse: Parse
+    deadline_s: float
+    is_write: bool
+    outcome: asyncio.Future[Any]
+    watched: asyncio.Future[Any] | None = None
+    is_urgent: bool = False
+    in_flight: bool = False
+    uncertain: bool = False
+    retries: int = 0
+    last_refusal: Refusal | None = None
+    timer: asyncio.TimerHandle | None = None
+    last_loss: str = ""
+
+    def lose_attempt(self) -> None:
+        """The attempt in flight, if any, will never be answered."""
+        self.uncertain |= self.in_flight and self.is_write
+        self.in_flight = False
+
+    def turn_down(self, refusal: Refusal) -> PaxoskvError | None:
+        """Note an answer other than OK; return the error if it is final, None if another attempt makes sense.
+
+        A status that only a newer node knows leaves the outcome open.
+        """
+        self.last_refusal = refusal
+        self.retries += 1
+        if refusal.status not in _SURELY_NOT_APPLIED:
+            self.uncertain |= self.is_write
+        if refusal.status == protocol.COMPACTED:
+            return Compacted(refusal.message, refusal.detail)
+        final = _FINAL.get(refusal.status)
+        if final is None:
+            return None
+        return OutcomeUnknown(self._in_doubt(refusal.message)) if self.uncertain else final(refusal.message)
+
+    def give_up(self, why: str) -> PaxoskvError:
+        """Return the error for a request that ends without a result; `why` unless a node gave a reason."""
+        self.lose_attempt()
+        refusal = self.last_refusal
+        reason = refusal.message if refusal else why
+        if self.uncertain:
+            return OutcomeUnknown(self._in_doubt(reason))
+        if refusal and refusal.status == protocol.OVERLOADED:
+            return Overloaded(f"not applied, the cluster is overloaded: {reason}", refusal.retry_after_s)
+        if refusal and refusal.status == protocol.DISK_FULL:
+            return DiskFull(f"not applied: {reason}")
+        return Unavailable(f"not applied: {reason}")
+
+    def refuse(self, error: PaxoskvError) -> PaxoskvError:
+        """Return the error for a request that no node will take any more, because of `error`."""
+        self.lose_attempt()
+        if not self.uncertain:
+            return copy(error)
+        in_doubt = OutcomeUnknown(self._in_doubt(str(error)))
+        in_doubt.__cause__ = copy(error)
+        return in_doubt
+
+    def _in_doubt(self, reason: str) -> str:
+        return f"the write may have been applied ({reason}): read before you try again"

@@ -1,0 +1,210 @@
+"""Exactly once: every write carries a session id and a sequence number, which stay the same on every retry (P25)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from functools import partial
+from random import Random
+
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.answers import CROWDED, REFUSALS, Refusal, WriteAnswer, refused
+from paxoskv.client.transport.channel import Channel
+from paxoskv.client.transport.places import Places
+from paxoskv.client.transport.request import Parse, Request, backoff_s
+from paxoskv.errors import InternalError, PaxoskvError, SessionExpired, Unavailable
+from paxoskv.kv import commands, replies
+from paxoskv.net import protocol
+
+UNFINISHED_MAX = 1_000
+"""The most concurrent writes. A session can keep a few more replies than that. Further writes wait."""
+
+SILENT_S_MAX = 1.0
+"""The shortest time after which a cluster may forget an idle session: see `Writer.write`."""
+
+
+class Session:
+    """The sequence numbers of one session.
+
+    acked: the highest number such that no write up to it will ever be sent again: its reply is here, or its caller
+    has given up. The state machine may forget their replies, and refuses copies that come late.
+    """
+
+    __slots__ = ("_begun", "_finished", "acked", "id")
+
+    def __init__(self, id: int) -> None:
+        self.id = id
+        self.acked = 0
+        self._begun = 0
+        self._finished: set[int] = set()
+
+    def begin(self) -> int:
+        """Return the number of a new write, from 1."""
+        self._begun += 1
+        return self._begun
+
+    def command(self, seq: int, encode: Callable[..., bytes], args: tuple[object, ...]) -> bytes:
+        """Return the write `seq`, encoded with the current `acked`."""
+        return encode(*(self.id, seq, self.acked) + args)  # noqa: RUF005 - unpacking builds a list first
+
+    def finish(self, seq: int) -> None:
+        """Record that the write `seq` will never be sent again. Call this once for each write."""
+        assert self.acked < seq <= self._begun, f"finished {seq}, outside {self.acked + 1}..{self._begun}"
+        if seq != self.acked + 1:
+            self._finished.add(seq)
+            return
+        self.acked = seq
+        while self._finished and self.acked + 1 in self._finished:
+            self.acked += 1
+            self._finished.remove(self.acked)
+
+
+class Writer:
+    """Sends the writes of a client, under a session that it opens before the first one.
+
+    Opening a session is safe to retry, because an unused session expires.
+    clock: monotonic seconds, including suspended time.
+    """
+
+    def __init__(self, channel: Channel, random: Random, clock: Callable[[], float]) -> None:
+        self._channel = channel
+        self._random = random
+        self._clock = clock
+        self._heard_s = 0.0
+        self._loop = asyncio.get_running_loop()
+        self._session: Session | None = None
+        self._opening = asyncio.Lock()
+        self._places = Places(UNFINISHED_MAX)
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the client is closed."""
+        return bool(self._channel.closed_because)
+
+    async def write(
+        self, deadline_s: float, parse: Parse, encode: Callable[..., bytes], args: tuple[object, ...]
+    ) -> WriteAnswer:
+        """Send the command `encode(session, seq, acked, *args)`; return its answer, applied or compare failed.
+
+        After a long silence, for example on a suspended machine, the connection may be dead and the session expired. A
+        write that is lost on the dead connection and then finds the session expired has an unknown outcome. So the
+        connection is tested first (P25).
+        deadline_s: loop time. Raises: PaxoskvError.
+        """
+        if not self._places.try_take():
+            await self._wait_for_turn(deadline_s)
+        try:
+            if self._session is not None and self._clock() - self._heard_s > SILENT_S_MAX:
+                await self._prove_connection(deadline_s)
+            while True:
+                session = self._session or await self._opened(deadline_s)
+                seq = session.begin()
+                try:
+                    command = session.command(seq, encode, args)
+                    request = self._channel.request(parse, deadline_s, True, protocol.WRITE, command)
+                    ballot, reply = await self._channel.perform(request)
+                    if reply[0] in CROWDED:
+                        encode_anew = partial(session.command, seq, encode, args)
+                        ballot, reply = await self._wait_for_room(request, reply, encode_anew)
+                finally:
+                    session.finish(seq)
+                self._heard_s = self._clock()
+                if reply[0] == replies.APPLIED or reply[0] == replies.COMPARE_FAILED:
+                    return ballot, reply
+                self._on_rejected(reply, session, request)
+        finally:
+            self._places.leave()
+
+    async def write_freely(self, deadline_s: float, parse: Parse, command: bytes) -> WriteAnswer:
+        """Send a command without a session, which is harmless to execute twice. Return its answer, applied.
+
+        It is urgent: a lease would expire behind thousands of reads, and all writes wait for a session to open.
+        deadline_s: loop time. Raises: PaxoskvError.
+        """
+        request = self._channel.request(parse, deadline_s, False, protocol.WRITE, command)
+        request.is_urgent = True
+        ballot, reply = await self._channel.perform(request)
+        if reply[0] in CROWDED:
+            ballot, reply = await self._wait_for_room(request, reply, lambda: command)
+        if reply[0] in REFUSALS:
+            raise refused(reply)
+        if reply[0] != replies.APPLIED:
+            raise InternalError(f"a write without a session was answered with code {reply[0]}")
+        return ballot, reply
+
+    async def close(self, deadline_s: float) -> None:
+        """Close the session if a node can be asked to; otherwise it expires by itself."""
+        session, self._session = self._session, None
+        if session is None or self._channel.closed_because:
+            return
+        command = commands.close_session(session.id, session.begin(), session.acked)
+        request = self._channel.request(answers.write_answer, deadline_s, True, protocol.WRITE, command)
+        with contextlib.suppress(PaxoskvError):
+            await self._channel.perform(request)
+
+    async def _wait_for_turn(self, deadline_s: float) -> None:
+        """Wait until fewer than UNFINISHED_MAX writes are open. Raises: Unavailable, at the deadline."""
+        try:
+            await self._places.take(deadline_s)
+        except TimeoutError:
+            why = f"not sent in time: {UNFINISHED_MAX} earlier writes of this client are not done"
+            raise Unavailable(why) from None
+
+    async def _prove_connection(self, deadline_s: float) -> None:
+        """Test the connection with an empty read, which is safe to retry. Raises: PaxoskvError."""
+        request = self._channel.request(answers.sync_answer, deadline_s, False, protocol.SYNC, protocol.STALE)
+        await self._channel.perform(request)
+
+    async def _opened(self, deadline_s: float) -> Session:
+        """Return the session. The first caller opens it. If that one fails or is cancelled, the next one does.
+
+        Raises: Unavailable, if other callers are still opening it at the deadline; PaxoskvError.
+        """
+        try:
+            async with asyncio.timeout_at(deadline_s):
+                await self._opening.acquire()
+        except TimeoutError:
+            raise Unavailable("not sent in time: the session of this client is still being opened") from None
+        try:
+            if self._session is None:
+                _, reply = await self.write_freely(
+                    deadline_s, answers.reply_to(commands.OPEN_SESSION), commands.open_session()
+                )
+                self._session = Session(reply[3])
+            return self._session
+        finally:
+            self._opening.release()
+
+    async def _wait_for_room(self, request: Request, reply: replies.Reply, encode: Callable[[], bytes]) -> WriteAnswer:
+        """Retry until the deadline, after a reply that the state machine has no room for the request.
+
+        encode: encodes the command again, with the current `acked`. Many writes that were started together acknowledge
+        none of each other's replies, and would otherwise wait for room forever.
+        """
+        while True:
+            request.turn_down(Refusal(protocol.OVERLOADED, CROWDED[reply[0]], 0.0))
+            left_s = request.deadline_s - self._loop.time()
+            await asyncio.sleep(min(backoff_s(request.retries, self._random), max(left_s, 0.0)))
+            self._channel.reword(request, protocol.WRITE, encode())
+            ballot, reply = await self._channel.repeat(request)
+            if reply[0] not in CROWDED:
+                return ballot, reply
+
+    def _on_rejected(self, reply: replies.Reply, session: Session, request: Request) -> None:
+        """Forget an expired session. Returns if the write was certainly not executed and may be sent anew (P25).
+
+        Raises: Refused, TooLarge if the store does not allow the write; SessionExpired if an earlier copy may have
+        run before the session expired; InternalError.
+        """
+        code = reply[0]
+        if code in REFUSALS:
+            raise refused(reply)
+        if code != replies.SESSION_EXPIRED:
+            raise InternalError(f"a write of session {session.id} was answered with code {code}")
+        if self._session is session:
+            self._session = None
+        if request.uncertain:
+            raise SessionExpired(
+                "the session expired before the outcome of the write was known: read before you continue"
+            )

@@ -1,0 +1,168 @@
+"""The parts that a client and its views share, and the keepalive that moves watches off a dead node (P20, P29)."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncGenerator
+from contextlib import suppress
+from typing import Any
+
+from paxoskv.client.events import WatchStream
+from paxoskv.client.transport import answers
+from paxoskv.client.transport.answers import SyncAnswer
+from paxoskv.client.transport.background import BackgroundTasks, Cleanups
+from paxoskv.client.transport.channel import Channel
+from paxoskv.client.transport.keeper import LeaseKeeper
+from paxoskv.client.transport.login import PLAIN
+from paxoskv.client.transport.session import Writer
+from paxoskv.errors import PaxoskvError, WrongLoop
+from paxoskv.net import protocol
+
+QUIET_S = 1.0
+"""After watches have received nothing for this long, their node is probed."""
+
+_PROOF_TIMEOUT_S = 3.0
+
+
+class WatchKeepalive:
+    """Sends an empty linearizable read while watches are open and receive nothing.
+
+    A node that is cut off refuses the read, and a stalled one does not answer. The channel leaves either, and the
+    watches resume on another node. A healthy node's answer gives the revision up to which the watches have all events.
+    """
+
+    def __init__(self, channel: Channel, background: BackgroundTasks) -> None:
+        self._channel = channel
+        self._background = background
+        self._loop = asyncio.get_running_loop()
+        self._keeping: asyncio.Task[None] | None = None
+
+    async def sync(self, deadline_s: float) -> SyncAnswer:
+        """Return the store's current revision, and record that the watches have all events up to it.
+
+        deadline_s: loop time. Raises: PaxoskvError.
+        """
+        channel = self._channel
+        request = channel.request(self._synced, deadline_s, False, protocol.SYNC, protocol.LINEARIZABLE)
+        answer: SyncAnswer = await channel.perform(request)
+        return answer
+
+    def open(self, stream: WatchStream) -> None:
+        """Start a watch, and the keepalive if it is the first. Raises: RuntimeError if the client is closed."""
+        if self._channel.closed_because:
+            raise RuntimeError(self._channel.closed_because)
+        streams = self._channel.streams
+        streams.open(stream)
+        if self._channel.connection is None:
+            self._channel.attention.set()
+        if self._keeping is None:
+            streams.confirmed_s = self._loop.time()
+            self._keeping = self._background.begin(self._keep(), "keepalive")
+
+    def close_stream(self, stream: WatchStream) -> None:
+        """End a watch."""
+        self._channel.streams.close(stream)
+        if not len(self._channel.streams) and self._keeping is not None:
+            self._keeping.cancel()
+            self._keeping = None
+
+    def refill(self, stream: WatchStream) -> None:
+        """The application has consumed some events of a watch."""
+        self._channel.streams.refill(stream)
+
+    def tell_progress(self, stream: WatchStream) -> None:
+        """Set a watch's `news` once, as soon as it has all events up to a later revision."""
+        self._channel.streams.tell_progress(stream)
+
+    async def _keep(self) -> None:
+        streams = self._channel.streams
+        while True:
+            quiet_s = self._loop.time() - streams.confirmed_s
+            if quiet_s < QUIET_S:
+                await asyncio.sleep(QUIET_S - quiet_s)
+                continue
+            with suppress(PaxoskvError):  # after a failure the channel tries another node
+                await self.sync(self._loop.time() + _PROOF_TIMEOUT_S)
+            streams.confirmed_s = self._loop.time()
+
+    def _synced(self, answer: tuple[Any, ...]) -> SyncAnswer:
+        checked = answers.sync_answer(answer)
+        self._channel.streams.on_progress(checked.revision, True)
+        return checked
+
+
+class Wire:
+    """The parts of a client that work in its event loop, once it is entered.
+
+    channel: sends and retries. writer: exactly once. keepalive: opens and closes watches. keeper: keeps leases alive.
+    cleanups: releases leases and queue items.
+    security: the TLS context and the login.
+    life: a generator that closes all of them when it is closed, which also happens when it is garbage collected.
+    """
+
+    __slots__ = (
+        "__weakref__",
+        "_pid",
+        "channel",
+        "cleanups",
+        "keepalive",
+        "keeper",
+        "life",
+        "loop",
+        "security",
+        "writer",
+    )
+
+    channel: Channel
+    writer: Writer
+    keepalive: WatchKeepalive
+    keeper: LeaseKeeper
+    cleanups: Cleanups
+
+    def __init__(self) -> None:
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self.security = PLAIN
+        self.life: AsyncGenerator[None, None] | None = None
+        self._pid = 0
+
+    def __reduce_ex__(self, protocol: Any) -> str | tuple[Any, ...]:
+        """Allow pickling a client that was not entered yet. Raises: TypeError for any other."""
+        if self.loop is not None:
+            raise TypeError(
+                "a connected client and its objects cannot be pickled: pass the endpoints and plain values, and"
+                " connect in the other process"
+            )
+        return super().__reduce_ex__(protocol)
+
+    def enter(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Bind the client to this event loop and this process."""
+        self.loop, self._pid = loop, os.getpid()
+
+    def refuse_fork(self) -> None:
+        """Refuse use in a forked child, where leases and caches are no longer updated.
+
+        Raises: RuntimeError, in such a child.
+        """
+        if self._pid and os.getpid() != self._pid:
+            raise RuntimeError("the client belongs to the process that forked this one: create a new one here")
+
+    def now_s(self) -> float:
+        """Return the loop's time. Every call of the client starts with this, so it also detects misuse.
+
+        Raises: WrongLoop in any other event loop, RuntimeError if the client is not entered.
+        """
+        running = asyncio.get_running_loop()
+        if running is not self.loop:
+            raise self._misuse()
+        return running.time()
+
+    def _misuse(self) -> RuntimeError:
+        if self.loop is None:
+            return RuntimeError(
+                "the client is not entered: use `async with paxoskv.connect(...) as kv`, or `await kv.open()`"
+            )
+        return WrongLoop(
+            "nothing was sent: the client was entered in another event loop, and works only there; "
+            "for several threads use `paxoskv.sync`, or connect once in each loop"
+        )

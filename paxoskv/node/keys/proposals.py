@@ -1,0 +1,464 @@
+"""Batching: groups commands into slots of the log, and answers their waiters."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain, repeat
+from operator import itemgetter
+
+from paxoskv.histogram import Histogram
+from paxoskv.kv.commands import CLOSE_SESSION, encode_batch
+from paxoskv.kv.gate import FEATURES, Decoded, Entry, admit_own, features_needed
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.replies import Reply
+from paxoskv.kv.schema import Command
+from paxoskv.kv.weights import WEIGHTY
+from paxoskv.net import protocol
+from paxoskv.node.answers import Sink, Waiter
+from paxoskv.node.keys.commit_delay import CommitDelay
+from paxoskv.node.replication.engine import Engine
+from paxoskv.node.replication.log_time import TELL_S, LogClock, LogTime
+from paxoskv.node.runtime.turns import CallLater, CallSoon
+from paxoskv.paxos.ballot import Ballot, NodeId, Slot
+
+Submitted = tuple[bytes, Command, Waiter, float]
+"""An encoded command, its decoded form, its waiter, and its arrival time."""
+
+HasRoom = Callable[[float], bool]
+"""Whether a quorum would get another batch soon. The argument is the usable share of the links' limit (P46)."""
+
+PIPELINED_COMMANDS = 256
+PIPELINED_BYTES = 64 << 10
+"""A batch with this many commands or bytes does not wait for the previous one."""
+
+LARGE_BYTES = 64 << 10
+"""A command of this size is queued separately and leaves part of the links to small ones, which overtake it (P46).
+"""
+
+LARGE_SHARE = 0.3
+
+LARGE_AGE_S = 0.25
+"""While a large command has been in flight for this long, no other is proposed: the links or disks are saturated."""
+
+LARGE_BACKLOG_BYTES = 4 << 20
+"""No large command is proposed while this much waits for the local disk. A quorum may not include that disk."""
+LARGE_BATCH_BYTES = 256 << 10
+"""Large commands share a slot up to this size."""
+
+WAIT_S_MAX = 2.0
+"""A command that was queued this long is refused: its client would soon give up, and learns that nothing ran (P33)."""
+
+WAITED_RETRY_MS = 250
+
+TIMED_COMMANDS = 4
+"""About this many commands of a batch are timed, so that timing stays cheap (P42)."""
+
+BATCH_WEIGHT_MS_MAX = 50.0
+"""A batch always takes one command, and takes more until applying it would last this long."""
+
+
+class Proposals:
+    """Makes one batch of all commands that arrive in one turn of the loop, or while the batch before is in flight.
+
+    bytes_in_flight: the size of the commands accepted and not yet answered. Beyond `bytes_max` the answer is OVERLOADED
+    (P33). So is the answer to a command that the links do not take within WAIT_S_MAX.
+    Log time: see `replication.log_time`. If there are leases or keys with a TTL, the first batch of a leadership
+    begins with a command that gives the log's age and extends leases, since they could not be renewed without a leader
+    (P18).
+    call_soon: runs a function at the end of this turn of the event loop. call_later: runs it after some seconds.
+    times: from the arrival of a command to its answer.
+    full_disks: why no quorum can vote, or None (P9).
+    who_lacks: see `Handshake`. Until it is set, every command that needs a feature is refused.
+    add_features: see `Upgrade.added_to`.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        limits: KvLimits,
+        bytes_max: int,
+        has_room: HasRoom,
+        clock: Callable[[], float],
+        call_soon: CallSoon,
+        call_later: CallLater,
+        log_time: LogTime,
+    ) -> None:
+        self._engine = engine
+        self._limits = limits
+        self._bytes_max = bytes_max
+        self._has_room = has_room
+        self._clock = clock
+        self._call_soon = call_soon
+        self._log_time = log_time
+        self._log_clock = LogClock(engine, clock, limits.session_idle_ms)
+        self._tell_s = 0.0
+        self.bytes_in_flight = 0
+        self.closing = False
+        self.who_lacks: Callable[[str], tuple[NodeId, bool] | None] = lambda feature: (engine.replica.node, False)
+        self.add_features: Callable[[list[Command], tuple[str, ...]], tuple[str, ...]] = lambda batch, needed: needed
+        self.full_disks: str | None = None
+        self.times = Histogram()
+        self._queue: deque[Submitted] = deque()
+        self._queue_bytes = 0
+        self._large: deque[Submitted] = deque()
+        self._pending: dict[Slot, list[Submitted]] = {}
+        self._in_flight: set[Slot] = set()
+        self._large_in_flight: dict[Slot, float] = {}
+        self._commit_delay = CommitDelay(call_later, self._flush)
+        self._ballot: Ballot | None = None
+        self._opening: Slot | None = None
+        self._is_heavy = False
+        self._may_be_heavy = False
+        self._flush_is_due = False
+        self._waits_for_room = False
+        self._drained = asyncio.Event()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing waits to be proposed or chosen."""
+        return not self._queue and not self._large and not self._pending
+
+    def submit(self, entry: Entry, waiter: Waiter) -> None:
+        """Take a command that has passed the gate. Only the leader's node calls this."""
+        if self.closing:
+            waiter.fail(protocol.SHUTTING_DOWN, "this node is shutting down: try another one")
+            return
+        if self.full_disks is not None:
+            waiter.fail(protocol.DISK_FULL, self.full_disks)
+            return
+        command, fields = entry
+        if FEATURES and fields.op > CLOSE_SESSION and not self._is_understood(fields, waiter):
+            return
+        size = len(command)
+        if self.bytes_in_flight + size > self._bytes_max:
+            waiter.fail(protocol.OVERLOADED, f"more than {self._bytes_max} bytes are in flight on this node")
+            return
+        self.bytes_in_flight += size
+        if size < LARGE_BYTES:
+            self._queue.append((command, fields, waiter, self._clock()))
+            self._queue_bytes += size
+            if not self._may_be_heavy:
+                self._may_be_heavy = fields.op in WEIGHTY
+        else:
+            self._drop_queued_copy(fields)
+            self._large.append((command, fields, waiter, self._clock()))
+        if not self._flush_is_due:
+            self._flush_soon()
+
+    def submit_puts(self, commands: Sequence[bytes], puts: list[Command], waiters: Iterable[Waiter]) -> None:
+        """Take what `gate.admit_puts` has let through, as `submit` would take each."""
+        size = sum(map(len, commands))
+        is_refusing = self.closing or self.full_disks is not None or self.bytes_in_flight + size > self._bytes_max
+        if is_refusing or size >= LARGE_BYTES or any(map(self.who_lacks, _features_of(puts))):
+            for command, put, waiter in zip(commands, puts, waiters, strict=True):
+                self.submit(Entry((command, put)), waiter)
+            return
+        self.bytes_in_flight += size
+        self._queue_bytes += size
+        self._queue += zip(commands, puts, waiters, repeat(self._clock()))
+        if not self._flush_is_due:
+            self._flush_soon()
+
+    def _is_understood(self, fields: Command, waiter: Waiter) -> bool:
+        """Whether all members can apply a command. If not, the waiter is failed with the remedy (P35)."""
+        for feature in sorted(features_needed(fields)):
+            if lacking := self.who_lacks(feature):
+                node, has_spoken = lacking
+                if has_spoken:
+                    why = f"node {node} runs a version that does not understand {feature}: upgrade it first"
+                    waiter.fail(protocol.BAD_REQUEST, why, 0)
+                else:
+                    why = f"node {node} has not yet announced whether it understands {feature}: start it, or remove it"
+                    waiter.unavailable(why)
+                return False
+        return True
+
+    def _drop_queued_copy(self, fields: Command) -> None:
+        """Drop the queued copy of a retried large command, so that it is sent once. Its client has left that route."""
+        for former in self._large:
+            command, queued, waiter, _ = former
+            if queued.session and (queued.session, queued.seq) == (fields.session, fields.seq):
+                self._large.remove(former)
+                self.bytes_in_flight -= len(command)
+                waiter.unknown("the same write arrived again by another route")
+                return
+
+    async def drain(self) -> None:
+        """Refuse new commands, and return when those accepted are answered."""
+        if self._engine.machine.has_time_limits:
+            self.advance()  # or the next start would give the time since the last batch back to every TTL
+        self.closing = True
+        self._drained.clear()
+        if not self.is_idle:
+            await self._drained.wait()
+
+    def advance(self) -> None:
+        """Propose an empty batch in an idle log, so that the votes for it record the commit slot in the journals."""
+        if self.is_idle and self._engine.replica.can_propose():
+            self._propose([])
+
+    def on_timer(self) -> None:
+        """Propose a bare advance of log time when it is due. Without TTLs, an idle log stays idle."""
+        self._check_full_disks()
+        self._reject_overdue()
+        if self._queue or self._large:  # the core accepts proposals again after a failed transfer
+            self._flush_soon()
+        clock, machine = self._log_clock, self._engine.machine
+        elapsed_ms = clock.elapsed_ms()  # at every tick, so that no time without a quorum goes unnoticed
+        expiry_ms = machine.next_expiry_ms
+        if expiry_ms is None or not self.is_idle or not self._engine.replica.can_propose():
+            return
+        if not clock.may_advance:
+            if machine.now_ms >= expiry_ms and not clock.is_needed_by(()):  # each slot removes more expired keys
+                self._propose([])
+        elif not clock.is_running or clock.is_due():
+            self._propose([])
+        elif machine.has_time_limits and self._clock() >= self._tell_s:
+            self._tell_s = self._clock() + TELL_S
+            self._log_time.say(machine.batch_slot, elapsed_ms)
+
+    def idle_s(self) -> float:
+        """Return how long `on_timer` can wait: until the next expiry, if no write is open."""
+        if not self.is_idle:
+            return 0.0
+        machine = self._engine.machine
+        expiry_ms = machine.next_expiry_ms if self._engine.leads else None
+        return math.inf if expiry_ms is None else (expiry_ms - machine.now_ms - self._log_clock.elapsed_ms()) / 1000
+
+    def _check_full_disks(self) -> None:
+        """While full disks prevent a quorum, fail the waiting commands and stop log time (P9, P18).
+
+        Commands that were already proposed may still be chosen, now or when there is space.
+        """
+        self.full_disks = self._engine.why_starved()
+        if self.full_disks is None:
+            return
+        now = self._clock()
+        self._log_clock.discard()
+        self._drop_queue(protocol.DISK_FULL, self.full_disks)
+        for slot, commands in list(self._pending.items()):
+            if commands[0][3] < now - WAIT_S_MAX:
+                del self._pending[slot]
+                self._in_flight.discard(slot)
+                self._large_in_flight.pop(slot, None)
+                self._fail_unknown(commands, self.full_disks)
+
+    def on_role(self) -> None:
+        """Handle a change of leadership. Commands proposed under the old one have an unknown outcome.
+
+        Queued commands were certainly not applied. They stay queued if this node still leads after a membership change.
+        """
+        if self._engine.leads and self._ballot == self._engine.ballot:
+            return
+        self._ballot = None
+        self._log_clock.is_running = False
+        self._opening = None
+        pending, self._pending = self._pending, {}
+        self._in_flight.clear()
+        self._large_in_flight.clear()
+        self._commit_delay.end()
+        for commands in pending.values():
+            self._fail_unknown(commands, "leadership was lost before the outcome was known: retry with the same number")
+        if self._engine.takes_writes:
+            self._flush_soon()
+        else:
+            self._drop_queue(protocol.UNAVAILABLE, "this node does not lead any more")
+        if self.is_idle:
+            self._drained.set()
+
+    def _fail_unknown(self, commands: list[Submitted], reason: str) -> None:
+        """Answer these commands with an unknown outcome."""
+        for command, _, waiter, _ in commands:
+            self.bytes_in_flight -= len(command)
+            waiter.unknown(reason)
+
+    def _drop_queue(self, status: int, reason: str) -> None:
+        """Fail all queued commands. They were not proposed, so they are certainly not applied."""
+        queue, self._queue, self._queue_bytes = [*self._queue, *self._large], deque(), 0
+        self._large.clear()
+        for command, _, waiter, _ in queue:
+            self.bytes_in_flight -= len(command)
+            waiter.fail(status, reason)
+
+    def on_chosen(self, slots: list[Slot]) -> None:
+        """Free the slots' room in the window, and propose the next batch without waiting for the state machine."""
+        if self.is_idle:
+            return
+        answered = 0
+        for slot in slots:
+            answered += len(self._pending.get(slot, ()))
+            self._large_in_flight.pop(slot, None)
+        self._in_flight.difference_update(slots)
+        if answered and not self._in_flight:
+            self._commit_delay.begin(answered + len(self._queue))
+        self._flush()
+
+    def on_applied(self, slot: Slot, replies: list[Reply]) -> None:
+        """Answer the commands in `slot`."""
+        commands = self._pending.pop(slot, None)
+        if commands is None:
+            return
+        if slot == self._opening:
+            replies = replies[1:]
+        assert len(commands) == len(replies), f"slot {slot}: {len(commands)} commands, {len(replies)} replies"
+        ballot, ok = self._ballot, protocol.OK
+        sinks: dict[Sink, None] = {}
+        for (command, _, waiter, _), reply in zip(commands, replies, strict=True):
+            self.bytes_in_flight -= len(command)
+            sink = waiter.sink
+            sink.answer(waiter.number, ok, ballot, reply)
+            sinks[sink] = None
+        for sink in sinks:  # so that the clients can work in parallel with this node
+            sink.flush()
+        self._record_latency(commands)
+        if self.closing and self.is_idle:
+            self._drained.set()
+
+    def _record_latency(self, answered: list[Submitted]) -> None:
+        """Record the latency of commands, given oldest first. In a large batch, samples stand for their neighbours."""
+        now, step = self._clock(), 1 + len(answered) // TIMED_COMMANDS
+        for at in range(0, len(answered), step):
+            self.times.record_s(now - answered[at][3], min(step, len(answered) - at))
+
+    def _flush_soon(self) -> None:
+        """Propose at the end of this turn of the loop, together with the other commands of the turn."""
+        self._flush_is_due = True
+        self._call_soon(self._flush)
+
+    def on_room(self) -> None:
+        """The links may have room again. Flush only if a batch waited for it, so that a turn still shares a slot."""
+        if self._waits_for_room and not self._flush_is_due:
+            self._flush_soon()
+
+    def _flush(self) -> None:
+        """Propose what is queued, as far as the window and the links allow."""
+        self._flush_is_due = self._waits_for_room = False
+        has_time = self._log_clock.may_advance  # the first batch then carries it for all that follow in this call
+        while (self._queue or self._large) and self._engine.replica.can_propose():
+            if self._is_heavy and (self._in_flight or self._large_in_flight):
+                return  # otherwise several slots would be applied in one turn of the loop
+            if self._large_is_next():
+                take = self._take_large
+            elif self._queue and self._is_worth_a_slot() and self._has_room(1.0):
+                take = self._take_batch
+            else:
+                self._waits_for_room = bool(self._large) or not self._has_room(1.0)
+                return
+            if not has_time and self._log_clock.is_needed_by(map(itemgetter(1), chain(self._queue, self._large))):
+                return  # until the open slots are chosen
+            self._propose(take())
+
+    def _large_is_next(self) -> bool:
+        """Whether a large command goes before the small ones: it came first, and links and disks have room for it."""
+        if not self._large or (self._queue and self._queue[0][3] < self._large[0][3]):
+            return False
+        now = self._clock()
+        if now - next(iter(self._large_in_flight.values()), now) > LARGE_AGE_S:
+            return False
+        return self._engine.backlog_bytes <= LARGE_BACKLOG_BYTES and self._has_room(LARGE_SHARE)
+
+    def _take_large(self) -> list[Submitted]:
+        """Take the oldest large commands that fit in one batch, one at least."""
+        commands, size = [self._large.popleft()], 0
+        weight_ms = self._engine.machine.weight_ms(commands[0][1])
+        bytes_max = min(LARGE_BATCH_BYTES, self._limits.batch_bytes_max)
+        while self._large and len(commands) < self._limits.batch_commands_max:
+            size += len(commands[-1][0])
+            weight_ms += self._engine.machine.weight_ms(self._large[0][1])
+            if size + len(self._large[0][0]) > bytes_max or weight_ms > BATCH_WEIGHT_MS_MAX:
+                break
+            commands.append(self._large.popleft())
+        self._is_heavy = weight_ms > BATCH_WEIGHT_MS_MAX
+        return commands
+
+    def _reject_overdue(self) -> None:
+        """Fail the commands that have been queued too long, because the links or disks cannot keep up."""
+        before_s = self._clock() - WAIT_S_MAX
+        for queue in (self._queue, self._large):
+            while queue and queue[0][3] < before_s:
+                command, _, waiter, _ = queue.popleft()
+                self.bytes_in_flight -= len(command)
+                self._queue_bytes -= len(command) if queue is self._queue else 0
+                waiter.fail(
+                    protocol.OVERLOADED,
+                    f"the links to a quorum had no room for it within {WAIT_S_MAX:g} s",
+                    WAITED_RETRY_MS,
+                )
+        if self.closing and self.is_idle:
+            self._drained.set()
+
+    def _is_worth_a_slot(self) -> bool:
+        """Whether to propose now: nothing of ours is in flight, or a batch is full enough to pay for its slot.
+
+        Otherwise the batch waits for the slot in flight, and later arrivals join it. Under load that halves the slots,
+        syncs and messages, and costs no more time than they would.
+        """
+        if len(self._queue) >= PIPELINED_COMMANDS or self._queue_bytes >= PIPELINED_BYTES:
+            return True
+        return not self._in_flight and not self._commit_delay.wants_more(len(self._queue))
+
+    def _propose(self, commands: list[Submitted]) -> None:
+        own = self._own_commands()
+        fields = list(map(itemgetter(1), (*own, *commands)))
+        elapsed_ms = self._log_clock.advance()
+        if self._ballot is None:
+            self._ballot = self._engine.ballot
+        features = _features_of(fields) if FEATURES else ()
+        features = self.add_features(fields, features)
+        encoded = list(map(itemgetter(0), (*own, *commands)))
+        value, decoded = encode_batch(elapsed_ms, encoded, features), Decoded(elapsed_ms, fields, features)
+        slot = self._engine.replica.next_slot
+        if own:
+            self._opening = slot
+        if commands:
+            self._pending[slot] = commands
+            if len(commands[0][0]) < LARGE_BYTES:
+                self._in_flight.add(slot)
+                self._commit_delay.end()
+            else:
+                self._large_in_flight[slot] = self._clock()
+        self._engine.propose(value, decoded)
+
+    def _own_commands(self) -> list[Entry]:
+        """Return the commands that start a leadership. They have no waiter.
+
+        A recovered slot that is not applied yet may hold a lease or a TTL that this node does not know of.
+        """
+        if self._ballot is not None:
+            return []
+        machine = self._engine.machine
+        may_have_limits = machine.has_time_limits or machine.applied_slot + 1 < self._engine.replica.next_slot
+        return [admit_own(self._log_time.first_command())] if may_have_limits else []
+
+    def _take_batch(self) -> list[Submitted]:
+        """Take the oldest commands that fit in one batch, one at least."""
+        limits, queue = self._limits, self._queue
+        if (
+            not self._may_be_heavy
+            and self._queue_bytes <= limits.batch_bytes_max
+            and len(queue) <= limits.batch_commands_max
+        ):  # the common case: all fit
+            self._queue, self._queue_bytes, self._is_heavy = deque(), 0, False
+            return [*queue]
+        size, weight_ms = 0, 0.0
+        commands: list[Submitted] = []
+        while queue and len(commands) < limits.batch_commands_max:
+            size += len(queue[0][0])
+            if commands and size > limits.batch_bytes_max:
+                break
+            weight_ms += self._engine.machine.weight_ms(queue[0][1])
+            if commands and weight_ms > BATCH_WEIGHT_MS_MAX:
+                break
+            commands.append(queue.popleft())
+            self._queue_bytes -= len(commands[-1][0])
+        self._is_heavy = weight_ms > BATCH_WEIGHT_MS_MAX
+        self._may_be_heavy = bool(queue)
+        return commands
+
+
+def _features_of(batch: Iterable[Command]) -> tuple[str, ...]:
+    """Return what every member has to understand for a batch."""
+    return tuple(sorted({feature for fields in batch if fields.op > CLOSE_SESSION for feature in fields.features()}))

@@ -1,0 +1,187 @@
+"""What a read waits for: the leader's confirmation (`ReadGate`), a revision (`RevisionWaits`), its turn (`Scans`)."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from heapq import heapify, heappop, heappush
+from typing import Any, NamedTuple
+
+from paxoskv.histogram import Histogram
+from paxoskv.node.answers import Waiter
+from paxoskv.node.replication.engine import Engine
+from paxoskv.node.runtime.turns import CallSoon
+
+Serve = Callable[[Waiter], object]
+
+TIMEOUT_S = 0.8
+"""A node that cannot serve a read within this time is cut off or far behind, and the client should try another. It is
+less than the second after which a client considers a silent node dead, so the client receives the reason."""
+
+Scan = Callable[[Waiter], int]
+"""Answers the waiter, and returns how many keys it looked at."""
+
+TURN_KEYS_MAX = 2_000
+
+
+class _Draft:
+    """An answer that has been computed but not sent."""
+
+    is_writable = True
+    fields: tuple[Any, ...]
+
+    def hold(self, work: Callable[[], object]) -> None:
+        """Run `work` at once, because a draft is always writable."""
+        work()
+
+    def answer(self, number: int, *fields: Any) -> None:
+        """Store the answer."""
+        self.fields = fields
+
+    def flush(self) -> None:
+        """Do nothing, because a draft is not sent."""
+
+
+class ReadGate:
+    """Holds linearizable reads until the core has confirmed that the state is fresh enough (a read index).
+
+    All reads of one turn of the event loop share a token, and all waiting tokens share one round of heartbeats. While
+    this node holds a lease, reads need no confirmation. times: the latency of confirmations.
+    """
+
+    def __init__(self, engine: Engine, call_soon: CallSoon) -> None:
+        """call_soon: runs a function at the end of this turn of the event loop."""
+        self._engine = engine
+        self._call_soon = call_soon
+        self._token = 0
+        self._turn: list[tuple[Serve, Waiter]] = []
+        self._held: dict[int, tuple[float, list[tuple[Serve, Waiter]]]] = {}
+        self.times = Histogram()
+
+    def submit(self, serve: Serve, waiter: Waiter) -> None:
+        """Call `serve(waiter)` when a linearizable read is allowed, or fail the waiter."""
+        if not self._turn:
+            self._call_soon(self._flush_turn)
+        self._turn.append((serve, waiter))
+
+    def submit_leased(self, serve: Serve, waiter: Waiter) -> None:
+        """As `submit`, but at once while this node has a lease (P24)."""
+        if self._engine.has_lease():
+            waiter.serve(partial(self._serve_leased, serve))
+        else:
+            self.submit(serve, waiter)
+
+    def on_reads(self, ready: list[int], failed: list[int]) -> None:
+        """Serve the reads whose tokens the core has confirmed, and fail those that it has given up."""
+        for token in ready:
+            since_s, reads = self._held.pop(token)
+            self.times.record_s(self._engine.clock() - since_s, len(reads))
+            for serve, waiter in reads:
+                waiter.serve(serve)
+        for token in failed:
+            for _, waiter in self._held.pop(token)[1]:
+                waiter.unavailable("no leader could confirm the read: retry, or read stale")
+
+    def _serve_leased(self, serve: Serve, waiter: Waiter) -> None:
+        """Compute the answer, check the lease, then reply. The lease may have expired meanwhile, as during a pause."""
+        draft = _Draft()
+        serve(Waiter(draft, waiter.number))
+        if self._engine.has_lease():
+            waiter.sink.answer(waiter.number, *draft.fields)
+        else:
+            self.submit(serve, waiter)
+
+    def _flush_turn(self) -> None:
+        self._token += 1
+        self._held[self._token], self._turn = (self._engine.clock(), self._turn), []
+        self._engine.read(self._token)
+
+
+class _Entry(NamedTuple):
+    """A read, and when it began to wait."""
+
+    least: int
+    serve: Serve
+    waiter: Waiter
+    since_s: float
+
+
+class RevisionWaits:
+    """Holds reads until this node has applied a revision, which gives "read your writes" through any node.
+
+    clock: monotonic seconds.
+    """
+
+    def __init__(self, engine: Engine, clock: Callable[[], float]) -> None:
+        self._engine = engine
+        self._clock = clock
+        self._number = 0
+        self._open: dict[int, _Entry] = {}
+        self._order: list[tuple[int, int]] = []
+        """A heap of (revision, number). A number that is no longer in `_open` has timed out."""
+
+    def submit(self, least: int, serve: Serve, waiter: Waiter) -> None:
+        """Call `serve(waiter)` once revision `least` is applied, or fail the waiter."""
+        if self._engine.machine.revision >= least:
+            waiter.serve(serve)
+            return
+        self._number += 1
+        self._open[self._number] = _Entry(least, serve, waiter, self._clock())
+        heappush(self._order, (least, self._number))
+
+    def on_applied(self) -> None:
+        """Slots were applied."""
+        while self._order and self._order[0][0] <= self._engine.machine.revision:
+            entry = self._open.pop(heappop(self._order)[1], None)
+            if entry is not None:
+                entry.waiter.serve(entry.serve)
+
+    def on_timer(self) -> None:
+        """Fail the reads that have timed out, oldest first."""
+        before_s = self._clock() - TIMEOUT_S
+        while self._open:
+            number, oldest = next(iter(self._open.items()))
+            if oldest.since_s > before_s:
+                break
+            del self._open[number]
+            revision = self._engine.machine.revision
+            oldest.waiter.unavailable(f"this node has applied revision {revision} and not yet {oldest.least}")
+        if len(self._order) > 2 * len(self._open):
+            self._order = [(entry.least, number) for number, entry in self._open.items()]
+            heapify(self._order)
+
+
+class Scans:
+    """Runs confirmed reads of many keys in small steps, so that they do not block the event loop (P42).
+
+    Scans run in order. A turn ends with the scan that brings it to TURN_KEYS_MAX keys.
+    call_soon: runs a function at the end of this turn of the event loop.
+    """
+
+    def __init__(self, call_soon: CallSoon) -> None:
+        self._call_soon = call_soon
+        self._queue: deque[tuple[Scan, Waiter]] = deque()
+        self._is_due = False
+
+    def submit(self, scan: Scan, waiter: Waiter) -> None:
+        """Queue `scan(waiter)`. It runs only while the connection has room for its answer (H5)."""
+        self._queue.append((scan, waiter))
+        self._run_soon()
+
+    def _run_soon(self) -> None:
+        if not self._is_due:
+            self._is_due = True
+            self._call_soon(self._run)
+
+    def _run(self) -> None:
+        self._is_due = False
+        left = TURN_KEYS_MAX
+        while self._queue and left > 0:
+            scan, waiter = self._queue.popleft()
+            if waiter.sink.is_writable:
+                left -= 1 + scan(waiter)
+            else:
+                waiter.sink.hold(partial(self.submit, scan, waiter))
+        if self._queue:
+            self._run_soon()

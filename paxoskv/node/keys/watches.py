@@ -1,0 +1,295 @@
+"""Feeds the watches of a node from its applied log: in order, without gaps or duplicates, and at little cost to writes.
+
+Most watches are *level*: they are at the end of the history, and together receive the events of each turn of the loop.
+The others catch up with them, see `UnsyncedWatches`. If the history is compacted before a watch has received it, the
+watch ends with COMPACTED (P29). No memory is spent on clients that do not read (P33). Sending leaves half of the loop's
+time to writes, see `Throttle`. A connection gets one message for all its watches of the same keys, see `Group`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from paxoskv.kv.history import Compacted
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.rights import READ
+from paxoskv.kv.snapshot import EVENT_BYTES_MAX, EVENTS_MAX
+from paxoskv.net import protocol
+from paxoskv.net.protocol import ProtocolError
+from paxoskv.node.answers import Waiter, denial
+from paxoskv.node.keys.watch_groups import Cohort, Subscriber, Subscription, UnsyncedWatches, Watch
+from paxoskv.node.replication.freshness import Freshness
+from paxoskv.node.runtime.turns import Turns
+
+PROGRESS_S = 2.0
+PROGRESS_REVISIONS_MIN = 64
+"""The fewest revisions between two progress messages, however short the history is."""
+SYNC_PROGRESS_S = 0.25
+"""A client that waits for a sync considers a node dead if it is silent for a second."""
+REST_S_MAX = 1.0
+"""The longest pause of a `Throttle`. Work that seems to take longer was interrupted, as by a suspended machine."""
+
+
+class TooManyWatches(Exception):
+    """There is no room for another watch."""
+
+
+class Watches:
+    """All watches of a node.
+
+    watches_max, own_watches_max: on this node, and on one connection. clock: monotonic seconds.
+    """
+
+    def __init__(
+        self,
+        machine: Machine,
+        freshness: Freshness,
+        turns: Turns,
+        clock: Callable[[], float],
+        watches_max: int,
+        own_watches_max: int,
+    ) -> None:
+        self._machine = machine
+        self._freshness = freshness
+        self._clock = clock
+        self._watches_max = watches_max
+        self._own_watches_max = own_watches_max
+        self._subscriptions: dict[Subscriber, Subscription] = {}
+        self._syncing: dict[Subscription, None] = {}
+        self._level = Cohort((1, 0))
+        self._throttle = Throttle(self._step, turns, clock)
+        self._late = UnsyncedWatches(machine, self._throttle.run_soon)
+        self._count = 0
+        self._marked = self._marked_bytes = 0
+        self._marked_s = 0.0
+        self._reassured_s = 0.0
+
+    def __len__(self) -> int:
+        return self._count
+
+    @property
+    def behind(self) -> int:
+        """The number of watches that have not caught up with the state."""
+        return sum(subscription.behind for subscription in self._subscriptions.values())
+
+    # Requests from connections
+
+    def begin(self, sink: Subscriber, number: int, start: bytes, end: bytes, from_revision: int, options: int) -> None:
+        """Start a watch of start <= key < end at a revision. 0 means the revision after the current one.
+
+        Raises: Compacted, TooManyWatches; ProtocolError if the connection has a watch with this number.
+        """
+        subscription = self._subscriptions.get(sink) or Subscription(sink)
+        self._check_room(subscription, number)
+        present = self._machine.revision
+        position = (from_revision or present + 1, 0)
+        if position[0] <= self._machine.compacted_revision:
+            raise Compacted(position[0], self._machine.compacted_revision)
+        self._subscriptions[sink] = subscription
+        watch = subscription.watches[number] = Watch(subscription, number, start, end, options, position)
+        self._count += 1
+        if not self._level:
+            self._level.position = (present + 1, 0)
+        if position >= self._level.position:
+            self._level.join(watch)
+        else:
+            self._late.add(watch)
+        self._throttle.run_soon()
+
+    def cancel(self, sink: Subscriber, number: int) -> bool:
+        """End a watch; return whether there was one of this number."""
+        subscription = self._subscriptions.get(sink)
+        watch = subscription.watches.get(number) if subscription else None
+        if watch is not None:
+            self._end(watch)
+        return watch is not None
+
+    def sync(self, sink: Subscriber, revision: int, answer: Callable[[], None]) -> None:
+        """Call `answer` once the watches of a connection have received everything up to `revision`."""
+        subscription = self._subscriptions.get(sink)
+        if subscription is None:
+            answer()
+            return
+        subscription.syncs.append((revision, answer))
+        self._syncing[subscription] = None
+        self._throttle.run_soon()
+
+    def end_denied(self) -> None:
+        """End the watches whose users may no longer read all their keys. Call this when users or roles have changed."""
+        rights = self._machine.rights
+        for subscription in list(self._subscriptions.values()):
+            user = Waiter(subscription.sink, 0).user
+            for watch in list(subscription.watches.values()):
+                if not rights.allows(user, READ, watch.start, watch.end):
+                    self._end(watch)
+                    subscription.sink.push(protocol.encode(watch.number, protocol.DENIED, denial(user), 0))
+
+    def forget(self, sink: Subscriber) -> None:
+        """End the watches of a connection that has closed."""
+        subscription = self._subscriptions.get(sink)
+        if subscription is not None:
+            self._syncing.pop(subscription, None)
+            subscription.syncs.clear()
+            for watch in list(subscription.watches.values()):
+                self._end(watch)
+            self._subscriptions.pop(sink, None)
+
+    def _check_room(self, subscription: Subscription, number: int) -> None:
+        if number in subscription.watches:
+            raise ProtocolError(f"watch number {number} is already in use")
+        if len(subscription.watches) >= self._own_watches_max:
+            raise TooManyWatches(f"a connection may have at most {self._own_watches_max} watches: close some")
+        if self._count >= self._watches_max:
+            raise TooManyWatches(f"this node serves at most {self._watches_max} watches: try another one")
+
+    def _end(self, watch: Watch) -> None:
+        if watch.is_behind:
+            self._late.remove(watch)
+        elif watch.cohort is not None:
+            watch.cohort.leave(watch)
+        subscription = watch.subscription
+        del subscription.watches[watch.number]
+        self._count -= 1
+        if not subscription.watches and not subscription.syncs:
+            del self._subscriptions[subscription.sink]
+
+    # Sending events
+
+    def on_applied(self) -> None:
+        """A slot was applied."""
+        if self._count and self._level:
+            self._throttle.run_soon()
+
+    def on_timer(self) -> None:
+        """Some milliseconds have passed."""
+        if self._subscriptions and self._clock() - self._marked_s >= PROGRESS_S:
+            self._mark()
+        if self._syncing and self._clock() - self._reassured_s >= SYNC_PROGRESS_S:
+            self._reassure()
+
+    def _step(self) -> None:
+        """Send one page to the level watches, and one to those that are behind."""
+        if self._level:
+            self._tell_level()
+        else:
+            self._level.position = (self._machine.revision + 1, 0)
+        if not self._late.is_idle:
+            self._tell_late()
+        for subscription in list(self._syncing):
+            self._answer_syncs(subscription)
+        if self._is_mark_due():
+            self._mark()
+        if not self._late.is_idle or (self._level and self._level.position[0] <= self._machine.revision):
+            self._throttle.run_soon()
+
+    def _tell_level(self) -> None:
+        try:
+            for watch in self._level.tell(self._machine, self._machine.revision):
+                self._late.add(watch)
+        except Compacted as compacted:
+            self._end_overtaken(self._level, compacted)
+
+    def _tell_late(self) -> None:
+        try:
+            self._late.tell(self._level)
+        except Compacted as compacted:
+            assert self._late.cohort is not None, "nobody was told of anything"
+            self._end_overtaken(self._late.cohort, compacted)
+
+    def _end_overtaken(self, cohort: Cohort, compacted: Compacted) -> None:
+        """End the watches of a cohort that would miss compacted events, and send them COMPACTED."""
+        revision = compacted.compacted_revision
+        rest = protocol.encode_part(protocol.COMPACTED, f"the watch was too slow: {compacted}", 0, revision)
+        for watch in cohort.overtaken(revision):
+            self._end(watch)
+            watch.sink.push(protocol.complete(watch.number, rest, 4))
+        cohort.position = (revision + 1, 0)
+
+    # Progress messages
+
+    def _is_told(self, subscription: Subscription, revision: int) -> bool:
+        return not subscription.behind and (not subscription.watches or self._level.position[0] > revision)
+
+    def _answer_syncs(self, subscription: Subscription) -> None:
+        syncs, subscription.syncs = subscription.syncs, []
+        for revision, answer in syncs:
+            if self._is_told(subscription, revision):
+                answer()
+            else:
+                subscription.syncs.append((revision, answer))
+        if not subscription.syncs:
+            del self._syncing[subscription]
+
+    def _is_mark_due(self) -> bool:
+        """Return whether the last progress message is as close to the oldest revision in the history as to the newest.
+
+        A client that resumes from it would soon find it compacted, although none of its keys has changed (P29). A
+        restarted node has only the history that is in its snapshot.
+        """
+        if self._machine.told_bytes - self._marked_bytes >= EVENT_BYTES_MAX // 4:
+            return True
+        told, compacted = self._level.position[0] - 1, self._machine.compacted_revision
+        return told - self._marked >= max(PROGRESS_REVISIONS_MIN, min(self._marked - compacted, EVENTS_MAX // 4))
+
+    def _mark(self) -> None:
+        """Send a progress message to the connections that are level."""
+        self._marked, self._marked_s = self._level.position[0] - 1, self._clock()
+        self._marked_bytes = self._machine.told_bytes
+        payload = protocol.encode(0, protocol.PROGRESS, self._marked, self._freshness.age_ms())
+        for sink, subscription in self._subscriptions.items():
+            if subscription.watches and not subscription.behind and sink.is_writable:
+                sink.push(payload)
+
+    def _reassure(self) -> None:
+        """Send a progress message to the connections that wait for a sync.
+
+        A connection that is catching up through a long history with few matching events would otherwise receive
+        nothing.
+        """
+        self._reassured_s, age_ms = self._clock(), self._freshness.age_ms()
+        for subscription in self._syncing:
+            if subscription.watches and subscription.sink.is_writable:
+                next_revision, _ = min(
+                    [self._level.position, *[watch.place for watch in subscription.watches.values()]]
+                )
+                subscription.sink.push(protocol.encode(0, protocol.PROGRESS, next_revision - 1, age_ms))
+
+
+class Throttle:
+    """Runs work at the end of the turn in which it is requested, then pauses for as long as the work took.
+
+    So the work takes at most half of the event loop's time, and a write waits for at most one run. Requests during the
+    pause accumulate, and are served in one larger and cheaper run. clock: monotonic seconds.
+    """
+
+    def __init__(self, work: Callable[[], None], turns: Turns, clock: Callable[[], float]) -> None:
+        self._work = work
+        self._turns = turns
+        self._clock = clock
+        self._is_wanted = False
+        self._is_due = False
+        self._rests_until_s = 0.0
+
+    def run_soon(self) -> None:
+        """Request a run. The work itself may call this too."""
+        self._is_wanted = True
+        if not self._is_due:
+            self._schedule()
+
+    def _schedule(self) -> None:
+        self._is_due = True
+        rest_s = self._rests_until_s - self._clock()
+        if rest_s > 0:
+            self._turns.call_later(rest_s, self._run)
+        else:
+            self._turns.call_soon(self._run)
+
+    def _run(self) -> None:
+        self._is_wanted = False
+        began_s = self._clock()
+        self._work()
+        ended_s = self._clock()
+        self._rests_until_s = ended_s + min(ended_s - began_s, REST_S_MAX)
+        self._is_due = False
+        if self._is_wanted:
+            self._schedule()

@@ -1,0 +1,260 @@
+"""Transfers leadership, at a client's request or because this node is shutting down (P37).
+
+Any node accepts the request and forwards it to the leader. The leader asks the successor whether it could lead, and
+keeps working until it has the answer. Then it hands over, which takes about as long as a write
+(`paxoskv.paxos.transfer`). The node that has the request sees for itself when the successor leads. The leader only
+reports failures.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable, Collection
+from functools import partial
+from typing import Any, NamedTuple, Protocol
+
+from paxoskv.net import protocol
+from paxoskv.net.checks import number
+from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.stream import Act
+from paxoskv.node.answers import Waiter
+from paxoskv.node.replication.engine import Engine
+from paxoskv.paxos.ballot import NodeId
+
+log = logging.getLogger(__name__)
+
+FEATURE = "transfer"
+"""A node must announce this before it is asked to hand over or to take over (P35)."""
+
+ANSWER_S = 0.5
+"""A peer that does not say within this time whether it could lead is not chosen as successor."""
+
+WISH_S = 3.0
+"""A request fails after this time, and the client may repeat it. A message may have been lost."""
+
+
+class Links(Protocol):
+    """The part of the mesh that this module uses."""
+
+    @property
+    def peers(self) -> Collection[NodeId]:
+        """All other members."""
+
+    @property
+    def connected(self) -> Collection[NodeId]:
+        """The peers to which frames can be sent now."""
+
+    def forward(self, leader: NodeId, number: int, command: bytes) -> bool:
+        """Forward a client's write. Return whether it was sent and a connection for the answer exists."""
+
+    def understands(self, peer: NodeId, feature: str) -> bool:
+        """Return whether a peer has announced a feature."""
+
+    def ask_transfer(self, peer: NodeId, successor: NodeId) -> None:
+        """Ask a leader to hand over to `successor`, or `successor` itself whether it could lead."""
+
+    def answer_transfer(self, peer: NodeId, successor: NodeId, why_not: str) -> None:
+        """Answer `ask_transfer`. An empty `why_not` means yes."""
+
+
+class _Request(NamedTuple):
+    """A client's request that `successor` should lead. leader: the node that was asked to hand over."""
+
+    successor: NodeId
+    leader: NodeId
+    waiter: Waiter
+    until_s: float
+
+
+class _Attempt:
+    """A leader's attempt to hand over to one of `asked`. trying: the node that is taking over now."""
+
+    def __init__(self, asked: Collection[NodeId], until_s: float) -> None:
+        self.asked = set(asked)
+        self.until_s = until_s
+        self.able: deque[NodeId] = deque()
+        self.trying: NodeId | None = None
+        self.why_not: dict[NodeId, str] = {}
+
+    def may_bring(self, successor: NodeId) -> bool:
+        """Return whether this attempt can still make `successor` the leader."""
+        return successor == self.trying or successor in self.asked or successor in self.able
+
+
+class Transfers:
+    """The pending requests for a transfer of leadership, and the leader's current attempt."""
+
+    def __init__(self, engine: Engine, links: Links, clock: Callable[[], float]) -> None:
+        self._engine = engine
+        self._links = links
+        self._clock = clock
+        self._wishes: list[_Request] = []
+        self._asking: dict[NodeId, set[NodeId]] = {}
+        self._attempt: _Attempt | None = None
+        self._settled = asyncio.Event()
+        self._is_leaving = False
+
+    # Clients
+
+    def understand(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act:
+        """Return the action for a TRANSFER request. Raises: ProtocolError."""
+        if len(request) != 3:
+            raise ProtocolError(f"a transfer has 3 items, not {len(request)}")
+        return partial(self._wish, number(request[2]), waiter)
+
+    def _wish(self, successor: NodeId, waiter: Waiter) -> None:
+        replica, members = self._engine.replica, sorted([self._engine.replica.node, *self._links.peers])
+        leader = replica.leader
+        if successor not in members:
+            known = ", ".join(map(str, members))
+            waiter.fail(protocol.BAD_REQUEST, f"node {successor} is not a member of this cluster, which has {known}", 0)
+        elif leader is None:
+            waiter.unavailable("no leader is known here: a quorum is missing, or an election is under way")
+        elif leader == successor:
+            waiter.sink.answer(waiter.number, protocol.OK, replica.ballot)
+        elif not self._engine.leads and (why_not := self._why_not_asked(leader)):
+            waiter.unavailable(f"node {leader} leads, and cannot be asked to hand over: {why_not}")
+        else:
+            self._wishes.append(_Request(successor, leader, waiter, self._clock() + WISH_S))
+            if self._engine.leads:
+                self._begin([successor])
+            else:
+                self._links.ask_transfer(leader, successor)
+
+    # Peers
+
+    def on_asked(self, peer: NodeId, successor: NodeId) -> None:
+        """Handle a peer that asks whether this node could lead, or that forwards a client's request to hand over."""
+        replica = self._engine.replica
+        if successor == replica.node:
+            why_not = "it is shutting down" if self._is_leaving else replica.why_not_leading(self._engine.clock())
+            self._links.answer_transfer(peer, successor, why_not or "")
+        elif not self._engine.leads:
+            self._links.answer_transfer(peer, successor, f"node {replica.node} does not lead any more")
+        elif successor in self._links.peers:
+            self._asking.setdefault(successor, set()).add(peer)
+            self._begin([successor])
+
+    def on_answered(self, peer: NodeId, successor: NodeId, why_not: str) -> None:
+        """Handle a peer's answer to whether it could lead, or the leader's reason for not handing over."""
+        attempt = self._attempt
+        if not self._engine.leads:
+            self._refuse(successor, peer, why_not)
+        elif attempt is not None and successor == peer and peer in attempt.asked:
+            attempt.asked.remove(peer)
+            if why_not:
+                attempt.why_not[peer] = why_not
+            else:
+                attempt.able.append(peer)
+            self._go_on(attempt)
+
+    def on_broken(self, peer: NodeId) -> None:
+        """A connection with `peer` ended: its answer may be lost."""
+        self.on_answered(peer, peer, "its connection has just ended")
+        for wish in self._take(lambda wish: wish.leader == peer):
+            wish.waiter.unavailable(f"the connection with node {peer}, which leads, has just ended")
+
+    # Local events
+
+    def on_role(self) -> None:
+        """The role or the known leader changed."""
+        if not self._engine.leads:
+            self._attempt = None
+            self._asking.clear()
+        replica = self._engine.replica
+        leader = replica.leader
+        if leader is None:
+            return
+        self._settled.set()
+        for wish in self._take(lambda wish: wish.leader != leader):
+            if wish.successor == leader:
+                wish.waiter.sink.answer(wish.waiter.number, protocol.OK, replica.ballot)
+            else:
+                wish.waiter.unavailable(f"node {leader} was elected meanwhile")
+
+    def on_timer(self) -> None:
+        """Some milliseconds have passed."""
+        if self._attempt is not None:
+            self._go_on(self._attempt)
+        if self._wishes:
+            now = self._clock()
+            for wish in self._take(lambda wish: wish.until_s < now):
+                wish.waiter.unavailable(f"no news of the transfer to node {wish.successor} for {WISH_S:g} s")
+
+    async def give_away(self) -> None:
+        """Hand over to any peer that can lead. Return when one leads, or when none can."""
+        self._is_leaving, is_tried = True, not self._links.peers
+        while self._engine.leads and not is_tried:
+            self._settled.clear()
+            if self._attempt is None:
+                is_tried = True
+                self._begin(self._links.peers)
+            await self._settled.wait()
+
+    def stay(self) -> None:
+        """Accept leadership again after `give_away`."""
+        self._is_leaving = False
+
+    # The leader
+
+    def _begin(self, successors: Collection[NodeId]) -> None:
+        """Ask the successors whether they could lead. Only one attempt runs at a time."""
+        if self._attempt is not None:
+            others = [successor for successor in successors if not self._attempt.may_bring(successor)]
+            self._end_wishes(dict.fromkeys(others, "another node is taking over just now"))
+            return
+        self._attempt = attempt = _Attempt(successors, self._clock() + ANSWER_S)
+        for successor in successors:
+            if why_not := self._why_not_asked(successor):
+                attempt.asked.remove(successor)
+                attempt.why_not[successor] = why_not
+            else:
+                self._links.ask_transfer(successor, successor)
+        self._go_on(attempt)
+
+    def _go_on(self, attempt: _Attempt) -> None:
+        """Hand over to the next node that can lead, or report why there is none."""
+        if self._engine.replica.successor is not None:
+            return
+        if attempt.trying is not None:
+            attempt.why_not[attempt.trying] = "it did not take over in time"
+            attempt.trying = None
+        if attempt.able:
+            attempt.trying = attempt.able.popleft()
+            log.info("handing over", extra={"successor": attempt.trying})
+            self._engine.hand_over(attempt.trying)
+        elif not attempt.asked or self._clock() > attempt.until_s:
+            attempt.why_not.update(dict.fromkeys(attempt.asked, "it does not answer"))
+            self._attempt = None
+            log.warning("no node takes over", extra={"reasons": attempt.why_not})
+            self._end_wishes(attempt.why_not)
+            self._settled.set()
+
+    def _end_wishes(self, why_not: dict[NodeId, str]) -> None:
+        """Fail the local and forwarded requests for these successors, each with its reason."""
+        for successor, reason in why_not.items():
+            self._refuse(successor, self._engine.replica.node, reason)
+            for peer in self._asking.pop(successor, ()):
+                self._links.answer_transfer(peer, successor, reason)
+
+    def _refuse(self, successor: NodeId, leader: NodeId, why_not: str) -> None:
+        """Fail the requests of this node's clients that asked `leader` to hand over to `successor`."""
+        for wish in self._take(lambda wish: (wish.successor, wish.leader) == (successor, leader)):
+            text = f"node {successor} cannot take over: {why_not}. Node {leader} remains the leader"
+            wish.waiter.fail(protocol.NOT_TRANSFERRED, text, 0)
+
+    def _take(self, is_due: Callable[[_Request], bool]) -> list[_Request]:
+        """Remove and return the requests that match."""
+        due = [wish for wish in self._wishes if is_due(wish)]
+        self._wishes = [wish for wish in self._wishes if not is_due(wish)]
+        return due
+
+    def _why_not_asked(self, peer: NodeId) -> str:
+        """Return why a peer cannot be asked for anything, "" if it can."""
+        if peer not in self._links.connected:
+            return "it is not connected"
+        if not self._links.understands(peer, FEATURE):
+            return "its version does not support transfers: upgrade it"
+        return ""

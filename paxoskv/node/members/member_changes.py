@@ -1,0 +1,379 @@
+"""Lists the members, changes them on the leader, and stops this node when it has been removed (P17).
+
+A change takes effect some slots after its own. It has *settled* when a phase-2 quorum of the new members durably knows
+all slots before that point. After that, the former members are not needed. Until then no other change is made, and a
+removed node keeps running. A node that does not know whether the last change has settled asks its peers. Meanwhile the
+leader proposes empty batches, because the fact that a slot was chosen becomes durable with later votes.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection
+from functools import partial
+from typing import Any, Protocol
+
+from paxoskv.kv import replies
+from paxoskv.kv.commands import BadCommand, change_members
+from paxoskv.kv.gate import admit_own
+from paxoskv.kv.members import FORMER, LEARNER, VOTER, Change, Member
+from paxoskv.net import protocol
+from paxoskv.net.addresses import why_no_address
+from paxoskv.net.checks import items, number, text
+from paxoskv.net.protocol import ProtocolError
+from paxoskv.net.stream import Act
+from paxoskv.node.answers import Sink, Waiter
+from paxoskv.node.keys.proposals import Proposals
+from paxoskv.node.keys.reads import Reads
+from paxoskv.node.members import tolerance
+from paxoskv.node.members.tolerance import Views
+from paxoskv.node.peers.handshake import REMOVED_REMEDY, Handshake
+from paxoskv.node.replication.engine import Engine
+from paxoskv.node.replication.membership import (
+    ADD,
+    FEATURE,
+    MOVE,
+    PROMOTE,
+    ChangeRequest,
+    Membership,
+    PlannedChange,
+    Refused,
+    plan,
+    tidying,
+    why_not_able,
+)
+from paxoskv.node.runtime.exits import NodeFailure, Quarantined, Removed
+from paxoskv.paxos.ballot import NodeId, Slot
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 0.1
+
+BEHIND_MAX = 256
+"""A member that is at most this many slots behind catches up at once, even under load."""
+
+
+class Links(tolerance.Links, Protocol):
+    """The part of the mesh that this module uses."""
+
+    @property
+    def connected(self) -> Collection[NodeId]:
+        """The peers to which frames can be sent now."""
+
+    def tell_settled(self, slot: Slot, peer: NodeId | None = None) -> None:
+        """Send a peer the slot up to which this node durably knows the log.
+
+        Without `peer`, send it to all, which reply.
+        """
+
+
+class MemberChanges:
+    """Serves requests about members, and drives each change until it has settled.
+
+    founding: the members before the first change. fail: stops the node. durable_slot: returns the slot up to which all
+    chosen values are durable here. is_well: whether this node is healthy. views: which members can reach one another.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        proposals: Proposals,
+        reads: Reads,
+        handshake: Handshake,
+        links: Links,
+        founding: Membership,
+        durable_slot: Callable[[], Slot],
+        fail: Callable[[NodeFailure], None],
+        is_well: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self._engine = engine
+        self._proposals = proposals
+        self._reads = reads
+        self._handshake = handshake
+        self._links = links
+        self._founding = founding
+        self._durable_slot = durable_slot
+        self._fail = fail
+        self._durable: dict[NodeId, Slot] = {}
+        self.views = Views(engine.replica.node, lambda: engine.replica.quorums, self._is_able, is_well, links)
+        self._own_wish = _OwnRequest()
+
+    @property
+    def handlers(self) -> dict[int, Callable[[tuple[Any, ...], Waiter, Any], Act | None]]:
+        """The handlers of requests about members."""
+        return {protocol.MEMBERS: self._understand_question, protocol.CHANGE: self._understand_wish}
+
+    # The progress of a change
+
+    def look(self) -> None:
+        """Advance the latest change. To be called every LOOK_S."""
+        if changes := self._engine.machine.members:
+            self._look(changes[-1])
+
+    def _look(self, last: Change) -> None:
+        own = next((member for member in last.members if member.node == self._engine.replica.node), None)
+        if not self._has_settled(last):
+            self._links.tell_settled(self._durable_slot())
+            self._proposals.advance()
+        elif own is not None and own.part == FORMER:
+            if any(member.address == own.address and member.part != FORMER for member in last.members):
+                # Its disk came back too late. The quarantine lets `rejoin` take the place that is kept for it.
+                self._fail(Quarantined(f"node {own.node} was replaced at its own address: {REMOVED_REMEDY}"))
+            else:
+                self._fail(Removed(f"node {own.node} was removed from the cluster"))
+        elif self._engine.leads and not self._own_wish.is_open:
+            able = {member.node for member in last.members if self._is_able(member.node)}
+            if wish := tidying(last.members, able):
+                former = self._own_wish.why_not
+                self._wish(wish)
+                if (why_not := self._own_wish.why_not) not in ("", former):
+                    log.warning("two members still share an address", extra={"reason": why_not})
+
+    def renew(self, node: NodeId) -> tuple[str, NodeId]:
+        """Replace `node` with a new member, because the process at its address has lost its directory.
+
+        Return why the new member does not exist yet, and the leader, or 0 if that is unknown. Each call takes the next
+        step, wherever an earlier attempt was interrupted.
+        """
+        leader = self._engine.replica.leader or 0
+        member = next((one for one in self._known().members if one.node == node), None)
+        if member is None or self._own_wish.is_open:
+            return "another change of members is under way", leader
+        self._wish(ChangeRequest(ADD, 0, member.address, node))
+        return self._own_wish.why_not or f"a new member takes the place of node {node}, whose directory is lost", leader
+
+    @property
+    def predecessor(self) -> NodeId | None:
+        """The member whose place this node is still taking at the same address, or None.
+
+        Until that change has settled, the cluster counts on the lost directory, and tolerates one failure less.
+        """
+        node, roll = self._engine.replica.node, self._handshake.roster.latest
+        members = [Member._make(member) for member in roll.members]
+        address = next((member.address for member in members if member.node == node), None)
+        earlier = [member for member in members if member.address == address and member.node < node]
+        changes = self._engine.machine.members
+        has_settled = bool(changes) and changes[-1].slot == roll.slot and self._has_settled(changes[-1])
+        return next((member.node for member in earlier if member.part != FORMER or not has_settled), None)
+
+    def _wish(self, wish: ChangeRequest) -> None:
+        """Request a change as a client would."""
+        self._own_wish = _OwnRequest(is_open=True)
+        self._carry_out(wish, False, Waiter(self._own_wish, 0))
+
+    def _has_settled(self, last: Change) -> bool:
+        replica = self._engine.replica
+        known = {**self._durable, replica.node: self._durable_slot()}
+        quorums = PlannedChange(last.phase2, last.members, 0).quorums
+        return quorums.is_phase2([node for node in quorums.members if known.get(node, 0) >= last.first_slot - 1])
+
+    def on_settled(self, peer: NodeId, slot: Slot, asks: bool) -> None:
+        """Record that a peer durably knows the log up to `slot`, and reply with our own slot if it asks."""
+        self._durable[peer] = slot
+        if asks:
+            self._links.tell_settled(self._durable_slot(), peer)
+
+    # Listing the members
+
+    def _understand_question(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act:
+        _, _, mode = items(request, 3)
+        if mode not in (protocol.LINEARIZABLE, protocol.STALE):
+            raise ProtocolError("the members are read in mode LINEARIZABLE or STALE")
+        return partial(self._reads.read, mode, 0, self._tell, waiter)
+
+    def _known(self) -> Membership:
+        changes = self._engine.machine.members
+        if not changes:
+            return self._founding
+        return Membership(changes[-1].phase2, changes[-1].highest, changes[-1].members)
+
+    def _tell(self, waiter: Waiter) -> None:
+        known, changes = self._known(), self._engine.machine.members
+        has_settled = not changes or self._has_settled(changes[-1])
+        self._answer(waiter, PlannedChange(known.phase2, known.members, 0), has_settled)
+
+    def _answer(self, waiter: Waiter, planned: PlannedChange, has_settled: bool) -> None:
+        rows = [(*member[:3], *self._seen(member)) for member in planned.members]
+        fields = planned.node, planned.quorums.phase2, int(has_settled), rows
+        waiter.sink.answer(waiter.number, *self._reads.header(), *fields)
+
+    def gauges(self) -> dict[str, Callable[[], Any]]:
+        """Return the status fields about members.
+
+        members: all members that this node knows of. `behind` is None for one that it cannot reach. members_slot: the
+        slot of the last change that it knows. predecessor: see the property.
+        """
+        changes = self._engine.machine
+        return {
+            "members": lambda: [self._described(member) for member in self._known().members if member.part != FORMER],
+            "members_slot": lambda: changes.members[-1].slot if changes.members else 0,
+            "predecessor": lambda: self.predecessor,
+            **self.views.gauges(),
+        }
+
+    def _described(self, member: Member) -> dict[str, Any]:
+        endpoint, behind = self._seen(member)
+        part = "voter" if member.part == VOTER else "learner"
+        return {"node": member.node, "part": part, "address": member.address, "endpoint": endpoint, "behind": behind}
+
+    def _seen(self, member: Member) -> tuple[str, int | None]:
+        """Return a member's client endpoint, or "" if that is unknown, and how many slots the member is behind."""
+        replica, now = self._engine.replica, self._engine.clock()
+        endpoint = self._handshake.client_endpoints.get(member.node, "")
+        if member.node == replica.node:
+            return endpoint, 0
+        return endpoint, replica.behind(member.node) if replica.hears(member.node, now) else None
+
+    # Changing the members
+
+    def _understand_wish(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act | None:
+        _, _, kind, node, address, other, is_rehearsal = items(request, 7)
+        wish = ChangeRequest(number(kind), number(node), text(address).strip(), number(other))
+        if wish.kind in (ADD, MOVE) and (why_not := why_no_address(wish.address)):
+            waiter.fail(protocol.BAD_REQUEST, why_not, 0)
+            return None
+        carry_out = partial(self._carry_out, wish, bool(number(is_rehearsal)))
+        if not self._engine.leads:
+            return partial(carry_out, waiter)
+        # A deposed leader would refuse the change, or report it as done, based on outdated members.
+        return partial(self._reads.read, protocol.LINEARIZABLE, 0, carry_out, waiter)
+
+    def _carry_out(self, wish: ChangeRequest, is_rehearsal: bool, waiter: Waiter) -> None:
+        engine, changes = self._engine, self._engine.machine.members
+        if not engine.leads:
+            leader = engine.replica.leader
+            who = "no leader is known here" if leader is None else f"node {leader} leads"
+            waiter.unavailable(f"{who}, and only the leader changes members")
+            return
+        if changes and not self._has_settled(changes[-1]):
+            waiter.unavailable("the last change of members is still under way")
+            return
+        known = self._known()
+        try:
+            planned = plan(known, wish)
+        except Refused as refused:
+            waiter.fail(protocol.BAD_REQUEST, str(refused), 0)
+            return
+        if (planned.phase2, planned.members) == (known.phase2, known.members):
+            self._answer(waiter, planned, has_settled=True)
+        elif why_not := self._why_not_yet(known, wish):
+            waiter.unavailable(why_not)
+        elif why_not := self._why_not(known, wish, planned):
+            waiter.fail(protocol.NOT_CHANGED, why_not, 0)
+        elif is_rehearsal:
+            self._answer(waiter, planned, has_settled=False)
+        else:
+            planned = planned._replace(members=tuple(map(self._with_incarnation, planned.members)))
+            self._propose(planned, waiter)
+
+    def _propose(self, planned: PlannedChange, waiter: Waiter) -> None:
+        changes = self._engine.machine.members
+        command = change_members(changes[-1].slot if changes else 0, planned.phase2, planned.members)
+        try:
+            entry = admit_own(command)
+        except BadCommand as error:  # the request was validated, so the fault is in what a node sent in its hello
+            waiter.fail(protocol.BAD_REQUEST, str(error), 0)
+            return
+        outcome = _Outcome(waiter, partial(self._answer, waiter, planned, False))
+        self._proposals.submit(entry, Waiter(outcome, waiter.number))
+
+    def _why_not_yet(self, known: Membership, wish: ChangeRequest) -> str | None:
+        """Return a reason to retry that may pass soon. A node that has just joined or died may not be noticed yet."""
+        at_its_place = any(one.node == wish.other and one.address == wish.address for one in known.members)
+        if wish.kind == ADD and at_its_place and self._is_heard(wish.other):
+            return f"node {wish.other} is itself running at {wish.address}: stop it first, or use another address"
+        parts = {member.node: member.part for member in known.members}
+        if wish.kind != PROMOTE or parts[wish.node] != LEARNER or self._is_able(wish.node):
+            return None
+        behind = self._engine.replica.behind(wish.node)
+        how = "has not joined yet, or cannot be reached" if behind is None else f"is {behind} slots behind"
+        return f"node {wish.node} {how}: it can become a voter once it has caught up"
+
+    def _why_not(self, known: Membership, wish: ChangeRequest, planned: PlannedChange) -> str | None:
+        """Return why a valid change would stop the cluster, or None if it would not."""
+        if (node := self._who_may_not_follow(known, wish)) is not None:
+            return (
+                f"node {node} has not yet announced support for membership changes: start it with this version, or"
+                " replace it"
+            )
+        able = {member.node for member in planned.members if self._is_able(member.node)}
+        return why_not_able(planned, able)
+
+    def _who_may_not_follow(self, known: Membership, wish: ChangeRequest) -> NodeId | None:
+        """Return a member that may not support membership changes, or None if the first change is safe (P35).
+
+        Several members may be gone permanently, and none could be replaced if all others had to announce support. So a
+        silent member does not block a change that concerns another silent member. If it comes back with an older
+        version, it stops.
+        """
+        if self._engine.machine.members:  # an earlier change proves that all support it
+            return None
+        handshake, about = self._handshake, (wish.node, wish.other)
+        nodes = [member.node for member in known.members]
+        is_repair = any(node in about and not handshake.has_spoken(node) for node in nodes)
+        for node in nodes:
+            may_wait = is_repair and not handshake.has_spoken(node)
+            if node not in about and not may_wait and not handshake.understands(node, FEATURE):
+                return node
+        return None
+
+    def _is_able(self, node: NodeId) -> bool:
+        """Return whether a member could take part in a quorum at once."""
+        replica = self._engine.replica
+        behind = 0 if node == replica.node else replica.behind(node)
+        return behind is not None and behind <= BEHIND_MAX and self._is_heard(node)
+
+    def _is_heard(self, node: NodeId) -> bool:
+        replica = self._engine.replica
+        return node == replica.node or replica.hears(node, self._engine.clock())
+
+    def _with_incarnation(self, member: Member) -> Member:
+        """Add the incarnation of a member's directory. With another directory it is not the same member."""
+        own = self._handshake.incarnation(member.node)
+        return member if own is None else member._replace(incarnation=own)
+
+
+class _OwnRequest(Sink):
+    """A change that this node requested itself. is_open: it has no answer yet. why_not: why it was refused."""
+
+    is_writable = True
+
+    def __init__(self, is_open: bool = False) -> None:
+        self.is_open = is_open
+        self.why_not = ""
+
+    def hold(self, work: Callable[[], object]) -> None:
+        work()
+
+    def answer(self, number: int, *fields: Any) -> None:
+        self.is_open = False
+        if fields[0] != protocol.OK:
+            self.why_not = str(fields[1])
+
+    def flush(self) -> None:
+        pass
+
+
+class _Outcome(Sink):
+    """Translates the reply to the command into the answer to the request for a change."""
+
+    is_writable = True
+
+    def __init__(self, waiter: Waiter, on_applied: Callable[[], None]) -> None:
+        self._waiter = waiter
+        self._on_applied = on_applied
+
+    def hold(self, work: Callable[[], object]) -> None:
+        self._waiter.sink.hold(work)
+
+    def answer(self, number: int, *fields: Any) -> None:
+        if fields[0] != protocol.OK:
+            self._waiter.sink.answer(number, *fields)
+        elif fields[2][0] == replies.APPLIED:
+            log.info("members changed")
+            self._on_applied()
+        else:
+            self._waiter.unavailable("another change of members came first")
+
+    def flush(self) -> None:
+        self._waiter.sink.flush()

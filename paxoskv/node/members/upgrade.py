@@ -1,0 +1,99 @@
+"""Decides when the log starts to require this release, which closes the way back to the previous one (P35).
+
+The leader lists the features that a batch needs in its header. A feature may also change how old commands are applied,
+as STRICT_EXPIRY does. No command needs such a feature, so the leader adds all that the members support when
+
+- an operator finishes the upgrade,
+- a command needs a feature that the previous release lacks, which closes the way back anyway, or
+- a cluster that has only ever run this release has a lease or a key with a TTL. Until then it makes no difference.
+
+In a cluster that was upgraded, no command of the previous release closes the way back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any
+
+from paxoskv.kv import gate
+from paxoskv.kv.commands import CLOSE_SESSION
+from paxoskv.kv.operations import EXPIRING
+from paxoskv.kv.schema import Command, Grant
+from paxoskv.net import protocol
+from paxoskv.net.checks import items, number
+from paxoskv.net.stream import Act
+from paxoskv.node.answers import Waiter
+from paxoskv.node.peers.handshake import Handshake
+from paxoskv.node.replication.engine import Engine
+from paxoskv.node.service import Service
+from paxoskv.paxos.ballot import Ballot
+
+
+class Upgrade:
+    """Chooses the features in the header of each batch, and answers UPGRADE."""
+
+    def __init__(self, engine: Engine, handshake: Handshake, service: Service) -> None:
+        self._engine = engine
+        self._handshake = handshake
+        self._service = service
+        self._asked_in: Ballot | None = None  # a request to finish ends with the leadership that has received it
+        service.proposals.who_lacks = handshake.who_lacks
+        service.proposals.add_features = self._added_to
+        service.requests.add({protocol.UPGRADE: self.understand})
+
+    def gauges(self) -> dict[str, Callable[[], Any]]:
+        """Return the status fields about versions."""
+        return {
+            "can_downgrade": lambda: self._engine.machine.features <= gate.PREVIOUS_FEATURES,
+            "was_upgraded": lambda: not self._handshake.announcements.is_uniform,
+        }
+
+    @property
+    def _missing(self) -> frozenset[str]:
+        """The features of this release that the log does not require yet."""
+        return gate.FEATURES - self._engine.machine.features
+
+    def _added_to(self, batch: Iterable[Command], needed: tuple[str, ...]) -> tuple[str, ...]:
+        """Return the features for the header of a batch, whose commands need those in `needed`."""
+        if not self._missing or not self._is_due(batch, needed):
+            return needed
+        self._asked_in = None
+        return tuple(sorted({*needed, *filter(self._handshake.all_understand, self._missing)}))
+
+    def _is_due(self, batch: Iterable[Command], needed: tuple[str, ...]) -> bool:
+        machine = self._engine.machine
+        if self._asked_in == self._engine.ballot or not gate.PREVIOUS_FEATURES.issuperset((*needed, *machine.features)):
+            return True
+        if not self._handshake.announcements.is_uniform:
+            return False
+        has_grant = any(command.op > CLOSE_SESSION and isinstance(command, Grant) for command in batch)
+        return has_grant or EXPIRING in needed or machine.has_time_limits
+
+    def understand(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act:
+        """Return the action for an UPGRADE request. Raises: ProtocolError."""
+        finish = partial(self._finish, bool(number(items(request, 3)[2])))
+        return partial(self._service.reads.read, protocol.LINEARIZABLE, 0, finish, waiter)
+
+    def _finish(self, is_rehearsal: bool, waiter: Waiter) -> None:
+        """Put the missing features into the next batch. The client asks again until the log has them."""
+        is_finished = not self._missing
+        if not is_finished and not self._engine.leads:
+            waiter.unavailable("this node does not lead, and only the leader finishes an upgrade")
+        elif why_not := self._why_not():
+            waiter.fail(protocol.NOT_CHANGED, why_not, 0)
+        else:
+            waiter.sink.answer(waiter.number, protocol.OK, int(is_finished))
+            if not is_finished and not is_rehearsal:
+                self._asked_in = self._engine.ballot
+                self._service.proposals.advance()
+
+    def _why_not(self) -> str | None:
+        """Return which member prevents the end of the upgrade, or None."""
+        handshake = self._handshake
+        for node in (member.node for member in handshake.roster.members):
+            if not all(handshake.understands(node, feature) for feature in self._missing):
+                if handshake.has_spoken(node):
+                    return f"node {node} runs an older version: upgrade it first"
+                return f"node {node} is not known to run this version: start it with this version, or remove it"
+        return None

@@ -1,0 +1,398 @@
+"""Joins a cluster: a new member asks an existing one for its number and the cluster-wide settings (P34).
+
+The answer is saved in the data directory, so later starts need not ask. The cluster decides which nodes join: a node
+waits until its address has been added.
+
+With the setting `rejoin`, a member whose directory is lost joins in the same way, under a new number. It repeats its
+request, and each time the leader takes the next possible step. So the node keeps no state, and an interrupted rejoin
+resumes by itself. A disk may also just be late. So the node first waits for it, and if the disk appears only after its
+member was replaced, the node rejoins once more.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import ssl
+from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from functools import partial
+from itertools import cycle
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from paxoskv.net.addresses import is_wildcard
+from paxoskv.net.checks import items, number, text, words
+from paxoskv.net.dialling import Dialler
+from paxoskv.net.node_names import names_a_node
+from paxoskv.net.peering import ADDRESSES, JOIN, NO_MEMBER, PEER_MAGIC, REJOIN, Refused, Roll, decode_hello, decode_roll
+from paxoskv.net.protocol import ProtocolError, decode, encode
+from paxoskv.net.stream import FrameStream
+from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
+from paxoskv.node.config import REJOIN_DELAY_S
+from paxoskv.node.process.obsolete import FOLDER_NAME, is_obsolete, set_aside
+from paxoskv.node.process.service_manager import ServiceManager
+from paxoskv.node.runtime.ports import is_local
+from paxoskv.node.settings import ConfigError, Setting, parse_address
+from paxoskv.storage.directory import check_quarantine, replace_file
+from paxoskv.storage.errors import StorageError
+from paxoskv.storage.lockfile import DirectoryLock
+from paxoskv.storage.precheck import has_journal
+
+FILE_NAME = "joined.json"
+ANSWER_BYTES_MAX = 1 << 18
+RETRY_S = 0.5
+
+
+class Joined(NamedTuple):
+    """The answer to a new member. birth: the cluster-wide settings, by key. roll: the members at that time."""
+
+    node: int
+    birth: dict[str, Any]
+    roll: Roll
+
+
+def kept(directory: Path) -> Joined | None:
+    """Return the saved answer to a node's join request, or None if the node did not join. Raises: ConfigError."""
+    file = directory / FILE_NAME
+    try:
+        content = json.loads(file.read_bytes())
+        slot, highest, members = content["roll"]
+        roll = decode_roll((slot, highest, tuple(map(tuple, members))))
+        return Joined(number(content["node"]), dict(content["birth"]), roll)
+    except FileNotFoundError:
+        return None
+    except (PermissionError, NotADirectoryError) as error:
+        raise ConfigError(f"{file} cannot be read: {error.strerror}. Check the path and its permissions") from None
+    except (OSError, ValueError, KeyError, TypeError) as error:
+        raise ConfigError(f"{file} cannot be read: {error}. Put the original back, or replace this node") from None
+
+
+class JoinRequest(NamedTuple):
+    """A request to join.
+
+    through: the peer addresses of members. node: the number of this node, or 0 if none was given. has_lost: the node
+    was a member at this address and has lost its directory. founded_at: its address in the cluster list, or "".
+    delay_s: how long a lost directory may take to appear. is_obsolete: the directory is there, but its member is gone.
+    waits_if_removed: an obsolete directory waits until its address is added again.
+    """
+
+    address: str
+    through: tuple[str, ...]
+    node: int = 0
+    has_lost: bool = False
+    founded_at: str = ""
+    delay_s: float = 0.0
+    is_obsolete: bool = False
+    waits_if_removed: bool = False
+
+    def encode(self) -> bytes:
+        """Return the payload of the request."""
+        if self.has_lost:
+            return encode(PEER_MAGIC, REJOIN, self.address)
+        return encode(PEER_MAGIC, JOIN, self.address, self.node)
+
+
+Waiting = Callable[[Mapping[str, Any]], AbstractAsyncContextManager[None]]
+"""A context that is open while a node with these settings waits to join."""
+
+
+def join(
+    values: Mapping[str, Any],
+    settings: Mapping[str, Setting],
+    tell: Callable[[str], None],
+    waiting: Waiting = lambda values: nullcontext(),
+    *,
+    waits_if_removed: bool = False,
+) -> dict[str, Any]:
+    """Join the cluster if the settings require it and the node has not joined yet. Return the result of `completed`.
+
+    tell: called with the reason for waiting whenever it changes. waits_if_removed: see `JoinRequest`.
+    Raises: ConfigError; StorageError.
+    """
+    wanted = _wanted(values)
+    if wanted is None:
+        return completed(values, settings)
+    directory = values["directory"]
+    with DirectoryLock(directory):  # only one process waits, and other commands can find it
+        joined = asyncio.run(_wait(wanted._replace(waits_if_removed=waits_if_removed), values, tell, waiting))
+        if joined is not None:
+            if wanted.is_obsolete:
+                set_aside(directory)
+                tell(f"the files of the former member are in {directory / FOLDER_NAME}, and can be deleted")
+            _keep(directory, joined)
+            return completed(values, settings)
+        if wanted.is_obsolete:
+            check_quarantine(directory)
+    # The directory that has appeared may be obsolete.
+    return join(values, settings, tell, waiting, waits_if_removed=waits_if_removed)
+
+
+def must_rejoin(values: Mapping[str, Any]) -> bool:
+    """Return whether a node that has just stopped has to ask for a new number, because its directory is of no use.
+
+    That holds also if the directory vanished during the first start, with `bootstrap` still set.
+    """
+    with suppress(ConfigError, StorageError):  # such a directory needs an operator
+        wanted = _wanted({**values, "bootstrap": False})
+        return wanted is not None and wanted.has_lost and not (wanted.is_obsolete and values.get("bootstrap"))
+    return False
+
+
+def _wanted(values: Mapping[str, Any]) -> JoinRequest | None:
+    """Return the request that a node has to send, or None if it can start. Raises: ConfigError; StorageError."""
+    if "directory" not in values:
+        return None
+    directory, node = values["directory"], values.get("node", 0)
+    through = tuple(map(str.strip, values["join"].split(","))) if values.get("join") else ()
+    if not values.get("rejoin"):
+        if "join" not in values or kept(directory) is not None:
+            return None
+        if "listen_peer" not in values:
+            raise ConfigError("listen_peer is not set: with --join, give --listen-peer the address that was added")
+        return JoinRequest(values["listen_peer"], through, node)
+    # Under bootstrap, an empty directory gets the old number again. An operator has to see that mistake.
+    is_replaced = not values.get("bootstrap") and is_obsolete(directory)
+    if not is_replaced and (values.get("bootstrap") or kept(directory) is not None or has_journal(directory)):
+        return None
+    founders, address = dict(values.get("cluster", {})), values.get("listen_peer", "")
+    founded_at = founders.pop(node, "")
+    if founded_at and (not address or is_wildcard(address)):
+        address = founded_at
+    if not address:
+        raise ConfigError("listen_peer is not set: with --rejoin, a node that is not in the cluster list needs it")
+    if not (through or founders):
+        raise ConfigError("rejoin needs the addresses of other members: set cluster (--cluster) or join (--join)")
+    return JoinRequest(
+        address,
+        through or tuple(founders.values()),
+        node=0 if founded_at else node,
+        has_lost=True,
+        founded_at=founded_at,
+        delay_s=0.0 if is_replaced else values.get("rejoin_delay_s", REJOIN_DELAY_S),
+        is_obsolete=is_replaced,
+    )
+
+
+def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dict[str, Any]:
+    """Return `values`, plus the settings that the node received if it has joined. Raises: ConfigError."""
+    joined = kept(values["directory"]) if "directory" in values else None
+    own_number = {"node", "join"} if values.get("rejoin") else set()  # these describe its first incarnation
+    if joined is None:
+        return {name: value for name, value in values.items() if name != "join" or not own_number}
+    values = {name: value for name, value in values.items() if name not in own_number}
+    if own_number and "routes" in values:  # they may name numbers that are still to be given out
+        values["routes"] = {node: address for node, address in values["routes"].items() if node != joined.node}
+    told = {"node": joined.node}
+    names = {setting.key: name for name, setting in settings.items()}
+    for key, value in joined.birth.items():
+        if key not in names:
+            raise ConfigError(f"the cluster uses the setting {key!r:.40}, which this version does not know: upgrade it")
+        told[names[key]] = settings[names[key]].from_toml(value)
+    for name, value in told.items():
+        if values.get(name, value) != value:
+            raise ConfigError(
+                f"{settings[name].key} is {values[name]} here, and {value} in the cluster that was joined: omit the"
+                " setting"
+            )
+    own = {node: address for node, _, address, _ in joined.roll.members}.get(joined.node, "")
+    return {"join": FILE_NAME, "listen_peer": own, **values, **told}
+
+
+def _keep(directory: Path, joined: Joined) -> None:
+    """Save the answer durably, before the node talks to any peer."""
+    replace_file(directory / FILE_NAME, json.dumps(joined._asdict(), indent=1).encode())
+
+
+async def _wait(
+    wanted: JoinRequest, values: Mapping[str, Any], tell: Callable[[str], None], waiting: Waiting
+) -> Joined | None:
+    async with ServiceManager().extended_timeout("waiting to join"), waiting(values):
+        return await _wait_for_answer(wanted, tell, partial(_has_come, wanted, values["directory"]), _dialling(values))
+
+
+async def _wait_for_answer(
+    wanted: JoinRequest,
+    tell: Callable[[str], None],
+    has_come: Callable[[], bool] = lambda: False,
+    dialling: ssl.SSLContext | None = None,
+) -> Joined | None:
+    """Ask the members in turn until one answers.
+
+    Return None if the lost directory has reappeared, or if the cluster has no place for an obsolete one.
+    Raises: ConfigError, if waiting cannot help.
+    """
+    told: dict[str, str] = {}
+    diallers = {member: Dialler(*parse_address(member), dialling) for member in wanted.through}
+    members, leader = cycle(wanted.through), ""
+    clock = asyncio.get_running_loop().time
+    lost_at_s = clock() + wanted.delay_s
+    if wanted.delay_s:
+        tell(f"waiting to join: the directory is empty, and its disk may be mounted within {wanted.delay_s:g} s")
+    while not has_come():
+        member, leader = leader or next(members), ""
+        dialler = diallers.setdefault(member, Dialler(*parse_address(member), dialling))
+        is_early = clock() < lost_at_s
+        try:
+            if not (is_early and wanted.founded_at):  # a node that was just added has no disk to wait for
+                request = wanted._replace(has_lost=False) if is_early else wanted
+                joined = await _ask_for_own_place(dialler, request, dialling is not None)
+                return None if has_come() else joined
+        except ProtocolError as error:
+            raise ConfigError(f"unexpected answer from {member}: {error}") from None
+        except (_NotYet, Refused, OSError, TimeoutError) as error:
+            if isinstance(error, _NoPlace) and wanted.is_obsolete and not wanted.waits_if_removed:
+                return None
+            if isinstance(error, _NotYet) and error.leader != member:
+                leader = error.leader
+            if not is_early and (problem := in_words(error)) != told.get(member):
+                told[member] = problem
+                tell(f"waiting to join through {member}: {problem}")
+        await asyncio.sleep(RETRY_S)
+    return None
+
+
+def in_words(error: Exception) -> str:
+    """Return why a member gave no answer."""
+    if isinstance(error, ssl.SSLError):
+        return f"TLS: {explain(error)}"
+    return "nobody listens there" if isinstance(error, ConnectionRefusedError) else str(error) or "no answer"
+
+
+def _has_come(wanted: JoinRequest, directory: Path) -> bool:
+    """Return whether the directory that seemed lost has reappeared, as on a disk that was mounted late."""
+    if wanted.is_obsolete:
+        return not is_obsolete(directory)
+    return wanted.has_lost and has_journal(directory)
+
+
+def _dialling(values: Mapping[str, Any]) -> ssl.SSLContext | None:
+    """Return the TLS context, or None without TLS. Raises: ConfigError."""
+    ca, cert, key = (values.get(name) for name in ("tls_ca", "tls_cert", "tls_key"))
+    if ca is None or cert is None or key is None:
+        return None
+    try:
+        renewed = ReloadingContext(Files(ca, cert, key))
+    except BadCertificates as error:
+        raise ConfigError(f"no TLS: {error}") from None
+
+    def present() -> ssl.SSLContext:
+        context = renewed()
+        context.check_hostname = False  # a node is identified by its node name, not by its host
+        return context
+
+    return LiveClient(present)
+
+
+class _NotYet(Exception):
+    """The cluster has no place for this node yet. leader: the address to ask instead, or "" if it is unknown."""
+
+    def __init__(self, reason: str, leader: str) -> None:
+        super().__init__(reason)
+        self.leader = leader
+
+
+class _NoPlace(Refused):
+    """No member has the address or the number of this node."""
+
+
+class _WhichAddress(Exception):
+    """The request had a wildcard address. addresses: those of the members that have its port."""
+
+    def __init__(self, addresses: list[str]) -> None:
+        super().__init__(addresses)
+        self.addresses = addresses
+
+
+async def _ask_for_own_place(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
+    """Ask with the listening address, and if no member has that, with the address in the cluster list or the number.
+
+    A founder that has moved is known by the first, and one behind NAT or with a host name by the second. A node that
+    has never run is also known by the number under which it was added. Raises: as `_ask`.
+    """
+    requests = [wanted]
+    if wanted.founded_at not in ("", wanted.address):
+        requests.append(wanted._replace(address=wanted.founded_at))
+    if wanted.has_lost and wanted.node:
+        requests.append(wanted._replace(has_lost=False))
+    reasons = []
+    for request in requests:
+        try:
+            return await _ask_as_known(member, request, is_secure)
+        except Refused as refused:
+            reasons.append(str(refused))
+    kind = _NoPlace if all(reason.startswith(NO_MEMBER) for reason in reasons) else Refused
+    raise kind(reasons[-1] if kind is _NoPlace and wanted.node else "; ".join(dict.fromkeys(reasons)))
+
+
+async def _ask_as_known(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
+    """Ask, and replace a wildcard with the member's address that belongs to this machine. Raises: as `_ask`."""
+    try:
+        return await _ask(member, wanted, is_secure)
+    except _WhichAddress as question:
+        own = [address for address in question.addresses if not is_wildcard(address) and await is_local(address)]
+    if len(own) > 1:
+        raise Refused(f"{' and '.join(own)} both lead to this machine: set listen_peer to the address of this node")
+    if not own:
+        port = parse_address(wanted.address)[1]
+        raise Refused(f"{NO_MEMBER} an address of this machine: `paxoskv member add HOST:{port}` adds it")
+    try:
+        return await _ask(member, wanted._replace(address=own[0]), is_secure)
+    except _WhichAddress:
+        raise ProtocolError(f"it takes {own[0]} for a wildcard") from None
+
+
+async def _ask(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
+    """Raises: Refused, _NotYet, _WhichAddress, ProtocolError; OSError, TimeoutError."""
+    question = _JoinConnection(wanted.encode(), is_secure)
+    try:
+        await member.connect(lambda: question)
+        return await member.step("it accepts connections but does not answer", question.joined)
+    finally:
+        question.abort("answered")
+
+
+class _JoinConnection(FrameStream):
+    """A connection for one join request and its answer."""
+
+    def __init__(self, question: bytes, is_secure: bool) -> None:
+        super().__init__(len(question) + ANSWER_BYTES_MAX)
+        self.joined: asyncio.Future[Joined] = asyncio.get_running_loop().create_future()
+        self._question = question
+        self._is_secure = is_secure
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if self._is_secure and not names_a_node(transport.get_extra_info("peercert") or {}):
+            self._end(Refused("its certificate is not that of a node"))
+            return
+        self.hello_done(ANSWER_BYTES_MAX)
+        self.send(self._question)
+
+    def on_payload(self, payload: bytes) -> None:
+        try:
+            fields = decode(payload)
+            if fields[:2] == (PEER_MAGIC, REJOIN):
+                _, _, reason, leader = items(fields, 4)
+                raise _NotYet(words(reason), text(leader))
+            if fields[:2] == (PEER_MAGIC, ADDRESSES):
+                raise _WhichAddress([words(address) for address in items(items(fields, 3)[2])])
+            if fields[:2] != (PEER_MAGIC, JOIN):
+                decode_hello(payload)
+                raise ProtocolError("unexpected message")
+            _, _, node, birth, roll = items(fields, 5)
+            settings = json.loads(text(birth))
+            if type(settings) is not dict:
+                raise ProtocolError("the cluster's settings are not a table")
+            self.joined.set_result(Joined(number(node), settings, decode_roll(roll)))
+        except (Refused, _NotYet, _WhichAddress, ProtocolError) as error:
+            self._end(error)
+        except ValueError as error:
+            self._end(ProtocolError(str(error)))
+
+    def on_closed(self, reason: str) -> None:
+        self._end(ConnectionError(reason))
+
+    def _end(self, error: Exception) -> None:
+        if not self.joined.done():
+            self.joined.set_exception(error)

@@ -1,0 +1,93 @@
+"""The process around a node: event loop, signals, logs, exit code."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import logging
+import os
+import signal
+import sys
+from collections.abc import Callable, Coroutine, Iterable
+from typing import Any, NoReturn
+
+from paxoskv.garbage import collect_seldom
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.process.service_manager import ServiceManager
+from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, OK, USAGE, NodeFailure
+from paxoskv.node.runtime.logs import LogPipe, structured_logs
+from paxoskv.node.server import Door, serve
+
+log = logging.getLogger(__name__)
+
+SWITCH_INTERVAL_S = 0.0005
+"""How long the journal's thread may wait for the GIL when the loop is busy. Python's default is ten times longer."""
+
+
+def run(config: NodeConfig, doors: Iterable[Door] = ()) -> int:
+    """Run a node until SIGTERM or SIGINT; return the exit code of its process. doors: see `serve`."""
+    if not __debug__:
+        print("paxoskv does not run under python -O: its assertions must stay enabled", file=sys.stderr)  # noqa: T201
+        return USAGE
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    collect_seldom()
+    gc.freeze()  # the collection after loading need not visit the modules
+    with structured_logs(level=config.log_level, format=config.log_format, node=config.node) as logs:
+        try:
+            _run_loop()(_main(config, logs, doors))
+        except NodeFailure as failure:
+            if failure.code == OK:
+                log.warning(str(failure))
+                return OK
+            log.critical(str(failure), exc_info=failure.__cause__ if failure.code == BUG else None)
+            return failure.code
+    return OK
+
+
+async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> None:
+    stop, loaded = asyncio.Event(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+
+    def on_signal() -> None:
+        ServiceManager().tell(STOPPING=1)
+        if not loaded.is_set():  # there is nothing to finish, and loading may take long
+            _exit_now(NodeFailure(OK, "stopped during startup"), logs)
+        stop.set()
+
+    def on_loaded() -> None:
+        _freeze()
+        loaded.set()
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, on_signal)
+    try:
+        await serve(config, stop, on_loaded, doors)
+    except NodeFailure as failure:
+        if failure.code == JOURNAL_FAILED:
+            _exit_now(failure, logs)
+        raise
+
+
+def _freeze() -> None:
+    """Exclude the loaded objects from garbage collection, since they are long-lived (P42)."""
+    gc.collect()
+    gc.freeze()
+
+
+def _exit_now(failure: NodeFailure, logs: LogPipe) -> NoReturn:
+    """Exit without joining threads, because one that waits for a hung disk would keep the process alive.
+
+    For the data on disk, this is the same as a kill.
+    """
+    log.log(logging.INFO if failure.code == OK else logging.CRITICAL, str(failure))
+    logs.stop()
+    os._exit(failure.code)
+
+
+def _run_loop() -> Callable[[Coroutine[Any, Any, None]], None]:
+    """Return uvloop's runner where it is installed, asyncio's elsewhere."""
+    try:
+        import uvloop
+    except ImportError:
+        return asyncio.run
+    return uvloop.run

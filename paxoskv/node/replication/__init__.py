@@ -1,0 +1,8 @@
+"""Connects the Paxos core to the journal, the peers and the state machine.
+
+Where to start reading: `engine` (carries out the effects of the core), and `ticker` (its timer).
+
+- For followers: `catch_up` (sends missing slots), `commit_notices` (announces chosen slots early).
+- Time: `log_time` (by which leases expire), `freshness` (the age of the applied state).
+- `membership` computes the result of a change of members, and `reasons` records what the core refused.
+"""

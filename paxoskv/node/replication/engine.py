@@ -1,0 +1,351 @@
+"""Carries out what the core decides, in the order of the fields of `Effects`; awaits nothing.
+
+The event loop steps the core for everything that arrives. Records go to the journal's writer, and messages that depend
+on them wait for their ticket. All other messages are sent at once, so heartbeats and reads never wait for an fsync.
+
+Chosen slots are applied as soon as nothing more urgent remains: after the next batch is proposed, and on a follower
+after its vote for the next slot is written, since other nodes wait for these. Reads still see every chosen slot
+applied.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection
+from typing import Protocol
+
+from paxoskv.histogram import Histogram
+from paxoskv.kv.gate import Decoded
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.members import Change
+from paxoskv.kv.replies import Reply
+from paxoskv.node.replication.membership import configurations
+from paxoskv.node.replication.reasons import Reasons
+from paxoskv.paxos.ballot import Ballot, NodeId, Slot, Value
+from paxoskv.paxos.effects import Effects, Load, Write
+from paxoskv.paxos.messages import Accept, AcceptAgain, Envelope, Heartbeat, HeartbeatAck, Learn, Message
+from paxoskv.paxos.replica import Replica, Role
+
+BACKLOG_BYTES_MAX = 64 << 20
+"""Above this backlog for the disk, messages with values are dropped (P33). They are resent or requested again."""
+
+_BRINGING_VALUES = (Accept, AcceptAgain, Learn)
+_ROUTINE = (Heartbeat, HeartbeatAck)
+
+_NOTHING = None, None
+
+
+class Journal(Protocol):
+    """The part of the journal's writer that the engine uses."""
+
+    backlog_bytes: int
+
+    def submit(self, ticket: int, writes: list[Write]) -> None:
+        """Hand over records; `Engine.on_written` is called when they are durable."""
+
+
+class EngineEvents(Protocol):
+    """Receives the results of the engine's steps."""
+
+    def on_role(self) -> None:
+        """The role or the known leader changed; called before anything newly chosen is applied."""
+
+    def on_chosen(self, slots: list[Slot]) -> None:
+        """Slots were chosen; they are applied right after this, or a moment later."""
+
+    def on_applied(self, slot: Slot, replies: list[Reply]) -> None:
+        """A slot was applied."""
+
+    def on_reads(self, ready: list[int], failed: list[int]) -> None:
+        """Reads may be answered from the state as it is now, or will never be confirmed."""
+
+
+class Engine:
+    """Owns the replica and the state machine of one node.
+
+    send: passes a message to the link of a peer. load: requests chosen slots from the journal for a lagging peer.
+    `connect` must be called before the first step.
+    clock: the replica's clock, in seconds. disk_full: why the disk takes no more votes, or None (P9).
+    times: how long slots took to apply. reasons: why the core refused or omitted something.
+    distrusted: why this node's state must not be served, or None (P49).
+    on_members: called when the members change, before the core learns of it and sends to new ones (P17).
+    on_busy: called at the first step after `idle_s` that is more than an exchange of heartbeats.
+    """
+
+    _journal: Journal
+    _events: EngineEvents
+    _on_behind: Callable[[NodeId], None]
+
+    def __init__(
+        self,
+        replica: Replica,
+        machine: Machine,
+        send: Callable[[NodeId, Message], None],
+        load: Callable[[Load], None],
+        clock: Callable[[], float],
+    ) -> None:
+        self.replica = replica
+        self.machine = machine
+        self._send = send
+        self._load = load
+        self.clock = clock
+        self.disk_full: str | None = None
+        self.times = Histogram()
+        self.reasons = Reasons(clock)
+        self.distrusted: str | None = None
+        self._ticket = 0
+        self._written = 0
+        self._unsynced: deque[tuple[int, list[Envelope]]] = deque()
+        self._to_self: deque[Message] = deque()
+        self._unapplied: deque[tuple[Slot, Value]] = deque()
+        self._proposed: dict[Slot, tuple[Value, Decoded]] = {}
+        self._stepping = False
+        self._members: tuple[Change, ...] = ()
+        self.on_members: Callable[[tuple[Change, ...]], None] = lambda changes: None
+        self.on_busy: Callable[[], None] = lambda: None
+        self._is_busy = False
+
+    def connect(self, journal: Journal, events: EngineEvents, on_behind: Callable[[NodeId], None]) -> None:
+        """Set the engine's journal and callbacks.
+
+        on_behind: called when a peer has trimmed the slots that this node needs next, so it needs a checkpoint (P15).
+        """
+        self._journal, self._events, self._on_behind = journal, events, on_behind
+        self._report_applied()
+
+    @property
+    def leads(self) -> bool:
+        """Whether this node is the leader."""
+        return self.replica.role is Role.LEADER
+
+    @property
+    def takes_writes(self) -> bool:
+        """Whether this node leads, or is about to lead again after a membership change (P17)."""
+        return self.leads or self.replica.is_renewing
+
+    @property
+    def ballot(self) -> Ballot:
+        """The leadership this node takes part in."""
+        return self.replica.ballot
+
+    @property
+    def backlog_bytes(self) -> int:
+        """The bytes that wait to be written to the journal."""
+        return self._journal.backlog_bytes
+
+    def why_starved(self) -> str | None:
+        """Return which full disks keep this leader from getting anything chosen, None if none do (P9)."""
+        full = self.replica.starved_by
+        if not full:
+            return None
+        if full == (self.replica.node,):
+            return f"the disk of node {full[0]} is full: {self.disk_full}"
+        return f"the disks of nodes {', '.join(map(str, full))} are full, so writes have no quorum: free space there"
+
+    def is_in_touch(self) -> bool:
+        """Whether this node leads, and has heard a quorum within the last election timeout."""
+        return self.replica.is_in_touch(self.clock())
+
+    def idle_s(self) -> float:
+        """Return how long `on_timer` can wait, unless `on_busy` is called. After recent work, more is expected."""
+        was_busy, self._is_busy = self._is_busy, False
+        if was_busy:
+            return 0.0
+        now = self.clock()
+        return self.replica.idle_until_s(now) - now
+
+    # Steps
+
+    def on_message(self, sender: NodeId, message: Message) -> None:
+        """Handle a peer's message. Raises: Implausible, if no correct peer would send it."""
+        if self._journal.backlog_bytes > BACKLOG_BYTES_MAX and type(message) in _BRINGING_VALUES:
+            return
+        self._carry_out(self.replica.on_message(sender, message, self.clock()), type(message) in _ROUTINE)
+
+    def on_arriving(self) -> None:
+        """A piece of a large message has arrived from a peer."""
+        self.replica.on_arriving(self.clock())
+
+    def on_timer(self) -> None:
+        """A few milliseconds have passed."""
+        self._carry_out(self.replica.on_timer(self.clock()), is_routine=True)
+
+    def on_disk_full(self, reason: str | None) -> None:
+        """The disk is full, or has space again if `reason` is None."""
+        self.disk_full = reason
+        self._carry_out(self.replica.on_disk_full(reason is not None, self.clock()))
+
+    def distrust(self, reason: str | None) -> None:
+        """Mark the state as wrong, or with None as right again. A distrusted node votes but does not lead (P49)."""
+        self.distrusted = reason
+        self._carry_out(self.replica.bar(reason is not None, self.clock()))
+
+    def correct(self, machine: Machine) -> bool:
+        """Replace a wrong state by `machine`, which was built from the same log.
+
+        Returns False, and changes nothing, if `machine` is not at the last slot chosen here.
+        """
+        self._apply()
+        if machine.applied_slot != self.machine.applied_slot:
+            return False
+        self.machine.adopt(machine)
+        self._report_applied()
+        return True
+
+    def on_trim(self, slot: Slot) -> None:
+        """The journal is about to forget the votes up to `slot` (P15)."""
+        self.replica.on_trim(slot)
+
+    def needs(self, machine: Machine) -> bool:
+        """Whether to install the state of `machine`. A leader, or a node that has caught up, keeps its own."""
+        return not self.leads and machine.applied_slot > self.replica.log.commit_slot
+
+    def on_state(self, machine: Machine, promised: Ballot) -> None:
+        """Install the state of `machine`, which has passed `needs` and is durable here.
+
+        promised: see `Replica.on_state`. Chosen slots that were not applied yet are already in that state, and must not
+        be applied to it (P16).
+        """
+        self._unapplied.clear()
+        self._proposed.clear()
+        self.machine.adopt(machine)
+        self._carry_out(self.replica.on_state(machine.applied_slot, promised, self.clock()))
+        self._report_applied()
+
+    def on_damaged(self, slots: Collection[Slot]) -> None:
+        """The journal found these records damaged (P5)."""
+        self._carry_out(self.replica.on_damaged(slots, self.clock()))
+
+    def on_peer_gone(self, peer: NodeId) -> None:
+        """The process of a peer does not exist any more."""
+        self._carry_out(self.replica.on_peer_down(peer, self.clock()))
+
+    def on_written(self, ticket: int) -> None:
+        """All records up to `ticket` are durable. Send the messages that waited for them."""
+        self._written = ticket
+        self.replica.on_written(ticket, self.clock())
+        while self._unsynced and self._unsynced[0][0] <= ticket:
+            self._dispatch(self._unsynced.popleft()[1])
+        self._deliver_to_self()
+        self._apply()
+
+    def propose(self, value: bytes, decoded: Decoded | None = None) -> None:
+        """Propose `value` in the next slot. The replica must be able to propose.
+
+        decoded: the contents of `value`, so that it need not be decoded again if this same value is chosen there.
+        """
+        slot, out = self.replica.propose(value, self.clock())
+        if decoded is not None:
+            self._proposed[slot] = value, decoded
+        self._carry_out(out)
+
+    def announce_commit(self) -> None:
+        """Tell the followers now how much is chosen."""
+        self._carry_out(self.replica.announce_commit(self.clock()))
+
+    def on_commit(self, leader: NodeId, ballot: Ballot, slot: Slot) -> None:
+        """The leader of `ballot` has applied `slot`."""
+        self._carry_out(self.replica.on_commit(leader, ballot, slot, self.clock()))
+
+    def read(self, token: int) -> None:
+        """Ask for a linearizable read."""
+        self._carry_out(self.replica.read(token, self.clock()))
+
+    def has_lease(self) -> bool:
+        """Whether reads may be answered from the current state under a lease. Applies all chosen slots first (P24).
+
+        Applying may add members that have not granted a lease yet, so the lease is checked again (P17).
+        """
+        if not self.replica.has_lease(self.clock()):
+            return False
+        if self._unapplied:
+            self._apply()
+            return self.replica.has_lease(self.clock())
+        return True
+
+    def hand_over(self, successor: NodeId) -> None:
+        """Offer the leadership to a peer, which has to take it soon."""
+        self._carry_out(self.replica.hand_over(successor, self.clock()))
+
+    def step_down(self) -> None:
+        """Stop leading."""
+        self._carry_out(self.replica.step_down(self.clock()))
+        self.on_timer()
+
+    # Effects
+
+    def _carry_out(self, out: Effects, is_routine: bool = False) -> None:
+        if not self._is_busy and (not is_routine or out.role_changed or out.chosen):
+            self._is_busy = True
+            self.on_busy()
+        if out.send_now:
+            self._dispatch(out.send_now)
+        if out.persist:
+            self._ticket = out.ticket
+            self._journal.submit(out.ticket, out.persist)
+        if out.send_synced:
+            if self._written >= self._ticket:
+                self._dispatch(out.send_synced)
+            else:
+                self._unsynced.append((self._ticket, out.send_synced))
+        for load in out.load:
+            self._load(load)
+        if out.behind is not None:
+            self._on_behind(out.behind)
+        if out.notes:
+            self.reasons.remember(out.notes)
+        if out.role_changed:
+            self._events.on_role()
+        if out.chosen:
+            self._unapplied += out.chosen
+            self._events.on_chosen([slot for slot, _ in out.chosen])
+        if out.reads_ready or out.reads_failed:
+            self._apply()
+            self._events.on_reads(out.reads_ready, out.reads_failed)
+        if self._to_self:
+            self._deliver_to_self()
+        if self._unapplied and (self.leads or not out.persist):
+            self._apply()
+
+    def _apply(self) -> None:
+        """Apply all that was chosen, in the order of the slots. Raises: BadBatch (P35), which ends the node."""
+        if not self._unapplied:
+            return
+        while self._unapplied:
+            slot, value = self._unapplied[0]
+            proposed, decoded = self._proposed.pop(slot, _NOTHING)
+            began_s = self.clock()
+            replies = self.machine.apply(slot, value, decoded if proposed is value else None)
+            self.times.record_s(self.clock() - began_s)
+            self._unapplied.popleft()
+            self._events.on_applied(slot, replies)
+        self._report_applied()
+
+    def _report_applied(self) -> None:
+        """Report the applied slot to the core. If that unblocks it, wake the proposals that waited (P17)."""
+        changes, changed = self.machine.members, None
+        if changes is not self._members:
+            self._members, changed = changes, configurations(self.replica.founding, changes)
+            self.on_members(changes)
+        out = self.replica.on_applied(self.machine.applied_slot, self.clock(), changed)
+        if out is not None:
+            self._carry_out(out)
+            self._events.on_chosen([])
+
+    def _dispatch(self, envelopes: list[Envelope]) -> None:
+        for envelope in envelopes:
+            if envelope.to == self.replica.node:
+                self._to_self.append(envelope.message)
+            else:
+                self._send(envelope.to, envelope.message)
+
+    def _deliver_to_self(self) -> None:
+        """Step the core for messages to this node, each only after the previous step was carried out completely."""
+        if self._stepping:
+            return
+        self._stepping = True
+        try:
+            while self._to_self:
+                self._carry_out(self.replica.on_message(self.replica.node, self._to_self.popleft(), self.clock()))
+        finally:
+            self._stepping = False

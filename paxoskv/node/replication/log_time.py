@@ -1,0 +1,133 @@
+"""How the leader's clock becomes log time, by which sessions, leases and keys expire (P26).
+
+A batch carries the milliseconds that pass before its commands run. A batch may be chosen long after it was proposed,
+even under another leader, and the slots before it may then hold other values than its author proposed. Two rules keep
+such a batch from ending a TTL early (I8):
+
+1. A batch carries time only if all earlier slots are chosen. Nothing can then come between them and the batch.
+2. A command that starts a TTL waits for a batch that may carry time. The time before the command then precedes it.
+
+`LogClock` and `Proposals` keep these rules. `LogTime` passes the time since the last batch to the next leader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from paxoskv.kv.commands import CLOSE_SESSION, extend, resume
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.schema import Command
+from paxoskv.node.replication.engine import Engine
+from paxoskv.paxos.ballot import Slot
+
+FEATURE = "resume"
+"""All members must announce this before the RESUME command enters the log, and before the time is sent to them (P35).
+Once the command is in the log, a member without the feature has stopped, so members that are down need not be asked."""
+
+TELL_S = 0.5
+
+RECORD_MS = 2_000
+"""While there are TTLs, an idle leader writes the time to the log this often. A restart or a backup loses the rest."""
+
+LATE_MS = 100
+"""How far pipelined batches may let log time fall behind when something is due to expire."""
+
+ELAPSED_MS_MAX = 10 * 365 * 86_400_000
+"""Longer than any session or lease can last. A larger value from a clock or a peer never enters the log, whose time is
+a 64-bit number that must not overflow (P35)."""
+
+
+class LogClock:
+    """Measures the time that a leader has not yet written to the log. clock: monotonic seconds.
+
+    is_running: whether this leadership has proposed a batch. Its first one carries 0, so neither a failover nor the
+    clock of another node makes anything expire early (P30).
+    """
+
+    def __init__(self, engine: Engine, clock: Callable[[], float], session_idle_ms: int) -> None:
+        self._engine = engine
+        self._clock = clock
+        self._lag_ms_max = session_idle_ms // 4  # one long step of log time would expire sessions that are in use
+        self.is_running = False
+        self._since_s = self._counted_s = 0.0
+
+    @property
+    def may_advance(self) -> bool:
+        """Whether the next batch may carry time: all earlier slots are chosen, or it is the first and carries none."""
+        replica = self._engine.replica
+        return self._engine.leads and (replica.log.commit_slot + 1 == replica.next_slot or not self.is_running)
+
+    def elapsed_ms(self) -> int:
+        """Return the whole milliseconds that no batch has carried yet.
+
+        Time without a quorum is left out, because no lease could be renewed then (P18). The time before it still
+        counts: otherwise nothing would ever expire under a leader that stalls often (P57).
+        """
+        now = self._clock()
+        if not self.is_running:
+            self._since_s = now
+        elif not self._engine.is_in_touch():
+            self._since_s += now - max(self._counted_s, self._since_s)
+        self._counted_s = now
+        return min(int((now - self._since_s) * 1000), ELAPSED_MS_MAX)
+
+    def is_due(self) -> bool:
+        """Whether the log needs the time, to expire something or to record how much is left of each TTL."""
+        machine, elapsed_ms = self._engine.machine, self.elapsed_ms()
+        expiry_ms = machine.next_expiry_ms
+        if expiry_ms is None:
+            return False
+        return machine.now_ms + elapsed_ms >= expiry_ms or (elapsed_ms >= RECORD_MS and machine.has_time_limits)
+
+    def is_needed_by(self, commands: Iterable[Command]) -> bool:
+        """Whether these commands must wait for a batch that may carry time: one starts a TTL, or the log is late."""
+        elapsed_ms = self.elapsed_ms()
+        if elapsed_ms > self._lag_ms_max or (elapsed_ms >= LATE_MS and self.is_due()):
+            return True
+        return any(command.starts_a_ttl() for command in commands if command.op > CLOSE_SESSION)
+
+    def advance(self) -> int:
+        """Return the time that the next batch carries, and begin the next interval right where this one ends."""
+        if not self.may_advance:
+            return 0
+        elapsed_ms = self.elapsed_ms()
+        self._since_s += elapsed_ms / 1000
+        self.is_running = True
+        return elapsed_ms
+
+    def discard(self) -> None:
+        """Leave the time so far out of the log. Everything then expires later by as much."""
+        self._since_s = self._clock()
+
+
+class LogTime:
+    """The longest known time since the batch in the latest known slot.
+
+    An idle leader sends it to its peers, which keep it in case they become leader.
+    all_understand: whether all members have announced a feature. tell: sends a slot and the time since to all peers.
+    """
+
+    def __init__(
+        self, machine: Machine, all_understand: Callable[[str], bool], tell: Callable[[Slot, int], None]
+    ) -> None:
+        self._machine = machine
+        self.all_understand = all_understand
+        self._tell = tell
+        self._known: tuple[Slot, int] = (0, 0)
+
+    def hear(self, slot: Slot, elapsed_ms: int) -> None:
+        """Record that the log has been idle for at least this long since `slot`. Older reports are ignored."""
+        self._known = max(self._known, (slot, min(elapsed_ms, ELAPSED_MS_MAX)))
+
+    def say(self, slot: Slot, elapsed_ms: int) -> None:
+        """Record the leader's own measurement, and send it to the peers. Any of them may lead next."""
+        self.hear(slot, elapsed_ms)
+        if self._is_understood():
+            self._tell(slot, elapsed_ms)
+
+    def first_command(self) -> bytes:
+        """Return the first command of a new leader. Leases could not be renewed while there was no leader (P18)."""
+        return resume(*self._known) if self._is_understood() else extend()
+
+    def _is_understood(self) -> bool:
+        return self._machine.has_resumed or self.all_understand(FEATURE)

@@ -1,0 +1,440 @@
+"""Log compaction: writes a checkpoint of the whole state periodically, and trims the votes that it covers (P15)."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from typing import Any, Protocol
+
+from paxoskv.histogram import Histogram
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.snapshot import BadSnapshot, Form, NewerSnapshot, Snapshot, Verification, translated
+from paxoskv.node.peers.peer_events import StatePart
+from paxoskv.node.replication.engine import Engine
+from paxoskv.node.state.digests import HEARD_S, Digests
+from paxoskv.paxos.ballot import NodeId, Slot
+from paxoskv.storage.checkpoints import CheckpointDamaged, Checkpoints
+from paxoskv.storage.errors import DiskFull, JournalCorrupt, Shortage, UnknownFormat
+from paxoskv.storage.folder import HeldFile
+from paxoskv.storage.journal import Journal
+from paxoskv.storage.pieces import Head
+from paxoskv.storage.records import CONFIRMED
+from paxoskv.untrusted import shown
+
+FEATURE = "replies apart"
+"""The feature that a node needs to read checkpoints in the current form (P35); see `paxoskv.kv.snapshot`. A peer may
+ask for the checkpoint on disk, so the older form is written until all members have announced the feature.
+"""
+
+OLD_FORM_BYTES_MAX = 16 << 20
+"""While replies hold no more bytes of keys and values than this, the older form is written even then. A downgrade must
+stay possible until a new feature is used, and the checkpoint may be the only copy of the trimmed state.
+"""
+
+LOOK_S = 0.5
+
+GROWTH_BYTES_MIN = 32 << 20
+"""The next checkpoint is due after this many bytes, or after half the size of the last one if that is more. This bounds
+the replay at startup and the disk usage. Checkpoints write at most two more bytes for each byte of the log.
+"""
+
+UNCONFIRMED_MAX = 3
+"""After this many unconfirmed checkpoints in a row, the journal is trimmed anyway: the other members may be gone."""
+
+WAITING_BYTES = 32 << 20
+"""A checkpoint that is due waits for this many more bytes while the newest one is not known to be right. It would
+replace the one that is, which a member that is far behind needs in order to break a tie between two states (P49).
+"""
+
+PUT_OFF_MAX = 2
+"""How often a peer has to repeat its request for a checkpoint that no other member has confirmed."""
+
+FULL_S = 10.0
+"""The pause before another attempt on a full disk."""
+
+UNREADABLE_S = 60.0
+"""The pause after a new checkpoint could not be read back. The cause may be gone by then."""
+
+LEFT_BYTES_MAX = 16 << 20
+LEFT_SHARE = 32
+"""A checkpoint leaves 1/LEFT_SHARE of the disk free, up to LEFT_BYTES_MAX, because a full disk stops the journal."""
+
+REST_SHARE = 4
+"""After making a piece, the checkpointer pauses this many times as long, so that the loop can do other work."""
+
+PIECE_S_MAX = 1.0
+"""A piece that seems to take longer was interrupted, as by a suspended machine. That time earns no pause."""
+
+PART_BYTES_MAX = 256 << 10
+"""The most bytes of a checkpoint that are sent to a peer at once."""
+ASKED_MAX = 16
+
+VERIFIED_S = 60.0
+"""A checkpoint is verified again before a peer gets it, unless that was done within this time."""
+
+SERVED_S = 10.0
+SERVED_GROWTH = 4
+"""While a peer fetches a checkpoint, the next one waits for this many times the usual growth. A peer that is even
+slower has to start over.
+"""
+
+log = logging.getLogger(__name__)
+
+
+class Sender(Protocol):
+    """The part of the mesh that the checkpointer uses."""
+
+    def send_state(self, peer: int, part: StatePart) -> None:
+        """Send a part of a checkpoint."""
+
+
+class Checkpointer:
+    """Writes checkpoints while the node serves, and gives them to peers that are far behind.
+
+    scrub_s: how often the checkpoints on disk are verified. 0 means only before a peer gets one.
+    times: how long checkpoints took to write.
+    digests: reports whether this node's state matches the others' (P49).
+    all_understand: whether all members support a feature.
+    problem: why no new checkpoint can be made, or None.
+    """
+
+    def __init__(
+        self,
+        checkpoints: Checkpoints,
+        journal: Journal,
+        engine: Engine,
+        mesh: Sender,
+        clock: Callable[[], float],
+        scrub_s: float,
+        digests: Digests,
+        all_understand: Callable[[str], bool] = lambda feature: True,
+    ) -> None:
+        self._digests = digests
+        self._all_understand = all_understand
+        self.problem: str | None = None
+        self._unconfirmed = 0
+        self._needed_slot = 0
+        self._deferrals: Counter[NodeId] = Counter()
+        self._scrub_s = scrub_s
+        self._verified_s = float("-inf")
+        self._checkpoints = checkpoints
+        self._journal = journal
+        self._engine = engine
+        self._mesh = mesh
+        self._clock = clock
+        self._started_s = clock()
+        self.times = Histogram()
+        self._began_bytes = 0
+        self._size = 0
+        self._rest_share = REST_SHARE
+        self._served_s = self._not_before_s = float("-inf")
+        self._asked: asyncio.Queue[tuple[NodeId, Slot, int]] = asyncio.Queue(ASKED_MAX)
+
+    @property
+    def written_bytes(self) -> int:
+        """The bytes written to the journal since the state of the last checkpoint, or since the start."""
+        return self._journal.value_bytes - self._began_bytes
+
+    @property
+    def needed_bytes(self) -> int:
+        """The space needed before the journal can be trimmed: two checkpoints that it continues, and the next one."""
+        return self._engine.machine.snapshot_bytes * (3 - len(self._checkpoints.heads))
+
+    async def _check_room(self, states: int) -> None:
+        """Check that this many states fit on the disk and leave room for the journal. Raises: DiskFull."""
+        free, total = await self._checkpoints.folder.space()
+        needed = states * self._engine.machine.snapshot_bytes + min(LEFT_BYTES_MAX, total // LEFT_SHARE)
+        if free < needed:
+            raise DiskFull(
+                f"the disk of {self._checkpoints.folder.directory} has {free / 1e6:.1f} MB free, but needs"
+                f" {needed / 1e6:.1f} MB: free space there or raise the quota"
+            )
+
+    async def run(self) -> None:
+        """Write and verify checkpoints when they are due, until cancelled. Raises: StorageError."""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            await self._confirm()
+            if self._digests.is_suspect:
+                continue
+            growth = max(GROWTH_BYTES_MIN, self._size // 2)
+            if self._clock() - self._served_s < SERVED_S:
+                growth *= SERVED_GROWTH
+            if self._confirmed_slot != self._checkpoints.slot and len(self._checkpoints.heads) == 2:
+                growth += WAITING_BYTES
+            if self._clock() < self._not_before_s:
+                continue
+            if self.written_bytes >= growth or self._has_one_state or self._is_needed:
+                await self.save()
+            elif self._scrub_s and self._clock() - self._verified_s > self._scrub_s:
+                await self.verify()
+
+    @property
+    def _confirmed_slot(self) -> Slot:
+        """The slot of the newest checkpoint that is known to be right, or 0. The digests for that are soon gone."""
+        slot = int.from_bytes(self._journal.notes.get(CONFIRMED, b""))
+        return slot if any(head.slot == slot for _, head in self._checkpoints.heads) else 0
+
+    async def _confirm(self) -> None:
+        """Record durably which checkpoint is known to be right (P49). Raises: StorageError."""
+        if self._confirmed_slot == self._checkpoints.slot:
+            return
+        async with self._checkpoints.saving:
+            slots = [head.slot for _, head in self._checkpoints.heads if head.slot > self._confirmed_slot]
+            if not self._checkpoints.wrong and (slot := next(filter(self._digests.is_undisputed, slots), 0)):
+                with suppress(DiskFull):  # it is tried again
+                    await self._journal.save_note(CONFIRMED, slot.to_bytes(8))
+
+    @property
+    def _has_one_state(self) -> bool:
+        """Whether the journal depends on one checkpoint: the other is damaged, or the state came from a peer (P5)."""
+        return self._checkpoints.safe_slot < self._journal.compacted_slot
+
+    @property
+    def _is_needed(self) -> bool:
+        """Whether a peer needs a checkpoint that is not there yet, and can be made."""
+        return self._checkpoints.slot < self._needed_slot <= self._engine.machine.applied_slot
+
+    async def verify(self) -> None:
+        """Verify the checkpoints on disk, and write a new one if one is damaged (P5). Raises: StorageError."""
+        for name, _ in list(self._checkpoints.heads):
+            try:
+                async for _ in self._checkpoints.read(name):
+                    await asyncio.sleep(0)
+            except CheckpointDamaged as error:
+                log.error("a checkpoint was damaged since it was written", extra={"reason": str(error)})
+                self._checkpoints.distrust(name)
+                await self.save()
+                break
+            except Shortage as error:
+                log.warning("cannot verify the checkpoints right now", extra={"reason": str(error)})
+                return
+        self._verified_s = self._clock()
+
+    async def save(self, rest_share: int = REST_SHARE) -> bool:
+        """Write a checkpoint of the current state and trim the journal. Return whether a checkpoint was written.
+
+        rest_share: see REST_SHARE. Use 0 when the journal is about to use up the space for the checkpoint.
+        A state that may be wrong replaces no checkpoint and allows no trimming. The same holds for a file that cannot
+        be read back, because the journal may then have the only copy of the data.
+        """
+        async with self._checkpoints.saving:
+            self._rest_share = rest_share
+            return not self._digests.is_suspect and await self._save()
+
+    async def _save(self) -> bool:
+        began_bytes, began_s = self._journal.value_bytes, self._clock()
+        head, snapshot = self._begin(self._form())
+        try:
+            await self._check_room(1)
+            if head.slot == self._confirmed_slot:  # faulty memory may have changed the state without a command
+                await self._journal.save_note(CONFIRMED, b"")
+            self._size = await self._checkpoints.save(head, self._throttled(snapshot), self._check)
+        except DiskFull as error:
+            if self._clock() >= self._not_before_s:
+                log.error("there is no room for a checkpoint: the journal grows", extra={"reason": str(error)})
+                self._not_before_s = self._clock() + FULL_S
+            return False
+        except (CheckpointDamaged, BadSnapshot) as error:
+            self.problem = f"a new checkpoint could not be read back, so the journal is not trimmed and grows: {error}"
+            log.critical("a new checkpoint cannot be read: the journal grows", extra={"reason": str(error)})
+            self._not_before_s = self._clock() + UNREADABLE_S
+            return False
+        finally:
+            snapshot.close()
+        self.problem = None
+        self._began_bytes = began_bytes
+        self.times.record_s(self._clock() - began_s)
+        seconds = round(self._clock() - began_s, 3)
+        log.info("checkpoint", extra={"slot": head.slot, "bytes": self._size, "seconds": seconds})
+        slot = self._trimmable_slot(self._checkpoints.safe_slot)
+        if slot > self._journal.compacted_slot and not self._digests.is_suspect:
+            self._engine.on_trim(slot)
+            with suppress(DiskFull):  # the rest is trimmed with the next votes
+                await self._journal.trim(slot)
+        return True
+
+    async def copy(self) -> HeldFile:
+        """Write a backup of the current state into an unlinked file.
+
+        The disk must also have room for the next checkpoint, so that a backup never stops a node from taking writes.
+        Raises: CheckpointDamaged, BadSnapshot; DiskFull, StorageError.
+        """
+        async with self._checkpoints.saving:
+            self._rest_share = REST_SHARE
+            await self._check_room(2)
+            head, snapshot = self._begin(Form.CONTENTS)
+            try:
+                return await self._checkpoints.copy(head, self._throttled(snapshot))
+            finally:
+                snapshot.close()
+
+    def _form(self) -> Form:
+        is_costly = self._engine.machine.reply_bytes > OLD_FORM_BYTES_MAX
+        return Form.WHOLE if is_costly and self._all_understand(FEATURE) else Form.OLD
+
+    def _begin(self, form: Form) -> tuple[Head, Snapshot]:
+        machine, replica = self._engine.machine, self._engine.replica
+        machine.mark()  # an earlier digest of this slot would confirm a state that is not the one being written
+        return Head(machine.applied_slot, max(replica.promised, replica.log.chosen_ballot)), machine.snapshot(form)
+
+    def _trimmable_slot(self, slot: Slot) -> Slot:
+        """Return the slot up to which votes may be trimmed: at most `slot`, and confirmed by another member.
+
+        After a long time without confirmation the result is `slot`. Otherwise absent members would fill the disk.
+        """
+        if self._digests.is_confirmed(slot):
+            self._unconfirmed = 0
+            return slot
+        self._unconfirmed += 1
+        return slot if self._unconfirmed >= UNCONFIRMED_MAX else min(slot, self._digests.confirmed_slot)
+
+    async def _throttled(self, snapshot: Snapshot) -> AsyncIterator[bytes]:
+        """Yield the pieces, with pauses in which the node does its other work (P42). Raises: BadSnapshot."""
+        pieces = iter(snapshot)
+        while True:
+            began_s = self._clock()
+            with translated():
+                piece = next(pieces, None)
+            if piece is None:
+                return
+            took_s = self._clock() - began_s
+            yield piece
+            await self._rest(took_s)
+
+    async def _check(self, pieces: AsyncIterator[bytes]) -> None:
+        """Check that these pieces could be loaded at startup, with the same pauses. Raises: BadSnapshot."""
+        verification = Verification()
+        async for piece in pieces:
+            began_s = self._clock()
+            verification.take(piece)
+            await self._rest(self._clock() - began_s)
+        verification.end()
+
+    async def _rest(self, took_s: float) -> None:
+        await asyncio.sleep(self._rest_share * min(took_s, PIECE_S_MAX))
+
+    # For peers that are far behind
+
+    def on_asked(self, peer: NodeId, slot: Slot, offset: int) -> None:
+        """Queue a peer's request for a part of a checkpoint. On a full queue it is dropped, and repeated (P33)."""
+        self._served_s = self._clock()
+        if not self._asked.full():
+            self._asked.put_nowait((peer, slot, offset))
+
+    def on_needed(self, slot: Slot) -> None:
+        """A peer needs a checkpoint of `slot` or a later one."""
+        self._needed_slot = slot
+
+    def _is_deferred(self, peer: NodeId) -> bool:
+        """Whether a peer has to wait for another member to confirm the newest checkpoint, if one can do so soon.
+
+        The wait is limited, because that member may need the same checkpoint first.
+        """
+        may_be_confirmed = self._digests.can_be_confirmed(peer) or self._clock() - self._started_s < HEARD_S
+        is_ready = self._digests.is_confirmed(self._checkpoints.slot) or not may_be_confirmed
+        self._deferrals[peer] = 0 if is_ready or self._deferrals[peer] == PUT_OFF_MAX else self._deferrals[peer] + 1
+        return self._deferrals[peer] > 0
+
+    async def serve(self) -> None:
+        """Answer the requests of peers one at a time, until cancelled. Raises: StorageError.
+
+        A wrong state must not spread, or a majority would soon have it. So a peer gets the checkpoint that is
+        known to be right, and applies the log from there. In a dispute, its state then breaks the tie. If that
+        checkpoint is too old and there is no dispute, the peer gets the newest one, after a wait for its confirmation.
+        """
+        while True:
+            peer, slot, offset = await self._asked.get()
+            if not offset and not self._sends_only_confirmed and self._is_deferred(peer):
+                continue
+            if not offset and self._clock() - self._verified_s > VERIFIED_S:
+                await self.verify()
+            try:
+                part = await self._part(slot, offset)
+            except CheckpointDamaged:
+                await self.verify()  # this writes a new one, and the peer asks again
+            except Shortage:
+                continue  # the peer asks again
+            else:
+                self._mesh.send_state(peer, part)
+
+    async def _part(self, slot: Slot, offset: int) -> StatePart:
+        """Return a part of a checkpoint that peers may have, or an empty one. Raises: as `Checkpoints.part`."""
+        if not self._sends_only_confirmed:
+            return StatePart(*await self._checkpoints.part(slot, offset, PART_BYTES_MAX))
+        right = self._confirmed_slot
+        if slot > right or all(head.slot != slot for _, head in self._checkpoints.heads):
+            slot, offset = right, 0
+        part = StatePart(*await self._checkpoints.part(slot, offset, PART_BYTES_MAX))
+        return part if part.slot == slot else StatePart(0, 0, 0, b"")
+
+    @property
+    def _sends_only_confirmed(self) -> bool:
+        """Whether the state here is in doubt, or the checkpoint that is known to be right is recent enough."""
+        needed_slot = max(1, self._journal.compacted_slot, self._needed_slot)
+        return self._digests.is_suspect or self._confirmed_slot >= needed_slot
+
+    def gauges(self) -> dict[str, Callable[[], Any]]:
+        """Return the fields of a status."""
+        return {
+            "checkpoint_slot": lambda: self._checkpoints.slot,
+            "confirmed_slot": lambda: self._digests.confirmed_slot,
+            "compacted_slot": lambda: self._journal.compacted_slot,
+        }
+
+
+async def read(checkpoints: Checkpoints, name: str, machine: Machine, cluster: str = "") -> None:
+    """Load a new machine from a checkpoint file, one piece per turn of the loop.
+
+    cluster: the cluster that the state must belong to, or "" for any. A state that names no cluster is accepted.
+    Raises: CheckpointDamaged or BadSnapshot, after which the machine is unusable; StorageError.
+    """
+    loading = machine.loading()
+    async for piece in checkpoints.read(name):
+        loading.take(piece)
+        await asyncio.sleep(0)
+    machine.loaded(loading)
+    if cluster and machine.cluster not in ("", cluster):
+        raise BadSnapshot(f"{name} is the state of cluster {shown(machine.cluster)}, and this is {cluster}")
+    machine.cluster = cluster or machine.cluster
+
+
+async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Machine]) -> Machine:
+    """Return a machine loaded from the newest intact checkpoint, and let the journal continue from it.
+
+    A journal that was never trimmed needs no checkpoint. Without one, the machine is empty.
+    Raises: JournalCorrupt, if the journal continues a checkpoint that is missing; UnknownFormat; StorageError.
+    """
+    await checkpoints.look()
+    problems = []
+    for name, head in list(checkpoints.heads):
+        if head.slot < journal.compacted_slot:
+            problems.append(f"{name} ends at slot {head.slot}")
+            continue
+        machine = new()
+        try:
+            await read(checkpoints, name, machine, journal.identity.cluster)
+        except NewerSnapshot as error:
+            raise UnknownFormat(f"cannot read {name}: {error}. Upgrade this node") from error
+        except (CheckpointDamaged, BadSnapshot) as error:
+            problems.append(str(error))
+            log.error("a checkpoint is damaged", extra={"file": name, "reason": str(error)})
+            checkpoints.distrust(name)
+            continue
+        log.info("loaded", extra={"slot": machine.applied_slot, "keys": machine.keys})
+        await journal.continue_from(head.slot, head.promised)
+        return machine
+    if journal.compacted_slot:
+        reasons = "; ".join(problems) or "there is none"
+        raise JournalCorrupt(
+            f"the journal begins after slot {journal.compacted_slot}, and no intact checkpoint reaches that slot:"
+            f" {reasons}. Copy the file checkpoint from another member into this directory, and restart the node. It"
+            f" must be of slot {journal.compacted_slot} or later: `paxoskv status -o json` shows each member's"
+            " checkpoint_slot. If no member has one, replace this node"
+        )
+    machine = new()
+    machine.cluster = journal.identity.cluster
+    return machine

@@ -1,0 +1,128 @@
+"""Keeps enough of a nearly full disk free for the next checkpoint (P9).
+
+A journal that has used all the space can no longer be trimmed, because trimming needs a checkpoint first. So votes are
+stopped before that. Trimmed votes leave free pages in the journal's file, which never shrinks. While there are enough
+of them, the journal keeps working without growing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import Protocol
+
+from paxoskv.node.state.checkpointer import Checkpointer
+from paxoskv.storage.folder import Folder
+from paxoskv.storage.journal import Journal
+from paxoskv.storage.precheck import WAL_NAME
+
+FEATURE = "full disks"
+"""The feature that a leader must support before it is told that a disk takes no votes (P35)."""
+
+LOOK_S = 1.0
+LOOKS_PER_SLACK = 4
+"""The disk is checked at least this many times while one slack's worth of bytes is written."""
+
+SLACK_SHARE = 16
+SLACK_BYTES_MAX = 32 << 20
+"""The slack is room for the writes between two checks: 1/SLACK_SHARE of the disk, up to SLACK_BYTES_MAX."""
+
+SPARE_SHARE = 8
+"""Free pages suffice if they cover the slack and 1/SPARE_SHARE of a checkpoint. With less, checkpoints never stop.
+"""
+
+LOG_BYTES = 8 << 20
+"""The size that the write-ahead log may reach, regardless of free pages. Its file does not shrink either. The space
+that
+it may still need never counts as free, because nothing can be written or trimmed without the log.
+"""
+LOG_SHARE = 8
+"""On a small disk, the log may take 1/LOG_SHARE of it."""
+
+log = logging.getLogger(__name__)
+
+
+class Writer(Protocol):
+    """The part of the journal's writer that this module uses."""
+
+    def hold_back(self, reason: str | None) -> None:
+        """Stop votes for this reason, or with None allow them again."""
+
+    async def grown(self, size_bytes: int) -> None:
+        """Wait until `size_bytes` more have been written."""
+
+
+class DiskRoom:
+    """Checks the free space periodically, and more often the faster the disk fills."""
+
+    def __init__(self, folder: Folder, journal: Journal, checkpointer: Checkpointer, writer: Writer) -> None:
+        self._folder = folder
+        self._journal = journal
+        self._checkpointer = checkpointer
+        self._writer = writer
+        self._slack_bytes = SLACK_BYTES_MAX
+        self._is_held = False
+
+    async def run(self) -> None:
+        """Keep checking until cancelled. Raises: StorageError."""
+        while True:
+            await self.look()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._writer.grown(self._slack_bytes // LOOKS_PER_SLACK), LOOK_S)
+
+    async def look(self) -> None:
+        """Stop votes or allow them, depending on the free space. Raises: StorageError.
+
+        If a checkpoint would not fit once the journal has grown again by as much as since the last one, up to two are
+        written now: two allow the journal to be trimmed. This is retried while votes are stopped, because keys may have
+        been deleted or other programs may have freed space.
+        """
+        if not await self._has_room(self._checkpointer.written_bytes):
+            for _ in range(2):
+                if not self._checkpointer.written_bytes or not await self._save():
+                    break
+            if not await self._has_room(0):
+                self._hold_back()
+                return
+        self._decide(None)
+
+    async def _save(self) -> bool:
+        """Write a checkpoint. Votes continue meanwhile, but must not use up the room for the next one."""
+        guard = asyncio.create_task(self._guard(), name="room during a checkpoint")
+        try:
+            return await self._checkpointer.save(rest_share=0)
+        finally:
+            if not guard.cancel():
+                guard.result()
+
+    async def _guard(self) -> None:
+        while not self._is_held:
+            await self._writer.grown(self._slack_bytes // LOOKS_PER_SLACK)
+            if not await self._has_room(0):
+                self._hold_back()
+
+    def _hold_back(self) -> None:
+        needed = self._checkpointer.needed_bytes
+        self._decide(
+            f"{needed / 1e6:.1f} MB are reserved for the next checkpoint: disk full, free space in"
+            f" {self._folder.directory} or raise the quota"
+        )
+
+    async def _has_room(self, growth_bytes: int) -> bool:
+        """Whether a checkpoint fits after the journal grows by `growth_bytes`, or free pages make growth needless."""
+        free, total = await self._folder.space()
+        self._slack_bytes = slack = min(SLACK_BYTES_MAX, total // SLACK_SHARE)
+        size = self._checkpointer.needed_bytes
+        log_bytes = min(LOG_BYTES, total // LOG_SHARE)
+        if free < log_bytes + size + growth_bytes + 2 * slack:  # otherwise the log's present size cannot matter
+            free -= max(0, log_bytes - (await self._folder.size(WAL_NAME) or 0))
+        if free >= size + growth_bytes + slack * (2 if self._is_held else 1):
+            return True
+        return free >= 0 and await self._journal.spare_bytes() >= max(slack, size // SPARE_SHARE)
+
+    def _decide(self, reason: str | None) -> None:
+        if self._is_held != (reason is not None):
+            self._is_held = reason is not None
+            log.log(logging.ERROR if reason else logging.INFO, "room for a checkpoint", extra={"reason": reason})
+            self._writer.hold_back(reason)

@@ -1,0 +1,200 @@
+"""Copies the whole state from a peer when the slots that this node needs next have been trimmed (P15, P16).
+
+It does the same when this node's state is wrong (P49). The peer's state then replaces ours even if it is older. The log
+is still correct, so the slots in between are applied again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Protocol
+
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.snapshot import BadSnapshot
+from paxoskv.node.peers.peer_events import StatePart
+from paxoskv.node.replication.engine import Engine
+from paxoskv.node.state.checkpointer import read
+from paxoskv.paxos.ballot import NodeId, Slot
+from paxoskv.storage.checkpoints import FETCHED, CheckpointDamaged, Checkpoints
+from paxoskv.storage.errors import DiskFull, VoteDamaged
+from paxoskv.storage.journal import Journal
+from paxoskv.storage.pieces import Head
+
+APPLIED_BYTES = 64 << 10
+"""The bytes applied in one turn of the event loop."""
+RETRY_S = 0.01
+
+ANSWER_S = 2.0
+"""A part is requested again after this time."""
+TRIES_MAX = 10
+"""A transfer is abandoned after this many unanswered requests in a row. A node that is still behind tries another peer.
+"""
+
+log = logging.getLogger(__name__)
+
+
+class _Unusable(Exception):
+    """The received state cannot be used. The message says why."""
+
+
+class Links(Protocol):
+    """The part of the mesh that this module uses."""
+
+    def ask_state(self, peer: int, slot: Slot, offset: int) -> bool:
+        """Ask a peer for a part of a checkpoint; return whether there is a connection to it."""
+
+
+class StateTransfer:
+    """Fetches one state at a time, part by part, so that the peer's votes and heartbeats can pass in between.
+
+    on_taken: called when this node switches to a peer's state, before any client sees that state.
+    """
+
+    def __init__(
+        self,
+        mesh: Links,
+        engine: Engine,
+        journal: Journal,
+        checkpoints: Checkpoints,
+        limits: KvLimits,
+        on_taken: Callable[[], None],
+    ) -> None:
+        self._mesh = mesh
+        self._engine = engine
+        self._journal = journal
+        self._checkpoints = checkpoints
+        self._folder = checkpoints.folder
+        self._limits = limits
+        self._on_taken = on_taken
+        self._behind: asyncio.Queue[NodeId] = asyncio.Queue(1)
+        self._peer: NodeId | None = None
+        self._needed_slot = 0
+        self._parts: asyncio.Queue[StatePart] = asyncio.Queue()
+
+    def on_behind(self, peer: NodeId, needed_slot: Slot = 0) -> None:
+        """Fetch the state of `peer`, because it has trimmed the slots that we need or because our state is wrong.
+
+        needed_slot: an older state is of no use.
+        """
+        if self._peer is None and self._behind.empty():
+            self._needed_slot = needed_slot
+            self._behind.put_nowait(peer)
+
+    def on_part(self, peer: NodeId, part: StatePart) -> None:
+        """Accept a part, unless it comes from another peer or the transfer is over."""
+        if peer == self._peer:
+            self._parts.put_nowait(part)
+
+    async def run(self) -> None:
+        """Fetch a state whenever one is needed, until cancelled. Raises: StorageError."""
+        while True:
+            self._peer = await self._behind.get()
+            self._parts = asyncio.Queue()
+            try:
+                if self._engine.distrusted is None:
+                    await self._take_over(self._peer)
+                else:
+                    await self._correct(self._peer)
+            except (_Unusable, CheckpointDamaged, BadSnapshot, DiskFull) as error:
+                log.warning("could not copy the state of a peer", extra={"peer": self._peer, "reason": str(error)})
+            finally:
+                self._peer = None
+                await self._folder.remove(FETCHED)
+
+    async def _take_over(self, peer: NodeId) -> None:
+        log.warning("far behind: copying the state of a peer", extra={"peer": peer})
+        machine, head = await self._fetched_from(peer)
+        if not self._engine.needs(machine):
+            return
+        await self._checkpoints.rotate(FETCHED)
+        if self._engine.needs(machine):
+            await self._go_on_from(machine, head)
+            log.info("continuing from the state of a peer", extra={"peer": peer, "slot": head.slot})
+
+    async def _correct(self, peer: NodeId) -> None:
+        """Replace our state with a peer's. It is durable before any client sees it."""
+        log.warning("copying the state of a peer, because ours is wrong", extra={"peer": peer})
+        machine, head = await self._fetched_from(peer)
+        if head.slot < self._journal.compacted_slot:
+            raise _Unusable(
+                f"it ends at slot {head.slot}, the journal here begins after {self._journal.compacted_slot}"
+            )
+        async with self._checkpoints.saving:
+            await self._checkpoints.replace(FETCHED)
+        while not self._engine.needs(machine):
+            if self._engine.correct(machine):
+                self._on_taken()
+                break
+            await self._apply_next(machine)
+        else:
+            await self._go_on_from(machine, head)
+        self._engine.distrust(None)
+        log.warning("the state here is right again", extra={"peer": peer, "slot": machine.applied_slot})
+
+    async def _apply_next(self, machine: Machine) -> None:
+        """Apply some of the next chosen slots to a machine that is behind, from memory or from the journal."""
+        first, last = machine.applied_slot + 1, self._engine.machine.applied_slot
+        votes = self._engine.replica.log.chosen_from(first, last, APPLIED_BYTES)
+        if votes is None:
+            try:
+                votes = tuple(await self._journal.load(first, last, APPLIED_BYTES))
+            except VoteDamaged as damage:
+                self._engine.on_damaged([damage.slot])
+                raise _Unusable(str(damage)) from damage
+        for slot, vote in votes:
+            machine.apply(slot, vote.value)
+        await asyncio.sleep(0 if votes else RETRY_S)
+
+    async def _go_on_from(self, machine: Machine, head: Head) -> None:
+        """Switch to a durable state that is newer than ours."""
+        self._engine.on_state(machine, head.promised)
+        self._on_taken()
+        with suppress(DiskFull):  # the next checkpoint trims the rest
+            await self._journal.trim(head.slot)
+
+    async def _fetched_from(self, peer: NodeId) -> tuple[Machine, Head]:
+        """Fetch a peer's state into the file FETCHED, and return it as read back from the disk.
+
+        Raises: _Unusable, CheckpointDamaged, BadSnapshot.
+        """
+        await self._fetch(peer)
+        await self._folder.flush(FETCHED)
+        machine = Machine(self._limits)
+        await read(self._checkpoints, FETCHED, machine, self._journal.identity.cluster)
+        return machine, await self._checkpoints.head(FETCHED)
+
+    async def _fetch(self, peer: NodeId) -> None:
+        """Write all parts to a file. Start over if the peer has written a new checkpoint meanwhile."""
+        await self._folder.remove(FETCHED)
+        slot, offset, size = 0, 0, 1
+        while offset < size:
+            part = await self._part(peer, slot, offset)
+            if part.slot < self._needed_slot:
+                raise _Unusable(f"node {peer} has no checkpoint of slot {self._needed_slot} or later yet")
+            if part.slot != slot:
+                await self._folder.remove(FETCHED)
+                slot, offset = part.slot, 0
+            if part.offset == offset:
+                await self._folder.append(FETCHED, part.data)
+                offset, size = offset + len(part.data), part.size
+
+    async def _part(self, peer: NodeId, slot: Slot, offset: int) -> StatePart:
+        """Return the next part. Raises: _Unusable, if the peer does not answer, or has none."""
+        for tries in range(TRIES_MAX):
+            if not self._mesh.ask_state(peer, slot, offset) and tries:
+                raise _Unusable(f"node {peer} is gone")  # other peers have the state, and a quorum may need us
+            try:
+                async with asyncio.timeout(ANSWER_S):
+                    while True:
+                        part = await self._parts.get()
+                        if not part.size or not part.data:
+                            raise _Unusable(f"node {peer} has no checkpoint")
+                        if part.slot != slot or part.offset == offset:  # a late answer may be the right one
+                            return part
+            except TimeoutError:
+                continue
+        raise _Unusable(f"node {peer} has not answered {TRIES_MAX} times")

@@ -1,0 +1,132 @@
+"""Samples a node's activity every few seconds, for its status and the charts on its page."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, deque
+from collections.abc import Callable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from paxoskv.histogram import Histogram
+from paxoskv.node.status.footprint import Footprint, footprint
+
+STEP_S = 2.0
+SAMPLES = 300
+"""Ten minutes."""
+
+SYNC_SAMPLES = 30
+SYNCS_MIN = 100
+"""The fewest syncs in the last minute from which a percentile is meaningful."""
+
+
+class Sample(NamedTuple):
+    """The activity in one step, and the resource use at its end. A latency is None if there was no such operation.
+
+    fsync_p99_ms: covers the last minute.
+    """
+
+    writes_per_s: float
+    reads_per_s: float
+    write_p50_ms: float | None
+    write_p99_ms: float | None
+    read_p50_ms: float | None
+    read_p99_ms: float | None
+    fsync_p99_ms: float | None
+    memory_bytes: int
+    disk_bytes: int
+    disk_free_bytes: int
+
+
+class Times(NamedTuple):
+    """The latencies so far of writes, linearizable reads and synced journal transactions."""
+
+    writes: Histogram
+    reads: Histogram
+    syncs: Histogram
+
+
+class Recent:
+    """The samples of one node. totals: returns the number of writes applied and of reads answered. clock: seconds."""
+
+    def __init__(
+        self, directory: Path, totals: Callable[[], tuple[int, int]], times: Times, clock: Callable[[], float]
+    ) -> None:
+        self._directory = directory
+        self._totals = totals
+        self._clock = clock
+        self._samples: deque[Sample] = deque(maxlen=SAMPLES)
+        self._writes, self._reads, self._syncs = map(_Increase, times)
+        self._minute: deque[Histogram] = deque(maxlen=SYNC_SAMPLES)
+        self._former = self._now()
+
+    async def run(self) -> None:
+        """Take a sample after every step, until cancelled. The first step, in which the node catches up, is skipped."""
+        await asyncio.sleep(STEP_S)
+        self._former = self._now()
+        while True:
+            await asyncio.sleep(STEP_S)
+            self.sample(await asyncio.to_thread(footprint, self._directory))
+
+    def sample(self, taken: Footprint) -> None:
+        """Take a sample of what happened since the last one."""
+        now = self._now()
+        step_s, writes, reads = (this - former for this, former in zip(now, self._former, strict=True))
+        self._former = now
+        self._minute.append(self._syncs.since_last())
+        write_p50_ms, write_p99_ms = _percentiles(self._writes.since_last())
+        read_p50_ms, read_p99_ms = _percentiles(self._reads.since_last())
+        self._samples.append(
+            Sample(
+                round(writes / step_s, 1),
+                round(reads / step_s, 1),
+                write_p50_ms,
+                write_p99_ms,
+                read_p50_ms,
+                read_p99_ms,
+                self._sync_p99_ms(),
+                taken.memory_bytes,
+                taken.disk_bytes,
+                taken.free_bytes,
+            )
+        )
+
+    def series(self) -> dict[str, list[Any]]:
+        """Return the samples by field name, oldest first."""
+        return {name: [getattr(sample, name) for sample in self._samples] for name in Sample._fields}
+
+    def gauges(self) -> Mapping[str, Callable[[], Any]]:
+        """Return the status fields for the latest sample. They are None before the first one."""
+        return {name: partial(self._latest, name) for name in Sample._fields}
+
+    def _latest(self, name: str) -> Any:
+        return getattr(self._samples[-1], name) if self._samples else None
+
+    def _now(self) -> tuple[float, int, int]:
+        return (self._clock(), *self._totals())
+
+    def _sync_p99_ms(self) -> float | None:
+        minute = Histogram()
+        for step in self._minute:
+            minute.merge(step.counts, step.max_ns)
+        return minute.percentile_ms(99) if minute.count >= SYNCS_MIN else None
+
+
+class _Increase:
+    """The values that a histogram has gained since it was last read."""
+
+    def __init__(self, histogram: Histogram) -> None:
+        self._histogram = histogram
+        self._seen: Counter[int] = Counter()
+
+    def since_last(self) -> Histogram:
+        """Return the new values."""
+        recent = self._histogram.since(self._seen)
+        self._seen = self._histogram.copy().counts
+        return recent
+
+
+def _percentiles(recent: Histogram) -> tuple[float, float] | tuple[None, None]:
+    """Return the median and the 99th percentile in ms, or None for both if there are no values."""
+    return (recent.percentile_ms(50), recent.percentile_ms(99)) if recent.count else (None, None)

@@ -1,0 +1,225 @@
+"""`inspect` reports what a start would find, and never changes the directory (P3, P5)."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from paxoskv import testing
+from paxoskv.backup.founding import GAP, found_node
+from paxoskv.backup.reader import open_backup
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.process.rescue import rescue
+from paxoskv.storage import sectors
+from paxoskv.storage.checkpoints import NEWEST, OLDER
+from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, WAL_NAME
+from tests.backup.making import machine_of, sent, write
+from tests.cli.conftest import Call
+
+RELEASED = Path(__file__).parents[2] / "released"
+
+
+def picture(directory: Path) -> dict[str, tuple[bytes, int]]:
+    """All files, with their contents and the time of their last change."""
+    return {path.name: (path.read_bytes(), path.stat().st_mtime_ns) for path in directory.iterdir()}
+
+
+@pytest.fixture(scope="module")
+def crashed(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """What a node leaves behind that was killed, its latest votes in the write-ahead log alone."""
+    directory = tmp_path_factory.mktemp("crashed") / "node1"
+    with testing.node() as node, node.client() as kv:
+        for number in range(20):
+            kv.put(f"{number}", "x" * 1000)
+        shutil.copytree(node._aio._directory / "node1", directory)
+    return directory
+
+
+@pytest.fixture
+async def restored(tmp_path: Path) -> Path:
+    """A founder that has never started: a checkpoint, and a journal that continues it."""
+    backup = write(tmp_path / "backup", sent(machine_of(1)))
+    config = NodeConfig(node=1, directory=tmp_path / "node1", cluster={1: "127.0.0.1:7399"}, cluster_token="new")
+    await found_node(backup, config.directory, config.cluster_id, 1, config.kv_limits)
+    return config.directory
+
+
+def test_a_directory_of_a_node_that_was_killed_stays_as_it_is(call: Call, crashed: Path) -> None:
+    before = picture(crashed)
+    assert WAL_NAME in before
+    found = call("inspect", str(crashed), "-o", "json")
+    assert found.code == 0, found
+    told = found.document
+    assert (told["sound"], told["node"], told["keys"], told["revision"]) == (True, 1, 19, 19)
+    assert told["open_slots"] == [told["commit_slot"] + 1]  # the last put: this node does not know that it was chosen
+    assert told["files"] == {name: len(content) for name, (content, _) in before.items()}
+    assert picture(crashed) == before
+
+
+def test_what_a_lonely_survivor_has_becomes_a_backup(call: Call, crashed: Path, tmp_path: Path) -> None:
+    """Also the last put, which was acknowledged, although this node alone cannot know that."""
+    before, path = picture(crashed), tmp_path / "backup"
+    told = call("recover", str(crashed), str(path), "-o", "json").document
+    assert (told["keys"], told["revision"]) == (20, 20)
+    assert told["open_slots"] == [told["commit_slot"] + 1]
+    backup = open_backup(path)
+    assert backup.facts.slot == told["open_slots"][0]
+    assert picture(crashed) == before
+    assert call("recover", str(crashed), str(path)).code == 2, "the file exists"
+    assert "chosen: slots up to" in call("recover", str(crashed), str(path), "--overwrite").out.decode()
+
+
+def test_a_released_directory_is_told_to_people(call: Call) -> None:
+    found = call("inspect", str(RELEASED / "9b4d3c3" / "data"))
+    assert found.code == 0, found
+    assert "revision 99 at slot 113: 56 keys, 1 lease, 1 session" in found.out.decode()
+    assert "sound: the node can start" in found.out.decode()
+
+
+def test_a_restored_directory_has_its_checkpoint(call: Call, restored: Path) -> None:
+    told = call("inspect", str(restored), "-o", "json").document
+    machine = machine_of(1)
+    assert told["sound"], told
+    assert (told["revision"], told["keys"]) == (machine.revision + GAP, machine.keys)
+    assert [(one["file"], one["slot"]) for one in told["checkpoints"]] == [(NEWEST, machine.applied_slot)]
+
+
+def flip(name: str, at: int) -> Callable[[Path], None]:
+    def spoil(directory: Path) -> None:
+        content = bytearray((directory / name).read_bytes())
+        content[at] ^= 1
+        (directory / name).write_bytes(content)
+
+    return spoil
+
+
+def change(statement: str) -> Callable[[Path], None]:
+    def spoil(directory: Path) -> None:
+        with closing(sqlite3.connect(directory / JOURNAL_NAME)) as connection:
+            connection.execute(statement)
+            connection.commit()
+        (directory / MARK_NAME).unlink()  # SQLite has moved the write-ahead log, and removed it
+
+    return spoil
+
+
+@pytest.mark.parametrize(
+    ("spoil", "problem"),
+    [
+        (change("UPDATE votes SET value = x'00' WHERE slot = 7"), "damaged or lost votes: 1, the first in slot 7"),
+        (change("UPDATE meta SET payload = x'00' WHERE name = 'promise'"), "the promise row fails its checksum"),
+        (lambda directory: (directory / JOURNAL_NAME).unlink(), "journal.db cannot be read"),
+        (flip(JOURNAL_NAME, 3), "cannot be read"),
+        (flip(WAL_NAME, 40), "damaged"),
+        (lambda directory: (directory / "quarantine").write_text("it was rolled back"), "it was rolled back"),
+    ],
+)
+def test_damage_is_told_with_what_it_needs(call: Call, crashed: Path, tmp_path: Path, spoil, problem: str) -> None:
+    directory = tmp_path / "node1"
+    shutil.copytree(crashed, directory)
+    spoil(directory)
+    before = picture(directory)
+    found = call("inspect", str(directory), "-o", "json")
+    assert found.code == 5, found
+    assert problem in " ".join(found.document["problems"])
+    assert "/tmp/paxoskv-" not in " ".join(found.document["problems"])
+    call("recover", str(directory), str(tmp_path / "backup"))
+    assert picture(directory) == before
+
+
+@pytest.mark.parametrize(
+    ("spoil", "keys", "told"),
+    [
+        (change("UPDATE votes SET value = x'00' WHERE slot = 7"), 4, "the vote in slot 7 cannot be read"),
+        (change("DELETE FROM votes WHERE slot = 7"), 4, "the vote in slot 7 is gone"),
+        (change("UPDATE meta SET payload = x'00' WHERE name = 'promise'"), 20, ""),
+        (change("UPDATE meta SET payload = x'00' WHERE name = 'compaction'"), 20, ""),
+        (change("DELETE FROM meta WHERE name = 'identity'"), None, "the journal's identity is unknown"),
+        (lambda directory: (directory / JOURNAL_NAME).unlink(), None, "has no state that can be read"),
+        (flip(WAL_NAME, 40), 20, "journal.db-wal is damaged"),
+        (lambda directory: (directory / "quarantine").write_text("it was rolled back"), 20, "it was rolled back"),
+    ],
+)
+def test_the_best_of_what_is_left_is_recovered(
+    call: Call, crashed: Path, tmp_path: Path, spoil, keys: int | None, told: str
+) -> None:
+    """What is damaged and not needed costs nothing; what is missing is named, and all before it is there."""
+    directory, path = tmp_path / "node1", tmp_path / "backup"
+    shutil.copytree(crashed, directory)
+    spoil(directory)
+    found = call("recover", str(directory), str(path), "-o", "json")
+    assert found.code == (5 if told else 0), found
+    assert told in str(found.document)
+    assert path.exists() is (keys is not None)
+    if keys is not None:
+        assert (open_backup(path).facts.keys, found.document["missing"] is None) == (keys, not told)
+
+
+async def test_what_the_disk_cannot_read_at_the_end_of_the_log_may_be_missing(
+    crashed: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nothing in the log betrays that its last commit is gone."""
+    log, read = (crashed / WAL_NAME).stat(), os.pread
+
+    def pread(fd: int, size: int, at: int) -> bytes:
+        if os.fstat(fd).st_ino == log.st_ino and at + size >= log.st_size:
+            raise OSError(errno.EIO, "Input/output error")
+        return read(fd, size, at)
+
+    monkeypatch.setattr(sectors.os, "pread", pread)
+    rescued = await rescue(crashed, lambda node: None)
+    assert rescued.machine.applied_slot > 0
+    assert "perhaps the latest slots, since" in rescued.missing
+
+
+def test_a_damaged_checkpoint_is_left_out_where_another_one_is_sound(
+    call: Call, restored: Path, tmp_path: Path
+) -> None:
+    shutil.copy(restored / NEWEST, restored / OLDER)
+    flip(OLDER, 300)(restored)
+    found = call("recover", str(restored), str(tmp_path / "rescued"))
+    assert found.code == 0, found
+    assert "damaged and skipped: checkpoint.old of slot" in found.out.decode()
+    assert "all of this node's data was recovered" in found.out.decode()
+    flip(NEWEST, 300)(restored)
+    found = call("recover", str(restored), str(tmp_path / "nothing"))
+    assert (found.code, (tmp_path / "nothing").exists()) == (5, False)
+    assert "checkpoint of slot" in found.err
+
+
+def test_a_damaged_checkpoint_is_told(call: Call, restored: Path) -> None:
+    flip(NEWEST, 300)(restored)
+    found = call("inspect", str(restored))
+    assert found.code == 5, found
+    assert "damaged: checkpoint of slot" in found.out.decode()
+    assert "Copy the file checkpoint from another member" in found.out.decode()
+
+
+def test_a_node_that_runs_is_left_alone(call: Call) -> None:
+    with testing.node() as node:
+        found = call("inspect", str(node._aio._directory / "node1"), "-o", "json")
+    assert (found.code, found.document["pid"], found.document["sound"]) == (0, os.getpid(), None)
+    assert "its node is running as process" in found.document["unread"]
+
+
+def test_a_backup_is_told_like_a_directory(call: Call, tmp_path: Path) -> None:
+    told = call("inspect", str(RELEASED / "backup-1"), "-o", "json").document
+    assert (told["kind"], told["revision"], told["keys"], told["sound"]) == ("backup", 98, 57, True)
+    assert "revision         98" in call("inspect", str(RELEASED / "backup-1")).out.decode()
+    shutil.copy(RELEASED / "backup-1", tmp_path / "backup")
+    flip("backup", 9000)(tmp_path)
+    assert call("inspect", str(tmp_path / "backup")).code == 5
+
+
+@pytest.mark.parametrize("name", ["", "nothing", "file"])
+def test_what_is_neither_is_refused_in_a_line(call: Call, tmp_path: Path, name: str) -> None:
+    (tmp_path / "file").write_text("hello")
+    found = call("inspect", str(tmp_path / name))
+    assert (found.code, found.err.count("\n")) == (2, 1)

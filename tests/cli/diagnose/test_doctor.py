@@ -1,0 +1,52 @@
+"""doctor: one line when all is well, else what is wrong and what to do, with an exit code for scripts."""
+
+from __future__ import annotations
+
+from tests.cli.conftest import Shell
+from tests.cli.diagnose.test_status import play, tells
+
+
+async def test_all_is_well_in_one_line(shell: Shell) -> None:
+    play(shell.nodes, "leader", "follower", "follower")
+    outcome = await shell("doctor")
+    assert (outcome.code, outcome.out) == (0, b"All is well: node 1 leads, 3 of 3 nodes answer\n")
+
+
+async def test_an_open_way_back_is_a_note_and_no_problem(shell: Shell) -> None:
+    for node, role in zip(shell.nodes, ("leader", "follower", "follower"), strict=True):
+        node.always["status"] = tells(role=role, leader=1, can_downgrade=True, was_upgraded=True)
+    outcome = await shell("doctor", "-o", "json")
+    assert (outcome.code, outcome.document["problems"], outcome.document["can_downgrade"]) == (0, [], True)
+    assert "paxoskv upgrade finish" in outcome.document["notes"][0]
+
+
+async def test_a_node_of_the_previous_release_is_named(shell: Shell) -> None:
+    play(shell.nodes, "leader", "follower", "follower")
+    for can_downgrade, code, words in ((True, 0, "Not upgraded yet: nodes 2, 3"), (False, 1, "Upgrade nodes 2, 3.")):
+        shell.nodes[0].always["status"] = tells(role="leader", leader=1, cluster="c1", can_downgrade=can_downgrade)
+        outcome = await shell("doctor")
+        assert (outcome.code, words in outcome.out.decode()) == (code, True)
+
+
+async def test_a_node_that_is_gone_is_named_with_what_to_do(shell: Shell) -> None:
+    play(shell.nodes, "leader", "follower", "follower")
+    await shell.nodes[2].stop()
+    outcome = await shell("doctor")
+    heading, what, remedy = outcome.out.decode().splitlines()
+    assert (outcome.code, heading) == (
+        1,
+        "It works, with one thing to look at: node 1 leads, 2 of 3 nodes answer",
+    )
+    assert what == f"warning: The node at {shell.nodes[2].endpoint} does not answer"
+    assert "Start it" in remedy
+    assert "connection refused" in remedy
+
+
+async def test_without_a_quorum_the_exit_code_is_3(shell: Shell) -> None:
+    play(shell.nodes, "leader", "follower", "follower")
+    await shell.nodes[1].stop()
+    await shell.nodes[2].stop()
+    outcome = await shell("doctor", "-o", "json")
+    assert (outcome.code, outcome.document["verdict"]) == (3, "The cluster takes no writes")
+    assert [one["severity"] for one in outcome.document["problems"]] == ["error"] * 3
+    assert len(outcome.document["nodes"]) == 3

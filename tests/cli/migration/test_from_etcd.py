@@ -1,0 +1,69 @@
+"""The parts of `import --from-etcd` that need no cluster."""
+
+from itertools import permutations
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from paxoskv.cli.app import run
+from paxoskv.cli.common.progress import ProgressLine
+from paxoskv.cli.migration.from_etcd.mirror import Mirror
+from paxoskv.cli.migration.from_etcd.plan import Change, batches, differences
+from paxoskv.cli.migration.from_etcd.source import OutOfStep
+from paxoskv.client import Entry
+
+
+def random_keys(rng):
+    keys = rng.sample([b"a", b"b", b"c", b"d"], rng.randrange(5))
+    return {key: Entry(key, rng.choice((b"", b"v")), rng.randint(1, 4), 0, 0, rng.randrange(2)) for key in keys}
+
+
+def test_the_differences_lead_from_any_state_to_their_keys_in_their_order():
+    for rng in map(Random, range(2000)):
+        theirs, ours = random_keys(rng), random_keys(rng)
+        for revision, changes in enumerate(list(differences(theirs.values(), ours)), 5):
+            for key, value, lease in changes:
+                before = ours.pop(key, None)
+                if value is not None:
+                    ours[key] = Entry(key, value, before.created if before else revision, 0, 0, lease)
+        assert all(ours[key]._replace(created=entry.created) == entry for key, entry in theirs.items())
+        for one, other in permutations(theirs, 2):
+            assert ours[one].created < ours[other].created or theirs[one].created >= theirs[other].created
+        assert list(differences(theirs.values(), ours)) == []
+
+
+def test_batches_are_bounded_by_count_and_size():
+    found = batches(zip("abcde", (1, 1, 1, 99, 1), strict=True), 2, 10)
+    assert list(found) == [(["a", "b"], 2), (["c"], 1), (["d"], 99), (["e"], 1)]
+
+
+async def test_a_write_that_overtakes_another_is_noticed():
+    revisions = iter((2, 1))
+
+    async def txn(then):
+        return SimpleNamespace(revision=next(revisions))
+
+    mirror = Mirror(None, SimpleNamespace(txn=txn), False, False, ProgressLine())
+    with pytest.raises(OutOfStep):
+        await mirror._write([[Change(b"a", b"1")], [Change(b"a", b"2")]])
+
+
+@pytest.mark.parametrize(
+    ("line", "hint"),
+    [
+        ("", "either FILE or"),
+        ("file --from-etcd HERE", "either FILE or"),
+        ("file --delete", "need --from-etcd"),
+        ("--from-etcd HERE --skip-leased", "need a FILE"),
+        ("--from-etcd no-port", "host:port"),
+        ("--from-etcd HERE --etcd-user root", "ETCDCTL_PASSWORD"),
+        ("--from-etcd HERE --etcd-cert FILE", "--etcd-key"),
+        ("--from-etcd HERE --etcd-ca FILE", "PEM"),
+    ],
+)
+def test_wrong_options_are_explained(line, hint, ports, capsys, monkeypatch):
+    monkeypatch.delenv("ETCDCTL_PASSWORD", raising=False)
+    names = {"HERE": f"127.0.0.1:{ports.take(1)[0]}", "FILE": __file__}
+    assert run(["import", "--endpoints", names["HERE"], *(names.get(word, word) for word in line.split())]) == 2
+    assert hint in capsys.readouterr().err

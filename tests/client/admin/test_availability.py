@@ -1,0 +1,239 @@
+"""Who takes part is judged by what the members see of one another, whatever list of endpoints we have.
+
+Members in all combinations of states; their statuses are made of the functions that real nodes use.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from itertools import product
+from typing import Any
+
+import pytest
+
+from paxoskv.client.admin import survey
+from paxoskv.client.admin.advice import ERROR, Problem, heading, problems
+from paxoskv.client.admin.survey import REFUSED, Survey, answered, silent
+from paxoskv.node.members.tolerance import failure_tolerance, gaps
+from paxoskv.paxos.quorum import Quorums
+
+WELL, DEAD, CUT_OFF, FULL = "well", "dead", "cut off", "full disk"
+
+
+def endpoint(node: int) -> str:
+    """Where clients reach a node."""
+    return f"10.0.0.{node}:7300"
+
+
+@dataclass
+class World:
+    """Voters 1 to 3, or others, each with its state. former: removed, with the same. known: endpoints that are told."""
+
+    voters: dict[int, str]
+    learners: dict[int, str] = field(default_factory=dict)
+    former: dict[int, str] = field(default_factory=dict)
+    apart: Collection[tuple[int, int]] = ()
+    forgotten: Collection[int] = ()
+
+    @property
+    def members(self) -> dict[int, str]:
+        """Everybody who belongs to the cluster."""
+        return self.voters | self.learners
+
+    def sees(self, one: int, other: int) -> bool:
+        """Whether round trips between two nodes work."""
+        pair = {self.members.get(one), self.members.get(other)}
+        return one == other or (pair <= {WELL, FULL} and not {(one, other), (other, one)} & set(self.apart))
+
+    @property
+    def quorums(self) -> Quorums:
+        """Who decides."""
+        return Quorums.of(self.voters)
+
+    @property
+    def leader(self) -> int:
+        """The first one that could lead, 0 if nobody can."""
+        for node, state in self.voters.items():
+            if state == WELL and sum(self.sees(node, other) for other in self.voters) >= self.quorums.phase2:
+                return node
+        return 0
+
+    def status(self, node: int) -> dict[str, Any]:
+        """Return what a node tells."""
+        sight = {
+            one: {other for other in self.voters if other != one and self.sees(one, other)} if state == WELL else set()
+            for one, state in self.voters.items()
+        }
+        leads = node == self.leader
+        follows = self.leader if self.leader and self.sees(node, self.leader) else 0
+        seats = [self._seat(node, other) for other in self.members]
+        return {
+            "node": node,
+            "cluster": "c1",
+            "role": "leader" if leads else "follower",
+            "leader": follows,
+            "ballot": (4, 1),
+            "commit_slot": 9,
+            "applied_slot": 9,
+            "digest": "d",
+            "phase2_quorum": 2,
+            "members": seats,
+            "members_slot": 5,
+            "gaps": gaps(self.voters, sight),
+            "healthy": self.members[node] != FULL,
+            "error": "disk full" if self.members[node] == FULL else None,
+            "failure_tolerance": failure_tolerance(self.quorums, sight),
+            "failure_tolerance_max": len(self.voters) - self.quorums.phase2,
+        }
+
+    def _seat(self, node: int, other: int) -> dict[str, Any]:
+        return {
+            "node": other,
+            "part": "voter" if other in self.voters else "learner",
+            "address": f"10.0.0.{other}:7400",
+            "endpoint": "" if other in self.forgotten else endpoint(other),
+            "behind": 0 if self.sees(node, other) else None,
+        }
+
+    def answer(self, where: str) -> dict[str, Any]:
+        """Return the row of the node at an endpoint."""
+        node = next((node for node in self.members | self.former if endpoint(node) == where), 0)
+        if (self.members | self.former).get(node, DEAD) == DEAD:
+            return silent(where, "connection refused", REFUSED)
+        if node in self.former:  # cut off when it was removed: it still believes in the members of before
+            before = World({1: DEAD, 2: DEAD, 3: DEAD, node: WELL})
+            return answered(where, {**before.status(node), "members_slot": 0})
+        return answered(where, self.status(node))
+
+
+def ask(world: World, endpoints: Iterable[str], monkeypatch: pytest.MonkeyPatch) -> tuple[Survey, list[Problem]]:
+    """Look at a world as `doctor` does."""
+
+    async def ask_one(where: str, timeout_s: float, ssl: object) -> dict[str, Any]:
+        return world.answer(where)
+
+    monkeypatch.setattr(survey, "ask_one", ask_one)
+    picture = asyncio.run(survey.look(list(endpoints), 1.0))
+    return picture, problems(picture)
+
+
+ALL = [endpoint(node) for node in (1, 2, 3)]
+STATES = (WELL, DEAD, CUT_OFF, FULL)
+
+
+@pytest.mark.parametrize("voters", list(product(STATES, repeat=3)), ids=lambda states: "-".join(states))
+def test_every_combination_of_voters_learners_and_lists(
+    voters: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What is said depends on the members alone: on each that answers, and not on which endpoints we know."""
+    states = dict(enumerate(voters, start=1))
+    for learner, former, short in product((None, WELL, DEAD), (None, WELL, DEAD), (False, True)):
+        learners = {} if learner is None else {5: learner}
+        world = World(states, learners, {} if former is None else {4: former})
+        endpoints = [endpoint(node) for node, state in states.items() if state in (WELL, FULL)]
+        if not endpoints:
+            continue
+        endpoints = endpoints[:1] if short else [*ALL, *map(endpoint, world.former)]
+        picture, found = ask(world, endpoints, monkeypatch)
+        unwell = {node for node, state in states.items() if state != WELL}
+        serves = 3 - len(unwell) >= 2
+        assert picture.serves == serves, heading(picture, found)
+        assert picture.leader == (world.leader or None)
+        assert picture.failure_tolerance == (1 if not unwell else 0)
+        assert [one.severity == ERROR for one in found if not one.nodes] == [True] * (not serves) + [False] * (
+            former == DEAD and not short
+        )
+        away = {5} if learner == DEAD else set()
+        named = sorted(node for one in found for node in one.nodes)
+        away |= {4} if former == WELL and not short else set()
+        if serves:
+            assert named == sorted(unwell | away), found
+        else:  # of two that do not reach each other either may be called cut off
+            assert {*named} >= away | {node for node in unwell if states[node] != CUT_OFF}, found
+        for one in found:
+            assert ("more" in one.remedy or "No other" in one.remedy) == (serves and bool(unwell & set(one.nodes)))
+        if not short:
+            assert "start it" not in " ".join(one.remedy for one in found if endpoint(4) in one.what + one.remedy)
+
+
+@pytest.mark.parametrize(
+    ("world", "endpoints", "says"),
+    [
+        pytest.param(
+            World({1: WELL, 2: WELL, 3: WELL}),
+            [*ALL[:2], "10.0.0.33:7300"],
+            [("No member serves clients at 10.0.0.33:7300", "Correct the list")],
+            id="a mistyped endpoint is no dead node",
+        ),
+        pytest.param(
+            World({1: WELL, 2: WELL, 3: DEAD}),
+            ALL[:1],
+            [("Node 3 does not answer", "No other member may fail now")],
+            id="one endpoint tells of all members",
+        ),
+        pytest.param(
+            World({1: WELL, 2: WELL, 4: WELL}, former={3: DEAD}),
+            ALL,
+            [("No member serves clients at 10.0.0.3:7300", "or was removed")],
+            id="a list from before a replacement",
+        ),
+        pytest.param(
+            World({1: WELL, 2: WELL, 3: DEAD}, learners={4: WELL}),
+            [*ALL, endpoint(4)],
+            [("Node 3 does not answer", "No other member may fail now")],
+            id="a learner is no help",
+        ),
+        pytest.param(
+            World({1: WELL, 2: WELL, 3: CUT_OFF}),
+            ALL,
+            [("Node 3 is running, but the other members cannot reach it", "They connect to 10.0.0.3:7400")],
+            id="a voter that listens at an address from before",
+        ),
+        pytest.param(
+            World({1: WELL, 2: WELL, 3: WELL}, apart=[(2, 3)]),
+            ALL,
+            [("Nodes 2 and 3 do not reach each other", "No other member may fail now")],
+            id="a link between two followers",
+        ),
+        pytest.param(
+            World({1: WELL, 2: WELL, 3: DEAD}, forgotten=[3]),
+            ALL,
+            [("Node 3 does not answer", "Its process is not running. Start it")],
+            id="a member that nobody has heard of since it ended",
+        ),
+        pytest.param(
+            World({1: WELL, 2: WELL, 3: WELL, 4: WELL, 5: DEAD}),
+            ALL,
+            [("Node 5 does not answer", "1 more may fail")],
+            id="five nodes",
+        ),
+    ],
+)
+def test_cases(
+    world: World, endpoints: list[str], says: list[tuple[str, str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    picture, found = ask(world, endpoints, monkeypatch)
+    assert len(found) == len(says), found
+    for one, (what, remedy) in zip(found, says, strict=True):
+        assert one.what == what
+        assert remedy in one.remedy
+    assert picture.serves
+
+
+def test_a_leader_of_former_members_is_not_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its ballot may be the higher one."""
+    world = World({1: WELL, 2: WELL, 4: WELL}, former={3: WELL})
+    rows = [world.answer(endpoint(node)) for node in (1, 2, 4)]
+    old = {**world.answer(endpoint(3)), "role": "leader", "ballot": (9, 3), "healthy": True}
+    assert Survey((*rows, old)).leader == 1
+
+
+def test_what_a_member_says_of_others_may_be_anything() -> None:
+    row = World({1: WELL, 2: WELL, 3: WELL}).answer(endpoint(1))
+    for members in ("many", [1, 2], [{"node": "1"}], {"node": 1}, None, [{}]):
+        picture = Survey(({**row, "members": members, "gaps": members, "failure_tolerance": "all"},))
+        assert picture.members == ()
+        problems(picture)
+        heading(picture, [])

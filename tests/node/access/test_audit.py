@@ -1,0 +1,89 @@
+"""The audit log names every key that a write is about, however many they are, and whatever is in them."""
+
+from __future__ import annotations
+
+import json
+from datetime import datetime
+
+import pytest
+
+from paxoskv.kv import commands, operations as ops
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.rights import SET_USER
+from paxoskv.net import protocol
+from paxoskv.node.access import audit
+from paxoskv.node.runtime.logs import fields_of, render_json, render_text
+from tests.kv.test_rights import LIMITS, Client as Admin
+from tests.node.lab import Answers
+
+DONE = (protocol.OK, (1, 1), (0, 1, 1))
+
+
+class Client(Answers):
+    """A connection over the network."""
+
+    user, peername = "ana", "127.0.0.1:9"
+
+
+def lines_for(command: bytes, caplog: pytest.LogCaptureFixture) -> list[str]:
+    """Return what a node logs of a write, in JSON."""
+    client = Client()
+    audit.writing(client.waiter(1), command).sink.answer(1, *DONE)
+    assert client.got == {1: DONE}
+    return [render_json(fields_of(record, 1)) for record in caplog.records]
+
+
+@pytest.mark.parametrize("size", [20, 3_000, 60_000])
+def test_no_key_of_a_transaction_can_hide_behind_others(size: int, caplog: pytest.LogCaptureFixture) -> None:
+    keys = [f"{number:03}".ljust(size, "k") for number in range(128)]
+    told = [json.loads(line) for line in lines_for(_txn(*keys), caplog)]
+    assert [key for line in told for key in line["on"]] == keys
+    assert {(line["user"], line["action"], line["outcome"]) for line in told} == {("ana", "transaction", "ok")}
+    parts = [f"{part}/{len(told)}" for part in range(1, len(told) + 1)] if len(told) > 1 else [None]
+    assert [line.get("part") for line in told] == parts
+    assert max(sum(map(len, line["on"])) for line in told) <= max(audit.LINE_CHARS_MAX, size)
+
+
+def test_no_key_ends_its_line(caplog: pytest.LogCaptureFixture) -> None:
+    """For a reader that takes more than a newline for the end of one, as Python does."""
+    key = "".join(map(chr, (*range(32), *range(127, 160), 0x2028, 0x2029))) + "rest"
+    [line] = lines_for(_txn(key), caplog)
+    assert json.loads(line)["on"] == [key]
+    for text in (line, render_text(fields_of(caplog.records[0], 1))):
+        assert len(text.splitlines()) == 1
+
+
+def test_a_range_is_named_with_both_of_its_bounds(caplog: pytest.LogCaptureFixture) -> None:
+    start, end = b"a" * 60_000, b"b" * 60_000
+    [line] = lines_for(commands.write(1, 1, 0, ops.delete_range(start, end)), caplog)
+    assert json.loads(line)["on"] == [f"[{start.decode()}, {end.decode()})"]
+
+
+def _txn(*keys: str) -> bytes:
+    return commands.write(1, 1, 0, ops.txn([], [ops.put(key.encode(), b"") for key in keys]))
+
+
+def test_a_node_that_was_away_does_not_date_old_changes_today(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """They are told when it is level: only then is it known how old they are."""
+    machine = Machine(LIMITS)
+    Admin(machine).govern((SET_USER, "before", b"", b"s"))
+    ages = iter([None, 70_000, 5, 5])
+    trail = audit.RightsAudit(machine, lambda: next(ages))
+
+    def told(name: str, elapsed_ms: int) -> list[dict[str, str]]:
+        caplog.clear()
+        machine.apply(machine.applied_slot + 1, commands.encode_batch(elapsed_ms, []))
+        Admin(machine).govern((SET_USER, name, b"", b"s"))
+        trail.on_applied()
+        return [json.loads(render_json(fields_of(record, 1))) for record in caplog.records]
+
+    assert told("ana", 0) == told("bob", 86_400_000) == []
+    ana, bob, cyd = told("cyd", 3_600_000)
+    assert [line["on"] for line in (ana, bob, cyd)] == [["ana"], ["bob"], ["cyd"]]
+    logged = datetime.fromisoformat(cyd["time"])
+    days = [(logged - datetime.fromisoformat(line["at_latest"])).total_seconds() / 3600 for line in (ana, bob)]
+    assert days == pytest.approx([25, 1], abs=0.01)
+    assert "at_latest" not in cyd
+    assert [line["on"] for line in told("dan", 3_600_000)] == [["dan"]], "at once on a node that is level"

@@ -1,0 +1,316 @@
+"""Users on a running node: what each of them gets through every request, before and after their rights change."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+import paxoskv
+from paxoskv import PermissionDenied, errors, ops
+from paxoskv.client.admin import members, users
+from paxoskv.errors import LoginFailed
+from paxoskv.kv import commands, rights
+from paxoskv.kv.gate import decode_command, features_needed
+from paxoskv.kv.rights import READ, WRITE
+from paxoskv.net import passwords, protocol
+from paxoskv.net.passwords import VERIFIER_BYTES
+from paxoskv.node.access import logins
+from paxoskv.node.replication import membership
+from tests.nodes import config_in, running
+from tests.support import PortLease, eventually
+
+
+@pytest.fixture(autouse=True)
+def cheap(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Passwords whose checks take no time."""
+    monkeypatch.setitem(passwords._COST, "n", 2)
+
+
+class Place:
+    """A node whose permissions count. root: an administrator. others: `ana` reads and writes `a/`, and reads `pub/`."""
+
+    def __init__(self, endpoint: str, stack: AsyncExitStack) -> None:
+        self.endpoint = endpoint
+        self._stack = stack
+
+    async def client(self, user: str | None = None, password: str | None = "password"):
+        """Return somebody's client."""
+        kv = paxoskv.connect(self.endpoint, timeout_s=20, user=user, password=password if user else None)
+        return await self._stack.enter_async_context(kv)
+
+    async def found(self) -> None:
+        """Make users and roles, and let them count."""
+        nobody = await self.client()
+        await nobody.put_many({"a/1": "1", "pub/1": "p", "secret/1": "s"})
+        verifier = passwords.make_verifier("password")
+        await users.govern(
+            nobody,
+            (rights.SET_USER, "root", verifier, b"s" * 32),
+            (rights.GIVE, "root", rights.ADMIN),
+            (rights.SET_USER, "ana", verifier, b""),
+            (rights.ALLOW, "team", b"a/", b"a0", READ | WRITE),
+            (rights.ALLOW, "team", b"pub/", b"pub0", READ),
+            (rights.GIVE, "ana", "team"),
+        )
+        with pytest.raises(PermissionDenied):  # or nobody could ever log in as an administrator
+            await users.govern(nobody, (rights.ENFORCE, 1))
+        self.root = await self.client("root")
+        await users.govern(self.root, (rights.ENFORCE, 1))
+        self.ana = await self.client("ana")
+        self.nobody = nobody
+
+
+@pytest.fixture
+async def place(tmp_path: Path, ports: PortLease) -> AsyncIterator[Place]:
+    async with running(config_in(tmp_path, ports)) as node, AsyncExitStack() as stack:
+        place = Place(node.config.listen_client, stack)
+        await place.found()
+        yield place
+
+
+async def test_everybody_gets_what_roles_allow_and_nothing_else(place: Place) -> None:
+    ana, root = place.ana, place.root
+    assert (await ana.get("a/1")).value == b"1"
+    assert (await ana.get("pub/1")).value == b"p"
+    await ana.put("a/2", "2")
+    assert len((await ana.range("a/")).entries) == 2
+    assert await ana.incr("a/n", 2)
+    assert (await ana.txn(compare=[ops.present("pub/1")], then=[ops.put("a/3", "3"), ops.get("pub/1")])).succeeded
+    assert (await root.get("secret/1")).value == b"s"
+    assert (await ana.get("a/2", consistency="stale")).value == b"2"
+
+
+DENIED = {
+    "get": lambda kv: kv.get("secret/1"),
+    "stale get": lambda kv: kv.get("secret/1", consistency="stale"),
+    "past": lambda kv: kv.get("secret/1", revision=1),
+    "range": lambda kv: kv.range("secret/"),
+    "more than the role has": lambda kv: kv.range(start="a/", end="b"),
+    "all": lambda kv: kv.range(),
+    "count": lambda kv: kv.count(),
+    "put": lambda kv: kv.put("secret/1", "x"),
+    "put where one may only read": lambda kv: kv.put("pub/1", "x"),
+    "delete": lambda kv: kv.delete("secret/1"),
+    "delete range": lambda kv: kv.delete_range("secret/"),
+    "cas": lambda kv: kv.cas("secret/1", "x", expect="y"),
+    "incr": lambda kv: kv.incr("secret/1"),
+    "append": lambda kv: kv.append("secret/1", "x"),
+    "put that tells": lambda kv: kv.put("secret/1", "x", if_absent=True),
+    "read in a txn": lambda kv: kv.txn(then=[ops.get("secret/1")]),
+    "compare in a txn": lambda kv: kv.txn(compare=[ops.value("secret/1", "=", "s")], then=[]),
+    "nested txn": lambda kv: kv.txn(then=[ops.txn(otherwise=[ops.delete("secret/1")])]),
+    "watch": lambda kv: kv.watch("secret/").next(timeout_s=20),
+    "compact": lambda kv: kv.compact(1),
+    "leases of all": lambda kv: anext(kv.leases()),
+    "govern": lambda kv: users.govern(kv, (rights.GIVE, "ana", rights.ADMIN)),
+    "users": users.known,
+}
+
+
+async def test_what_no_role_allows_is_denied_whatever_it_is_called(place: Place) -> None:
+    before = (await place.root.range()).entries
+    for name, ask in DENIED.items():
+        for kv in (place.ana, place.nobody):
+            try:
+                got = await ask(kv)
+            except PermissionDenied:
+                continue
+            pytest.fail(f"{name}: {got}")
+    assert (await place.root.range()).entries == before
+    assert (await place.nobody.status())["node"] == 1
+
+
+async def test_only_administrators_copy_the_whole_state(place: Place, tmp_path: Path) -> None:
+    for kv in (place.ana, place.nobody):
+        with pytest.raises(PermissionDenied):
+            await kv.backup(tmp_path / "stolen")
+    assert not (tmp_path / "stolen").exists()
+    assert (await place.root.backup(tmp_path / "backup")).keys == 3
+
+
+async def test_sessions_and_leases_are_their_users_own(place: Place) -> None:
+    ana, root = place.ana, place.root
+    lease = (await root.grant(60)).lease
+    await root.put("a/held", "x", lease=lease)
+    with pytest.raises(PermissionDenied):  # to attach a key would let the one delete what the other has
+        await ana.put("a/more", "x", lease=lease)
+    with pytest.raises(errors.LeaseNotFound):
+        await ana.revoke(lease)
+    with pytest.raises(PermissionDenied):
+        await ana.time_to_live(lease)
+    assert (await root.get("a/held")).value == b"x"
+    own = (await ana.grant(60)).lease
+    await ana.put("a/own", "x", lease=own)
+    assert (await ana.revoke(own)).deleted == 1
+
+
+async def test_rights_that_are_taken_end_at_once_for_watches_too(place: Place) -> None:
+    written = await place.root.put("a/1", "seen")
+    watch = place.ana.watch("a/", revision=written.revision)
+    assert (await watch.next(timeout_s=20)).value == b"seen"
+    await users.govern(place.root, (rights.TAKE, "ana", "team"))
+    await place.root.put("a/1", "unseen")
+    with pytest.raises(PermissionDenied):
+        await watch.next(timeout_s=20)
+    with pytest.raises(PermissionDenied):
+        await place.ana.get("a/1")
+
+
+async def test_nobody_locks_out_everybody(place: Place) -> None:
+    for action in (
+        (rights.DROP_USER, "root"),
+        (rights.TAKE, "root", rights.ADMIN),
+        (rights.SET_USER, "root", b"", b""),
+    ):
+        with pytest.raises(PermissionDenied):
+            await users.govern(place.root, action)
+    await users.govern(place.root, (rights.ENFORCE, 0))
+    assert (await place.nobody.get("secret/1")).value == b"s"
+
+
+async def test_a_wrong_password_is_a_quick_error_that_does_not_show_it(place: Place) -> None:
+    for user, password in (("ana", "hunter22"), ("nobody", "hunter22"), ("ana", "pxt1.forged")):
+        with pytest.raises(LoginFailed) as caught:
+            await place.client(user, password)
+        assert password not in str(caught.value)
+
+
+async def test_a_crowd_with_one_password_has_it_checked_once(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As after a deployment. Checking takes tenths of a second, which the node needs for other things."""
+    checked: list[str] = []
+
+    def is_right(password: str, verifier: bytes) -> bool:
+        checked.append(password)
+        return passwords.is_right(password, verifier)
+
+    monkeypatch.setattr(logins, "is_right", is_right)
+    await users.govern(place.root, (rights.SET_USER, "ana", passwords.make_verifier("another"), b""))
+    await asyncio.gather(*(place.client("ana", "another") for _ in range(20)))
+    assert 1 <= len(checked) <= 2, "two are checked at a time"
+    await users.govern(place.root, (rights.SET_PASSWORD, "ana", passwords.make_verifier("third"), VERIFIER_BYTES))
+    checked.clear()
+    for password in ("another", "third") * 3:
+        await place.client("ana", password)
+    assert checked == ["another", "third"], "both are valid, and half of the crowd has each"
+    with pytest.raises(LoginFailed):
+        await place.client("ana", "password")
+    assert checked[-1] == "password"
+
+
+async def test_a_crowd_with_a_wrong_password_keeps_nobody_out_who_was_in(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As programs that are started again and again, with the password of last week."""
+    state = rights.Rights()
+    state.change(None, (rights.SET_USER, "ana", passwords.make_verifier("password"), b"s" * 32))
+    doors = logins.Logins(lambda: state)
+
+    async def status(password: str) -> int:
+        visitor, answer = Mock(peername="there"), asyncio.get_running_loop().create_future()
+        visitor.answer = lambda number, *fields: answer.set_result(fields[0])
+        act = doors.understand((protocol.LOGIN, 1, "ana", password), visitor)
+        assert act is not None
+        act()
+        return int(await answer)
+
+    assert await status("password") == protocol.OK
+    crowd = [asyncio.create_task(status("wrong")) for _ in range(logins.WAITING_MAX)]
+    await asyncio.sleep(0)
+    assert await status("another wrong one") == protocol.OVERLOADED
+    assert await status("password") == protocol.OK
+    await doors.close()
+    for one in crowd:
+        one.cancel()
+
+
+@pytest.mark.parametrize("is_hard", [True, False], ids=["today's", "of earlier versions"])
+def test_a_verifier_is_of_one_password_whichever_version_made_it(is_hard: bool) -> None:
+    verifier = passwords.make_verifier("password", is_hard)
+    assert passwords.is_right("password", verifier)
+    assert not passwords.is_right("passwort", verifier)
+    assert not passwords.is_right("password", b"\xff" + verifier[1:]), "a later version made it"
+
+
+def test_what_earlier_versions_cannot_check_waits_for_all_members() -> None:
+    """P35. They would let nobody in with such a password."""
+    for is_hard, needed in ((True, {rights.HARD_PASSWORDS}), (False, set())):
+        action = (rights.SET_USER, "ana", passwords.make_verifier("password", is_hard), b"")
+        assert features_needed(decode_command(commands.govern(1, 1, 0, action))) == needed
+
+
+async def test_a_client_learns_which_verifiers_all_members_check(place: Place) -> None:
+    assert (await users.known(place.root)).takes_hard
+    old = (1, 0, (1, 1), 1, 1, 0, (), ())
+    assert not users._parse(old).takes_hard, "an earlier version says nothing of it"
+
+
+async def test_a_client_comes_back_with_its_token_and_another_password_ends_it(place: Place) -> None:
+    login = place.ana._wire.security.login
+    token = login.token
+    assert (await (await place.client("ana", token)).get("a/1")).value == b"1"
+    with pytest.raises(errors.LoginFailed):
+        await place.client("root", token)
+    await users.govern(place.root, (rights.SET_USER, "ana", passwords.make_verifier("another one"), b""))
+    with pytest.raises(errors.LoginFailed):
+        await place.client("ana", token)
+    assert (await (await place.client("ana", "another one")).get("a/1")).value == b"1"
+
+
+async def test_users_survive_a_restart(tmp_path: Path, ports: PortLease) -> None:
+    config = config_in(tmp_path, ports)
+    async with running(config) as node, AsyncExitStack() as stack:
+        await Place(node.config.listen_client, stack).found()
+    async with running(config), AsyncExitStack() as stack:
+        place = Place(config.listen_client, stack)
+        ana = await place.client("ana")
+        assert (await ana.get("a/1")).value == b"1"
+        with pytest.raises(PermissionDenied):
+            await ana.get("secret/1")
+
+
+async def test_the_audit_log_has_who_did_what_and_no_secret(place: Place, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO")
+    verifier = passwords.make_verifier("password")
+    await users.govern(place.root, (rights.SET_USER, "bob", verifier, b"x" * 32))
+    # The changes that the fixture made may be logged late, and so appear here too.
+    [record] = await eventually(lambda: [one for one in caplog.records if one.message == "rights" and "bob" in one.on])
+    assert (record.by, record.change, record.on, record.result) == ("root", "set user", ["bob"], "done")
+
+
+async def test_who_was_asked_tells_who_did_what_from_where_and_what_came_of_it(
+    tmp_path: Path, ports: PortLease, caplog: pytest.LogCaptureFixture
+) -> None:
+    config = replace(config_in(tmp_path, ports), audit_writes=True)
+    async with running(config) as node, AsyncExitStack() as stack:
+        place = Place(node.config.listen_client, stack)
+        await place.found()
+        caplog.clear()
+        with pytest.raises(PermissionDenied):
+            await users.govern(place.ana, (rights.GIVE, "ana", rights.ADMIN))
+        with pytest.raises(PermissionDenied):
+            await place.ana.backup(tmp_path / "stolen")
+        with pytest.raises(errors.PaxoskvError):
+            await members.change(place.root, membership.REMOVE, node=1)
+        await place.ana.put("a/1", "hush")
+        await place.ana.txn(compare=[ops.value("a/1", "=", "hush")], then=[ops.put("a/2", "hush"), ops.get("pub/1")])
+        await place.root.delete_range("a/")
+        assert not (await place.ana.cas("a/1", "hush", expect="hush")).succeeded
+        with pytest.raises(PermissionDenied):
+            await place.ana.put("secret/1", "hush")
+    told = [one for one in caplog.records if one.message == "audit"]
+    assert [(one.user, one.action, one.on, one.outcome) for one in told] == [
+        ("ana", "give role", ["ana", "admin"], "denied"),
+        ("ana", "backup", [], "denied"),
+        ("root", "remove member", ["1"], "bad_request"),
+        ("ana", "put", ["a/1"], "ok"),
+        ("ana", "transaction", ["a/2"], "ok"),
+        ("root", "delete range", ["[a/, a0)"], "ok"),
+        ("ana", "cas", ["a/1"], "compare_failed"),
+        ("ana", "put", ["secret/1"], "denied"),
+    ]
+    assert all(one.remote.startswith("127.0.0.1:") for one in told)
+    assert "hush" not in str([vars(one) for one in caplog.records])

@@ -1,0 +1,139 @@
+"""Whole states for clients: a copy for each, sent no faster than it is read, and given up with its client (H5, P33)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from paxoskv.kv import commands, rights
+from paxoskv.kv.limits import KvLimits
+from paxoskv.net import protocol
+from paxoskv.net.protocol import ProtocolError
+from paxoskv.node.client_port import backups
+from paxoskv.node.client_port.backups import BACKUPS_MAX, Backups
+from paxoskv.storage.errors import DiskFull
+from paxoskv.storage.folder import Folder, HeldFile
+from tests.node.lab import OPEN, Answers, Lab, do, serve
+from tests.support import eventually
+
+CONTENT = bytes(range(256)) * 4
+
+
+class Desk:
+    """The backups of a node. held: the files of those under way."""
+
+    def __init__(self, directory: Path) -> None:
+        self.answers = Answers()
+        self.tasks: list[asyncio.Task[None]] = []
+        self.held: list[HeldFile] = []
+        self.failure: Exception | None = None
+        self._folder = Folder(directory)
+        self._numbers = count(1)
+        lab, limits = Lab(1), KvLimits()
+        service = serve(lab, limits, lambda *_: False)
+        self.machine = lab.engine.machine
+        self.backups = Backups(self.machine, service.reads, self._copy, self._spawn)
+
+    async def _copy(self) -> HeldFile:
+        if self.failure is not None:
+            raise self.failure
+        await self._folder.remove("copy")
+        await self._folder.append("copy", CONTENT)
+        self.held.append(await self._folder.hold("copy"))
+        return self.held[-1]
+
+    def _spawn(self, work: Any, name: str) -> None:
+        self.tasks.append(asyncio.create_task(work, name=name))
+
+    def ask(self, kind: int, *fields: Any) -> int:
+        """Ask, and return the number under which the answer will come."""
+        number = next(self._numbers)
+        do(self.backups.handlers[kind]((kind, number, *fields), self.answers.waiter(number), self.answers))
+        return number
+
+    async def answer(self, kind: int, *fields: Any) -> tuple[Any, ...]:
+        number = self.ask(kind, *fields)
+        return await eventually(lambda: self.answers.got.get(number))
+
+
+@pytest.fixture
+async def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Desk]:
+    monkeypatch.setattr(backups, "PART_BYTES_MAX", 1000)
+    one = Desk(tmp_path)
+    yield one
+    for task in one.tasks:
+        task.cancel()
+    await asyncio.gather(*one.tasks, return_exceptions=True)
+
+
+@pytest.mark.parametrize(
+    ("command", "is_refused"),
+    [
+        (commands.grant(1, 1, 0, 60_000), False),
+        (commands.grant(1, 1, 0, 60_000, options=commands.SHARED), True),
+        (commands.grant(1, 1, 0, 60_000, lease=2**63 + 5), True),
+        (commands.put_expiring(1, 1, 0, b"k", b"v", 60_000), True),
+        (commands.govern(1, 1, 0, (rights.COPY, "nightly", 1)), True),
+    ],
+    ids=["lease", "shared lease", "chosen lease", "TTL", "role that backs up"],
+)
+async def test_a_client_that_cannot_read_the_state_is_told_to_upgrade(desk: Desk, command, is_refused) -> None:
+    desk.machine.apply(desk.machine.applied_slot + 1, commands.encode_batch(0, [OPEN, command]))
+    desk.answers.reads_columns = False
+    answer = await desk.answer(protocol.BACKUP, protocol.STALE)
+    assert ("upgrade the client" in str(answer[1])) == is_refused
+    desk.answers.reads_columns = True
+    assert (await desk.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.OK
+
+
+async def test_a_copy_is_sent_in_parts_and_then_forgotten(desk: Desk) -> None:
+    assert await desk.answer(protocol.BACKUP, protocol.STALE) == (protocol.OK, 1, len(CONTENT))
+    assert await desk.answer(protocol.PART, 1, 0) == (protocol.OK, CONTENT[:1000])
+    assert await desk.answer(protocol.PART, 1, 1000) == (protocol.OK, CONTENT[1000:])
+    await desk.tasks[0]
+    assert (await desk.answer(protocol.PART, 1, 0))[:2] == (
+        protocol.UNAVAILABLE,
+        "backup 1 is over: it was sent completely, or was idle for 60 s",
+    )
+
+
+async def test_a_client_that_does_not_read_is_sent_nothing(desk: Desk) -> None:
+    await desk.answer(protocol.BACKUP, protocol.STALE)
+    desk.answers.is_writable = False
+    asked = [desk.ask(protocol.PART, 1, 0) for _ in range(3)]
+    await eventually(lambda: desk.answers.held)
+    assert not desk.answers.got.keys() & set(asked)
+    desk.answers.make_room()
+    await eventually(lambda: set(asked) <= desk.answers.got.keys())
+
+
+async def test_a_client_that_is_gone_costs_nothing_for_long(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backups, "PATIENCE_S", 0.01)
+    await desk.answer(protocol.BACKUP, protocol.STALE)
+    await desk.tasks[0]
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        desk.held[0].close()
+
+
+async def test_so_many_at_a_time(desk: Desk) -> None:
+    for _ in range(BACKUPS_MAX):
+        await desk.answer(protocol.BACKUP, protocol.STALE)
+    assert (await desk.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.OVERLOADED
+
+
+async def test_a_full_disk_is_told(desk: Desk) -> None:
+    desk.failure = DiskFull("no room")
+    assert (await desk.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.DISK_FULL
+    desk.failure = None
+    assert (await desk.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.OK
+
+
+@pytest.mark.parametrize("request_", [(protocol.BACKUP,), (protocol.PART, 1), (protocol.PART, "x", 0)])
+async def test_other_shapes_end_the_connection(desk: Desk, request_: tuple[Any, ...]) -> None:
+    with pytest.raises(ProtocolError):
+        desk.ask(*request_)

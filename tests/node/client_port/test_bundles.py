@@ -1,0 +1,171 @@
+"""Bundles on the client port: they are used only after both sides announced them, and every limit holds in them."""
+
+import asyncio
+
+import pytest
+
+from paxoskv import connect
+from paxoskv.kv import commands, gate, operations
+from paxoskv.net import protocol
+from paxoskv.net.frames import frame
+from paxoskv.net.stream import BUNDLED_BYTES
+from paxoskv.node.client_port.clients import ClientStream
+from tests.cluster.wire import plain_client, wire
+from tests.node.client_port.test_clients import REQUESTS_MAX, fill, port as port
+from tests.support import LOOPBACK
+
+
+def get(number, key=b"absent", mode=protocol.LINEARIZABLE):
+    return (protocol.GET, number, mode, key)
+
+
+async def answers_to(client, *requests):
+    """Send a bundle; return its answers in the order of their numbers, however they are framed."""
+    client.send(*requests)
+    answers = []
+    while len(answers) < len(requests):
+        said = await client.receive()
+        answers += said if type(said[0]) is tuple else [said]
+    return sorted(answers)
+
+
+@pytest.fixture
+async def client(port):
+    async with wire(port.number) as connection:
+        connection.send(protocol.MAGIC, protocol.PROTOCOL, ["of a newer version", protocol.BUNDLES])
+        assert (await connection.receive())[-1] == (protocol.BUNDLES,)
+        yield connection
+
+
+async def test_a_long_answer_travels_alone_and_keeps_its_place(port, client):
+    await fill(port, 1, 4 * BUNDLED_BYTES)
+    client.send(get(1), get(2), get(3, b"k0001"), get(4))
+    (first, second), third, fourth = [await client.receive() for _ in range(3)]
+    assert [answer[:2] for answer in (first, second, third, fourth)] == [(n, protocol.OK) for n in (1, 2, 3, 4)]
+
+
+async def test_more_answers_than_a_bundle_holds_begin_another_one(client):
+    client.write(
+        b"".join(
+            frame(protocol.encode(*get(number, mode=protocol.STALE))) for number in range(1, protocol.BUNDLE_MAX + 3)
+        )
+    )
+    assert [len(await client.receive()) for _ in range(2)] == [protocol.BUNDLE_MAX, 2]
+
+
+async def test_each_request_of_a_bundle_counts_against_the_limit(client):
+    await answers_to(client, get(1), get(2))
+    statuses = [status for _, status, *_ in await answers_to(client, *map(get, range(1, REQUESTS_MAX + 3)))]
+    assert statuses == [protocol.OK] * REQUESTS_MAX + [protocol.OVERLOADED] * 2
+
+
+@pytest.mark.parametrize("rest", [[7], [b"\4\2"], [()], [(get(2), get(3))], [get(0)], [get(2)] * protocol.BUNDLE_MAX])
+async def test_a_malformed_bundle_closes_the_connection_and_nothing_in_it_is_done(client, rest):
+    client.send(get(1), *rest)
+    assert (await client.receive())[:2] == (0, protocol.GOODBYE)
+    assert await client.until_closed() == []
+
+
+async def test_a_client_that_announced_nothing_gets_no_bundle_and_may_send_none(port):
+    async with plain_client(port.number) as plain:
+        plain.write(frame(protocol.encode(*get(1))) + frame(protocol.encode(*get(2))))
+        assert [(await plain.receive())[0] for _ in range(2)] == [1, 2]
+        plain.send(get(3), get(4))
+        assert [said[:2] for said in await plain.until_closed()] == [(0, protocol.GOODBYE)]
+
+
+async def test_the_client_sends_the_calls_of_one_turn_in_one_frame(port, monkeypatch):
+    endpoint, frames, on_payload = f"{LOOPBACK}:{port.number}", [], ClientStream.on_payload
+    port.leader = (1, endpoint, [])
+    async with connect(endpoint) as kv:
+        await asyncio.gather(*(kv.put(key, key) for key in "abc"))
+        monkeypatch.setattr(ClientStream, "on_payload", lambda *given: frames.append(given) or on_payload(*given))
+        assert [found.value for found in await asyncio.gather(*map(kv.get, "abc"))] == [b"a", b"b", b"c"]
+        assert len(frames) == 1
+
+
+@pytest.mark.parametrize("trouble", [None, "rights", "distrust", "no leader"])
+@pytest.mark.parametrize("last", [get(3, b"k0002"), get(3, b""), get(3, bytes(65)), get(3, mode=9)], ids=range(4))
+async def test_gets_are_answered_and_counted_together_as_they_are_one_by_one(port, client, last, trouble):
+    await fill(port, 2, 10)
+    port.lab.engine.machine.rights.is_enforced = trouble == "rights"
+    if trouble == "distrust":
+        port.lab.engine.distrusted = "the state is wrong"
+    if trouble == "no leader":
+        port.lab.engine.read = lambda token: port.service.gate.on_reads([], [token])
+    gets, before = [get(1, b"k0001"), get(2), last], port.clients.answered
+    alone = [(await answers_to(client, one))[0] for one in gets]
+    assert (alone[0][1] == protocol.OK) == (trouble is None)
+    between = port.clients.answered
+    assert await answers_to(client, *gets) == alone
+    assert port.clients.answered - between == between - before
+
+
+async def puts_of(client, *values):
+    """Return requests that put these values, in a new session."""
+    ((*_, (*_, session)),) = await answers_to(client, (protocol.WRITE, 9, commands.open_session()))
+    return [(protocol.WRITE, n, commands.put(session, n, 0, b"k", value)) for n, value in enumerate(values, 1)]
+
+
+async def test_a_bundle_of_puts_is_executed_once_and_leaves_nothing_in_flight(port, client):
+    puts = await puts_of(client, b"a", b"b", b"c")
+    first = await answers_to(client, *puts)
+    assert [reply[:2] for *_, reply in first] == [(0, 1), (0, 2), (0, 3)]
+    assert [await answers_to(client, *puts) for _ in range(3)] == [first] * 3
+    assert (port.clients.served[protocol.WRITE], port.service.bytes_in_flight) == (13, 0)
+
+
+@pytest.mark.parametrize(
+    ("command", "status"),
+    [
+        (commands.put(1, 2, 2, b"k", b""), protocol.BAD_REQUEST),
+        (commands.put(1, 2, 0, b"", b""), protocol.BAD_REQUEST),
+        (commands.put(1, 2, 0, bytes(65), b""), protocol.TOO_LARGE),
+        (protocol.encode(99, 1, 2, 0, b"k", b"", 0), protocol.BAD_REQUEST),
+        (commands.extend(), protocol.BAD_REQUEST),
+    ],
+    ids=["acked", "empty key", "long key", "unknown", "for leaders"],
+)
+async def test_a_bad_command_in_a_bundle_is_refused_alone(client, command, status):
+    answers = await answers_to(client, *await puts_of(client, b"a"), (protocol.WRITE, 2, command))
+    assert [answer[1] for answer in answers] == [protocol.OK, status]
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "statuses"),
+    [
+        ("closing", True, [protocol.SHUTTING_DOWN] * 2),
+        ("full_disks", "full", [protocol.DISK_FULL] * 2),
+        ("_bytes_max", 20, [protocol.OK, protocol.OVERLOADED]),
+    ],
+)
+async def test_a_node_that_takes_no_more_refuses_puts_in_a_bundle(port, client, name, value, statuses):
+    puts = await puts_of(client, b"a", b"b")
+    setattr(port.service.proposals, name, value)
+    assert [answer[1] for answer in await answers_to(client, *puts)] == statuses
+
+
+async def test_puts_in_a_bundle_are_audited(port, client, caplog):
+    puts = await puts_of(client, b"a", b"b")
+    port.service.requests.audit_writes()
+    with caplog.at_level("INFO"):
+        await answers_to(client, *puts)
+    assert caplog.messages.count("audit") == 2
+
+
+async def test_puts_in_a_bundle_enter_the_log_under_the_name_of_their_user(port, client, monkeypatch):
+    puts, proposed, propose = await puts_of(client, b"a", b"b"), [], port.lab.engine.propose
+    (stream,) = port.clients._streams
+    stream.user, port.lab.engine.machine.rights.changes = "ana", 1
+    monkeypatch.setattr(port.lab.engine, "propose", lambda value, _: proposed.append(value) or propose(value))
+    await answers_to(client, *puts)
+    assert [command.user for command in gate.read(1, proposed[0]).commands] == ["ana", "ana"]
+
+
+@pytest.mark.parametrize("is_understood", [True, False])
+async def test_puts_with_a_ttl_in_a_bundle_wait_until_all_members_know_them(port, client, is_understood):
+    (plain,) = await puts_of(client, b"a")
+    port.service.proposals.who_lacks = lambda feature: None if is_understood else (3, True)
+    answers = await answers_to(client, plain, (protocol.WRITE, 2, commands.put_expiring(1, 2, 0, b"brief", b"", 9_000)))
+    assert [answer[1] for answer in answers] == [protocol.OK, protocol.OK if is_understood else protocol.BAD_REQUEST]
+    assert port.lab.engine.machine.features == ({operations.EXPIRING} if is_understood else set())

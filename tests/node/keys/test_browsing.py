@@ -1,0 +1,192 @@
+"""`ls` and `history`, from the command line and the clients down to a real node."""
+
+import asyncio
+import time
+from datetime import datetime
+
+import pytest
+from hypothesis import given, settings, strategies as st
+
+import paxoskv
+from paxoskv import sync
+from paxoskv.client import Child
+from paxoskv.client.admin import users
+from paxoskv.kv import commands, rights
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.queries import PAGE_KEYS_MAX
+from paxoskv.kv.records import DEADLINE
+from paxoskv.kv.store import Store
+from paxoskv.net import passwords, protocol
+from paxoskv.node.keys import browsing
+from paxoskv.node.keys.browsing import Readable, children
+from tests.cli.conftest import call as call
+from tests.client.fake import FakeStore, fake_cluster
+from tests.nodes import config_in, running
+from tests.support import eventually
+
+
+@pytest.fixture
+async def node(tmp_path, ports):
+    async with running(config_in(tmp_path, ports)) as node:
+        yield node
+
+
+@pytest.fixture
+async def kv(node):
+    async with paxoskv.connect(node.config.listen_client, timeout_s=30) as kv:
+        yield kv
+
+
+NAMES = st.text("a/0", min_size=1, max_size=4).map(str.encode)
+
+
+@settings(max_examples=60, deadline=None)
+@given(st.sets(NAMES, max_size=12), st.sets(NAMES, max_size=6), st.sampled_from([b"", b"a", b"a/", b"/"]))
+def test_children_are_the_readable_keys_grouped_by_their_next_slash(keys, bounds, prefix):
+    fake = FakeStore(KvLimits())
+    session = fake.apply(commands.open_session())[3]
+    for seq, key in enumerate(keys, 1):
+        fake.apply(commands.put(session, seq, seq - 1, key, b""))
+    edges = [b"", *sorted(bounds), b""]
+    intervals = list(zip(edges[::2], edges[1::2], strict=False))
+    expected = {}
+    for key in sorted(keys):
+        if key.startswith(prefix) and any(low <= key and (not high or key < high) for low, high in intervals):
+            head, slash, _ = key[len(prefix) :].partition(b"/")
+            name = prefix + head + slash, bool(slash)
+            expected[name] = expected.get(name, 0) + 1
+    found = filter(None, children(fake.machine.store, Readable(intervals), prefix, b""))
+    assert list(found) == [(name, count, is_folder) for (name, is_folder), count in expected.items()]
+
+
+def test_overdue_keys_are_never_listed_and_never_make_a_long_step(monkeypatch):
+    monkeypatch.setattr(browsing, "PAGE_KEYS_MAX", 3)
+    store = Store(KvLimits())
+    for key in b"a/1", b"a/2", b"a/3", b"b/1", b"b/2":
+        store.seal({key: store.write(key, b"", 0 if key == b"a/3" else DEADLINE + 1)})
+    store.expire(10, 1, hides_rest=True)
+    everything = Readable([(b"", b"")])
+    assert list(filter(None, children(store, everything, b"a", b""))) == [(b"a/", 1, True)]
+    with pytest.raises(browsing.Expiring):
+        next(children(store, everything, b"", b""))
+
+
+async def test_ls_lists_one_level_in_bounded_pages(kv, monkeypatch):
+    await kv.put_all(dict.fromkeys([f"app/{number:03}/{end}" for number in range(250) for end in "ab"] + ["app/"], ""))
+    costs, serve = [], browsing.Browsing._serve_ls
+    monkeypatch.setattr(browsing.Browsing, "_serve_ls", lambda *args: costs.append(serve(*args)) or costs[-1])
+    found = await kv.ls("app/")
+    assert found.children == (Child(b"app/", 1, False), *(Child(b"app/%03d/" % one, 2, True) for one in range(250)))
+    assert len(costs) > 1
+    assert max(costs) <= PAGE_KEYS_MAX + 2 * browsing.SEEK_KEYS
+    part = await kv.scoped("app/").ls(after="007/", limit=1)
+    assert (part.children, part.more) == ((Child(b"008/", 2, True),), True)
+    assert (await kv.ls(consistency="stale")).children == (Child(b"app/", 501, True),)
+    assert not await kv.ls("nothing")
+    with pytest.raises(paxoskv.TooLarge):
+        await kv.ls("x" * 10_000)
+
+
+async def test_history_lists_changes_with_times_and_ends_with_the_oldest_known_version(kv):
+    began_s = time.time()
+    for value in "abc":
+        await kv.put("app/k", value * 600_000)
+    await kv.delete("app/k")
+    await kv.put("app/k", "d", ttl_s=0.001)
+    await eventually(lambda: _is_gone(kv, "app/k"), 30)
+    changes = (await kv.scoped("app/").history("k")).changes
+    told = [(change.revision, change.value and change.value[:1], change.has_expired) for change in changes]
+    assert told == [
+        (6, None, True),
+        (5, b"d", False),
+        (4, None, False),
+        *((3 - n, b"cba"[n : n + 1], False) for n in range(3)),
+    ]
+    assert changes[1].entry.key == b"k"
+    assert all(change.time_s is None or began_s <= change.time_s <= time.time() + 1 for change in changes)
+    part = await kv.history("app/k", before=4, limit=1)
+    assert ([change.revision for change in part.changes], part.more) == ([3], True)
+    await kv.put("other", "x")
+    await kv.compact(3)
+    rest = await kv.history("app/k")
+    assert ([change.revision for change in rest.changes], rest.compacted_revision) == ([6, 5, 4, 3], 3)
+    assert not await kv.history("app/k", before=3)
+
+
+async def _is_gone(kv, key):
+    return not await kv.get(key)
+
+
+async def test_times_survive_a_restart_of_a_node_without_an_http_port(node, kv, monkeypatch):
+    monkeypatch.setattr("paxoskv.node.keys.revision_times.PRECISE_S", 600)  # however slow this machine is
+    monkeypatch.setattr("paxoskv.node.keys.revision_times.AGE_MS_MAX", 600_000)
+    began_s = time.time()
+    await kv.put("k", "v")
+    await node.end()
+    stopped_s = time.time()
+    node.start()
+    await eventually(node.leads, 60)
+    assert began_s - 0.001 <= (await kv.history("k")).changes[0].time_s <= stopped_s + 0.001
+
+
+async def test_only_readable_keys_are_listed_counted_and_recalled(node, kv, monkeypatch):
+    monkeypatch.setitem(passwords._COST, "n", 2)
+    await kv.put_many(dict.fromkeys(["a/1", "a/2", "a/3", "b/1"], "x"))
+    verifier, endpoint = passwords.make_verifier("password"), node.config.listen_client
+    await users.govern(
+        kv,
+        (rights.SET_USER, "root", verifier, b"s" * 32),
+        (rights.GIVE, "root", rights.ADMIN),
+        (rights.SET_USER, "ana", verifier, b""),
+        (rights.ALLOW, "team", b"a/1", b"a/1\0", rights.READ),
+        (rights.ALLOW, "team", b"a/3", b"a/3\0", rights.READ),
+        (rights.GIVE, "ana", "team"),
+    )
+    async with paxoskv.connect(endpoint, timeout_s=30, user="root", password="password") as root:
+        await users.govern(root, (rights.ENFORCE, 1))
+    async with paxoskv.connect(endpoint, timeout_s=30, user="ana", password="password") as ana:
+        assert (await ana.ls()).children == (Child(b"a/", 2, True),)
+        assert await ana.history("a/1")
+        for refused in ana.ls("b/"), ana.history("a/2"), kv.ls(), kv.history("a/1"):
+            with pytest.raises(paxoskv.PermissionDenied):
+                await refused
+
+
+async def test_the_commands_and_the_blocking_client(node, kv, call, monkeypatch):
+    monkeypatch.setattr("paxoskv.node.keys.revision_times.PRECISE_S", 600)
+    await kv.put_many({"a/1": "old", "a/2": "x", "b": "x"})
+    await kv.put("a/1", "new")
+    await kv.delete("a/1")
+    endpoint = node.config.listen_client
+
+    def run():
+        where = "--endpoints", endpoint, "--timeout", "30"
+        assert call(*where, "ls").out == b"a/\t1\nb\n"
+        assert call(*where, "ls", "a/", "-o", "json").document["children"] == [
+            {"name": "a/2", "is_folder": False, "keys": 1}
+        ]
+        lines = [line.split("\t") for line in call(*where, "history", "a/1").out.decode().splitlines()]
+        assert [[first, *rest] for first, _, *rest in lines] == [
+            ["3", "delete"],
+            ["2", "put", "new"],
+            ["1", "put", "old"],
+        ]
+        change = call(*where, "history", "a/1", "--before", "3", "--limit", "1", "-o", "json").document["changes"][0]
+        assert (change["entry"]["value"], change["time"]) == ("new", lines[1][1])
+        assert datetime.fromisoformat(change["time"]).timestamp() == int(change["time_s"])
+        assert call(*where, "history", "never").code == 1
+        with sync.connect(endpoint, timeout_s=30) as blocking:
+            assert (len(blocking.ls().children), blocking.history("a/1").changes[1].value) == (2, b"new")
+
+    await asyncio.to_thread(run)
+
+
+async def test_an_older_node_is_named_as_the_cause(monkeypatch):
+    def unknown(connection, payload):
+        request = protocol.decode(payload)
+        connection.send(request[1], protocol.BAD_REQUEST, f"unknown request kind {request[0]}: is the client newer?", 0)
+
+    async with fake_cluster() as (old,), paxoskv.connect(old.endpoint, timeout_s=30) as kv:
+        monkeypatch.setattr(old, "on_request", unknown)
+        with pytest.raises(paxoskv.BadRequest, match="has no `history`: upgrade the nodes"):
+            await kv.history("k")

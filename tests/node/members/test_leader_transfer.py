@@ -1,0 +1,276 @@
+"""Leadership moves because a client wants it, or because its node leaves; whoever waits hears what came of it (P37)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+
+import pytest
+
+from paxoskv.net import protocol
+from paxoskv.net.protocol import ProtocolError
+from paxoskv.node.members.leader_transfer import ANSWER_S, FEATURE, WISH_S, Transfers
+from paxoskv.paxos.messages import TakeOver
+from tests.node.lab import TICK_S, Answers, Lab
+
+
+class Words:
+    """The links of one node of a company; what it says waits until it is delivered."""
+
+    def __init__(self, company: Company, node: int) -> None:
+        self._company = company
+        self._node = node
+
+    @property
+    def peers(self) -> Collection[int]:
+        return [node for node in self._company.transfers if node != self._node]
+
+    @property
+    def connected(self) -> Collection[int]:
+        return [node for node in self.peers if node not in self._company.lab.cut]
+
+    def forward(self, leader: int, number: int, command: bytes) -> bool:
+        raise AssertionError("nobody writes here")
+
+    def understands(self, peer: int, feature: str) -> bool:
+        assert feature == FEATURE
+        return peer not in self._company.old
+
+    def ask_transfer(self, peer: int, successor: int) -> None:
+        assert peer not in self._company.old, "it would close the connection"
+        self._company.said.append((self._node, peer, successor, None))
+
+    def answer_transfer(self, peer: int, successor: int, why_not: str) -> None:
+        self._company.said.append((self._node, peer, successor, why_not))
+
+
+class Company:
+    """Some nodes, of which node 1 leads. old: those whose version knows of no transfers. silent: who says nothing."""
+
+    def __init__(self, nodes: int = 3) -> None:
+        self.lab = Lab(nodes)
+        self.old: set[int] = set()
+        self.silent: set[int] = set()
+        self.said: list[tuple[int, int, int, str | None]] = []
+        self.transfers: dict[int, Transfers] = {}
+        for node, seat in self.lab.seats.items():
+            self.transfers[node] = Transfers(seat.engine, Words(self, node), self.lab.clock)
+            seat.listeners.append(self.transfers[node])
+        self.answers = Answers()
+        self.lab.elect(1)
+        self.tick(0.1)  # everybody hears everybody
+
+    @property
+    def leaders(self) -> list[int]:
+        return [node for node, seat in self.lab.seats.items() if seat.engine.leads]
+
+    def wish(self, successor: int, at: int = 1, number: int = 1) -> None:
+        """A client of one node wants `successor` to lead."""
+        request = (protocol.TRANSFER, number, successor)
+        self.transfers[at].understand(request, self.answers.waiter(number), None)()
+
+    def settle(self) -> None:
+        """Deliver everything that is said."""
+        while self.said:
+            sender, peer, successor, why_not = self.said.pop(0)
+            if sender in self.silent or {sender, peer} & self.lab.cut:
+                continue
+            if why_not is None:
+                self.transfers[peer].on_asked(sender, successor)
+            else:
+                self.transfers[peer].on_answered(sender, successor, why_not)
+            self.lab.settle()
+
+    def tick(self, seconds: float) -> None:
+        for _ in range(round(seconds / TICK_S)):
+            self.lab.now_s += TICK_S
+            for node, seat in self.lab.seats.items():
+                seat.engine.on_timer()
+                self.transfers[node].on_timer()
+            self.lab.settle()
+            self.settle()
+
+
+@pytest.mark.parametrize("at", [1, 2, 3], ids=["the leader", "the successor", "somebody else"])
+def test_any_node_takes_the_wish(at: int) -> None:
+    c = Company()
+    c.wish(2, at)
+    c.settle()
+    c.tick(0.1)
+    assert c.leaders == [2]
+    assert c.answers.got == {1: (protocol.OK, c.lab.seats[2].replica.ballot)}
+
+
+def test_who_leads_already_need_not_be_moved() -> None:
+    c = Company()
+    c.wish(1)
+    c.wish(1, at=3, number=2)
+    assert c.answers.statuses == {1: protocol.OK, 2: protocol.OK}
+    assert not c.said
+
+
+def test_a_node_that_does_not_exist_is_named_with_those_that_do() -> None:
+    c = Company()
+    c.wish(9)
+    status, text, *_ = c.answers.got[1]
+    assert (status, text) == (protocol.BAD_REQUEST, "node 9 is not a member of this cluster, which has 1, 2, 3")
+
+
+def test_a_request_of_another_shape_is_a_fault_of_the_client() -> None:
+    c = Company()
+    for request in ((protocol.TRANSFER, 1), (protocol.TRANSFER, 1, "2"), (protocol.TRANSFER, 1, 2, 3)):
+        with pytest.raises(ProtocolError):
+            c.transfers[1].understand(request, c.answers.waiter(1), None)
+
+
+def test_without_a_leader_the_client_may_try_again() -> None:
+    c = Company()
+    c.lab.cut = {1, 2, 3}
+    c.tick(1.0)
+    c.wish(2, at=3)
+    assert c.answers.statuses == {1: protocol.UNAVAILABLE}
+
+
+@pytest.mark.parametrize("at", [1, 3])
+@pytest.mark.parametrize(
+    ("trouble", "reason"),
+    [
+        ("cut", "it is not connected"),
+        ("old", "its version does not support transfers"),
+        ("full", "its disk takes no votes"),
+        ("leaving", "it is shutting down"),
+        ("silent", "it does not answer"),
+    ],
+)
+async def test_the_client_hears_why_the_leader_leads_on(trouble: str, reason: str, at: int) -> None:
+    """P37. Nothing is held up meanwhile: a node that cannot lead is not told to take over."""
+    c = Company()
+    match trouble:
+        case "cut":
+            c.lab.cut = {2}
+        case "old":
+            c.old = {2}
+        case "full":
+            c.lab.seats[2].engine.on_disk_full("no space")
+        case "leaving":
+            await c.transfers[2].give_away()
+        case _:
+            c.silent = {2}
+    c.wish(2, at)
+    c.settle()
+    assert c.lab.engine.replica.can_propose()
+    c.tick(ANSWER_S + 0.1)
+    status, text, *_ = c.answers.got[1]
+    assert status == protocol.NOT_TRANSFERRED
+    assert reason in text
+    assert "Node 1 remains the leader" in text
+    assert c.leaders == [1]
+
+
+def test_a_successor_that_dies_in_between_costs_a_moment() -> None:
+    """It has said that it could lead."""
+    c = Company()
+    c.wish(2)
+    (asked,) = c.said
+    assert asked == (1, 2, 2, None)
+    c.said = [(2, 1, 2, "")]
+    c.lab.cut = {2}
+    c.transfers[1].on_answered(2, 2, "")
+    assert not c.lab.engine.replica.can_propose()
+    c.tick(0.3)
+    assert c.lab.engine.replica.can_propose()
+    assert "it did not take over in time" in c.answers.got[1][1]
+
+
+def test_a_connection_that_ends_takes_its_answer_along() -> None:
+    c = Company()
+    c.wish(2)
+    c.wish(2, at=3, number=2)
+    c.transfers[1].on_broken(2)
+    c.transfers[3].on_broken(1)
+    assert c.answers.statuses == {1: protocol.NOT_TRANSFERRED, 2: protocol.UNAVAILABLE}
+
+
+def test_one_transfer_at_a_time() -> None:
+    c = Company()
+    c.wish(2)
+    c.wish(3, number=2)
+    c.wish(2, number=3)
+    assert "another node is taking over just now" in c.answers.got[2][1]
+    c.settle()
+    c.tick(0.1)
+    assert c.answers.statuses == {1: protocol.OK, 2: protocol.NOT_TRANSFERRED, 3: protocol.OK}
+
+
+def test_who_is_elected_instead_is_asked_next() -> None:
+    """The client tries again, and the new leader hears of it."""
+    c = Company()
+    c.wish(2, at=3)
+    c.said.clear()
+    c.lab.elect(3)
+    assert c.answers.statuses == {1: protocol.UNAVAILABLE}
+
+
+def test_a_wish_that_got_lost_is_given_up() -> None:
+    c = Company()
+    c.wish(2, at=3)
+    c.said.clear()
+    c.tick(WISH_S + 0.1)
+    assert c.answers.statuses == {1: protocol.UNAVAILABLE}
+
+
+# A node that leaves
+
+
+async def leave(c: Company, node: int = 1) -> None:
+    """Let a node hand over, while time passes."""
+    leaving = asyncio.create_task(c.transfers[node].give_away())
+    async with asyncio.timeout(10):
+        while not leaving.done():
+            await asyncio.sleep(0)
+            c.tick(TICK_S)
+    await leaving
+
+
+async def test_who_leaves_hands_over_to_whoever_can_lead() -> None:
+    """P37. Node 2 cannot, and node 3 has not the number that comes next."""
+    c = Company()
+    c.lab.seats[2].engine.on_disk_full("no space")
+    await leave(c)
+    assert c.leaders == [3]
+    assert c.lab.engine.replica.leader == 3
+
+
+async def test_who_leaves_tries_the_next_one_if_the_first_does_not_come() -> None:
+    c = Company()
+    leaving = asyncio.create_task(c.transfers[1].give_away())
+    await asyncio.sleep(0)
+    c.transfers[1].on_answered(2, 2, "")
+    assert any(isinstance(message, TakeOver) for _, _, message in c.lab.wire)
+    c.lab.cut = {2}
+    async with asyncio.timeout(10):
+        while not leaving.done():
+            await asyncio.sleep(0)
+            c.tick(TICK_S)
+    assert c.leaders == [3]
+
+
+async def test_who_leaves_waits_for_nobody_where_nobody_can_lead() -> None:
+    c = Company()
+    c.old = {2, 3}
+    await leave(c)
+    assert c.leaders == [1]
+
+
+async def test_who_does_not_lead_leaves_at_once() -> None:
+    c = Company()
+    await c.transfers[3].give_away()
+    assert c.leaders == [1]
+
+
+async def test_a_node_alone_leaves_without_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+    """There is nobody who could take over, so nothing is wrong."""
+    c = Company(1)
+    await leave(c)
+    assert c.leaders == [1]
+    assert not caplog.records

@@ -1,0 +1,101 @@
+"""Wishes to change the members, asked of a running node: a wrong one gets its answer and harms nobody (P17, P35)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+import paxoskv
+from paxoskv.client.admin import members
+from paxoskv.client.admin.members import ADD, MOVE, QUORUM, REMOVE
+from paxoskv.errors import BadRequest
+from paxoskv.kv.members import VOTER, Member
+from paxoskv.node.members import member_changes
+from paxoskv.node.replication.membership import ChangeRequest, Membership, plan
+from paxoskv.paxos.reads import LeaderReads
+from tests.nodes import config_in, running
+from tests.support import PortLease
+
+
+@pytest.fixture
+async def kv(tmp_path: Path, ports: PortLease) -> AsyncIterator[paxoskv.Client]:
+    """A client of a node alone, which has to be there at the end."""
+    config = config_in(tmp_path, ports)
+    async with running(config), paxoskv.connect(config.listen_client, timeout_s=20) as kv:
+        yield kv
+        await kv.put("k", "v")
+
+
+async def test_a_wish_that_makes_no_sense_is_refused_with_its_reason(kv: paxoskv.Client) -> None:
+    for kind, node, address, complaint in (
+        (ADD, 0, "\u200e127.0.0.1:7401", r"invisible character U\+200E"),
+        (MOVE, 1, "127.0.0.1\u00ad:7401", r"invisible character U\+00AD"),
+        (ADD, 0, "a" * 400 + ":7401", "at most 253 characters"),
+        (ADD, 0, "nonsense", "write HOST:PORT"),
+        (ADD, (1 << 63) - 1, "127.0.0.1:7401", "numbers up to"),
+        (QUORUM, (1 << 63) - 1, "", "does not suit"),
+        (REMOVE, 9, "", "not a member of this cluster"),
+        (99, 1, "", "upgrade all nodes"),
+    ):
+        with pytest.raises(BadRequest, match=complaint):
+            await members.change(kv, kind, node, address)
+
+
+@pytest.mark.parametrize("wish", [(REMOVE, 9), (members.PROMOTE, 1)], ids=["refused", "already done"])
+async def test_a_leader_that_no_quorum_confirms_gives_no_final_answer(kv, wish):
+    """It may be deposed, and the members may have changed since."""
+    await kv.put("k", "v")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(LeaderReads, "finish_round", lambda *arguments: None)
+        change = asyncio.create_task(members.change(kv, *wish))
+        for _ in range(3):  # an immediate answer would arrive before these
+            await kv.put("k", "v")
+        assert not change.done()
+    with suppress(BadRequest):
+        await change
+
+
+async def test_a_member_that_nobody_can_dial_ends_no_node(kv: paxoskv.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Logs of d7ebf96 may name one: each of its nodes ended when it read that, at every start."""
+    monkeypatch.setattr(member_changes, "why_no_address", lambda address: None)
+    found = await members.change(kv, ADD, 0, "\u200e127.0.0.1:7401")
+    assert [member.part for member in found.members] == ["voter", "learner"]
+    await kv.put("k", "v")
+    await members.settled(kv)
+    assert [member.part for member in (await members.change(kv, REMOVE, 2)).members] == ["voter", "removed"]
+
+
+@pytest.mark.parametrize(
+    ("wish", "spoken", "holds_up"),
+    [
+        (ChangeRequest(ADD, 0, "host4:7400", 4), {1, 2, 3}, None),
+        (ChangeRequest(ADD, 0, "host6:7400", 5), {1, 2, 3}, None),
+        (ChangeRequest(REMOVE, 4), {1, 2, 3}, None),
+        (ChangeRequest(ADD, 0, "host6:7400"), {1, 2, 3}, "node 4 has not yet announced"),
+        (ChangeRequest(ADD, 6, "host6:7400"), {1, 2, 3}, "node 4 has not yet announced"),
+        (ChangeRequest(ADD, 0, "host6:7400", 4), {1, 2, 3, 4}, "node 5 has not yet announced"),
+        (ChangeRequest(ADD, 0, "host6:7400", 4), {1, 2, 3, 5}, "node 5 has not yet announced"),
+    ],
+)
+def test_two_nodes_that_are_gone_do_not_hold_up_each_others_replacement(
+    wish: ChangeRequest, spoken: set[int], holds_up: str | None
+) -> None:
+    """P35: the leader has started after they had died. Node 5 understands nothing of this where it has spoken."""
+    known = Membership(0, 5, tuple(Member(node, VOTER, f"host{node}:7400", "") for node in range(1, 6)))
+    replica = SimpleNamespace(node=1, behind=lambda node: 0, hears=lambda node, now: node < 4)
+    engine: Any = SimpleNamespace(replica=replica, clock=lambda: 0.0, machine=SimpleNamespace(members=()))
+    handshake: Any = SimpleNamespace(
+        has_spoken=spoken.__contains__, understands=lambda node, feature: node in spoken - {5}
+    )
+    nothing: Any = None
+    changes = member_changes.MemberChanges(
+        engine, nothing, nothing, handshake, nothing, known, lambda: 0, lambda failure: None
+    )
+    why_not = changes._why_not(known, wish, plan(known, wish))
+    assert why_not is None if holds_up is None else holds_up in str(why_not)

@@ -1,0 +1,116 @@
+"""When a change of members has settled, so that the next one may begin and nobody needs the former members (P17)."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from paxoskv.kv.members import FORMER, LEARNER, VOTER, Change, Member
+from paxoskv.net import protocol
+from paxoskv.node.answers import Waiter
+from paxoskv.node.members.member_changes import MemberChanges
+from paxoskv.node.peers.roster import Roster
+from paxoskv.node.replication.membership import REMOVE, Membership
+from paxoskv.node.runtime.exits import NodeFailure, Quarantined, Removed
+
+FIRST_SLOT = 70
+LAST = FIRST_SLOT - 1
+"""The last slot of the former members."""
+
+
+class Desk:
+    """Node 1, which leads, after nodes 1 to 3 were replaced by 1, 4 and 5. What is durable where is up to the test."""
+
+    def __init__(self, part: int = VOTER, node: int = 1, fourth: Member | None = None) -> None:
+        members = (Member(1, part, "a:1", ""), fourth or Member(4, VOTER, "a:4", ""), Member(5, VOTER, "a:5", ""))
+        self.change = Change(6, FIRST_SLOT, 0, 5, members)
+        replica = SimpleNamespace(node=node, leader=1, behind=lambda node: None)
+        engine = SimpleNamespace(leads=True, replica=replica, machine=SimpleNamespace(members=(self.change,)))
+        self.durable_slot = 0
+        self.advanced, self.told, self.ended = 0, 0, list[NodeFailure]()
+        self.statuses: list[int] = []
+        anything: Any = SimpleNamespace(advance=self._advance, tell_settled=self._tell)
+        anything.roster = Roster({1: "a:1"})
+        anything.roster.follow([self.change])
+        anything.read = lambda mode, least, serve, waiter: serve(waiter)
+        self.changes = MemberChanges(
+            engine,  # type: ignore[arg-type]
+            anything,
+            anything,
+            anything,
+            anything,
+            Membership(0, 3, members),
+            lambda: self.durable_slot,
+            self.ended.append,
+        )
+
+    def _advance(self) -> None:
+        self.advanced += 1
+
+    def _tell(self, slot: int, peer: int | None = None) -> None:
+        self.told += 1
+
+    def wish(self) -> int:
+        """Ask for what no cluster does, to see whether it is looked at; return the status of the answer."""
+        sink: Any = SimpleNamespace(answer=lambda number, status, *more: self.statuses.append(status))
+        request = (protocol.CHANGE, 7, REMOVE, 99, "", 0, 0)
+        act = self.changes.handlers[protocol.CHANGE](request, Waiter(sink, 7), None)
+        assert act is not None
+        act()
+        return self.statuses[-1]
+
+
+def test_there_is_no_other_change_before_the_last_one_has_settled() -> None:
+    """A quorum of the new members has to know, durably, everything that the former ones chose."""
+    desk = Desk()
+    assert desk.wish() == protocol.UNAVAILABLE
+    desk.durable_slot = LAST
+    for peer in (2, 3):
+        desk.changes.on_settled(peer, LAST, asks=False)
+    assert desk.wish() == protocol.UNAVAILABLE, "nodes 2 and 3 decide nothing"
+    desk.changes.on_settled(4, LAST - 1, asks=False)
+    assert desk.wish() == protocol.UNAVAILABLE, "node 4 lacks the last slot"
+    desk.changes.on_settled(4, LAST, asks=False)
+    assert desk.wish() == protocol.BAD_REQUEST, "now the wish is looked at, and makes no sense"
+
+
+@pytest.mark.parametrize("part", [VOTER, FORMER])
+def test_who_was_removed_goes_on_until_then(part: int) -> None:
+    """The log is carried on for that, and who has not heard is asked."""
+    desk = Desk(part)
+    desk.changes._look(desk.change)
+    assert (desk.ended, desk.advanced, desk.told) == ([], 1, 1)
+    desk.durable_slot = LAST
+    for peer in (4, 5):
+        desk.changes.on_settled(peer, LAST, asks=False)
+    desk.changes._look(desk.change)
+    assert [type(failure) for failure in desk.ended] == ([Removed] if part == FORMER else [])
+    assert (desk.advanced, desk.told) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "once_settled"), [(VOTER, LEARNER, 1), (LEARNER, LEARNER, 1), (FORMER, VOTER, None)]
+)
+def test_a_rejoined_node_has_a_predecessor_until_its_promotion_has_settled(old, new, once_settled):
+    desk = Desk(old, node=4, fourth=Member(4, new, "a:1", ""))
+    assert desk.changes.predecessor == 1
+    desk.durable_slot = LAST
+    for peer in (1, 5):
+        desk.changes.on_settled(peer, LAST, asks=False)
+    assert desk.changes.predecessor == once_settled
+
+
+@pytest.mark.parametrize("node", [1, 5])
+def test_other_members_have_no_predecessor_during_that_change(node):
+    assert Desk(node=node, fourth=Member(4, LEARNER, "a:1", "")).changes.predecessor is None
+
+
+def test_a_member_that_was_replaced_at_its_own_address_is_quarantined():
+    """With exit code 0 no service manager would start it again, and its successor's place would stay empty."""
+    desk = Desk(FORMER, fourth=Member(4, VOTER, "a:1", ""))
+    for peer in (4, 5):
+        desk.changes.on_settled(peer, LAST, asks=False)
+    desk.changes.look()
+    assert [type(failure) for failure in desk.ended] == [Quarantined]

@@ -1,0 +1,97 @@
+"""Only a new feature or an explicit step closes the way back to the previous release (P35)."""
+
+import asyncio
+import json
+from dataclasses import replace
+
+import pytest
+
+import paxoskv
+from paxoskv.cli.app import run
+from paxoskv.kv import gate
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.operations import STRICT_EXPIRY
+from paxoskv.net import protocol
+from paxoskv.node.members.upgrade import Upgrade
+from paxoskv.node.peers.handshake import FEATURES
+from paxoskv.storage.journal import Journal
+from tests.node.announced import Shelf
+from tests.node.lab import Answers, Lab, do, serve
+from tests.node.peers.test_announcements import heard, hello, started
+from tests.nodes import config_in, running
+
+
+@pytest.fixture
+async def upgraded(tmp_path, ports):
+    """The configuration of a node whose journal an earlier release has used."""
+    config = replace(config_in(tmp_path, ports), ballast_bytes=0)
+    async with running(config):
+        pass
+    journal = await Journal.open(config.directory, config.cluster_id, 1)
+    await journal._connection.query("DELETE FROM meta WHERE name = 'announcements'")
+    await journal.close()
+    return config
+
+
+async def test_an_upgraded_cluster_keeps_the_way_back_until_the_upgrade_is_finished(upgraded, capfd):
+    async def say(*words):
+        capfd.readouterr()
+        code = await asyncio.to_thread(run, ["--endpoints", upgraded.listen_client, "--timeout", "60", *words])
+        assert code == 0 or words == ("doctor",), "a slow disk is a problem for the doctor"
+        return " ".join(capfd.readouterr().out.split())
+
+    async with running(upgraded) as node, paxoskv.connect(upgraded.listen_client, timeout_s=60) as kv:
+        await kv.put("session", "ann", ttl_s=600)
+        await kv.grant(600)
+        await say("user", "add", "ann", "--no-password")
+        assert "without --dry-run" in await say("upgrade", "finish", "--dry-run")
+        await kv.put("plain", "")
+        assert (await node.status())["can_downgrade"]
+        assert "run `paxoskv upgrade finish`" in await say("doctor")
+        for is_changed in (True, False):
+            document = json.loads(await say("upgrade", "finish", "-o", "json"))
+            assert document == {"finished": True, "changed": is_changed, "dry_run": False}
+    async with running(upgraded):
+        assert "the way back to the previous release is closed" in await say("status")
+
+
+async def test_a_new_feature_brings_strict_expiry_with_it(upgraded):
+    async with running(upgraded) as node, paxoskv.connect(upgraded.listen_client, timeout_s=60) as kv:
+        await kv.incr("hits", ttl_s=60)
+        assert not (await node.status())["can_downgrade"]
+        assert await kv._read(lambda answer: answer[2], protocol.UPGRADE, 1), "nothing is left to finish"
+
+
+@pytest.mark.parametrize(
+    "limit", [lambda kv: kv.grant(60), lambda kv: kv.put("k", "v", ttl_s=60)], ids=["lease", "TTL"]
+)
+async def test_a_new_cluster_needs_no_step(tmp_path, ports, limit):
+    config = replace(config_in(tmp_path, ports), ballast_bytes=0)
+    async with running(config) as node, paxoskv.connect(config.listen_client, timeout_s=60) as kv:
+        await kv.put("plain", "")
+        assert (await node.status())["can_downgrade"]
+        await limit(kv)
+        assert not (await node.status())["can_downgrade"]
+
+
+@pytest.mark.parametrize(
+    ("third", "refusal"),
+    [
+        ([], "node 3 is not known to run this version: start it with this version, or remove it"),
+        ([hello(3, gate.PREVIOUS_FEATURES)], "node 3 runs an older version: upgrade it first"),
+        ([hello(3, FEATURES)], None),
+    ],
+)
+async def test_an_upgrade_is_finished_only_if_all_members_are_upgraded(third, refusal):
+    lab, answers = Lab(), Answers()
+    service = serve(lab, KvLimits(), lambda *_: False)
+    lab.elect()
+    Upgrade(lab.engine, await heard(started(Shelf(), features=FEATURES), hello(2, FEATURES), *third), service)
+    do(service.requests.understand((protocol.UPGRADE, 1, 0), answers))
+    lab.settle()
+    assert answers.got[1][:2] == ((protocol.NOT_CHANGED, refusal) if refusal else (protocol.OK, 0))
+    assert (STRICT_EXPIRY in lab.engine.machine.features) == (refusal is None)
+
+
+def test_the_features_of_the_previous_release_are_all_still_there():
+    assert gate.PREVIOUS_FEATURES < gate.FEATURES

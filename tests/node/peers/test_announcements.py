@@ -1,0 +1,127 @@
+"""What members have announced outlasts restarts and absences, and is not trusted after an older version ran (P35)."""
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+
+import pytest
+
+from paxoskv.kv.operations import EXPIRING, STRICT_EXPIRY
+from paxoskv.net.peering import Hello, decode_hello
+from paxoskv.node.peers import announcements as module
+from paxoskv.node.peers.announcements import Announcements
+from paxoskv.node.peers.handshake import Handshake, PeerMemory
+from paxoskv.node.peers.roster import Roster
+from paxoskv.storage.errors import DiskFull
+from paxoskv.storage.identity import Identity
+from paxoskv.storage.records import ANNOUNCEMENTS, PeerRecord
+from tests.node.announced import Shelf
+from tests.storage.journals import opened
+from tests.support import eventually
+
+OLD = frozenset({EXPIRING})
+NEW = OLD | {STRICT_EXPIRY}
+
+
+def started(shelf, node=1, features=NEW):
+    """Return the handshake of a process that starts on `shelf`."""
+    announcements = Announcements(shelf, features)
+    memory = PeerMemory(shelf.peers, announcements.save_peers)
+    roster = Roster({1: "a:1", 2: "a:2", 3: "a:3"})
+    identity = Identity("c1", node, f"life-{node}")
+    return Handshake(identity, roster, f"client:{node}", memory, lambda: 10, pytest.fail, announcements)
+
+
+def hello(node, features=NEW, seq=5, to_node=1):
+    said = Hello("c1", node, f"life-{node}", f"client:{node}", to_node, {}, seq, features)
+    return replace(said, etcd_url=f"http://etcd:{node}", is_uniform=features == NEW)
+
+
+async def heard(handshake, *hellos):
+    for one in hellos:
+        await handshake.admit(decode_hello(one.encode()))
+    await handshake.announcements.save_peers({})
+    return handshake
+
+
+async def test_features_and_addresses_of_a_dead_member_survive_a_restart(tmp_path):
+    async with opened(tmp_path) as journal:
+        await heard(started(journal), hello(2), hello(3))
+    async with opened(tmp_path) as journal:
+        again = started(journal)
+    assert again.who_lacks(STRICT_EXPIRY) is None
+    assert (again.client_endpoints[3], again.etcd_urls[3]) == ("client:3", "http://etcd:3")
+    assert again.announcements.is_uniform
+
+
+async def test_a_node_that_was_away_learns_of_an_upgrade_or_a_downgrade_from_the_others():
+    for before, after, lacking in ((OLD, NEW, None), (NEW, OLD, (3, False))):
+        one = await heard(started(Shelf()), hello(3, before))
+        two = await heard(started(Shelf(), 2), hello(3, after, seq=6, to_node=2))
+        shelf = one.announcements._storage
+        assert (await heard(started(shelf), two.hello(1))).who_lacks(STRICT_EXPIRY) == lacking
+
+
+async def test_what_a_member_says_itself_counts_more_than_an_earlier_report():
+    two = await heard(started(Shelf(), 2), hello(3, NEW, to_node=2))
+    one = await heard(started(Shelf()), hello(3, OLD), two.hello(1))
+    assert one.who_lacks(STRICT_EXPIRY) == (3, True)
+
+
+async def test_saved_features_are_void_after_an_older_version_has_run_here():
+    """Node 3 may have been downgraded meanwhile. Its address is still the best one known."""
+    shelf = Shelf(seq=1)
+    await heard(started(shelf), hello(2), hello(3))
+    shelf.peers[3] = PeerRecord("life-3", 99)
+    again = await heard(started(shelf), hello(2))
+    assert again.who_lacks(STRICT_EXPIRY) == (3, False)
+    assert again.etcd_urls[3] == "http://etcd:3"
+    assert not again.announcements.is_uniform
+
+
+@pytest.mark.parametrize(
+    ("seq", "said", "is_uniform"),
+    [
+        (1, hello(2), True),
+        (2, hello(2), False),
+        (1, hello(2, OLD), False),
+        (1, replace(hello(2), is_uniform=False), False),
+    ],
+    ids=["founded", "used directory", "older peer", "joins an upgraded cluster"],
+)
+async def test_a_cluster_is_uniform_until_any_node_has_seen_another_version(seq, said, is_uniform):
+    shelf = Shelf(seq)
+    await heard(started(shelf), said, hello(2))
+    assert started(shelf).announcements.is_uniform == is_uniform
+    assert not started(shelf, features=NEW | {"of the next release"}).announcements.is_uniform
+
+
+async def test_a_founder_that_has_never_started_holds_back_only_what_is_new():
+    one = await heard(started(Shelf(seq=1)), hello(2))
+    assert (one.who_lacks(EXPIRING), one.who_lacks(STRICT_EXPIRY)) == (None, (3, False))
+
+
+async def test_a_damaged_row_is_ignored():
+    shelf = Shelf()
+    await heard(started(shelf), hello(2), hello(3))
+    row = shelf.notes[ANNOUNCEMENTS]
+    for end in range(len(row)):
+        shelf.notes[ANNOUNCEMENTS] = row[:end]
+        assert started(shelf).announcements.of == {}
+
+
+async def test_a_change_is_saved_by_itself_once_the_disk_has_room(monkeypatch, caplog):
+    async def full(name, payload):
+        raise DiskFull("disk full")
+
+    monkeypatch.setattr(module, "RETRY_S", 0.001)
+    shelf = Shelf()
+    announcements, shelf.save_note = Announcements(shelf, NEW), full
+    running = asyncio.create_task(announcements.run())
+    announcements.hear(hello(2), {2, 3})
+    await eventually(lambda: "cannot save the announcements" in caplog.text)
+    del shelf.save_note
+    await eventually(lambda: 2 in Announcements(shelf, NEW).of)
+    running.cancel()
+    with suppress(asyncio.CancelledError):
+        await running

@@ -1,0 +1,151 @@
+"""Whom a node takes for a founder of its own cluster, and what it says of the others (P50)."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from paxoskv.kv.founding import Founding
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.snapshot import BadSnapshot
+from paxoskv.net.peering import InitialState, Life, Refused, Roll, decode_hello
+from paxoskv.node.peers.founders import Founders
+from tests.node.peers.test_handshake import TWO, Desk
+
+EMPTY = Founding(0, "e" * 16, is_first=True)
+MONDAY = Founding(544, "a" * 16, is_first=True)
+LATER = Founding(802, "b" * 16, is_first=True)
+OLD_LOG = Founding(700, "c" * 16, is_first=False)
+"""Of a cluster whose first version did not keep the founding state."""
+
+
+def founders(own: Founding | None, count: int = 3, **told: Founding | None) -> Founders:
+    """Node 1, after the others have introduced themselves: node2=..."""
+    one = Founders(1, lambda: own, lambda: range(1, count + 1))
+    for name, founding in told.items():
+        try:
+            one.check(int(name.removeprefix("node")), founding)
+        except Refused:
+            continue
+    return one
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "differ"),
+    [
+        (EMPTY, EMPTY, False),
+        (EMPTY, MONDAY, True),
+        (MONDAY, LATER, True),
+        (MONDAY, MONDAY._replace(digest="b" * 16), True),
+        (OLD_LOG, MONDAY, False),
+        (OLD_LOG, EMPTY, False),
+        (OLD_LOG, LATER, True),
+        (OLD_LOG, OLD_LOG._replace(slot=900, digest="d" * 16), False),
+    ],
+)
+def test_founding_states_are_the_same_or_contradict_each_other(one: Founding, other: Founding, differ: bool) -> None:
+    """An old log that had come to slot 700 cannot have begun with slot 802; with what else it began nobody knows."""
+    assert one.contradicts(other) == other.contradicts(one) == differ
+
+
+def test_two_that_agree_go_on_and_the_odd_one_says_what_to_do() -> None:
+    right, odd = founders(MONDAY, node2=MONDAY, node3=LATER), founders(LATER, node2=MONDAY, node3=MONDAY)
+    assert right.others == [3]
+    assert right.error() is None
+    assert odd.is_alone
+    assert "node 1 began with a backup of slot 802" in str(odd.error())
+    assert "paxoskv restore" in str(odd.error())
+
+
+@pytest.mark.parametrize("told", [{"node2": EMPTY}, {"node2": EMPTY, "node3": LATER}, {"node2": EMPTY, "node3": None}])
+def test_without_a_majority_everybody_says_so_and_nobody_is_odd(told: dict[str, Founding | None]) -> None:
+    """All three differ, one was not met yet, or one runs an older version."""
+    one = founders(MONDAY, **told)
+    assert not one.is_alone
+    assert "no matching majority is known" in str(one.error())
+
+
+def test_a_founder_that_was_made_anew_is_taken() -> None:
+    one = founders(MONDAY, node2=LATER)
+    one.check(2, MONDAY)
+    assert one.others == []
+    assert one.error() is None
+
+
+@pytest.mark.parametrize(
+    ("told", "agreed_slot", "best"),
+    [
+        (OLD_LOG._replace(slot=600), 800, OLD_LOG._replace(slot=600)),
+        (OLD_LOG._replace(slot=600), 650, OLD_LOG),
+        (OLD_LOG._replace(slot=900), 999, OLD_LOG),
+        (MONDAY, 800, MONDAY),
+        (MONDAY, 0, OLD_LOG),
+    ],
+)
+def test_members_of_an_old_cluster_come_to_name_the_same_state(
+    told: Founding, agreed_slot: int, best: Founding
+) -> None:
+    """The oldest that any of them knows, once the states themselves have shown that the log is the same."""
+    assert founders(OLD_LOG, node2=told).agreed(lambda _: agreed_slot) == best
+
+
+def test_who_has_no_state_yet_is_taken_but_not_by_the_odd_one() -> None:
+    """It would take over a state that most others do not share."""
+    founders(MONDAY, node2=MONDAY, node3=LATER).check(4, None)
+    with pytest.raises(Refused, match="most others with another state"):
+        founders(LATER, node2=MONDAY, node3=MONDAY).check(4, None)
+
+
+async def test_an_odd_founder_ends_nobody_and_changes_nothing() -> None:
+    """It remembers an earlier directory of this node, other members, and lives of them that nobody else has met."""
+    desk = Desk()
+    desk.handshake.founders.own = lambda: MONDAY
+    roll = Roll(9_000, 9, ((2, 1, "b:2", ""), (9, 1, "b:9", "")))
+    known = {1: Life("a former life", 99), 3: Life("life-3b", 99)}
+    odd = replace(TWO, founding=InitialState(*LATER), known=known, roll=roll)
+    for expected in (None, 2):
+        refused = await desk.refusal(odd, expected)
+        assert "node 2 began with a backup of slot 802" in str(refused)
+        assert "node 1 with a backup of slot 544" in str(refused)
+        assert refused.forgotten is None, "it may come back with the right state"
+    assert desk.failures == []
+    assert desk.saved == []
+    assert desk.handshake.roster.latest.slot == 0
+    await desk.handshake.admit(replace(TWO, incarnation="life-2b", founding=InitialState(*MONDAY)))
+
+
+async def test_a_hello_tells_the_founding_state() -> None:
+    desk = Desk()
+    desk.handshake.founders.own = lambda: OLD_LOG
+    hello = decode_hello(desk.handshake.hello(2).encode())
+    assert hello.founding == OLD_LOG
+    await asyncio.sleep(0)
+
+
+def test_the_founding_state_stays_what_it_was() -> None:
+    """P50: over commands, checkpoints and restarts; and one of an older version tells what it can."""
+    limits = KvLimits()
+    one, empty = Machine(limits), Machine(limits).digest()
+    assert one.founding == Founding(0, empty, is_first=True)
+    for slot in range(1, 4):
+        one.apply(slot, b"")
+    assert reloaded(one).founding == Founding(0, empty, is_first=True)
+    assert reloaded(one, without="founding").founding == Founding(3, one.digest(), is_first=False)
+    with pytest.raises(BadSnapshot, match="as the state that its cluster began with"):
+        reloaded(one, founding=("3", 3, 3))
+
+
+def reloaded(machine: Machine, without: str = "", **changed: object) -> Machine:
+    """Return a new machine with the state of another one, whose head was changed."""
+    snapshot = machine.snapshot()
+    snapshot._head |= changed  # type: ignore[arg-type]
+    snapshot._head.pop(without, None)
+    new = Machine(KvLimits())
+    loading = new.loading()
+    for piece in snapshot:
+        loading.take(piece)
+    new.loaded(loading)
+    return new

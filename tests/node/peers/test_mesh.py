@@ -1,0 +1,709 @@
+"""The mesh: one connection from each peer, one to each, and nothing believed that was not introduced (P31, P34)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping, Set
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from paxoskv.kv.members import MEMBERS_MAX, VOTER, Change, Member
+from paxoskv.net import codec, protocol
+from paxoskv.net.flow import MARK, MARKED, PIECE, PIECE_BYTES, cut
+from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
+from paxoskv.net.peering import JOIN, PEER_MAGIC, PEER_PROTOCOL, REJOIN, Announcement, Hello, encode_refusal
+from paxoskv.node.answers import Waiter
+from paxoskv.node.members.leader_transfer import FEATURE
+from paxoskv.node.peers.handshake import FEATURES, Handshake, PeerMemory
+from paxoskv.node.peers.inbound import Inbound
+from paxoskv.node.peers.mesh import (
+    DIGESTS,
+    FORWARD,
+    FORWARDED,
+    IDLE,
+    STRANGERS_MAX,
+    TRANSFER,
+    TRANSFER_ANSWER,
+    VIEW,
+    Mesh,
+)
+from paxoskv.node.peers.peer_events import PeerEvents, StatePart
+from paxoskv.node.peers.roster import Roster
+from paxoskv.node.runtime.exits import QUARANTINED, NodeFailure
+from paxoskv.node.runtime.supervisor import Supervisor
+from paxoskv.node.state import digests, disk_room
+from paxoskv.paxos.acceptor import HELD_VOTES_MAX
+from paxoskv.paxos.ballot import Ballot, Vote
+from paxoskv.paxos.messages import (
+    Accept,
+    Accepted,
+    Ask,
+    CatchUp,
+    Full,
+    HeartbeatAck,
+    Learn,
+    Message,
+    Prepare,
+    Promise,
+    TakeOver,
+)
+from paxoskv.paxos.plausibility import Implausible
+from paxoskv.paxos.quorum import Quorums
+from paxoskv.storage.identity import Identity
+from paxoskv.storage.records import PeerRecord
+from tests.cluster.wire import Wire
+from tests.node.announced import announcing
+from tests.support import LOOPBACK, eventually, stop_listening
+
+ME = Identity("c1", 1, "life-1")
+BALLOT = Ballot(4, 1)
+TAKE_OVER = TakeOver(BALLOT, 7, 5, 2)
+
+
+def told(fields: tuple[Any, ...]) -> Message:
+    """Return the message of the core that a peer was told."""
+    return codec.decode(protocol.encode(*fields))[0]
+
+
+class Node:
+    """Node 1 with a mesh and nothing behind it. Members are 1, 2 and 3; node 2 is played by the test.
+
+    heard: what came from peers, in order. saving: cleared to keep handshake waiting for the disk.
+    seq: of its journal. memory: of its peers.
+    """
+
+    def __init__(self) -> None:
+        self.heard: list[tuple[Any, ...]] = []
+        self.failures: list[NodeFailure] = []
+        self.wires: list[Wire] = []
+        self.seq = 10
+        self.saving = asyncio.Event()
+        self.saving.set()
+        self.supervisor = Supervisor()
+        self.memory = PeerMemory({}, self._save)
+        handshake = Handshake(
+            ME,
+            Roster({1: "a:1", 2: "a:2", 3: "a:3"}),
+            "127.0.0.1:7301",
+            self.memory,
+            lambda: self.seq,
+            self.failures.append,
+            announcing(FEATURES),
+        )
+        self.mesh = Mesh(handshake, self.supervisor)
+        self.mesh.connect(PeerEvents(*[getattr(self, event) for event in PeerEvents._fields]))
+        self.port = 0
+
+    async def dial(self) -> Wire:
+        """Return a new connection to node 1; it is closed at the end of the test."""
+        self.wires.append(wire := await Wire.dial(self.port))
+        return wire
+
+    async def _save(self, peers: Mapping[int, PeerRecord]) -> None:
+        await self.saving.wait()
+
+    # PeerEvents
+
+    def on_message(self, peer: int, message: Message) -> None:
+        if isinstance(message, CatchUp):
+            raise Implausible("catching up is not played here")
+        self.heard.append(("message", peer, message))
+
+    def on_arriving(self) -> None:
+        self.heard.append(("arriving",))
+
+    def on_room(self) -> None:
+        self.heard.append(("room",))
+
+    def on_forward(self, command: bytes, waiter: Waiter) -> None:
+        self.heard.append(("forward", command))
+        waiter.sink.answer(waiter.number, protocol.OK, "done")
+
+    def on_forward_all(self, writes, sink):
+        self.heard.append(("forwards", writes))
+
+    def on_forwarded(self, peer: int, number: int, fields: tuple[Any, ...]) -> None:
+        self.heard.append(("forwarded", peer, number, *fields))
+
+    def on_digests(self, peer: int, marks: dict[int, str], needed_slot: int) -> None:
+        self.heard.append(("digests", marks, needed_slot))
+
+    def on_settled(self, peer: int, slot: int, asks: bool) -> None:
+        self.heard.append(("settled", peer, slot, asks))
+
+    def on_view(self, peer: int, seen: Set[int]) -> None:
+        self.heard.append(("view", peer, seen))
+
+    def on_idle(self, slot: int, elapsed_ms: int) -> None:
+        self.heard.append(("idle", slot, elapsed_ms))
+
+    def on_state_asked(self, peer: int, slot: int, offset: int) -> None:
+        self.heard.append(("state asked", peer, slot, offset))
+
+    def on_state_part(self, peer: int, part: StatePart) -> None:
+        self.heard.append(("state part", peer, part))
+
+    def on_transfer_asked(self, peer: int, successor: int) -> None:
+        self.heard.append(("transfer asked", peer, successor))
+
+    def on_transfer_answered(self, peer: int, successor: int, why_not: str) -> None:
+        self.heard.append(("transfer answered", peer, successor, why_not))
+
+    def on_lost(self, node: int) -> tuple[str, int]:
+        self.heard.append(("lost", node))
+        return "not yet", 3
+
+    def on_broken(self, peer: int) -> None:
+        self.heard.append(("broken", peer))
+
+    def on_gone(self, peer: int) -> None:
+        self.heard.append(("gone", peer))
+
+
+class Peer:
+    """Node 2 as the listener that node 1 dials. answer: what it sends to a hello. got: all frames after hellos."""
+
+    def __init__(self) -> None:
+        self.answer = frame(HELLO.encode())
+        self.got: list[tuple[Any, ...]] = []
+        self.port = 0
+        self._writers: set[asyncio.StreamWriter] = set()
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether no connection is left."""
+        return not self._writers
+
+    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Greet one connection, then only listen."""
+        self._writers.add(writer)
+        frames, greeted = FrameReader(CLIENT_FRAME_BYTES_MAX), False
+        try:
+            while data := await reader.read(1 << 16):
+                for payload in frames.feed(data):
+                    if greeted:
+                        self.got.append(protocol.decode(payload))
+                    else:
+                        greeted = True
+                        writer.write(self.answer)
+        except ConnectionError:
+            return
+        finally:
+            writer.close()
+            self._writers.discard(writer)
+
+    def cut(self) -> None:
+        """Cut what node 1 has dialled."""
+        for writer in list(self._writers):
+            writer.transport.abort()
+
+
+HELLO = Hello("c1", 2, "life-2", "127.0.0.1:7302", to_node=1, known={}, seq=20)
+"""How node 2 introduces itself."""
+REBORN = replace(HELLO, incarnation="life-2b", seq=1)
+"""The same after its directory was emptied."""
+
+
+@pytest.fixture
+async def node() -> AsyncIterator[Node]:
+    """Node 1, listening; it dials nobody yet."""
+    node = Node()
+    server = await asyncio.get_running_loop().create_server(lambda: Inbound(node.mesh), LOOPBACK, 0)
+    node.port = server.sockets[0].getsockname()[1]
+    yield node
+    await stop_listening(server)
+    for wire in node.wires:
+        await wire.close()
+    await node.supervisor.cancel()
+
+
+@pytest.fixture
+async def peer(node: Node) -> AsyncIterator[Peer]:
+    """Node 2, listening, once node 1 is connected to it."""
+    peer = Peer()
+    server = await asyncio.start_server(peer.serve, LOOPBACK, 0)
+    peer.port = server.sockets[0].getsockname()[1]
+    node.mesh.start({2: (LOOPBACK, peer.port)}, 1 << 20)
+    await eventually(lambda: node.mesh.connected == [2])
+    yield peer
+    await stop_listening(server)
+    await node.supervisor.cancel()
+    peer.cut()
+    await eventually(lambda: peer.is_alone)
+
+
+async def welcomed(node: Node) -> Wire:
+    """A connection of node 2 that node 1 has welcomed."""
+    wire = await node.dial()
+    wire.write(frame(HELLO.encode()))
+    welcome = await wire.receive()
+    assert welcome is not None
+    assert welcome[:5] == (PEER_MAGIC, PEER_PROTOCOL, "c1", 1, "life-1")
+    return wire
+
+
+async def test_messages_of_a_welcomed_peer_are_heard_under_its_number(node: Node) -> None:
+    wire = await welcomed(node)
+    wire.write(frame(codec.encode(Ask(7))) + frame(codec.encode(Ask(8))))
+    await eventually(lambda: len(node.heard) == 2)
+    assert node.heard == [("message", 2, Ask(7)), ("message", 2, Ask(8))]
+    await wire.close()
+    await eventually(lambda: node.heard[-1] == ("broken", 2))
+
+
+@pytest.mark.parametrize(
+    ("question", "answer"),
+    [
+        ((JOIN, "a:2", 0), (0, "node 2 has already started with another directory")),
+        ((REJOIN, "a:2"), (REJOIN, "not yet", "a:3")),
+        ((REJOIN, "a:9"), (0, "no member has the address a:9")),
+    ],
+)
+async def test_an_empty_directory_never_gets_the_number_of_a_voter(
+    node: Node, question: tuple[Any, ...], answer: tuple[Any, ...]
+) -> None:
+    """P3: also where nobody here has met that voter. Another member may have counted its votes."""
+    wire = await node.dial()
+    wire.write(frame(protocol.encode(PEER_MAGIC, *question)))
+    told = await wire.receive()
+    assert told is not None
+    assert (told[1], *told[3:]) == (answer[0], *answer[2:]) or told[1] == 0
+    assert told[2].startswith(answer[1])
+    assert node.heard == ([("lost", 2)] if answer[0] == REJOIN else [])
+
+
+async def test_what_is_said_to_a_peer_arrives_in_order_and_nothing_is_kept_for_one_that_is_away(
+    node: Node, peer: Peer
+) -> None:
+    node.mesh.redial(2, "the peer is away")
+    assert node.mesh.connected == []
+    node.mesh.send(2, Ask(1))
+    await eventually(lambda: node.mesh.connected == [2])
+    node.mesh.send(2, Ask(2))
+    node.mesh.send(2, Ask(3))
+    await eventually(lambda: len(peer.got) == 2)
+    assert [told(items) for items in peer.got] == [Ask(2), Ask(3)]
+    node.heard.clear()
+    peer.cut()
+    await eventually(lambda: ("broken", 2) in node.heard)
+
+
+async def test_a_peer_that_connects_anew_replaces_its_former_connection(node: Node) -> None:
+    """P31: bytes of the old one mean nothing any more, and answers that it may have lost are given up."""
+    old = await welcomed(node)
+    new = await welcomed(node)
+    assert node.heard == [("broken", 2)]
+    assert await old.receive() is None
+    new.write(frame(codec.encode(Ask(9))))
+    await eventually(lambda: node.heard[-1] == ("message", 2, Ask(9)))
+    assert node.heard.count(("broken", 2)) == 1
+
+
+async def test_a_copy_of_a_member_that_answers_is_turned_away(node: Node, peer: Peer, monkeypatch) -> None:
+    """It knows no less than the member, whose number would be too low from then on if the copy were believed."""
+    monkeypatch.setattr("paxoskv.node.peers.liveness.WAIT_S", 60.0)
+    member = await welcomed(node)
+    copy = await node.dial()
+    copy.write(frame(replace(HELLO, seq=99).encode()))
+    await eventually(lambda: (MARK, 0) in peer.got)
+    member.send(MARKED, 0)
+    assert "a copy of it" in (await copy.until_closed())[-1][2]
+    assert node.memory.seen(2) == HELLO.seq
+    member.write(frame(codec.encode(Ask(9))))
+    await eventually(lambda: node.heard[-1] == ("message", 2, Ask(9)))
+
+
+@pytest.mark.parametrize(
+    ("hello", "reason"),
+    [
+        (replace(HELLO, to_node=3), "node 2 meant to reach node 3, this is node 1"),
+        (REBORN, "node 2 is known here in another incarnation"),
+        (replace(HELLO, cluster="c2", incarnation="other"), "this is cluster c1, not c2"),
+    ],
+)
+async def test_who_is_no_copy_hears_what_is_wrong_though_such_a_member_is_connected(
+    node: Node, peer: Peer, hello: Hello, reason: str
+) -> None:
+    """Where a lost disk heals two members have one address: all others reach the new one under both numbers."""
+    member, wrong = await welcomed(node), await node.dial()
+    wrong.write(frame(hello.encode()))
+    answer = asyncio.create_task(wrong.until_closed())
+    while not answer.done():
+        member.send(MARKED, 0)
+        await asyncio.sleep(0.01)
+    assert reason in answer.result()[-1][2]
+
+
+async def test_a_member_comes_back_though_its_former_connection_was_never_closed(node: Node, peer: Peer) -> None:
+    """Its machine lost power, or the network the farewell."""
+    await welcomed(node)
+    again = await welcomed(node)
+    again.write(frame(codec.encode(Ask(9))))
+    await eventually(lambda: node.heard[-1] == ("message", 2, Ask(9)))
+
+
+async def test_who_has_another_directory_than_the_one_with_the_vote_is_heard_no_more(node: Node) -> None:
+    """P3: both may have introduced themselves before the log said which one that is."""
+    wire = await welcomed(node)
+    for life in (HELLO.incarnation, REBORN.incarnation):
+        assert node.heard == []
+        node.mesh.handshake.roster.follow((Change(9, 73, 0, 3, (Member(2, VOTER, "a:2", life),)),))
+        node.mesh.follow({})
+    assert await wire.receive() is None
+    await eventually(lambda: node.heard == [("broken", 2)])
+
+
+async def test_a_connection_that_ended_before_its_welcome_replaces_nothing(node: Node) -> None:
+    node.saving.clear()
+    passing = await node.dial()
+    passing.write(frame(HELLO.encode()))
+    await asyncio.sleep(0)
+    await passing.close()
+    third = await node.dial()
+    third.write(frame(replace(HELLO, node=3, incarnation="life-3").encode()))
+    node.saving.set()
+    assert await third.receive() is not None
+    good = await welcomed(node)
+    good.write(frame(codec.encode(Ask(5))))
+    await eventually(lambda: ("message", 2, Ask(5)) in node.heard)
+    assert ("broken", 2) not in node.heard
+
+
+async def test_who_speaks_before_the_welcome_is_shown_the_door(node: Node) -> None:
+    node.saving.clear()
+    wire = await node.dial()
+    wire.write(frame(HELLO.encode()) + frame(codec.encode(Ask(7))))
+    said = await wire.until_closed()
+    assert [items[2] for items in said] == ["a peer must wait for the welcome before it sends messages"]
+    node.saving.set()
+    await welcomed(node)
+    assert ("message", 2, Ask(7)) not in node.heard
+
+
+async def test_of_too_many_strangers_the_one_that_waited_longest_goes(node: Node) -> None:
+    """H7: nobody can keep the peers out by connecting and saying nothing."""
+    strangers = [await node.dial() for _ in range(STRANGERS_MAX + 5)]
+    for early in strangers[:5]:
+        ((_, zero, reason, _),) = await early.until_closed()
+        assert (zero, reason) == (0, f"more than {STRANGERS_MAX} connections wait for their welcome")
+    await welcomed(node)
+    for late in strangers[6:]:
+        late.write(frame(protocol.encode("paxoskv")))
+        assert len(await late.until_closed()) == 1
+
+
+async def test_an_implausible_message_costs_the_connection_and_nothing_else(node: Node) -> None:
+    wire = await welcomed(node)
+    wire.write(frame(codec.encode(CatchUp(1, 2))))
+    said = await wire.until_closed()
+    assert [items[:3] for items in said] == [(PEER_MAGIC, 0, "catching up is not played here")]
+    await welcomed(node)
+
+
+async def test_a_forward_is_answered_on_our_own_link(node: Node, peer: Peer) -> None:
+    wire = await welcomed(node)
+    wire.send(FORWARD, 12, b"command")
+    await eventually(lambda: peer.got)
+    assert node.heard == [("forward", b"command")]
+    assert peer.got == [(FORWARDED, 12, protocol.OK, "done")]
+
+
+async def test_how_long_the_log_stood_still_is_told_and_heard(node: Node, peer: Peer) -> None:
+    node.mesh.tell_idle(7, 500)
+    await eventually(lambda: peer.got == [(IDLE, 7, 500)])
+    wire = await welcomed(node)
+    wire.send(IDLE, 8, 0)
+    await eventually(lambda: node.heard == [("idle", 8, 0)])
+
+
+async def test_words_about_transfers_are_told_and_heard(node: Node, peer: Peer) -> None:
+    node.mesh.ask_transfer(2, 3)
+    node.mesh.answer_transfer(2, 1, "")
+    await eventually(lambda: peer.got == [(TRANSFER, 3), (TRANSFER_ANSWER, 1, "")])
+    wire = await welcomed(node)
+    wire.send(TRANSFER, 1)
+    wire.send(TRANSFER_ANSWER, 3, "it is behind")
+    await eventually(lambda: len(node.heard) == 2)
+    assert node.heard == [("transfer asked", 2, 1), ("transfer answered", 2, 3, "it is behind")]
+
+
+@pytest.mark.parametrize(
+    ("features", "words"),
+    [((), []), ((FEATURE,), [TAKE_OVER]), ((disk_room.FEATURE,), [Full(BALLOT)])],
+    ids=["old", "transfers", "full disks"],
+)
+async def test_who_does_not_know_a_message_is_not_sent_it(
+    node: Node, features: tuple[str, ...], words: list[Message]
+) -> None:
+    """P35. It would cost the connection."""
+    peer = Peer()
+    peer.answer = frame(replace(HELLO, features=frozenset(features)).encode())
+    server = await asyncio.start_server(peer.serve, LOOPBACK, 0)
+    node.mesh.start({2: (LOOPBACK, server.sockets[0].getsockname()[1])}, 1 << 20)
+    await eventually(lambda: node.mesh.connected == [2])
+    node.mesh.send(2, TAKE_OVER)
+    node.mesh.send(2, Full(BALLOT))
+    node.mesh.send(2, Ask(1))
+    await eventually(lambda: peer.got and peer.got[-1] == protocol.decode(codec.encode(Ask(1))))
+    assert [told(items) for items in peer.got] == [*words, Ask(1)]
+    await stop_listening(server)
+    await node.supervisor.cancel()
+    peer.cut()
+    await eventually(lambda: peer.is_alone)
+
+
+async def test_digests_are_told_to_those_who_know_what_they_are(node: Node, peer: Peer) -> None:
+    """P35: another version would hang up."""
+    marks = {7: "a" * 16, 9: "b" * 16}
+    node.mesh.handshake.announcements.of[2] = Announcement(0, frozenset(), "", "")
+    node.mesh.tell_digests(marks, 0)
+    node.mesh.handshake.announcements.of[2] = Announcement(0, frozenset({digests.FEATURE}), "", "")
+    node.mesh.tell_digests({}, 5)
+    await eventually(lambda: peer.got == [(DIGESTS, (), 5)])
+    wire = await welcomed(node)
+    wire.send(DIGESTS, list(marks.items()), 0)
+    await eventually(lambda: node.heard == [("digests", marks, 0)])
+
+
+async def test_a_write_is_passed_on_only_where_its_answer_can_come_back(node: Node, peer: Peer) -> None:
+    """The answer travels on the leader's own connection: without one the client would wait in vain."""
+    assert not node.mesh.forward(2, 1, b"command")
+    wire = await welcomed(node)
+    assert node.mesh.forward(2, 2, b"command")
+    await eventually(lambda: peer.got)
+    assert peer.got == [(FORWARD, 2, b"command")]
+    wire.send(FORWARDED, 2, protocol.OK, (1, 2))
+    await eventually(lambda: node.heard)
+    assert node.heard == [("forwarded", 2, 2, protocol.OK, (1, 2))]
+
+
+@pytest.mark.parametrize("is_announced", [True, False])
+async def test_forwards_and_answers_are_bundled_only_for_a_peer_that_announced_it(node, peer, is_announced):
+    peer.answer = frame(replace(HELLO, features=frozenset([protocol.BUNDLES] * is_announced)).encode())
+    node.mesh.redial(2, "the welcome has changed")
+    await eventually(lambda: node.mesh.connected == [2])
+    wire = await welcomed(node)
+    forwards = ((FORWARD, 1, b"one"), (FORWARD, 2, b"two"))
+    answers = ((FORWARDED, 1, protocol.OK, "done"), (FORWARDED, 2, protocol.OK, "done"))
+    assert all(node.mesh.forward(2, number, command) for _, number, command in forwards)
+    await eventually(lambda: peer.got)
+    wire.send(*forwards)
+    await eventually(lambda: peer.got == ([forwards, answers] if is_announced else [*forwards, *answers]))
+    assert ("forwards", forwards) in node.heard
+    applied = [(number, protocol.OK, (1, 2), (0, number, 9)) for number in range(1, protocol.BUNDLE_MAX + 1)]
+    wire.send(*[(FORWARDED, *answer) for answer in applied])
+    await eventually(lambda: node.heard[-len(applied) :] == [("forwarded", 2, *answer) for answer in applied])
+
+
+async def test_short_forwards_stop_when_the_leader_does_not_read(node, peer):
+    await welcomed(node)
+    link = node.mesh.links[2]
+    taken = sum(node.mesh.forward(2, number, bytes(1000)) for number in range(1000))
+    link.flush()
+    assert link.traffic.sent_bytes < 70_000 < 1000 * taken < link.backlog_bytes < 400_000
+
+
+# Values pass nobody (P46)
+
+
+def large(slot: int, letter: bytes = b"v") -> Accept:
+    return Accept(BALLOT, slot, letter * 12 * PIECE_BYTES, slot - 1)
+
+
+def kinds(peer: Peer) -> list[int]:
+    """The tags of what the peer got, marks left out."""
+    return [items[0] for items in peer.got if items[0] != MARK]
+
+
+async def test_a_heartbeat_passes_a_value_that_waits_and_a_value_on_its_way_is_not_sent_again(
+    node: Node, peer: Peer
+) -> None:
+    for slot in (1, 1, 2):
+        node.mesh.send(2, large(slot))
+    node.mesh.send(2, Ask(7))
+    await eventually(lambda: len(kinds(peer)) == 5)
+    assert kinds(peer)[:4] == [PIECE] * 4, "the rest waits until the peer answers a mark"
+    assert told(peer.got[-1]) == Ask(7)
+    assert not node.mesh.has_room(Quorums.of([1, 2]), 0.1)
+
+
+async def test_a_value_on_its_way_is_not_sent_again_though_there_is_room(node: Node, peer: Peer) -> None:
+    for slot, ballot in ((1, BALLOT), (1, BALLOT), (1, Ballot(9, 1)), (2, BALLOT)):
+        node.mesh.send(2, Accept(ballot, slot, b"x", 0))
+    node.mesh.send(2, Ask(7))
+    await eventually(lambda: len(peer.got) == 4)
+    assert [told(items) for items in peer.got] == [
+        Accept(BALLOT, 1, b"x", 0),
+        Accept(Ballot(9, 1), 1, b"x", 0),
+        Accept(BALLOT, 2, b"x", 0),
+        Ask(7),
+    ]
+
+
+async def test_a_large_promise_leaves_however_much_waits(node: Node, peer: Peer) -> None:
+    """It is asked for once: were it lost like a value, the candidate would wait in vain."""
+    for slot in range(1, 9):
+        node.mesh.send(2, large(slot))
+    assert not node.mesh.has_room(Quorums.of([1, 2]))
+    waits = node.mesh._links[2]._lane.position  # type: ignore[union-attr]
+    votes = ((1, Vote(BALLOT, b"x" * 200_000)),)
+    node.mesh.send(2, Promise(Ballot(9, 2), 0, 1, 0, 0, votes, (), 1, 0))
+    assert node.mesh._links[2]._lane.position > waits + 200_000  # type: ignore[union-attr]
+
+
+async def test_what_is_urgent_is_never_cut(node: Node, peer: Peer) -> None:
+    """A Prepare that names thousands of votes is longer than a piece."""
+    first = 1 << 32
+    prepare = Prepare(BALLOT, 1, tuple((slot, BALLOT) for slot in range(first, first + HELD_VOTES_MAX)))
+    assert len(cut(codec.encode(prepare))) > 1
+    node.mesh.send(2, large(1))
+    node.mesh.send(2, prepare)
+    await eventually(lambda: len(kinds(peer)) == 5)
+    assert told(peer.got[-1]) == prepare
+
+
+async def test_a_lesson_leaves_out_what_is_on_its_way(node: Node, peer: Peer) -> None:
+    """A heartbeat that overtakes a value makes the follower ask for it: it comes once all the same."""
+    node.mesh.send(2, Accept(BALLOT, 2, b"b", 1))
+    votes = tuple((slot, Vote(BALLOT, b"%d" % slot)) for slot in (1, 2, 3))
+    node.mesh.send(2, Learn(3, 0, votes))
+    node.mesh.send(2, Learn(3, 0, votes[1:]))
+    node.mesh.send(2, Ask(1))
+    await eventually(lambda: len(kinds(peer)) == 3)
+    assert told(peer.got[1]) == Learn(3, 0, votes[:1])
+
+
+async def test_the_next_lesson_does_not_wait_for_a_mark(node: Node, peer: Peer) -> None:
+    """Who asks for it has the one before; who asks for the same one again has it soon."""
+    lessons = [Learn(9, 0, ((slot, Vote(BALLOT, b"v")),)) for slot in (1, 1, 2)]
+    for lesson in lessons:
+        node.mesh.send(2, lesson)
+    node.mesh.send(2, Ask(1))
+    await eventually(lambda: len(kinds(peer)) == 3)
+    assert [told(items) for items in peer.got if items[0] != MARK] == [*lessons[1:], Ask(1)]
+
+
+async def test_a_large_message_arrives_whole_and_is_heard_of_on_its_way(node: Node, peer: Peer) -> None:
+    wire = await welcomed(node)
+    for piece in cut(codec.encode(large(5))):
+        wire.write(piece)
+    await eventually(lambda: ("message", 2, large(5)) in node.heard)
+    assert node.heard == [*[("arriving",)] * 13, ("message", 2, large(5))]
+
+
+async def test_marks_are_answered_and_their_answers_make_room(node: Node, peer: Peer) -> None:
+    wire = await welcomed(node)
+    wire.send(MARK, 77)
+    await eventually(lambda: peer.got == [(MARKED, 77)])
+    node.mesh.send(2, large(1))
+    answered: set[int] = set()
+
+    def has_arrived() -> bool:
+        for position in sorted({items[1] for items in peer.got if items[0] == MARK} - answered):
+            answered.add(position)
+            wire.send(MARKED, position)
+        return kinds(peer).count(PIECE) == len(cut(codec.encode(large(1))))
+
+    await eventually(has_arrived)
+    assert ("room",) in node.heard
+
+
+@pytest.mark.parametrize(
+    "items",
+    [(MARK,), (MARKED, -1), (PIECE, 1, 0, 5, "text"), (PIECE, 1, 4, 5, b"ab")],
+    ids=str,
+)
+async def test_a_malformed_mark_or_piece_costs_the_connection(node: Node, peer: Peer, items: tuple[Any, ...]) -> None:
+    wire = await welcomed(node)
+    wire.send(*items)
+    assert [answer[:2] for answer in await wire.until_closed()] == [(PEER_MAGIC, 0)]
+
+
+@pytest.mark.parametrize(
+    "items",
+    [
+        (FORWARD,),
+        (FORWARD, 1),
+        (FORWARD, 1, "text"),
+        (FORWARD, -1, b""),
+        (FORWARDED, 1),
+        (FORWARDED, "x", 0),
+        ((IDLE, 1, 1), ()),
+        ((IDLE, 1, 1), 7),
+        (((IDLE, 1, 1),),),
+        ((IDLE, 1, 1),) * (protocol.BUNDLE_MAX + 1),
+        (99,),
+        (IDLE,),
+        (IDLE, 1, -1),
+        (TRANSFER, -1),
+        (TRANSFER_ANSWER, 1, b"bytes"),
+        (DIGESTS, [(1, "short")], 0),
+        (VIEW, [2, "three"]),
+        (VIEW, list(range(MEMBERS_MAX + 1))),
+        (DIGESTS, [(slot, "a" * 16) for slot in range(1_000)], 0),
+    ],
+    ids=str,
+)
+async def test_a_malformed_frame_of_a_node_costs_the_connection(node: Node, peer: Peer, items: tuple[Any, ...]) -> None:
+    wire = await welcomed(node)
+    wire.send(*items)
+    said = await wire.until_closed()
+    assert [answer[:2] for answer in said] == [(PEER_MAGIC, 0)]
+
+
+async def test_a_peer_whose_port_refuses_is_gone(node: Node, peer: Peer) -> None:
+    """Its process does not exist: no need to wait for its silence."""
+    node.mesh.start({3: (LOOPBACK, 1)}, 1 << 20)
+    await eventually(lambda: ("gone", 3) in node.heard)
+
+
+async def test_a_peer_that_knew_us_in_another_life_ends_this_node(node: Node, peer: Peer) -> None:
+    peer.answer = frame(encode_refusal("another incarnation", node.mesh.handshake.hello(2).life))
+    peer.cut()
+    await eventually(lambda: node.failures)
+    assert node.failures[0].code == QUARANTINED
+
+
+async def test_a_peer_in_its_second_life_does_not_end_this_node(node: Node, peer: Peer) -> None:
+    """The one that forgot is the other one, whoever dialled whom."""
+    await welcomed(node)
+    peer.answer = frame(REBORN.encode())
+    peer.cut()
+    await eventually(lambda: node.mesh.connected == [])
+    wire = await node.dial()
+    wire.write(frame(REBORN.encode()))
+    said = await wire.until_closed()
+    assert [(items[1], items[3]) for items in said] == [(0, REBORN.life)]
+    peer.cut()
+    with pytest.raises(AssertionError, match="not within"):
+        await eventually(lambda: node.failures, within_s=0.5)
+
+
+async def test_what_speaks_of_the_journal_announces_how_far_it_is(node: Node, peer: Peer) -> None:
+    """P4: on promises, votes and answers to heartbeats; the number is the durable one of the moment it leaves."""
+    node.mesh.send(2, Accepted(Ballot(1, 2), 7))
+    node.seq = 11
+    node.mesh.send(2, HeartbeatAck(Ballot(1, 2), 5, Ballot(1, 2)))
+    node.mesh.send(2, Promise(Ballot(1, 2), 0, 1, 3, 0, (), (), 9, 3))
+    node.mesh.send(2, Ask(1))
+    await eventually(lambda: len(peer.got) == 4)
+    promise = (6, (1, 2), 0, 1, 3, 0, (), (), 9, 3, 11)
+    assert peer.got == [(8, (1, 2), 7, 10), (2, (1, 2), 5, (1, 2), 11), promise, (3, 1)]
+
+
+async def test_what_a_peer_announces_is_remembered(node: Node) -> None:
+    wire = await welcomed(node)
+    for seq in (21, 25, 24):
+        wire.write(frame(codec.encode(Accepted(Ballot(1, 1), 7), seq)))
+    await eventually(lambda: len(node.heard) == 3)
+    assert node.memory.seen(2) == 25
+
+
+@pytest.mark.parametrize("seq", [-1, 1 << 63, "25", None])
+async def test_a_malformed_announcement_costs_the_connection(node: Node, seq: object) -> None:
+    wire = await welcomed(node)
+    wire.write(frame(protocol.encode(8, (1, 1), 7, seq)))
+    await wire.until_closed()
+    assert node.memory.seen(2) == 20

@@ -1,0 +1,39 @@
+"""Followers learn of a commit before the next regular heartbeat, and only from the leader that proposed it (P14)."""
+
+import pytest
+
+from paxoskv.net import protocol
+from paxoskv.node.replication.commit_notices import QUIET_S, Commits
+from tests.node.lab import Lab
+
+
+def chosen(lab, leader):
+    """Have a slot chosen; only the leader knows that it is. Return the slot."""
+    engine = lab.seats[leader].engine
+    engine.propose(b"")
+    lab.settle()
+    return engine.machine.applied_slot
+
+
+def test_a_leader_announces_the_last_commit_once_no_write_follows():
+    lab = Lab(3)
+    lab.elect(1)
+    commits = Commits(lab.engine, lambda: True, lab.call_later)
+    for _ in range(2):
+        slot = chosen(lab, 1)
+        commits.on_applied()
+    for expected in slot - 1, slot:
+        lab.let_pass(QUIET_S)
+        lab.settle()
+        assert lab.seats[2].engine.machine.applied_slot == expected
+
+
+@pytest.mark.parametrize(("peer", "later_round", "is_believed"), [(2, 0, True), (3, 0, False), (2, 1, False)])
+def test_the_answer_to_a_forwarded_write_commits_only_votes_of_its_ballot(peer, later_round, is_believed):
+    lab = Lab(3)
+    lab.elect(2)
+    commits, slot = Commits(lab.engine, lambda: True, lab.call_later), chosen(lab, 2)
+    for malformed in (protocol.OK,), (protocol.OK, lab.engine.ballot, (0, 0, "x")), (protocol.UNAVAILABLE, "", 0):
+        commits.on_forwarded(peer, malformed)
+    commits.on_forwarded(peer, (protocol.OK, (lab.engine.ballot.round + later_round, 2), (0, 0, slot)))
+    assert (lab.engine.machine.applied_slot == slot) == is_believed

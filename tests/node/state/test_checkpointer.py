@@ -1,0 +1,337 @@
+"""What a node begins with: the newest state that is sound, and that its journal continues (P5, P15)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import msgpack
+import pytest
+
+from paxoskv.kv import commands
+from paxoskv.kv.commands import encode_batch
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.snapshot import REPLIES
+from paxoskv.node.state import checkpointer as module
+from paxoskv.node.state.checkpointer import Checkpointer, load
+from paxoskv.node.state.digests import Digests
+from paxoskv.paxos.ballot import Ballot
+from paxoskv.storage import pieces
+from paxoskv.storage.checkpoints import DRAFT, NEWEST, OLDER, Checkpoints
+from paxoskv.storage.errors import DiskFull, JournalCorrupt, UnknownFormat
+from paxoskv.storage.folder import Folder
+from paxoskv.storage.pieces import Head
+from tests.kv.driver import Driver
+from tests.node.lab import OPEN
+from tests.storage.journals import B1, opened, vote, written
+from tests.storage.test_checkpoints import Disk
+from tests.support import eventually
+
+new = partial(Machine, KvLimits())
+HIGH = Ballot(9, 3)
+
+
+async def state_at(slot: int) -> AsyncIterator[bytes]:
+    """The pieces of a state after so many slots."""
+    machine = new()
+    for one in range(1, slot + 1):
+        machine.apply(one, encode_batch(0, [OPEN]), None)
+    snapshot = machine.snapshot()
+    for piece in snapshot:
+        yield piece
+    snapshot.close()
+
+
+async def directory(path: Path, *, states: tuple[int, ...], trimmed: int = 0) -> Checkpoints:
+    """Slots 1 to 9 are chosen, 10 is open, and `states` were written, one after the other."""
+    checkpoints = Checkpoints(Folder(path))
+    await written(path, *(vote(slot, encode_batch(0, [OPEN]), commit_slot=slot - 1) for slot in range(1, 11)))
+    for slot in states:
+        await checkpoints.save(Head(slot, HIGH), state_at(slot))
+    async with opened(path) as journal:
+        if trimmed:
+            await journal.trim(trimmed)
+    return checkpoints
+
+
+def spoil(path: Path) -> None:
+    content = path.read_bytes()
+    path.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
+
+
+async def test_the_newest_state_is_continued_and_its_ballots_are_promised(tmp_path: Path) -> None:
+    """P1a: under them the slots were chosen that this node has no votes of."""
+    checkpoints = await directory(tmp_path, states=(4, 7), trimmed=4)
+    async with opened(tmp_path) as journal:
+        assert journal.recovered.promised == B1
+        assert (await load(checkpoints, journal, new)).applied_slot == 7
+        assert (journal.recovered.promised, journal.recovered.commit_slot) == (HIGH, 9)
+
+
+async def test_a_damaged_state_is_passed_over_for_the_one_before(tmp_path: Path) -> None:
+    checkpoints = await directory(tmp_path, states=(4, 7), trimmed=4)
+    spoil(tmp_path / NEWEST)
+    async with opened(tmp_path) as journal:
+        assert (await load(checkpoints, journal, new)).applied_slot == 4
+
+
+async def test_a_state_that_ends_before_the_journal_begins_is_none(tmp_path: Path) -> None:
+    """Slots 5 and 6 would be missing from it, and nobody would notice."""
+    checkpoints = await directory(tmp_path, states=(4, 7), trimmed=6)
+    spoil(tmp_path / NEWEST)
+    async with opened(tmp_path) as journal:
+        with pytest.raises(JournalCorrupt, match=r"begins after slot 6, .* ends at slot 4\. .* of slot 6 or later"):
+            await load(checkpoints, journal, new)
+
+
+async def test_a_trimmed_journal_alone_is_no_beginning(tmp_path: Path) -> None:
+    checkpoints = await directory(tmp_path, states=(4, 7), trimmed=4)
+    for name in (NEWEST, OLDER):
+        (tmp_path / name).unlink()
+    async with opened(tmp_path) as journal:
+        with pytest.raises(JournalCorrupt, match="there is none"):
+            await load(checkpoints, journal, new)
+
+
+async def test_a_state_of_a_newer_version_is_not_called_damaged(tmp_path: Path) -> None:
+    checkpoints, machine = await directory(tmp_path, states=()), new()
+    machine.features = frozenset({"of the next release"})
+
+    async def pieces() -> AsyncIterator[bytes]:
+        for piece in machine.snapshot():
+            yield piece
+
+    await checkpoints.save(Head(1, HIGH), pieces())
+    async with opened(tmp_path) as journal:
+        with pytest.raises(UnknownFormat, match=r"understands 'of the next release'\. Upgrade this node"):
+            await load(checkpoints, journal, new)
+
+
+async def test_a_whole_journal_needs_no_state(tmp_path: Path) -> None:
+    checkpoints = await directory(tmp_path, states=(4,))
+    spoil(tmp_path / NEWEST)
+    async with opened(tmp_path) as journal:
+        assert (await load(checkpoints, journal, new)).applied_slot == 0
+
+
+def alone(machine: Machine) -> Digests:
+    """Those of a node that has nobody to ask."""
+    return Digests(1, lambda: [1], machine, lambda: 0.0)
+
+
+class PowerCut(Exception):
+    """Nothing reaches the disk from here on."""
+
+
+class Power:
+    """Lasts for so many changes of the disk, those of the journal and of the files beside it."""
+
+    def __init__(self, left: int) -> None:
+        self.left = left
+
+    def through(self, act: Callable[..., Any]) -> Callable[..., Any]:
+        """Let `act` need power, unless it only reads."""
+
+        async def do(*arguments: Any) -> Any:
+            if not str(arguments[0]).startswith("SELECT"):
+                if not self.left:
+                    raise PowerCut
+                self.left -= 1
+            return await act(*arguments)
+
+        return do
+
+
+async def lived(path: Path, spoilt: str | None, power: Power) -> None:
+    """Three checkpoints, five slots between them; then one file turns out to be damaged, and the power fails."""
+    machine = new()
+    checkpoints, value = Checkpoints(Folder(path)), encode_batch(0, [OPEN])
+    async with opened(path) as journal:
+        checkpointer = checkpointer_of(checkpoints, journal, machine)
+        for slot in range(1, 17):
+            await journal.write([vote(slot, value, commit_slot=slot - 1)])
+            if slot > 1:
+                machine.apply(slot - 1, value)
+            if slot in (6, 11):
+                await checkpointer.save()
+        if spoilt:
+            spoil(path / spoilt)
+        with pytest.MonkeyPatch.context() as patch, suppress(PowerCut):
+            patch.setattr(journal._connection, "query", power.through(journal._connection.query))
+            for name in ("append", "publish", "remove"):
+                patch.setattr(checkpoints.folder, name, power.through(getattr(checkpoints.folder, name)))
+            await (checkpointer.verify() if spoilt else checkpointer.save())
+
+
+@pytest.mark.parametrize("spoilt", [None, NEWEST, OLDER])
+async def test_wherever_the_power_fails_a_state_and_its_journal_are_left(tmp_path: Path, spoilt: str | None) -> None:
+    """P15: one change of the disk more each time, until the whole checkpoint and its trim are through."""
+    expected = new()
+    for slot in range(1, 16):
+        expected.apply(slot, encode_batch(0, [OPEN]))
+    for changes in count():
+        path, power = tmp_path / str(changes), Power(changes)
+        await lived(path, spoilt, power)
+        async with opened(path) as journal:
+            machine = await load(Checkpoints(Folder(path)), journal, new)
+            async for votes in journal.replay(machine.applied_slot + 1, journal.recovered.commit_slot):
+                for slot, one in votes:
+                    machine.apply(slot, one.value)
+        assert machine.digest() == expected.digest(), f"after {changes} changes"
+        if power.left:
+            break
+    assert changes >= 5
+
+
+async def test_a_state_that_is_the_only_one_gets_company(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """P5: also in a cluster in which nobody writes any more, the next damage must not be the end of this node."""
+    monkeypatch.setattr(module, "LOOK_S", 0.001)
+    checkpoints = await directory(tmp_path, states=(4, 7), trimmed=4)
+    spoil(tmp_path / NEWEST)
+    async with opened(tmp_path) as journal:
+        machine = await load(checkpoints, journal, new)
+        assert checkpoints.safe_slot == 0
+        running = asyncio.create_task(checkpointer_of(checkpoints, journal, machine).run())
+        await eventually(lambda: checkpoints.safe_slot, what="a second state")
+        running.cancel()
+        with suppress(asyncio.CancelledError):
+            await running
+    spoil(tmp_path / NEWEST)
+    async with opened(tmp_path) as journal:
+        assert (await load(checkpoints, journal, new)).applied_slot == 4
+
+
+# Files that cannot be read
+
+
+def checkpointer_of(checkpoints: Checkpoints, journal: Any, machine: Machine, **more: Any) -> Checkpointer:
+    """One of a node that has nobody to ask; `engine.sent` has what it sends to peers."""
+    replica = SimpleNamespace(promised=HIGH, log=SimpleNamespace(chosen_ballot=B1))
+    sent: list[Any] = []
+    engine: Any = SimpleNamespace(machine=machine, replica=replica, on_trim=lambda slot: None, sent=sent)
+    engine.send_state = lambda peer, part: sent.append(part)
+    return Checkpointer(checkpoints, journal, engine, engine, lambda: 0.0, 0.0, alone(machine), **more)
+
+
+async def test_the_journal_forgets_nothing_that_could_not_be_read_again(tmp_path: Path) -> None:
+    """P15: the node goes on, and says so until it has written a state that can be."""
+    await directory(tmp_path, states=(4, 7))
+    disk = Disk(tmp_path)
+    checkpoints = Checkpoints(disk)
+    async with opened(tmp_path) as journal:
+        machine = await load(checkpoints, journal, new)
+        for slot in (8, 9):
+            machine.apply(slot, encode_batch(0, [OPEN]))
+        checkpointer = checkpointer_of(checkpoints, journal, machine)
+        disk.bad = DRAFT
+        assert not await checkpointer.save()
+        assert "cannot be read" in str(checkpointer.problem)
+        assert (checkpoints.slot, journal.compacted_slot) == (7, 0)
+        disk.bad = ""
+        assert await checkpointer.save()
+        assert (checkpoints.slot, journal.compacted_slot, checkpointer.problem) == (9, 7, None)
+
+
+async def test_nor_what_cannot_be_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A fault in how a state is written must not end every node at once, since all have the same one."""
+    checkpoints = await directory(tmp_path, states=(4,))
+    async with opened(tmp_path) as journal:
+        machine = await load(checkpoints, journal, new)
+        checkpointer = checkpointer_of(checkpoints, journal, machine)
+        monkeypatch.setattr(pieces, "PIECE_BYTES_MAX", 100)
+        assert not await checkpointer.save()
+        assert "a piece of" in str(checkpointer.problem)
+        monkeypatch.undo()
+        machine._store.revision = 1 << 70
+        assert not await checkpointer.save()
+        assert (checkpoints.slot, journal.compacted_slot) == (4, 0)
+
+
+@pytest.mark.parametrize("bad", [NEWEST, OLDER])
+async def test_one_bad_sector_costs_nothing(tmp_path: Path, bad: str) -> None:
+    """P5: the other file and the journal have everything, and soon there are two sound ones again."""
+    await directory(tmp_path, states=(4, 7), trimmed=4)
+    disk = Disk(tmp_path)
+    disk.bad, disk.bad_from = bad, 100
+    checkpoints = Checkpoints(disk)
+    async with opened(tmp_path) as journal:
+        machine = await load(checkpoints, journal, new)
+        assert machine.applied_slot == (4 if bad == NEWEST else 7)
+        for slot in range(machine.applied_slot + 1, 10):
+            machine.apply(slot, encode_batch(0, [OPEN]))
+        checkpointer = checkpointer_of(checkpoints, journal, machine)
+        await checkpointer.verify()
+        if checkpointer._has_one_state:  # as `run` does
+            await checkpointer.save()
+        disk.bad = ""
+        assert [head.slot for _, head in checkpoints.heads] == ([9, 4] if bad == NEWEST else [9, 7])
+        for name, _ in checkpoints.heads:
+            await module.read(checkpoints, name, new())
+
+
+async def test_a_peer_gets_another_state_when_one_cannot_be_read(tmp_path: Path) -> None:
+    await directory(tmp_path, states=(4, 7))
+    disk = Disk(tmp_path)
+    checkpoints = Checkpoints(disk)
+    async with opened(tmp_path) as journal:
+        machine = await load(checkpoints, journal, new)
+        for slot in (8, 9):
+            machine.apply(slot, encode_batch(0, [OPEN]))
+        checkpointer = checkpointer_of(checkpoints, journal, machine)
+        serving = asyncio.create_task(checkpointer.serve())
+        disk.bad, disk.bad_from = NEWEST, 100
+        checkpointer.on_asked(2, 7, 100)
+        await eventually(lambda: checkpoints.slot == 9)
+        disk.bad = ""
+        checkpointer.on_asked(2, 7, 100)
+        (part,) = await eventually(lambda: checkpointer._engine.sent)  # type: ignore[attr-defined]
+        assert (part.slot, part.offset) == (9, 0)
+        serving.cancel()
+
+
+@pytest.mark.parametrize(("is_known", "is_costly"), [(True, True), (True, False), (False, True)])
+async def test_older_versions_can_read_the_states_here(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_known: bool, is_costly: bool
+) -> None:
+    """P35: members that run one may ask for a state at any time, and this node may be started as one again."""
+    if is_costly:
+        monkeypatch.setattr(module, "OLD_FORM_BYTES_MAX", 0)
+    d = Driver()
+    d.put(b"k", b"v")
+    d.cas(b"k", b"w", commands.ABSENT, None)
+    checkpoints = Checkpoints(Folder(tmp_path))
+    journal = SimpleNamespace(value_bytes=0, compacted_slot=0, notes={})
+    checkpointer = checkpointer_of(checkpoints, journal, d.machine, all_understand=lambda feature: is_known)
+    assert await checkpointer.save()
+    kinds = [msgpack.unpackb(piece)[0] async for piece in checkpoints.read(NEWEST)]
+    assert (REPLIES in kinds) == (is_known and is_costly)
+
+
+async def test_a_disk_without_room_for_a_state_is_left_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """P9: who fills it to the last byte, again and again, takes that from the journal. A backup leaves more."""
+    checkpoints = Checkpoints(Folder(tmp_path))
+    free, total = 1 << 20, 32 << 20
+
+    async def space() -> tuple[int, int]:
+        return free, total
+
+    async with opened(tmp_path) as journal:
+        checkpointer = checkpointer_of(checkpoints, journal, new())
+        monkeypatch.setattr(Machine, "snapshot_bytes", 1000)
+        monkeypatch.setattr(checkpoints.folder, "space", space)
+        written: list[str] = []
+        monkeypatch.setattr(checkpoints.folder, "append", lambda name, data: written.append(name))
+        assert not await checkpointer.save()
+        free += 1000
+        with pytest.raises(DiskFull, match="free space there"):
+            await checkpointer.copy()
+        assert not written
+        monkeypatch.undo()
+        assert await checkpointer.save()

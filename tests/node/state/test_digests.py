@@ -1,0 +1,186 @@
+"""Who is right where the states of members differ, and what is known to be right (P49)."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from paxoskv.kv import milestones
+from paxoskv.kv.commands import encode_batch
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import MARK_SLOTS, MARKS_MAX, Machine
+from paxoskv.kv.snapshot import BadSnapshot
+from paxoskv.node.state.digests import HEARD_S, Digests, Verdict
+from tests.node.peers.test_founders import reloaded
+
+
+class Desk:
+    """The digests of node 1; its own are `marks`."""
+
+    def __init__(self, members, marks):
+        self.now_s = 100.0
+        self.machine = SimpleNamespace(marks=marks, milestones={})
+        self.members = range(1, members + 1)
+        self.digests = Digests(1, lambda: self.members, self.machine, lambda: self.now_s)
+
+    def judge(self, **told):
+        """node2={slot: digest}, ..."""
+        for name, marks in told.items():
+            self.digests.hear(int(name.removeprefix("node")), marks)
+        return self.digests.judge()
+
+
+SAME, OTHER, THIRD = {8: "a", 16: "b"}, {8: "a", 16: "x"}, {8: "a", 16: "y"}
+
+
+@pytest.mark.parametrize(
+    ("members", "told", "groups", "majority"),
+    [
+        (3, {"node2": SAME, "node3": SAME}, None, None),
+        (3, {"node2": OTHER, "node3": OTHER}, ((2, 3), (1,)), (2, 3)),
+        (3, {"node2": SAME, "node3": OTHER}, ((1, 2), (3,)), (1, 2)),
+        (3, {"node2": OTHER, "node3": THIRD}, ((1,), (2,), (3,)), ()),
+        (3, {"node2": OTHER}, ((1,), (2,)), ()),
+        (3, {"node2": SAME}, None, None),
+        (2, {"node2": OTHER}, ((1,), (2,)), ()),
+        (4, {"node2": SAME, "node3": OTHER, "node4": OTHER}, ((1, 2), (3, 4)), ()),
+        (4, {"node2": OTHER, "node3": OTHER, "node4": OTHER}, ((2, 3, 4), (1,)), (2, 3, 4)),
+        (5, {"node2": OTHER, "node3": OTHER}, ((2, 3), (1,)), ()),
+        (3, {"node2": {24: "z"}, "node3": {32: "z"}}, None, None),
+        (1, {}, None, None),
+    ],
+)
+def test_only_more_than_half_of_all_members_are_right(members, told, groups, majority):
+    verdict = Desk(members, dict(SAME)).judge(**told)
+    assert verdict == (None if groups is None else Verdict(16, groups, majority))
+
+
+def test_an_older_slot_decides_where_not_everybody_has_spoken_of_the_newest():
+    """A wrong node that is ahead of one of the others is wrong all the same."""
+    desk = Desk(3, {8: "a", 16: "b"})
+    assert desk.judge(node2={8: "x", 16: "y"}, node3={8: "x"}) == Verdict(8, ((2, 3), (1,)), (2, 3))
+
+
+def test_that_all_were_equal_once_does_not_settle_what_differs_now():
+    assert Desk(3, dict(SAME)).judge(node2=OTHER, node3={8: "a"}) == Verdict(16, ((1,), (2,)), ())
+
+
+def test_who_is_no_member_is_not_counted_and_can_be_wrong():
+    """It listens, or was removed: also what it said while it decided."""
+    desk = Desk(3, dict(SAME))
+    desk.members = [2, 3]
+    assert desk.judge(node2=OTHER, node3=OTHER).majority == (2, 3)
+    assert desk.judge(node2=SAME, node3=OTHER) == Verdict(16, ((1, 2), (3,)), ())
+    desk.members = [2]
+    assert desk.judge(node2=OTHER) == Verdict(16, ((2,), (1,)), (2,)), "one that decides alone is a majority"
+    desk.members = [1, 2]
+    assert desk.judge(node2=SAME) is None
+
+
+def test_who_knows_that_its_state_is_wrong_does_not_count():
+    """Also what it said before: or one right node and a wrong one would be nobody's majority for ever."""
+    desk = Desk(3, dict(SAME))
+    assert desk.judge(node2=OTHER) is not None
+    assert desk.judge(node2={}) is None
+
+
+def test_a_slot_is_confirmed_by_any_other_member_and_alone_at_once():
+    desk = Desk(3, {8: "a", 16: "b", 24: "c"})
+    desk.judge(node2={8: "x"}, node3={8: "a", 16: "b", 24: "x"})
+    assert desk.digests.confirmed_slot == 16
+    assert [desk.digests.is_confirmed(slot) for slot in (16, 17)] == [True, False]
+    assert Desk(1, {}).digests.is_confirmed(1_000)
+
+
+def test_whoever_asks_or_is_silent_confirms_nothing():
+    desk = Desk(3, {})
+    assert not desk.digests.can_be_confirmed(2)
+    desk.judge(node2=SAME)
+    assert not desk.digests.can_be_confirmed(2)
+    assert desk.digests.can_be_confirmed(3)
+    desk.now_s += HEARD_S
+    assert not desk.digests.can_be_confirmed(3)
+
+
+def test_a_peer_cannot_fill_our_memory():
+    desk = Desk(3, {})
+    for slot in range(10 * MARKS_MAX):
+        desk.digests.hear(2, {slot: "a"})
+    assert list(desk.digests._told[2]) == list(range(9 * MARKS_MAX - 1, 10 * MARKS_MAX))
+
+
+def test_one_that_is_far_behind_is_compared_at_a_slot_of_long_ago():
+    """It would answer reads until it has caught up."""
+    desk = Desk(3, {900: "k", 901: "l"})
+    desk.machine.milestones = {256: "a", 512: "x"}
+    others = {256: "a", 512: "b", 65536: "c"}
+    assert desk.judge(node2=others, node3=others) == Verdict(512, ((2, 3), (1,)), (2, 3))
+    assert desk.digests.to_tell() == {256: "a", 512: "x", 900: "k", 901: "l"}
+
+
+@pytest.mark.parametrize("apart", [1, 3, 40, 700])
+def test_any_two_that_came_so_far_have_a_milestone_in_common(apart):
+    """However far they are apart, and not much longer ago than that."""
+    slower, faster = {}, {}
+    for number in range(1, 3000):
+        milestones.add(slower, 7 * number, "a", 7)
+    faster |= slower
+    for number in range(3000, 3000 + apart):
+        milestones.add(faster, 7 * number, "a", 7)
+    assert 2999 - max(slower.keys() & faster.keys()) // 7 <= 2 * apart
+    assert len(faster) <= 13
+
+
+def test_what_is_told_is_what_a_peer_takes():
+    """One of an earlier version refuses more, and hangs up."""
+    desk = Desk(3, dict.fromkeys(range(10_000, 10_000 + MARKS_MAX), "a"))
+    desk.machine.milestones = dict.fromkeys(range(MARKS_MAX), "a")
+    assert len(desk.digests.to_tell()) == MARKS_MAX
+
+
+def test_milestones_come_with_a_state():
+    one = Machine(KvLimits())
+    for slot in range(1, 5 * MARK_SLOTS):
+        one.apply(slot, b"")
+    assert list(one.milestones) == [MARK_SLOTS * number for number in (2, 3, 4)]
+    assert reloaded(one).milestones == one.milestones
+    assert reloaded(one, without="milestones").milestones == {}
+    with pytest.raises(BadSnapshot, match="its milestones are"):
+        reloaded(one, milestones=(("1", 2),))
+
+
+@pytest.mark.parametrize(
+    ("members", "told", "undisputed"),
+    [
+        (1, {}, [8, 16]),
+        (3, {}, []),
+        (3, {"node2": OTHER}, [8]),
+        (3, {"node2": {16: "x"}}, []),
+        (3, {"node2": SAME, "node3": OTHER}, [8, 16]),
+        (5, {"node2": SAME}, [8, 16]),
+        (5, {"node2": SAME, "node3": OTHER, "node4": OTHER}, [8]),
+        (3, {"node4": SAME}, []),
+    ],
+)
+def test_a_state_is_undisputed_if_a_majority_had_it_or_all_who_differ_later(members, told, undisputed):
+    desk = Desk(members, SAME)
+    desk.judge(**told)
+    assert [slot for slot in SAME if desk.digests.is_undisputed(slot)] == undisputed
+
+
+def test_a_few_slow_slots_leave_digests_that_all_nodes_have():
+    machine = Machine(KvLimits())
+    for slot in range(1, 11):
+        machine.apply(slot, encode_batch(100, []))
+    assert list(machine.marks) == [3, 5, 8, 10]
+
+
+def test_a_machine_keeps_the_digests_of_its_last_round_slots():
+    """They are the same on all nodes, and do not grow."""
+    machines = [Machine(KvLimits()) for _ in range(2)]
+    for slot in range(1, (MARKS_MAX + 3) * MARK_SLOTS):
+        for machine in machines:
+            machine.apply(slot, b"")
+    assert machines[0].marks == machines[1].marks
+    assert list(machines[0].marks) == [MARK_SLOTS * number for number in range(3, MARKS_MAX + 3)]

@@ -1,0 +1,325 @@
+"""What a node does whose state is not that of the majority, and what nobody does without one (P49)."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+
+from paxoskv.kv.commands import encode_batch
+from paxoskv.kv.founding import Founding
+from paxoskv.kv.limits import KvLimits
+from paxoskv.net import protocol
+from paxoskv.net.peering import Refused
+from paxoskv.node.peers.founders import Founders
+from paxoskv.node.state import divergence as module
+from paxoskv.node.state.checkpointer import Checkpointer
+from paxoskv.node.state.digests import Digests
+from paxoskv.node.state.divergence import DISPUTE_S, Divergence
+from paxoskv.paxos.ballot import Ballot
+from paxoskv.paxos.messages import Accept, Grant
+from paxoskv.storage.checkpoints import NEWEST, WRONG, Checkpoints
+from paxoskv.storage.directory import check_quarantine
+from paxoskv.storage.errors import JournalCorrupt
+from paxoskv.storage.folder import Folder
+from tests.node.lab import OPEN, Answers, Lab, do, serve
+from tests.storage.journals import opened
+from tests.support import eventually
+
+SLOTS = 5
+
+
+class Patient:
+    """Node 1 of a lab, which leads; the others are played: `told` is what they hear, `asked` whose state is fetched."""
+
+    def __init__(self, directory, journal, count=3):
+        self.lab = Lab(count)
+        self.lab.elect()
+        for _ in range(SLOTS):
+            self.lab.engine.propose(encode_batch(0, [OPEN]))
+            self.lab.settle()
+        self.engine = self.lab.engine
+        self.told, self.asked, self.sent_away = [], [], []
+        self.checkpoints = Checkpoints(Folder(directory))
+        self.digests = Digests(1, lambda: range(1, count + 1), self.engine.machine, self.lab.clock)
+        self.connected = list(range(2, count + 1))
+        self.checkpointer = Checkpointer(
+            self.checkpoints, journal, self.engine, self, self.lab.clock, 0.0, self.digests
+        )
+        self.founders = Founders(1, lambda: self.engine.machine.founding, lambda: range(1, count + 1))
+        self.divergence = Divergence(
+            self.digests,
+            self.engine,
+            self.checkpoints,
+            self.checkpointer,
+            self,
+            lambda peer, needed_slot: self.asked.append(peer),
+            self.sent_away.append,
+            self.lab.clock,
+            self.founders,
+        )
+
+    def tell_digests(self, marks, needed_slot):
+        self.told.append((marks, needed_slot))
+
+    def hear(self, **digests):
+        """node2="a", ...: what a node says of the present slot; "" for what we would say."""
+        machine = self.engine.machine
+        for name, digest in digests.items():
+            marks = {machine.applied_slot: digest or machine.digest()}
+            self.divergence.hear(int(name.removeprefix("node")), marks, 0)
+
+    def answers(self):
+        """What a read and a watch are told."""
+        sink, service = Answers(), serve(self.lab, KvLimits(), lambda *_: False)
+        do(service.requests.understand((protocol.GET, 1, protocol.STALE, b"k"), sink))
+        do(service.requests.understand((protocol.WATCH, 2, b"", b"", 0, 0), sink))
+        return sink.statuses
+
+
+@pytest.fixture
+async def patient(tmp_path, monkeypatch, request):
+    """Compares all the time."""
+    monkeypatch.setattr(module, "TELL_S", 0.001)
+    async with opened(tmp_path) as journal:
+        one = Patient(tmp_path, journal, getattr(request, "param", 3))
+        running = asyncio.create_task(one.divergence.run())
+        yield one
+        running.cancel()
+        with suppress(asyncio.CancelledError):
+            await running
+
+
+async def test_a_node_against_a_majority_answers_and_leads_no_more_and_asks_them_for_their_state(patient, tmp_path):
+    assert set(patient.answers().values()) == {protocol.OK}
+    wrong_slot = patient.engine.machine.applied_slot
+    patient.hear(node2="x" * 16, node3="x" * 16)
+    await eventually(lambda: set(patient.asked) == {2, 3})
+    assert not patient.engine.leads
+    assert set(patient.answers().values()) == {protocol.UNAVAILABLE}
+    assert "differs from that of nodes 2, 3 at slot" in patient.divergence.error()
+    assert patient.sent_away == [patient.divergence.error()], "who was told of it goes"
+    assert patient.told[-1] == ({}, wrong_slot), "it tells no digests, and asks for a state from after the difference"
+    assert (tmp_path / WRONG).read_text() == patient.divergence.error()
+    for _ in range(300):
+        patient.lab.now_s += 0.01
+        patient.engine.on_timer()
+        patient.lab.deliver()
+        assert patient.engine.replica._election.attempt == 0, "it asks nobody for consent"
+    assert patient.engine.replica.why_not_leading(patient.lab.now_s) == "its state is not that of the majority"
+    patient.lab.elect(2)
+    assert patient.engine.replica.promised.node == 2, "it votes as ever"
+
+
+async def test_a_consent_that_comes_late_makes_no_leader_of_it(patient):
+    """It had asked for it before it knew."""
+    patient.engine.step_down()
+    patient.lab.cut = {2, 3}
+    election = patient.engine.replica._election
+    for _ in range(200):
+        patient.lab.now_s += 0.01
+        patient.engine.on_timer()
+        if election.attempt:
+            break
+    election.attempt = election.attempt or 7
+    patient.engine.distrust("wrong")
+    patient.engine.on_message(2, Grant(election.attempt))
+    assert patient.engine.replica.role.value == "follower"
+
+
+async def test_a_node_that_began_otherwise_than_most_serves_nobody_and_loads_nothing(patient, tmp_path):
+    """P50: its state may be the only copy of a backup; a person decides."""
+    for peer in (2, 3):
+        with pytest.raises(Refused):
+            patient.founders.check(peer, Founding(9, "that of 2 and 3", True))
+    await eventually(lambda: patient.engine.distrusted is not None)
+    assert not patient.engine.leads
+    assert set(patient.answers().values()) == {protocol.UNAVAILABLE}
+    assert patient.divergence.error() == patient.founders.error() == patient.sent_away[0]
+    assert not patient.asked
+    assert not (tmp_path / WRONG).exists()
+    patient.founders.check(2, patient.engine.machine.founding)  # the others were founded anew
+    await eventually(lambda: patient.engine.distrusted is None)
+    assert set(patient.answers().values()) == {protocol.OK}
+
+
+async def test_a_node_with_another_log_than_those_who_decide_serves_nobody_and_loads_nothing(patient, tmp_path):
+    """P51: its directory may hold the only copy of some writes. So the node does not start from it again either."""
+    replica = patient.engine.replica
+    patient.engine.on_message(2, Accept(Ballot(replica.ballot.round + 1, 2), 2, b"other", 1))
+    await eventually(lambda: patient.engine.distrusted is not None)
+    assert set(patient.answers().values()) == {protocol.UNAVAILABLE}
+    assert patient.divergence.error() == replica.estranged == patient.sent_away[0]
+    assert not patient.asked
+    assert not (tmp_path / WRONG).exists()
+    with pytest.raises(JournalCorrupt, match="proposes another value in slot 2"):
+        check_quarantine(tmp_path)
+
+
+async def test_a_node_learns_from_its_peers_what_an_old_cluster_began_with(patient):
+    """P50: an earlier version did not keep it in its checkpoints."""
+    machine = patient.engine.machine
+    first, machine.founding = machine.founding, Founding(3, "an old log", is_first=False)
+    patient.founders.check(2, first)
+    await asyncio.sleep(0.01)
+    assert machine.founding.slot == 3
+    patient.hear(node2="")
+    await eventually(lambda: machine.founding == first)
+
+
+async def test_a_majority_goes_on_and_names_the_others(patient, caplog):
+    patient.hear(node2="", node3="x" * 16)
+    await eventually(lambda: "the state of other members is wrong" in caplog.text)
+    assert patient.divergence.error() is None
+    assert patient.engine.leads
+    assert not patient.digests.is_suspect
+    assert patient.digests.confirmed_slot == patient.engine.machine.applied_slot
+
+
+@pytest.mark.parametrize(("patient", "told"), [(2, ["x"]), (3, ["x", "y"]), (4, ["", "x", "x"])], indirect=["patient"])
+async def test_without_a_majority_nothing_is_destroyed_and_a_person_is_told(patient, told):
+    assert await patient.checkpointer.save()
+    patient.hear(**{f"node{node}": digest * 16 for node, digest in enumerate(told, 2)})
+    await eventually(lambda: patient.digests.is_suspect)
+    assert patient.divergence.error() is None, "somebody may still have to speak"
+    patient.lab.now_s += DISPUTE_S
+    assert "there is no majority" in patient.divergence.error()
+    assert not await patient.checkpointer.save()
+    assert (patient.asked, patient.sent_away, patient.checkpoints.wrong) == ([], [], "")
+    assert set(patient.answers().values()) == {protocol.OK}
+    patient.hear(**{f"node{node}": "" for node in patient.connected})
+    await eventually(lambda: patient.divergence.error() is None)
+
+
+async def test_a_wrong_state_is_wrong_after_a_restart_too(tmp_path):
+    async with opened(tmp_path) as journal:
+        first = Patient(tmp_path, journal)
+        await first.checkpointer.save()
+        await first.checkpoints.condemn("it is wrong")
+        second = Patient(tmp_path, journal)
+        await second.checkpoints.look()
+        assert [name for name, _ in second.checkpoints.heads] == [NEWEST]
+        second.divergence.begin()
+        assert second.divergence.error() == "it is wrong"
+        assert set(second.answers().values()) == {protocol.UNAVAILABLE}
+
+
+async def test_a_state_that_may_be_wrong_is_given_to_nobody(patient):
+    """A majority could soon have it. One that others will confirm in a moment has to wait for them."""
+    sent = []
+    patient.send_state = lambda peer, part: sent.append((peer, part.size > 0))
+    await patient.checkpointer.save()
+    serving = asyncio.create_task(patient.checkpointer.serve())
+    patient.hear(node3="x" * 16)
+    await eventually(lambda: patient.digests.is_suspect)
+    patient.checkpointer.on_asked(2, 0, 0)
+    await eventually(lambda: sent == [(2, False)])
+    patient.digests._told.clear()
+    await eventually(lambda: not patient.digests.is_suspect)
+    patient.checkpointer.on_asked(2, 0, 0)
+    await eventually(lambda: patient.checkpointer._asked.empty())
+    await asyncio.sleep(0)
+    assert len(sent) == 1, "node 3 has not confirmed it"
+    patient.hear(node3="")
+    await eventually(lambda: patient.digests.confirmed_slot)
+    patient.checkpointer.on_asked(2, 0, 0)
+    await eventually(lambda: sent == [(2, False), (2, True)])
+    serving.cancel()
+
+
+@pytest.mark.parametrize("knows_of_it", [True, False])
+async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(tmp_path, knows_of_it):
+    """The newest checkpoint holds the disputed state. The member that could break the tie gets the one before."""
+    async with opened(tmp_path) as journal:
+        first = Patient(tmp_path, journal)
+        await first.checkpointer.save()
+        right_slot = first.checkpoints.slot
+        first.hear(node2="")
+        first.engine.propose(encode_batch(0, [OPEN]))
+        first.lab.settle()
+        await first.checkpointer.save()
+        first.hear(node2="x" * 16)
+        await first.checkpointer._confirm()
+    async with opened(tmp_path) as journal:
+        second, sent = Patient(tmp_path, journal), []
+        await second.checkpoints.look()
+        second.digests.is_suspect = knows_of_it
+        second.send_state = lambda peer, part: sent.append((part.slot, part.offset))
+        serving = asyncio.create_task(second.checkpointer.serve())
+        for slot, offset in ((0, 0), (right_slot, 10), (right_slot + 1, 10)):
+            second.checkpointer.on_asked(3, slot, offset)
+        await eventually(lambda: len(sent) == 3)
+        serving.cancel()
+    assert sent == [(right_slot, 0), (right_slot, 10), (right_slot, 0)]
+
+
+async def test_a_checkpoint_that_is_known_to_be_right_stays_until_the_next_one_is(patient, monkeypatch):
+    monkeypatch.setattr("paxoskv.node.state.checkpointer.LOOK_S", 0)
+    monkeypatch.setattr("paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN", 1)
+    for _ in range(2):
+        patient.engine.propose(encode_batch(0, [OPEN]))
+        patient.lab.settle()
+        await patient.checkpointer.save()
+    patient.checkpointer._journal.value_bytes += 1 << 20
+    running = asyncio.create_task(patient.checkpointer.run())
+    for _ in range(10):
+        await asyncio.sleep(0)
+        assert not patient.checkpoints.saving.locked()
+    patient.hear(node2="")
+    await eventually(lambda: not patient.checkpointer.written_bytes)
+    running.cancel()
+    with suppress(asyncio.CancelledError):
+        await running
+
+
+async def test_a_peer_in_need_gets_a_checkpoint_written(patient, monkeypatch):
+    """Also in a young cluster, whose journals still have everything."""
+    monkeypatch.setattr("paxoskv.node.state.checkpointer.LOOK_S", 0.001)
+    running = asyncio.create_task(patient.checkpointer.run())
+    patient.divergence.hear(2, {}, 1_000)
+    await asyncio.sleep(0.02)
+    assert not patient.checkpoints.heads, "that slot is not there yet"
+    patient.divergence.hear(2, {}, 1)
+    await eventually(lambda: patient.checkpoints.heads)
+    running.cancel()
+
+
+async def test_votes_go_up_to_what_was_confirmed_and_all_of_them_when_nobody_speaks_for_long():
+    trimmed = []
+
+    async def save(head, pieces, check):
+        return 1
+
+    async def trim(slot):
+        trimmed.append(slot)
+
+    async def space():
+        return 1 << 40, 1 << 40
+
+    snapshot = SimpleNamespace(close=lambda: None)
+    machine = SimpleNamespace(
+        applied_slot=50,
+        marks={20: "a"},
+        milestones={},
+        snapshot=lambda form: snapshot,
+        snapshot_bytes=1,
+        reply_bytes=0,
+        mark=lambda: None,
+    )
+    engine = SimpleNamespace(
+        machine=machine,
+        replica=SimpleNamespace(promised=1, log=SimpleNamespace(chosen_ballot=1)),
+        on_trim=lambda slot: None,
+    )
+    folder = SimpleNamespace(space=space)
+    checkpoints = SimpleNamespace(save=save, safe_slot=40, heads=[], saving=asyncio.Lock(), folder=folder)
+    journal = SimpleNamespace(trim=trim, compacted_slot=0, value_bytes=0, notes={})
+    digests = Digests(1, lambda: [1, 2, 3], machine, lambda: 0.0)
+    digests.hear(2, {20: "a"})
+    digests.judge()
+    checkpointer = Checkpointer(checkpoints, journal, engine, engine, lambda: 0.0, 0.0, digests)
+    for _ in range(4):
+        await checkpointer.save()
+    assert trimmed == [20, 20, 40, 40]
