@@ -22,7 +22,7 @@ from paxoskv.proof.verifier.faults import Fault
 from paxoskv.proof.verifier.nemesis import Nemesis, mend, unavailable
 from paxoskv.proof.verifier.observer import Observer
 from paxoskv.proof.verifier.stage import Stage
-from paxoskv.proof.verifier.watch_recorder import WatchRecorder
+from paxoskv.proof.verifier.watch_recorder import WatchRecorder, last_changes
 from paxoskv.proof.verifier.workload import CONNECT_TIMEOUT_S, Workload
 
 START_TIMEOUT_S = 120.0
@@ -128,7 +128,8 @@ class Run:
         try:
             began_ns, ended_ns = await self._load(cluster, stage, nemesis)
             finals = await self._read_back(cluster, stage)
-            await self._watch_recorder.settled({key: final.modified for key, final in finals.items()})
+            modified = {key: final.modified for key, final in finals.items()}
+            await self._watch_recorder.settled(last_changes(self._history.operations(), modified))
             etcd_unseen = await self._etcd_unseen(cluster)
             states = await agree(cluster)
         finally:

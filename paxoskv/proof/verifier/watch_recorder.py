@@ -76,14 +76,29 @@ def unseen(operations: Sequence[Operation], news: Mapping[bytes, Sequence[WatchE
         for before, after in pairwise(items):
             if after.revision <= before.revision:
                 yield f"{key.decode()}: revision {after.revision} was delivered after {before.revision}"
+    for operation, revision in _acknowledged(operations):
+        for key, value, is_end in _written(operation):
+            found = told.get(key, {}).get(revision, b"")
+            if revision not in told.get(key, {}):
+                yield f"{key.decode()}: revision {revision} was not delivered: {operation.f} of {value!r}"
+            elif found is None or not (found.endswith(value) if is_end else found == value):
+                yield f"{key.decode()}: revision {revision} delivered {found!r}, not {value!r}"
+
+
+def last_changes(operations: Sequence[Operation], modified: Mapping[bytes, int]) -> dict[bytes, int]:
+    """Return the revision that the watch of each key has to reach. modified: as read at the end, 0 if deleted."""
+    last = dict(modified)
+    for operation, revision in _acknowledged(operations):
+        for key, _, _ in _written(operation):
+            last[key] = max(last.get(key, 0), revision)
+    return last
+
+
+def _acknowledged(operations: Sequence[Operation]) -> Iterator[tuple[Operation, int]]:
+    """Yield the acknowledged writes with their revisions."""
     for operation in operations:
         if operation.outcome == "ok" and operation.revision is not None and operation.surely_changes:
-            for key, value, is_end in _written(operation):
-                found = told.get(key, {}).get(operation.revision, b"")
-                if operation.revision not in told.get(key, {}):
-                    yield f"{key.decode()}: revision {operation.revision} was not delivered: {operation.f} of {value!r}"
-                elif found is None or not (found.endswith(value) if is_end else found == value):
-                    yield f"{key.decode()}: revision {operation.revision} delivered {found!r}, not {value!r}"
+            yield operation, operation.revision
 
 
 def _written(operation: Operation) -> Iterator[tuple[bytes, bytes, bool]]:

@@ -10,7 +10,7 @@ import pytest
 from paxoskv.proof.checker import judge
 from paxoskv.proof.verifier.evidence import Counter, Final
 from paxoskv.proof.verifier.verdict import Verdict, judge_run
-from paxoskv.proof.verifier.watch_recorder import WatchEvent
+from paxoskv.proof.verifier.watch_recorder import WatchEvent, last_changes
 from tests.proof.verifier.evidences import History, evidence, sound_history
 
 KEY = b"key-0001"
@@ -159,6 +159,12 @@ def test_a_watch_has_to_tell_every_acknowledged_write_once_and_in_order(news: li
     verdict = verdict_on(history, finals={KEY: Final(b"0.1", 1)}, news={KEY: news})
     assert [complaint in line for line in verdict.unseen] == [True]
     assert not verdict.passed
+
+
+def test_the_verifier_waits_for_the_watch_of_a_key_that_was_written_and_deleted_at_the_very_end() -> None:
+    history = History()
+    history.put(KEY, b"0.1")
+    assert last_changes(history.operations, {KEY: 0, b"other": 7}) == {KEY: 1, b"other": 7}
 
 
 def test_a_watch_may_tell_what_nobody_is_sure_of() -> None:
