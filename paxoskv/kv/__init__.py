@@ -20,5 +20,6 @@ Where to start reading: `schema` (one class per command), `commands` and `operat
 - The state: `store` and `records` (keys), `leases`, `members`, `rights` (users and roles), `sessions`, `kept_replies`
   (for retries), `history` (recent changes).
 - Saving and comparing states: `snapshot`, `digest`, `founding` (the initial state), `milestones` (earlier digests).
-- Also: `queries` (range reads), `lines` (the keys of locks), `limits`, `weights` (the estimated cost of a command).
+- Also: `queries` (range reads), `lines` (the keys of locks), `limits`, `quota` (the estimated memory of the state),
+  `weights` (the estimated cost of a command).
 """

@@ -27,6 +27,9 @@ KeptEvent = tuple[bytes, bytes | None, bytes | None]
 Change = tuple[int, tuple[Event, ...]]
 """`(revision, events)`: the events of a revision, sorted by key, with at most one for each key."""
 
+EVENT_BYTES = 100
+"""The memory of an event besides its key and its previous record."""
+
 _SEGMENTS = 16
 
 
@@ -285,6 +288,12 @@ class History:
     def size_bytes(self) -> int:
         """The size of the history, not counting records that are still current."""
         return self.bytes + self._tail.bytes
+
+    @property
+    def memory_bytes(self) -> int:
+        """The estimated memory of the history, which counts for the quota."""
+        tail = self._tail
+        return self.size_bytes + EVENT_BYTES * (self.events + tail.events + len(tail.entries) // 3)
 
     def newest(self, events_max: int, bytes_max: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
         """Yield as many of the last revisions as fit, with their events. Later writes do not affect the result.
