@@ -196,6 +196,10 @@ class Connection(FrameStream):
             )
         self.abort(reason)
 
+    def _no_hello(self) -> None:
+        """Silence does not show a wrong port, because the node may be paused."""
+        self.abort(f"no welcome within {self.hello_s:g} s")
+
     # asyncio.Protocol
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
