@@ -8,22 +8,19 @@ import signal
 import sys
 import time
 import uuid
-from collections.abc import Generator, Iterator
-from contextlib import nullcontext, suppress
+from collections.abc import Iterator
+from contextlib import suppress
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from paxoskv.garbage import collect_seldom
-from tests.clocks import steady_loops
 from tests.support import POLL_S, RESERVED_PORTS, PortLease, processes_with
 
 SESSION_VARIABLE = "PYTEST_SESSION_MARK"
 """Inherited by every process that a test starts, also by those that detach; so the leftovers can be found."""
 GRACE_S = 2.0
 """A process that was killed takes a moment to vanish."""
-STEADY_TESTS = ("tests/client/", "tests/net/", "tests/sync/")
-"""These have short timeouts, and their code takes the time for timeouts from the event loop."""
 RUNS_LONG_TESTS = os.environ.get("PAXOSKV_LONG_TESTS") == "1"
 
 # On a machine that is busy with other things nothing is too slow: how fast an example is made or run says nothing.
@@ -59,13 +56,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.skip(reason="takes long: PAXOSKV_LONG_TESTS=1 runs it"))
         if sys.platform != "linux" and item.get_closest_marker("linux"):
             item.add_marker(pytest.mark.skip(reason="needs Linux"))
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
-    """Run the tests with short timeouts, and their fixtures, on a steady clock."""
-    with steady_loops() if item.nodeid.startswith(STEADY_TESTS) else nullcontext():
-        return (yield)
 
 
 def pytest_runtest_logfinish() -> None:

@@ -41,13 +41,14 @@ async def eventually(
     what: how to call the condition in the failure's message.
     Raises: AssertionError after `within_s`, with the last value seen. An error of `condition` passes through.
     """
-    left_s, looked_s = within_s, time.monotonic()
+    clock = asyncio.get_running_loop().time
+    left_s, looked_s = within_s, clock()
     while True:
         answer = condition()
         value: T | None = await answer if isinstance(answer, Awaitable) else answer
         if value:
             return value
-        now_s = time.monotonic()
+        now_s = clock()
         left_s -= min(now_s - looked_s, LOOK_S_MAX)
         looked_s = now_s
         if left_s < 0:

@@ -144,7 +144,7 @@ class Election(Holding[aio.Election]):
         Raises: errors that a retry cannot fix, such as PermissionDenied.
         """
         check_work(work, is_blocking=True)
-        terms = self._aio._terms()
+        terms = self._aio._terms(time.monotonic)
         while not terms.is_over:
             with terms.term(), self, terms.work(self):
                 work()

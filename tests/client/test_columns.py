@@ -23,13 +23,14 @@ def answer_with(page, *age_ms):
 
 
 @pytest.mark.parametrize("arguments", [{}, {"keys_only": True}, {"descending": True}, {"consistency": "stale"}])
+@pytest.mark.real_time
 async def test_a_client_gets_the_same_entries_from_columns_and_from_rows(port, monkeypatch, arguments):
     await fill(port, 5, 10)
     port.leader = (1, f"127.0.0.1:{port.number}", ())
     found = []
     for features in (protocol.CLIENT_FEATURES, ()):
         monkeypatch.setattr(protocol, "CLIENT_FEATURES", features)
-        async with connect(port.leader[1]) as kv:
+        async with connect(port.leader[1], timeout_s=60) as kv:
             found.append([entry async for entry in kv.scoped("k00").scan("", page_size=2, **arguments)])
             assert (await kv.count("k")).keys == 5
             assert (await kv.range("none")).entries == ()
@@ -37,6 +38,7 @@ async def test_a_client_gets_the_same_entries_from_columns_and_from_rows(port, m
     assert repr(found[0]) == repr(found[1])
 
 
+@pytest.mark.real_time
 async def test_a_node_sends_columns_only_to_a_client_that_announced_them(port):
     await fill(port, 1, 2)
     everything = (protocol.LINEARIZABLE, b"", b"", 0, 0)

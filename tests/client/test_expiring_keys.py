@@ -10,6 +10,8 @@ import paxoskv
 from paxoskv import ops, testing
 from paxoskv.errors import BadRequest
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[testing.Node]:

@@ -20,8 +20,7 @@ async def test_no_more_than_max_in_flight_are_sent(node: FakeNode) -> None:
         node.always["get"] = hold
         gets = [asyncio.create_task(kv.get(f"k{number}")) for number in range(10)]
         await eventually(lambda: len(node.held) == 4)
-        for _ in range(20):
-            await asyncio.sleep(0)
+        await asyncio.sleep(0.5)
         assert len(node.held) == 4
         node.always["get"] = serve
         node.release()
@@ -44,7 +43,7 @@ async def test_deadline_holds_when_the_node_stays_silent_everywhere(node: FakeNo
         started_s = loop.time()
         with pytest.raises(Unavailable):
             await kv.get("k")
-        assert loop.time() - started_s >= 0.295, "not before its time"
+        assert loop.time() - started_s == pytest.approx(0.3, abs=0.005)
 
 
 @pytest.mark.asyncio_client
@@ -158,7 +157,7 @@ async def test_whatever_dies_in_the_background_ends_calls_watches_and_leases(
     complaints: list[dict[str, object]] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: complaints.append(context))
     broken = bug if part != "keeper.LeaseKeeper._next_s" else None
-    monkeypatch.setattr(f"paxoskv.client.{part}", broken)
+    monkeypatch.setattr(f"paxoskv.client.transport.{part}", broken)
     async with client.connect(node.endpoint) as kv:
         lease = kv.lease(0.6)
         await lease.__aenter__()
@@ -171,10 +170,11 @@ async def test_whatever_dies_in_the_background_ends_calls_watches_and_leases(
     assert complaints
 
 
+@pytest.mark.real_time
 @pytest.mark.asyncio_client
 def test_client_runs_on_uvloop() -> None:
     async def story() -> int:
-        async with fake_cluster(3) as nodes, client.connect([node.endpoint for node in nodes]) as kv:
+        async with fake_cluster(3) as nodes, client.connect([node.endpoint for node in nodes], timeout_s=60) as kv:
             await kv.put("k", "v")
             await nodes[0].stop()
             nodes[1].point_to(nodes[1])

@@ -10,7 +10,6 @@ from typing import TypeVar
 import pytest
 
 from paxoskv import client
-from paxoskv.client import observing
 from paxoskv.errors import Unavailable
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, refuse
@@ -60,9 +59,8 @@ async def test_a_range_is_told_as_it_is_after_every_revision(node: FakeNode) -> 
         assert list(told[1]) == [b"web/1", b"web/2", b"web/3"], "in their order"
 
 
-async def test_what_was_forgotten_meanwhile_is_looked_up(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_what_was_forgotten_meanwhile_is_looked_up(node: FakeNode) -> None:
     """By whoever was too slow, and as soon as there is a node to ask."""
-    monkeypatch.setattr(observing, "_RETRY_S", 0.001)
     async with client.connect(node.endpoint) as kv, aclosing(kv.observe("k")) as one:
         ranges = kv.observe_range("k")
         assert (await soon(one), await soon(ranges)) == (None, {})

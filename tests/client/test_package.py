@@ -35,8 +35,9 @@ def test_everything_exported_exists() -> None:
     "use",
     ["paxoskv.testing.cluster", "paxoskv.sync.connect", "paxoskv.errors.Unavailable", "paxoskv.client.Client"],
 )
+@pytest.mark.real_time
 def test_a_part_can_be_used_after_importing_the_package_alone(use: str) -> None:
-    subprocess.run([sys.executable, "-c", f"import paxoskv; {use}"], check=True, timeout=100)
+    subprocess.run([sys.executable, "-c", f"import paxoskv; {use}"], check=True)
 
 
 def test_what_does_not_exist_is_said_by_its_name() -> None:

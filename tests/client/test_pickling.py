@@ -12,6 +12,7 @@ import paxoskv
 from paxoskv import client, errors, ops, sync
 from paxoskv.node.runtime.exits import NodeFailure, Quarantined
 from tests.client.fake import FakeNode
+from tests.virtual_time import in_thread
 
 MORE_ARGUMENTS: dict[str, tuple[Any, ...]] = {"Compacted": (17,), "Overloaded": (0.5,)}
 ERRORS = [kind for _, kind in inspect.getmembers(errors, inspect.isclass) if issubclass(kind, errors.PaxoskvError)]
@@ -60,6 +61,7 @@ async def test_what_is_connected_says_that_it_cannot_be_pickled(node: FakeNode) 
                 pickle.dumps(thing)
 
 
+@in_thread
 def test_a_blocking_client_can_be_pickled_until_it_is_connected() -> None:
     """Its views and recipes as well, which say the same afterwards: see `Wire`."""
     kv = there(sync.connect("127.0.0.1:1", timeout_s=0.01))

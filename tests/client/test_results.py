@@ -7,8 +7,7 @@ import inspect
 import json
 import pickle
 import re
-import threading
-from unittest.mock import create_autospec
+from unittest.mock import create_autospec, patch
 
 import pytest
 
@@ -16,8 +15,8 @@ from paxoskv import JSON, client, sync
 from paxoskv.client import Cache, Counter, Event, Lock, ops
 from paxoskv.client.calls.bulk import KEYS_MAX
 from paxoskv.errors import BadRequest, NotANumber, TooLarge
-from paxoskv.sync.thread import LoopThread
 from tests.client.fake import FakeNode, refuse
+from tests.virtual_time import in_thread
 
 PATIENCE_S = 30.0
 
@@ -169,21 +168,11 @@ async def test_two_values_of_any_allowed_size_are_compared_and_set(kv: client.Cl
             await kv.cas("k", old + b"3", expect=expect)
 
 
-def test_a_blocking_scan_changes_threads_for_pages_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    calls, call = list[str](), LoopThread.call
-
-    def counting(self: LoopThread, work):
-        calls.append(threading.current_thread().name)
-        return call(self, work)
-
-    fakes, node = LoopThread("fakes"), FakeNode()
-    fakes.call(node.start())
+@in_thread
+def test_a_blocking_scan_changes_threads_for_pages_alone(node: FakeNode) -> None:
     with sync.connect(node.endpoint) as kv:
         assert kv.put_all((f"k{number}", "1") for number in range(250)) == 250
-        monkeypatch.setattr(LoopThread, "call", counting)
-        assert len(list(kv.scan("k", page_size=100))) == 250
-        assert len(list(kv.typed(JSON).scan("k"))) == 250
-        assert len(calls) <= 8
-        monkeypatch.undo()
-    fakes.call(node.stop())
-    fakes.stop()
+        with patch.object(kv._thread, "call", wraps=kv._thread.call) as call:
+            assert len(list(kv.scan("k", page_size=100))) == 250
+            assert len(list(kv.typed(JSON).scan("k"))) == 250
+        assert 0 < call.call_count <= 8

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from paxoskv import client, ops, sync
 from paxoskv.errors import Compacted, TooLarge
-from paxoskv.sync.thread import LoopThread
 from tests.client.fake import FakeNode
+from tests.client.threaded import Threaded
 
 ACCOUNTS = ("a", "b", "c")
 TOTAL = 300
@@ -117,22 +116,17 @@ async def test_work_on_a_state_that_was_forgotten_begins_anew(node: FakeNode) ->
             await kv.transact(asks_for_the_past)
 
 
-def test_blocking_work_runs_on_the_threads_that_ask_for_it() -> None:
-    fakes, node = LoopThread("fakes"), FakeNode()
-    fakes.call(node.start())
-    with sync.connect(node.endpoint) as kv, ThreadPoolExecutor(8) as threads:
-        kv.put_many({"a": "0", "b": "0"})
+async def test_blocking_work_runs_on_the_threads_that_ask_for_it(node: FakeNode) -> None:
+    def both(transaction: sync.Transaction) -> int:
+        number = int(transaction.get("a") or 0)
+        assert transaction.get("b") == str(number).encode()
+        transaction.put("a", str(number + 1))
+        transaction.put("b", str(number + 1))
+        return number
 
-        def both(transaction: sync.Transaction) -> int:
-            number = int(transaction.get("a") or 0)
-            assert transaction.get("b") == str(number).encode()
-            transaction.put("a", str(number + 1))
-            transaction.put("b", str(number + 1))
-            return number
-
-        assert sorted(threads.map(lambda _: kv.transact(both), range(30))) == list(range(30))
-        assert kv.txn(compare=[ops.value("b", "=", "30")]).succeeded
-        kv.transact(lambda transaction: transaction.delete("a"))
-        assert kv.get("a").entry is None
-    fakes.call(node.stop())
-    fakes.stop()
+    async with Threaded(node.endpoint) as kv:
+        await kv.put_many({"a": "0", "b": "0"})
+        assert sorted(await asyncio.gather(*(kv.transact(both) for _ in range(30)))) == list(range(30))
+        assert (await kv.txn(compare=[ops.value("b", "=", "30")])).succeeded
+        await kv.transact(lambda transaction: transaction.delete("a"))
+        assert (await kv.get("a")).entry is None

@@ -192,7 +192,6 @@ async def test_transactions_may_run_side_by_side(node: FakeNode) -> None:
         assert (await kv.incr("n", 0)).value == 50
 
 
-@pytest.mark.usefixtures("long_pauses")
 async def test_a_transaction_ends_in_time(node: FakeNode) -> None:
     node.always["txn"] = raw(protocol.UNAVAILABLE, "no leader", 0)
     async with client.connect(node.endpoint, timeout_s=0.5) as kv:

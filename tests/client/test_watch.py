@@ -427,11 +427,8 @@ async def test_a_busy_node_is_asked_again_for_a_watch_and_not_left(node: FakeNod
     assert (len(node.received("watch")), node.accepted) == (5, 1)
 
 
-async def test_a_node_that_stands_still_is_left_although_nobody_asks_it_anything(
-    trio: list[FakeNode], monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_node_that_stands_still_is_left_although_nobody_asks_it_anything(trio: list[FakeNode]) -> None:
     """R22: a paused node keeps its connections open, and a quiet watch would wait on it for ever."""
-    monkeypatch.setattr(wire, "QUIET_S", 0.05)
     async with client.connect(endpoints(trio), timeout_s=0.9) as kv, kv.watch("") as watch:
         await eventually(lambda: trio[0].received("watch"), PATIENCE_S)
         trio[0].always["sync"] = hold
@@ -442,11 +439,8 @@ async def test_a_node_that_stands_still_is_left_although_nobody_asks_it_anything
         assert (await watch.next(PATIENCE_S)).value == b"v"
 
 
-async def test_a_node_that_is_cut_off_from_the_others_is_left(
-    trio: list[FakeNode], monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_node_that_is_cut_off_from_the_others_is_left(trio: list[FakeNode]) -> None:
     """P20: its marks of progress grow old, and it can prove nothing."""
-    monkeypatch.setattr(wire, "QUIET_S", 0.05)
     async with client.connect(endpoints(trio)) as kv, kv.watch("") as watch:
         await eventually(lambda: trio[0].received("watch"), PATIENCE_S)
         trio[0].always["sync"] = refuse(protocol.UNAVAILABLE)
@@ -462,15 +456,14 @@ async def test_a_node_that_is_cut_off_from_the_others_is_left(
         assert (await watch.next(PATIENCE_S)).value == b"v"
 
 
-async def test_a_quiet_watch_is_content_with_fresh_marks(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wire, "QUIET_S", 0.05)
+async def test_a_quiet_watch_is_content_with_fresh_marks(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
         await eventually(lambda: len(node.received("sync")) >= 3, PATIENCE_S)
-        monkeypatch.setattr(wire, "QUIET_S", 3600.0)
         asked = len(node.received("sync"))
-        node.tell(protocol.PROGRESS, 0, 0)
-        await kv.get("k")
-        assert len(node.received("sync")) <= asked + 1
+        for _ in range(10):
+            node.tell(protocol.PROGRESS, 0, 0)
+            await asyncio.sleep(wire.QUIET_S / 2)
+        assert len(node.received("sync")) == asked
         assert watch.revision == 0
 
 

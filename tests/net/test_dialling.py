@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
-import time
 from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -17,8 +17,10 @@ from paxoskv.net.dialling import Dialler
 from paxoskv.net.patience import Patience
 from paxoskv.node.runtime.ports import bind
 from tests.support import LOOPBACK, PortLease, eventually
+from tests.virtual_time import NOW, on_virtual_time
 
 DEAF = "127.0.0.2"
+PATIENCE_S = 60.0
 
 
 class NameServer:
@@ -35,6 +37,12 @@ class NameServer:
         self.ended = threading.Event()
         self._real = socket.getaddrinfo
 
+    @contextmanager
+    def away(self) -> Iterator[None]:
+        """Answer no lookup, and let diallers use the former answer soon."""
+        with patch.object(self, "is_slow", True), patch.object(dialling, "FORMER_ANSWER_S", 0.01):
+            yield
+
     def look_up(self, host: str, port: int, **how: Any) -> list[Any]:
         if not host.endswith(".test"):
             return self._real(host, port, **how)
@@ -50,8 +58,7 @@ class NameServer:
 def names(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
     names = NameServer()
     monkeypatch.setattr(socket, "getaddrinfo", names.look_up)
-    monkeypatch.setattr(dialling, "PATIENCE_S_MIN", 0.2)
-    monkeypatch.setattr(dialling, "FORMER_ANSWER_S", 0.2)
+    monkeypatch.setattr(dialling, "FORMER_ANSWER_S", PATIENCE_S)
     yield names
     names.ended.set()
 
@@ -75,8 +82,9 @@ class Caller(asyncio.Protocol):
         transport.close()
 
 
-async def reach(dialler: Dialler) -> str:
-    """Return the address at which a host was reached."""
+async def reach(dialler: Dialler, patience_s: float = PATIENCE_S) -> str:
+    """Return the address at which a host was reached. Lookups and sockets are real, so they get much time."""
+    dialler._patience_s = patience_s
     caller = Caller()
     await dialler.connect(lambda: caller)
     return caller.reached
@@ -88,7 +96,7 @@ async def test_an_answer_that_comes_late_is_used(names: NameServer, port: int) -
     dialler = Dialler("n1.test", port)
     for _ in range(3):
         with pytest.raises(TimeoutError, match="still being looked up"):
-            await reach(dialler)
+            await reach(dialler, 0.01)
     names.is_slow = False
     assert await reach(dialler) == LOOPBACK
     assert names.asked == ["n1.test"]
@@ -99,7 +107,7 @@ async def test_a_dead_name_holds_up_no_other_one(names: NameServer, port: int) -
     names.addresses["n1.test"], names.dead = [LOOPBACK], "dead.test"
     for _ in range(8):
         with pytest.raises(TimeoutError):
-            await reach(Dialler("dead.test", port))
+            await reach(Dialler("dead.test", port), 0.01)
     assert await reach(Dialler("n1.test", port)) == LOOPBACK
 
 
@@ -108,10 +116,9 @@ async def test_a_host_is_found_again_while_the_name_server_is_away(names: NameSe
     names.addresses["n1.test"] = [LOOPBACK]
     dialler = Dialler("n1.test", port)
     assert await reach(dialler) == LOOPBACK
-    names.is_slow = True
-    assert await reach(dialler) == LOOPBACK
-    names.is_slow = False
-    names.addresses.clear()
+    with names.away():
+        assert await reach(dialler) == LOOPBACK
+        names.addresses.clear()
     assert await reach(dialler) == LOOPBACK, "it answers, and knows nothing any more"
     names.addresses["n1.test"] = ["127.0.0.3"]
     with pytest.raises(ConnectionRefusedError):
@@ -125,8 +132,7 @@ async def test_a_host_is_gone_only_if_its_name_still_leads_there(names: NameServ
     dialler = Dialler("n1.test", port)
     with pytest.raises(ConnectionRefusedError):
         await reach(dialler)
-    names.is_slow = True
-    with pytest.raises(ConnectionError, match="last known address") as caught:
+    with names.away(), pytest.raises(ConnectionError, match="last known address") as caught:
         await reach(dialler)
     assert not isinstance(caught.value, ConnectionRefusedError)
 
@@ -141,21 +147,14 @@ async def test_the_second_address_is_tried_while_the_first_keeps_silent(names: N
             caller = open_sockets.enter_context(socket.socket())
             caller.setblocking(False)
             caller.connect_ex(deaf.getsockname())
-        dialler = Dialler("n1.test", port)
-
-        async def reached() -> str | None:
-            try:
-                return await reach(dialler)
-            except TimeoutError:  # the first try is not patient enough for two addresses here
-                return None
-
-        assert await eventually(reached) == LOOPBACK
+        assert await reach(Dialler("n1.test", port)) == LOOPBACK
 
 
 @pytest.mark.linux
 async def test_an_address_that_takes_connections_and_says_nothing_comes_last_the_next_time(
-    names: NameServer, port: int
+    names: NameServer, port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(dialling, "NEXT_ADDRESS_S", PATIENCE_S)
     names.addresses["n1.test"] = [DEAF, LOOPBACK]
     with socket.create_server((DEAF, port)):
         dialler = Dialler("n1.test", port)
@@ -164,22 +163,14 @@ async def test_an_address_that_takes_connections_and_says_nothing_comes_last_the
         assert await reach(dialler) == DEAF
 
 
-async def test_a_step_gets_more_time_after_each_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+@on_virtual_time
+async def test_a_step_gets_more_time_after_each_failure() -> None:
     """On a link with high latency, a round trip cannot be made shorter."""
-    monkeypatch.setattr(dialling, "PATIENCE_S_MIN", 0.02)
-    dialler, tries = Dialler(LOOPBACK, 1), 0
-
-    async def answered() -> bool:
-        nonlocal tries
-        tries += 1
-        try:
-            await dialler.step("no answer", asyncio.sleep(0.1))
-        except TimeoutError:
-            return False
-        return True
-
-    await eventually(answered)
-    assert tries > 1
+    dialler = Dialler(LOOPBACK, 1)
+    for _ in range(2):
+        with pytest.raises(TimeoutError, match="no answer"):
+            await dialler.step("no answer", asyncio.sleep(3 * dialling.PATIENCE_S_MIN))
+    await dialler.step("no answer", asyncio.sleep(3 * dialling.PATIENCE_S_MIN))
 
 
 async def test_what_cannot_be_a_name_is_an_ordinary_failure(port: int) -> None:
@@ -215,23 +206,23 @@ async def test_where_a_node_listens_is_looked_up_beside_the_event_loop(names: Na
         assert sock.getsockname()[0] == LOOPBACK
 
 
-async def test_an_answer_may_take_longer_than_a_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+@on_virtual_time
+async def test_an_answer_may_take_longer_than_a_connection() -> None:
     """On a satellite link, a nearby proxy accepts connections at once, and everything after that is slow."""
-    for name, limit_s in (("PATIENCE_S_MIN", 0.05), ("PATIENCE_S_MAX", 0.1), ("ANSWER_S_MAX", 0.4)):
-        monkeypatch.setattr(dialling, name, limit_s)
     dialler = Dialler("far.test", 1)
-    for _ in range(3):
+    for _ in range(4):
         with pytest.raises(TimeoutError, match="silent"):
-            await dialler.step("silent", asyncio.sleep(0.3), at_most_s=dialling.ANSWER_S_MAX)
-    await dialler.step("silent", asyncio.sleep(0.2), at_most_s=dialling.ANSWER_S_MAX)
+            await dialler.step("silent", asyncio.sleep(10), at_most_s=dialling.ANSWER_S_MAX)
+    await dialler.step("silent", asyncio.sleep(10), at_most_s=dialling.ANSWER_S_MAX)
     with pytest.raises(TimeoutError, match="silent"):
-        await dialler.step("silent", asyncio.sleep(0.3), at_most_s=dialling.PATIENCE_S_MAX)
+        await dialler.step("silent", asyncio.sleep(10), at_most_s=dialling.PATIENCE_S_MAX)
 
 
+@on_virtual_time
 async def test_our_own_delay_is_no_silence_of_others() -> None:
     """A busy program would give up connections that are nearly made, and make itself busier."""
     async with Patience(0.3):
-        time.sleep(0.5)  # noqa: ASYNC251
+        NOW.now_s += 0.5
         await asyncio.sleep(0.05)
     with pytest.raises(TimeoutError):
         async with Patience(0.05):

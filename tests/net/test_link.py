@@ -13,6 +13,7 @@ from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
 from paxoskv.net.link import PeerLink
 from paxoskv.net.peering import Hello, Life, Refused, decode_hello, encode_refusal
 from tests.support import LOOPBACK, PortLease, can_bind, eventually, stop_listening
+from tests.virtual_time import on_virtual_time
 
 QUEUE_BYTES_MAX = 8 << 20
 HELLO = Hello("c1", 1, "life-1", "127.0.0.1:7301", to_node=2, known={}, seq=5)
@@ -226,17 +227,18 @@ async def test_a_listener_that_stays_silent_is_left_and_tried_again(link: PeerLi
     assert owner.events == []
 
 
-async def test_a_peer_whose_answers_take_long_is_waited_for(
-    owner: Owner, peer: Peer, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@on_virtual_time
+async def test_a_peer_whose_answers_take_long_is_waited_for(owner: Owner) -> None:
     """On a link with high latency the first attempts time out, but the link still comes up."""
-    monkeypatch.setattr(dialling, "PATIENCE_S_MIN", 0.05)
-    peer.delay_s = 0.15
+    peer = Peer(7401)
+    await peer.start()
+    peer.delay_s = 3 * dialling.PATIENCE_S_MIN
     link = PeerLink(2, (LOOPBACK, peer.port), lambda: HELLO, owner, QUEUE_BYTES_MAX)
     running = asyncio.create_task(link.run())
-    await eventually(lambda: link.is_up)
+    await eventually(lambda: link.is_up, 60.0)
     assert len(peer.hellos) > 1
     await cancel(running)
+    await peer.stop()
 
 
 async def test_a_peer_says_nothing_on_a_connection_that_is_not_its_own(

@@ -190,7 +190,7 @@ async def test_after_the_hello_larger_frames_pass(house: House) -> None:
 async def test_who_says_nothing_is_told_so_in_time(house: House, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also one that sends a byte now and then: only a whole greeting counts (H5)."""
     monkeypatch.setattr(stream, "HELLO_TIMEOUT_S", 0.1)
-    wire, _ = await house.pair()
+    house.wires.append(wire := await Wire.dial(house.port))
     hello = frame(protocol.encode("hello there, how are you"))
     dripping = asyncio.create_task(_drip(wire, hello))
     assert await asyncio.wait_for(wire.until_closed(), 20) == [("refused", "no hello within 0.1 s")]

@@ -46,5 +46,5 @@ def node(fakes: LoopThread) -> Iterator[FakeNode]:
 @pytest.fixture
 def kv(node: FakeNode) -> Iterator[sync.Client]:
     """A client."""
-    with sync.connect(node.endpoint) as kv:
+    with sync.connect(node.endpoint, timeout_s=60) as kv:
         yield kv

@@ -204,10 +204,10 @@ def test_a_value_taken_out_at_the_moment_of_an_interrupt_is_put_back(
 
 
 def test_a_value_that_cannot_be_put_back_is_told(node: FakeNode, too_late: Callable[[], None]) -> None:
-    with sync.connect(node.endpoint, timeout_s=0.5) as kv:
+    with sync.connect(node.endpoint, timeout_s=60) as kv:
         queue = sync.Queue(kv, "name")
         queue.put("1")
-        node.always["put"] = refuse(protocol.UNAVAILABLE)
+        node.always["put"] = refuse(protocol.DENIED)
         too_late()
         with pytest.raises(KeyboardInterrupt) as interrupt:
             queue.get()

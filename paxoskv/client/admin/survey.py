@@ -211,12 +211,13 @@ async def ask(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | N
 
 async def ask_one(endpoint: str, timeout_s: float, ssl: SSLContext | None) -> dict[str, Any]:
     """Return the row of one node."""
-    began_s = time.monotonic()
+    clock = asyncio.get_running_loop().time
+    began_s = clock()
     try:
         told = await node_status(endpoint, timeout_s=min(timeout_s, ASK_TIMEOUT_S_MAX), ssl=ssl)
     except PaxoskvError as error:
         return silent(endpoint, str(error), _how(error))
-    return answered(endpoint, told, time.monotonic() - began_s)
+    return answered(endpoint, told, clock() - began_s)
 
 
 def answered(endpoint: str, told: Mapping[str, Any], took_s: float = 0.0) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Coroutine
+from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any
@@ -66,7 +66,7 @@ class Election(Holding):
         Raises: errors that a retry cannot fix, such as PermissionDenied.
         """
         check_work(work)
-        terms = self._terms()
+        terms = self._terms(asyncio.get_running_loop().time)
         while not terms.is_over:
             with terms.term():
                 async with self:
@@ -97,9 +97,9 @@ class Election(Holding):
                             yield leader
                         seen, is_first = leader, False
 
-    def _terms(self) -> Terms:
+    def _terms(self, clock: Callable[[], float]) -> Terms:
         wire = self._kv._wire
-        return Terms(self._what, lambda: hasattr(wire, "keeper") and wire.keeper.is_closed)  # or it was never entered
+        return Terms(self._what, lambda: wire.loop is not None and wire.keeper.is_closed, clock)
 
     async def _leaders(self, line: Waiters) -> AsyncGenerator[Entry | None, None]:
         """Yield the leader of a line, and again after each change. End if the line has to be read again.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import logging
-import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any, Protocol
@@ -41,14 +40,16 @@ class CanBeLost(Protocol):
 class Terms:
     """The terms of one candidate. what: the election's name in the log. is_closed: whether the client was closed.
 
+    clock: the one by which the caller sleeps.
     is_over: whether no further term follows. pause_s: the pause before the next one.
     """
 
-    def __init__(self, what: str, is_closed: Callable[[], bool]) -> None:
+    def __init__(self, what: str, is_closed: Callable[[], bool], clock: Callable[[], float]) -> None:
         self.is_over = False
         self.pause_s = 0.0
         self._what = what
         self._is_closed = is_closed
+        self._clock = clock
         self._began_s = 0.0
         self._failure_s = FIRST_S
 
@@ -68,20 +69,20 @@ class Terms:
                 log.error("%s: stopped campaigning: %s", self._what, error)
                 raise
             else:
-                self._pause(time.monotonic() - self._began_s)
+                self._pause(self._clock() - self._began_s)
                 log.exception("%s: the leader's work failed, campaigning again", self._what)
 
     @contextmanager
     def work(self, lead: CanBeLost) -> Iterator[None]:
         """Wrap the leader's work. If it returns while still leading, no further term follows."""
-        self._began_s = time.monotonic()
+        self._began_s = self._clock()
         yield
         self.is_over = not lead.is_lost
 
     def pauses(self) -> Iterator[float]:
         """Yield short sleeps until the next term, so that closing the client is noticed soon."""
-        until_s = time.monotonic() + self.pause_s
-        while not self.is_over and not self._is_closed() and (left_s := until_s - time.monotonic()) > 0:
+        until_s = self._clock() + self.pause_s
+        while not self.is_over and not self._is_closed() and (left_s := until_s - self._clock()) > 0:
             yield min(left_s, RETRY_S)
 
     def _pause(self, lasted_s: float) -> None:

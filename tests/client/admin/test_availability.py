@@ -222,7 +222,7 @@ def test_cases(
     assert picture.serves
 
 
-def test_a_leader_of_former_members_is_not_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_leader_of_former_members_is_not_named() -> None:
     """Its ballot may be the higher one."""
     world = World({1: WELL, 2: WELL, 4: WELL}, former={3: WELL})
     rows = [world.answer(endpoint(node)) for node in (1, 2, 4)]

@@ -2,24 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 
 import pytest
 
 from paxoskv import client
-from paxoskv.sync.thread import LoopThread
 from tests.client.fake import FakeNode
 from tests.support import Clock
-
-
-@pytest.fixture
-def free_node() -> Iterator[FakeNode]:
-    """A running fake node for tests that run event loops of their own."""
-    thread, node = LoopThread("fakes"), FakeNode()
-    thread.call(node.start())
-    yield node
-    thread.call(node.stop())
-    thread.stop()
 
 
 @pytest.fixture

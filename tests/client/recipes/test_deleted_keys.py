@@ -13,6 +13,7 @@ from paxoskv.errors import LeaseLost, NotANumber
 from paxoskv.net import protocol
 from tests.client.fake import refuse
 from tests.support import eventually
+from tests.virtual_time import in_thread
 
 PATIENCE_S = 30.0
 TTL_S = 3600.0
@@ -45,7 +46,6 @@ async def test_a_holder_is_told_at_once(node, kv, other, make):
     await eventually(lambda: (node.store.machine.leases, watches(node)) == (0, 0), PATIENCE_S)
 
 
-@pytest.mark.usefixtures("unwatched")
 @pytest.mark.parametrize("make", [HOLDINGS["lock"], lambda kv: Barrier(kv, "name", 1)], ids=["lock", "barrier"])
 async def test_a_block_that_ends_before_the_watch_starts_is_told_too(kv, make):
     with pytest.raises(LeaseLost, match="its key was deleted"):
@@ -53,7 +53,6 @@ async def test_a_block_that_ends_before_the_watch_starts_is_told_too(kv, make):
             await kv.delete_range("name/")
 
 
-@pytest.mark.usefixtures("unwatched")
 async def test_a_brief_lock_takes_four_requests(node, kv):
     await kv.put("name/1", "data")
     before = len(node.payloads)
@@ -70,17 +69,15 @@ async def test_a_released_lock_leaves_no_watch(node, kv):
 
 
 @pytest.mark.parametrize("status", [protocol.DENIED, protocol.TOO_MANY_WATCHES, None])
-async def test_a_holder_that_cannot_watch_polls(node, frozen, other, monkeypatch, status):
-    kv, _ = frozen
-    monkeypatch.setattr(held_keys, "RENEWALS_PER_TTL", 100 * TTL_S)
+async def test_a_holder_that_cannot_watch_polls(node, kv, other, monkeypatch, status):
     monkeypatch.setattr(held_keys, "WATCHES_MAX", 1 if status else 0)
     node.always["watch"] = refuse(status)
-    lock = Lock(kv, "name", ttl_s=TTL_S)
+    lock = Lock(kv, "name", ttl_s=10)
     await lock.acquire()
     await eventually(lambda: len(node.received("lease")) > 1, PATIENCE_S)
     assert lock.is_held
     await other.delete(lock.key)
-    await asyncio.wait_for(lock.lost.wait(), PATIENCE_S)
+    await asyncio.wait_for(lock.lost.wait(), 5)
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
@@ -180,8 +177,9 @@ async def test_a_part_that_is_handed_over_is_not_lost(node, kv, other):
             assert not node.received("keep_alive"), "a lease that counted as lost would have been taken over"
 
 
-def test_blocking_holders_are_told_too(free_node):
-    with paxoskv.sync.connect(free_node.endpoint, timeout_s=PATIENCE_S) as kv:
+@in_thread
+def test_blocking_holders_are_told_too(node):
+    with paxoskv.sync.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
         queue = paxoskv.sync.Queue(kv, "name", ttl_s=TTL_S)
         queue.put("job")
         for holder in (queue.claim(), paxoskv.sync.Lock(kv, "name", ttl_s=TTL_S)):

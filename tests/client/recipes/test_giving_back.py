@@ -13,6 +13,7 @@ from paxoskv import client
 from paxoskv.client import Barrier, Election, Lock, Partitioner, Queue, Registration, Semaphore
 from tests.client.fake import FakeNode, hold
 from tests.support import eventually
+from tests.virtual_time import VirtualLoop
 
 pytestmark = pytest.mark.usefixtures("unwatched")
 
@@ -126,28 +127,29 @@ async def test_a_client_without_a_connection_finds_one_to_give_back(node: FakeNo
     assert not node.store.machine.sessions
 
 
-async def test_a_lease_is_revoked_when_its_node_was_silent_for_longer_than_its_user_waits(
-    trio: list[FakeNode], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("paxoskv.client.recipes.locks.GIVE_UP_S", 0.01)
-    trio[0].always["revoke"] = hold
-    async with client.connect([node.endpoint for node in trio], timeout_s=0.6) as kv:
+async def test_a_lease_is_revoked_when_its_node_was_silent_for_longer_than_its_user_waits(trio: list[FakeNode]) -> None:
+    for node in trio:
+        node.always["revoke"] = hold
+    async with client.connect([node.endpoint for node in trio]) as kv:
         with pytest.raises(ZeroDivisionError):
             async with Lock(kv, "name", ttl_s=600):
                 raise ZeroDivisionError
         assert trio[0].store.machine.leases == 1
+        trio[1].always.clear()
         trio[1].point_to(trio[1])
         await eventually(lambda: trio[0].store.machine.leases == 0, PATIENCE_S)
 
 
-def test_a_program_that_is_cancelled_as_a_whole_gives_back(free_node: FakeNode) -> None:
+def test_a_program_that_is_cancelled_as_a_whole_gives_back() -> None:
     """The event loop ends at once, and cancels every task that is left, ours included."""
+    node = FakeNode()
 
     async def program() -> None:
+        await node.start()
         is_in = asyncio.Event()
 
         async def work() -> None:
-            async with client.connect(free_node.endpoint) as kv, Lock(kv, "name", ttl_s=600):
+            async with client.connect(node.endpoint) as kv, Lock(kv, "name", ttl_s=600):
                 is_in.set()
                 await asyncio.sleep(PATIENCE_S)
 
@@ -155,5 +157,6 @@ def test_a_program_that_is_cancelled_as_a_whole_gives_back(free_node: FakeNode) 
         await is_in.wait()
         await cancel_until_done(working)
 
-    asyncio.run(program())
-    assert free_node.store.machine.leases == 0
+    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+        runner.run(program())
+    assert node.store.machine.leases == 0

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import threading
 from collections.abc import Iterator
 
 import pytest
@@ -18,12 +17,6 @@ from tests.client.fake import FakeNode, reply
 from tests.support import Clock, eventually
 
 PATIENCE_S = 30.0
-
-
-@pytest.fixture(autouse=True)
-def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(terms, "FIRST_S", 0.01)
-    monkeypatch.setattr(terms, "RETRY_S", 0.01)
 
 
 async def test_who_has_lost_the_lead_ends_the_work_and_leads_again(kv: client.Client, other: client.Client) -> None:
@@ -91,7 +84,7 @@ async def test_a_limit_or_a_cancelled_task_in_the_work_is_an_error_of_it(
     assert failures == [TimeoutError, RuntimeError]
 
 
-async def test_work_that_cannot_be_done_is_refused_at_once(kv: client.Client, free_node: FakeNode) -> None:
+async def test_work_that_cannot_be_done_is_refused_at_once(node: FakeNode, kv: client.Client) -> None:
     """It would fail for ever, or pass for done."""
 
     async def work() -> None:
@@ -104,7 +97,7 @@ async def test_work_that_cannot_be_done_is_refused_at_once(kv: client.Client, fr
     begun.close()
 
     def try_blocking() -> None:
-        with paxoskv.sync.connect(free_node.endpoint) as blocking:
+        with paxoskv.sync.connect(node.endpoint) as blocking:
             job, leadership = paxoskv.sync.PeriodicJob(blocking, "name", 60), paxoskv.sync.Election(blocking, "name")
             for call in (job.run, leadership.lead):
                 with pytest.raises(TypeError, match="async def"):
@@ -146,10 +139,7 @@ async def test_leading_ends_with_the_client(node: FakeNode) -> None:
     await asyncio.wait_for(leading, PATIENCE_S)
 
 
-async def test_leading_ends_with_the_client_also_in_the_pause_after_a_failure(
-    node: FakeNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(terms, "FIRST_S", 2 * PATIENCE_S)
+async def test_leading_ends_with_the_client_also_in_the_pause_after_a_failure(node: FakeNode) -> None:
     failed = asyncio.Event()
 
     async def work() -> None:
@@ -160,14 +150,12 @@ async def test_leading_ends_with_the_client_also_in_the_pause_after_a_failure(
         leading = asyncio.create_task(Election(kv, "name").lead(work))
         await failed.wait()
         await eventually(lambda: node.store.machine.keys == 0, PATIENCE_S)
-    await asyncio.wait_for(leading, PATIENCE_S)
+    await asyncio.wait_for(leading, terms.FIRST_S / 2)
 
 
-def test_pauses_grow_while_the_work_fails(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(terms, "FIRST_S", 1.0)
+def test_pauses_grow_while_the_work_fails() -> None:
     clock = Clock()
-    monkeypatch.setattr(terms.time, "monotonic", clock)
-    one = terms.Terms("it", lambda: False)
+    one = terms.Terms("it", lambda: False, clock)
 
     def pauses(lasted_s: float) -> Iterator[float]:
         for _ in range(8):
@@ -180,27 +168,25 @@ def test_pauses_grow_while_the_work_fails(monkeypatch: pytest.MonkeyPatch) -> No
     assert set(pauses(100)) == {1}
 
 
-def test_the_blocking_client_leads_for_ever_too(free_node: FakeNode, caplog: pytest.LogCaptureFixture) -> None:
-    begun = threading.Semaphore(0)
-    with paxoskv.sync.connect(free_node.endpoint) as kv:
-        leadership = paxoskv.sync.Election(kv, "name")
-        calls = 0
+async def test_the_blocking_client_leads_for_ever_too(
+    node: FakeNode, other: client.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    kv = await asyncio.to_thread(paxoskv.sync.connect(node.endpoint).open)
+    leadership = paxoskv.sync.Election(kv, "name")
+    calls = 0
 
-        def work() -> None:
-            nonlocal calls
-            calls += 1
-            begun.release()
-            if calls == 1:
-                raise KeyError("a bug")
-            leadership.lost.wait()
+    def work() -> None:
+        nonlocal calls
+        calls += 1
+        if calls == 1:
+            raise KeyError("a bug")
+        leadership.lost.wait()
 
-        leading = threading.Thread(target=leadership.lead, args=(work,), daemon=True)
-        leading.start()
-        assert begun.acquire(timeout=PATIENCE_S)
-        assert begun.acquire(timeout=PATIENCE_S)
-        kv.revoke(next(kv.scan("name/.election/")).lease)
-        assert begun.acquire(timeout=PATIENCE_S)
-    leading.join(PATIENCE_S)
-    assert not leading.is_alive(), "it ends with the client"
+    leading = asyncio.create_task(asyncio.to_thread(leadership.lead, work))
+    await eventually(lambda: calls == 2, PATIENCE_S)
+    await other.revoke((await anext(other.scan("name/.election/"))).lease)
+    await eventually(lambda: calls == 3, PATIENCE_S)
+    await asyncio.to_thread(kv.close)
+    await asyncio.wait_for(leading, PATIENCE_S)
     assert calls == 3
     assert "the leader's work failed" in caplog.text

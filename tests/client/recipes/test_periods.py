@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -103,15 +102,18 @@ async def test_jobs_of_one_name_with_other_periods_are_done_once_each(kv: client
     assert [await job.run(work) for job in jobs] == [True, True, False, False]
 
 
-def test_threads_do_a_job_once(free_node: FakeNode) -> None:
+async def test_threads_do_a_job_once(node: FakeNode) -> None:
     calls: list[int] = []
-    with paxoskv.sync.connect(free_node.endpoint) as kv, ThreadPoolExecutor(4) as threads:
-        jobs = [paxoskv.sync.PeriodicJob(kv, "name", 1e7) for _ in range(4)]
-        assert sum(threads.map(lambda job: job.run(lambda: calls.append(1)), jobs)) == len(calls) == 1
-        limiter = paxoskv.sync.RateLimiter(kv, "name", 3, 1e7)
-        assert sum(map(bool, threads.map(lambda _: limiter.hit("ana"), range(10)))) == 3
-        limiter.reset("ana")
-        assert limiter.hit("ana").left == 2
+    kv = await asyncio.to_thread(paxoskv.sync.connect(node.endpoint).open)
+    jobs = [paxoskv.sync.PeriodicJob(kv, "name", HOUR_S) for _ in range(4)]
+    runs = await asyncio.gather(*(asyncio.to_thread(job.run, lambda: calls.append(1)) for job in jobs))
+    assert sum(runs) == len(calls) == 1
+    limiter = paxoskv.sync.RateLimiter(kv, "name", 3, HOUR_S)
+    hits = await asyncio.gather(*(asyncio.to_thread(limiter.hit, "ana") for _ in range(10)))
+    assert sum(map(bool, hits)) == 3
+    await asyncio.to_thread(limiter.reset, "ana")
+    assert (await asyncio.to_thread(limiter.hit, "ana")).left == 2
+    await asyncio.to_thread(kv.close)
 
 
 async def test_no_more_than_the_limit_may_come_in_a_period(
@@ -157,9 +159,8 @@ async def test_a_key_at_its_limit_costs_the_store_one_read_now_and_then(node, fr
     assert [name for name, _ in node.payloads[asked:]] == ["get"]
 
 
-async def test_an_outage_does_not_lift_a_limit(node, frozen, monkeypatch) -> None:
+async def test_an_outage_does_not_lift_a_limit(node, frozen) -> None:
     kv, clock = frozen
-    monkeypatch.setattr(rate_limiter, "ANSWER_S", 0.05)
     limiter = RateLimiter(kv, "name", 1, 1e7)
     assert [bool(await limiter.hit("ana")) for _ in range(2)] == [True, False]
     clock.now_s += rate_limiter.REMEMBERED_S
@@ -202,7 +203,7 @@ async def test_a_hit_that_is_sent_again_counts_once(node: FakeNode, kv: client.C
     assert (await limiter.hit("ana")).left == 1
 
 
-def test_limits_and_periods_that_cannot_be_are_refused(kv: client.Client) -> None:
+async def test_limits_and_periods_that_cannot_be_are_refused(kv: client.Client) -> None:
     with pytest.raises(BadRequest, match="at least 1"):
         RateLimiter(kv, "name", 0, 60)
     for make in (lambda: RateLimiter(kv, "name", 1, 0), lambda: PeriodicJob(kv, "name", float("nan"))):

@@ -90,7 +90,6 @@ async def test_a_value_taken_out_for_somebody_who_was_cancelled_is_put_back(node
     assert [await queue.get(PATIENCE_S), await queue.get(PATIENCE_S)] == [b"1", b"2"]
 
 
-@pytest.mark.usefixtures("long_pauses")
 async def test_whoever_is_cancelled_is_told_when_a_value_cannot_be_put_back(node: FakeNode) -> None:
     """That the store surely refused to take it back does not mean that nothing was changed."""
     async with client.connect(node.endpoint, timeout_s=1) as kv:
@@ -106,7 +105,6 @@ async def test_whoever_is_cancelled_is_told_when_a_value_cannot_be_put_back(node
             await getting
 
 
-@pytest.mark.usefixtures("long_pauses")
 @pytest.mark.parametrize(
     ("wrong", "raised"), [(refuse(protocol.UNAVAILABLE), asyncio.CancelledError), (drop, OutcomeUnknown)]
 )
@@ -385,10 +383,7 @@ async def test_a_value_that_is_there_is_got_however_short_the_limit(kv: client.C
             await wait(0)
 
 
-async def test_a_queue_that_cannot_be_asked_is_not_said_to_be_empty(
-    node: FakeNode, kv: client.Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("paxoskv.client.recipes.line.ANSWER_S", 0.2)
+async def test_a_queue_that_cannot_be_asked_is_not_said_to_be_empty(node: FakeNode, kv: client.Client) -> None:
     node.always["range"] = refuse(protocol.UNAVAILABLE)
     queue = Queue(kv, "name")
     for wait in (queue.get, lambda timeout_s: queue.claim(timeout_s).__aenter__()):

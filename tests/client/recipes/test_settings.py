@@ -20,6 +20,7 @@ from paxoskv.client.recipes.fields import BadField, fields_of
 from paxoskv.net import protocol
 from tests.client.fake import refuse
 from tests.support import eventually
+from tests.virtual_time import in_thread
 
 PATIENCE_S = 30
 
@@ -154,8 +155,7 @@ async def test_settings_can_begin_with_their_defaults_during_an_outage(kv, node)
             await eventually(lambda: settings.current == Plain(low=2), PATIENCE_S)
 
 
-async def test_settings_outlast_a_loss_of_permission(kv, node, monkeypatch):
-    monkeypatch.setattr("paxoskv.client.recipes.settings._REFUSED_PAUSE_S", 0.01)
+async def test_settings_outlast_a_loss_of_permission(kv, node):
     async with Settings(kv, "config/", Plain) as settings:
         node.always |= dict.fromkeys(["watch", "range"], refuse(protocol.DENIED))
         node.cut()
@@ -169,8 +169,9 @@ async def test_settings_outlast_a_loss_of_permission(kv, node, monkeypatch):
         assert settings.error is None
 
 
-def test_the_blocking_form(free_node):
-    with sync.connect(free_node.endpoint) as kv:
+@in_thread
+def test_the_blocking_form(node):
+    with sync.connect(node.endpoint) as kv:
         settings = sync.Settings(kv.scoped("app/"), "config/", Model).open()
         before, changes = settings.current, settings.changes()
         kv.put("app/config/low", "2")
@@ -252,10 +253,11 @@ def test_another_kind_of_class_is_refused(kind):
         Settings(client.connect("a:1"), "config/", kind)
 
 
+@pytest.mark.real_time
 def test_pydantic_is_not_needed():
     program = (
         "import dataclasses, sys; sys.modules['pydantic'] = None; import paxoskv;"
         "kind = dataclasses.make_dataclass('One', [('field', int)]); kv = paxoskv.sync.connect('a:1');"
         "paxoskv.sync.Settings(kv, 'config/', kind); kv.typed(kind)"
     )
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=100)
+    subprocess.run([sys.executable, "-c", program], check=True)

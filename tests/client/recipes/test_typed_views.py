@@ -11,6 +11,7 @@ import pytest
 from paxoskv import JSON, BadRequest, GuardFailed, InvalidValue, TypedEntry, ops, sync
 from paxoskv.client import Cache, Lock
 from paxoskv.client.codecs import to_codec
+from tests.virtual_time import in_thread
 
 
 @dataclasses.dataclass
@@ -97,8 +98,9 @@ ORDERS = {
 
 
 @pytest.mark.parametrize("combine", ORDERS.values(), ids=ORDERS.keys())
-def test_every_order_gives_the_same_cache(free_node, combine):
-    with sync.connect(free_node.endpoint) as kv, combine(sync.Cache, kv) as cache:
+@in_thread
+def test_every_order_gives_the_same_cache(node, combine):
+    with sync.connect(node.endpoint) as kv, combine(sync.Cache, kv) as cache:
         changes = cache.changes()
         with sync.Lock(kv, "users/ann"):
             revision = kv.put_many({"user": "other", "users/ann": '{"age": 3}'}).revision
@@ -119,8 +121,9 @@ async def test_a_bad_value_spoils_only_its_own_key_in_a_cache(kv):
             raw.scoped("b/")
 
 
-def test_a_blocking_typed_watch(free_node):
-    with sync.connect(free_node.endpoint) as kv:
+@in_thread
+def test_a_blocking_typed_watch(node):
+    with sync.connect(node.endpoint) as kv:
         users = kv.typed(Model).scoped("users/")
         with users.watch() as events:
             users.put("ann", Model(age=1))

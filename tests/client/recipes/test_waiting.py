@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from itertools import product
 
 import pytest
 
@@ -165,10 +166,6 @@ async def test_limits_that_mean_nothing(kv: client.Client, limit: float, more: d
 
 class TestWithoutAQuorum:
     """No node can say whose turn it is, and nobody may say that it is somebody else's."""
-
-    @pytest.fixture(autouse=True)
-    def _short(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(line, "ANSWER_S", 0.2)
 
     @pytest.mark.parametrize("name", ["grant", "put", "range"])
     @pytest.mark.parametrize("wrong", [refuse(protocol.UNAVAILABLE), drop, hold])
@@ -333,20 +330,19 @@ async def test_a_waiter_cancelled_on_its_way_back_leaves_nothing(
     node: FakeNode,
     frozen: tuple[client.Client, Clock],
     other: client.Client,
-    monkeypatch: pytest.MonkeyPatch,
     is_gone: bool,
 ) -> None:
     """In every turn of the loop from the moment on in which it notices that its lease has run out."""
-    monkeypatch.setattr(line, "RETRY_S", 0)
     stopped, clock = frozen
     holder = Lock(other, "name", ttl_s=6000.0)
     await holder.acquire()
-    for turns in range(0, 90, 3):
+    for pause_s, turns in product((0, line.RETRY_S), range(0, 60, 3)):
         waiting = await waiter_of(node, Lock(stopped, "name", ttl_s=TTL_S))
         if is_gone:
             node.store.pass_time(TTL_S + 0.001)
         clock.now_s += TTL_S
         stopped._wire.keeper._wake.set()
+        await asyncio.sleep(pause_s)
         for _ in range(turns):
             await asyncio.sleep(0)
         waiting.cancel()
@@ -354,7 +350,7 @@ async def test_a_waiter_cancelled_on_its_way_back_leaves_nothing(
             await waiting
         await eventually(lambda: watches(node) == 0, PATIENCE_S)
         await stopped.get("k")
-        assert node.store.machine.keys == 1, f"cancelled after {turns} turns"
+        assert node.store.machine.keys == 1, f"cancelled after {pause_s} s and {turns} turns"
     await holder.release()
 
 

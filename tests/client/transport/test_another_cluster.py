@@ -11,7 +11,6 @@ import pytest
 from paxoskv import Cache, Election, Lock, client, errors
 from paxoskv.client.transport import navigator
 from tests.client.fake import FakeNode, fake_cluster
-from tests.support import eventually
 
 
 async def _watch(kv: Any, begun: asyncio.Event) -> None:
@@ -77,9 +76,8 @@ async def test_a_lease_tells_why_it_was_lost() -> None:
             lease.check()
 
 
-async def test_one_host_that_stays_away_keeps_nobody_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_host_that_stays_away_keeps_nobody_waiting() -> None:
     """It could still be of our cluster, but not for ever."""
-    monkeypatch.setattr(navigator, "STRANGERS_S", 0.5)
     async with (
         fake_cluster(2) as nodes,
         client.connect([node.endpoint for node in nodes]) as kv,
@@ -94,15 +92,15 @@ async def test_one_host_that_stays_away_keeps_nobody_waiting(monkeypatch: pytest
                 await events.next()
 
 
-async def test_an_endpoint_of_others_ends_nothing_while_ours_is_away(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_endpoint_of_others_ends_nothing_while_ours_is_away() -> None:
     """Somebody has named a node of a test system as well: our own may be away for as long as it likes."""
-    monkeypatch.setattr(navigator, "STRANGERS_S", 0.1)
     async with fake_cluster() as [node], fake_cluster() as [other]:
         other.cluster = "c2"
         async with client.connect([node.endpoint, other.endpoint]) as kv, kv.watch("a/") as events:
             before = other.accepted
             await node.stop()
-            await eventually(lambda: other.accepted >= before + 8)
+            await asyncio.sleep(2 * navigator.STRANGERS_S)
+            assert other.accepted >= before + 8
             await node.start()
             await kv.put("a/1", "x")
             assert (await events.next(timeout_s=20)).value == b"x"

@@ -1,5 +1,7 @@
 """A client with `wait=False` opens during an outage, and connects by itself."""
 
+import asyncio
+
 import pytest
 
 from paxoskv import client
@@ -9,8 +11,7 @@ from tests.support import eventually
 pytestmark = pytest.mark.usefixtures("each_client")
 
 
-async def test_it_opens_without_a_node_and_connects_without_a_call(node, monkeypatch):
-    monkeypatch.setattr("paxoskv.client.transport.navigator._IDLE_PAUSE_S", 0.01)
+async def test_it_opens_without_a_node_and_connects_without_a_call(node):
     await node.stop()
     async with client.connect(node.endpoint, timeout_s=30, wait=False) as kv:
         await node.start()
@@ -25,14 +26,15 @@ async def test_calls_fail_as_in_any_outage_and_closing_does_not_wait(node):
             await kv.put("k", "v")
 
 
-async def test_a_call_does_not_wait_for_the_pause_of_an_idle_client(node, monkeypatch):
-    monkeypatch.setattr("paxoskv.client.transport.navigator._IDLE_PAUSE_S", 3600)
+async def test_a_call_does_not_wait_for_the_pause_of_an_idle_client(node):
     node.greeting = b""
     async with client.connect(node.endpoint, timeout_s=30, wait=False) as kv:
         await eventually(lambda: node.connections, 30)
         node.greeting = None
         node.cut()
-        assert (await kv.put("k", "v")).revision == 1
+        await asyncio.sleep(0.01)  # the pause begins
+        async with asyncio.timeout(0.1):
+            assert (await kv.put("k", "v")).revision == 1
 
 
 async def test_a_wrong_port_is_logged_and_raised_by_calls(node, caplog):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from functools import partial
 
 import pytest
 
@@ -13,7 +14,7 @@ from paxoskv.client.transport.login import PLAIN
 from paxoskv.client.transport.probe import probing
 from paxoskv.errors import ProtocolMismatch, Unavailable
 from paxoskv.net import protocol
-from paxoskv.net.dialling import Target
+from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Target
 from paxoskv.net.frames import frame
 from paxoskv.net.patience import Patience
 from tests.client.fake import FakeConnection, FakeNode, Request, hold, raw, refuse, serve
@@ -75,6 +76,7 @@ async def test_silent_listener_is_told_after_the_timeout(node: FakeNode) -> None
             pytest.fail("nobody to talk to")
 
 
+@pytest.mark.real_time
 async def test_full_accept_queue_counts_as_silence() -> None:
     """The kernel completes the connection for a process that never accepts it (SIGSTOP)."""
     with socket.socket() as listener:
@@ -92,20 +94,16 @@ async def test_silent_first_node_does_not_use_up_the_timeout(trio: list[FakeNode
 
 
 @pytest.mark.asyncio_client
-async def test_a_long_silence_of_all_nodes_is_over_soon_after_they_answer(
-    trio: list[FakeNode], monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_long_silence_of_all_nodes_is_over_soon_after_they_answer(trio: list[FakeNode]) -> None:
     """Attempts get longer meanwhile, but never so long that the next one would come too late."""
-    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 0.1)
-    monkeypatch.setattr("paxoskv.client.transport.navigator.PATIENCE_S_MAX", 0.1)
     greetings = [(node, node.greeting) for node in trio]
     for node in trio:
         node.greeting = b""
-    entering = asyncio.create_task(client.connect([node.endpoint for node in trio], timeout_s=PATIENCE_S).open())
-    await eventually(lambda: trio[0].accepted > 10, PATIENCE_S)
+    entering = asyncio.create_task(client.connect([node.endpoint for node in trio], timeout_s=600).open())
+    await eventually(lambda: trio[0].accepted > 10, 500)
     for node, greeting in greetings:
         node.greeting = greeting
-    kv = await entering
+    kv = await asyncio.wait_for(entering, ANSWER_S_MAX + PATIENCE_S_MAX)
     await kv.close()
 
 
@@ -135,32 +133,31 @@ async def test_each_round_without_a_welcome_waits_longer_than_the_last(
         waits_s.append(wait_s)
         return Patience(wait_s)
 
-    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 0.01)
     monkeypatch.setattr("paxoskv.client.transport.navigator.Patience", patience)
     node.greeting = b""
     entering = asyncio.create_task(client.connect(node.endpoint, timeout_s=PATIENCE_S).open())
     await eventually(lambda: len(waits_s) >= 3, PATIENCE_S)
     entering.cancel()
     await asyncio.wait([entering])
-    assert waits_s[:3] == pytest.approx([0.005, 0.02, 0.08])
+    assert waits_s[:3] == pytest.approx([0.5, 2, PATIENCE_S_MAX])
 
 
-@pytest.mark.linux
 async def test_a_silent_address_of_a_host_does_not_hide_the_others(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The address accepts connections, but never answers."""
     hosts = [Target(socket.AF_INET, (host, node.port)) for host in ("127.0.0.2", "127.0.0.1")]
     monkeypatch.setattr("paxoskv.net.dialling._resolve", lambda host, port: hosts)
-    with socket.socket() as silent:
-        silent.bind(("127.0.0.2", node.port))
-        silent.listen()
-        async with client.connect(f"node.example:{node.port}", timeout_s=PATIENCE_S) as kv:
-            await kv.put("k", "v")
+    await asyncio.get_running_loop().create_server(asyncio.Protocol, "127.0.0.2", node.port)
+    async with client.connect(f"node.example:{node.port}", timeout_s=PATIENCE_S) as kv:
+        await kv.put("k", "v")
     assert node.accepted == 1
 
 
-async def test_unresolvable_host_is_unavailable() -> None:
+async def test_unresolvable_host_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        socket, "getaddrinfo", partial(socket.getaddrinfo, flags=socket.AI_NUMERICHOST)
+    )  # asks no server
     for host in ("no-such-host.invalid", "a..b"):
         with pytest.raises(Unavailable, match=host.replace(".", r"\.")):
             async with client.connect(f"{host}:7301", timeout_s=0.3):

@@ -8,7 +8,6 @@ import pytest
 
 import paxoskv.client as client
 from paxoskv.client.transport import session
-from paxoskv.client.transport.keeper import boot_s
 from paxoskv.errors import BadRequest, InternalError, OutcomeUnknown, Overloaded, Unavailable
 from paxoskv.kv import replies
 from paxoskv.kv.limits import KvLimits
@@ -26,6 +25,7 @@ from tests.client.fake import (
     reply,
 )
 from tests.support import eventually
+from tests.virtual_time import suspend
 
 pytestmark = pytest.mark.usefixtures("each_client")
 
@@ -159,7 +159,6 @@ async def test_write_cancelled_before_it_was_sent_never_is(node: FakeNode) -> No
 @pytest.mark.asyncio_client
 async def test_write_cancelled_between_two_attempts_is_not_sent_again(node: FakeNode) -> None:
     node.always["put"] = refuse(protocol.OVERLOADED, retry_after_ms=50)
-    loop = asyncio.get_running_loop()
     async with client.connect(node.endpoint) as kv:
         put = asyncio.create_task(kv.put("k", "v"))
         await eventually(lambda: node.received("put"))
@@ -167,11 +166,8 @@ async def test_write_cancelled_between_two_attempts_is_not_sent_again(node: Fake
         put.cancel()
         await asyncio.wait([put])
         await kv.get("k")
-        attempts = len(node.received("put"))  # one, unless the machine was slow
-        until_s = loop.time() + 0.1
-        while loop.time() < until_s:
-            await kv.get("k")
-    assert len(node.received("put")) == attempts
+        await asyncio.sleep(1)
+    assert len(node.received("put")) == 1
 
 
 async def test_write_without_an_answer_ends_as_outcome_unknown(node: FakeNode) -> None:
@@ -192,13 +188,12 @@ async def test_write_that_no_node_took_ends_as_unavailable(node: FakeNode) -> No
             await kv.put("k2", "v")
 
 
-@pytest.mark.usefixtures("long_pauses")
 async def test_write_turned_down_by_every_attempt_ends_as_unavailable(node: FakeNode) -> None:
     node.always["put"] = refuse(protocol.UNAVAILABLE)
     async with client.connect(node.endpoint, timeout_s=1) as kv:
         with pytest.raises(Unavailable, match="scripted refusal"):
             await kv.put("k", "v")
-    assert len(node.received("put")) == 3
+    assert len(node.received("put")) > 3
     assert len(set(node.received("put"))) == 1
 
 
@@ -245,7 +240,6 @@ async def test_overload_is_waited_out(node: FakeNode) -> None:
         assert asyncio.get_running_loop().time() - started_s >= 0.095, "a pause of 100 ms was asked for"
 
 
-@pytest.mark.usefixtures("long_pauses")
 async def test_lasting_overload_is_told_with_the_nodes_advice(node: FakeNode) -> None:
     node.always["put"] = refuse(protocol.OVERLOADED, retry_after_ms=40)
     async with client.connect(node.endpoint, timeout_s=1) as kv:
@@ -274,16 +268,14 @@ async def test_expired_session_after_a_lost_attempt_leaves_the_outcome_open(node
     assert [command[1] for command in node.commands("put")] == [1, 1, 1, 2]
 
 
-async def test_the_first_write_after_a_suspend_goes_on(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_first_write_after_a_suspend_goes_on(node: FakeNode) -> None:
     """The connection has died meanwhile, and the session is forgotten: a write that was lost with the one, and found
     the other expired, would have an unknown outcome."""
-    now_s = boot_s()
-    monkeypatch.setattr("paxoskv.client.client.boot_s", lambda: now_s)
     async with client.connect(node.endpoint) as kv:
         await kv.put("k1", "v")
         await kv.put("k2", "v")
         assert not node.received("sync"), "nothing is asked in between while the connection is in use"
-        now_s += 3600
+        suspend(3600)
         node.store.expire_sessions()
         node.always["sync"] = node.always["put"] = _cut_first
         assert (await kv.put("k3", "v")).revision == 3
@@ -295,15 +287,13 @@ async def test_the_first_write_after_a_suspend_goes_on(node: FakeNode, monkeypat
     ("silent_s", "error", "applied"), [(2.0, Unavailable, 1), (0.0, OutcomeUnknown, 2)], ids=["idle", "busy"]
 )
 async def test_what_a_paused_leader_does_later_is_what_its_client_was_told(
-    node: FakeNode, monkeypatch: pytest.MonkeyPatch, silent_s: float, error: type[Exception], applied: int
+    node: FakeNode, silent_s: float, error: type[Exception], applied: int
 ) -> None:
     """It goes on with all that is in the buffer of its socket. A client that was idle has sent no write: the question
     whether the connection is alive went before it, without an answer."""
-    now_s = boot_s()
-    monkeypatch.setattr("paxoskv.client.client.boot_s", lambda: now_s)
     async with client.connect(node.endpoint, timeout_s=0.3) as kv:
         await kv.put("k", "1")
-        now_s += silent_s
+        await asyncio.sleep(silent_s)
         paused, node.greeting = node.connections[0], b""
         paused.transport.pause_reading()
         with pytest.raises(error):
@@ -417,11 +407,7 @@ async def test_more_writes_at_once_than_a_session_keeps_replies_for(node: FakeNo
 
 
 @pytest.mark.parametrize(("name", "code"), [("put", replies.TOO_MANY_REPLIES), ("open", replies.TOO_MANY_SESSIONS)])
-async def test_state_machine_that_stays_without_room_is_overloaded(
-    node: FakeNode, name: str, code: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The deadline falls into the pause between two attempts; within one the outcome would be unknown."""
-    monkeypatch.setattr("paxoskv.client.transport.session.backoff_s", lambda attempts, random: 60.0)
+async def test_state_machine_that_stays_without_room_is_overloaded(node: FakeNode, name: str, code: int) -> None:
     node.always[name] = reply(code)
     async with client.connect(node.endpoint, timeout_s=1.0) as kv:
         with pytest.raises(Overloaded, match="1,024 writes" if name == "put" else r"sessions_max \(10,000 "):

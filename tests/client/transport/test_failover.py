@@ -13,7 +13,7 @@ import paxoskv.client as client
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.client import SILENCE_S_MAX
 from paxoskv.client.transport.channel import Channel
-from paxoskv.client.transport.connection import Connection, dial
+from paxoskv.client.transport.connection import LOGIN_TIMEOUT_S, Connection, dial
 from paxoskv.errors import Overloaded, ProtocolMismatch, Unavailable
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, frame
@@ -116,11 +116,8 @@ async def test_silent_node_is_left_for_another(trio: list[FakeNode]) -> None:
 
 
 @pytest.mark.asyncio_client
-async def test_silent_node_is_left_although_no_call_waits_as_long_as_it_may_be_silent(
-    trio: list[FakeNode], monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_silent_node_is_left_although_no_call_waits_as_long_as_it_may_be_silent(trio: list[FakeNode]) -> None:
     """Every call began the count anew, and so all of them failed for as long as the node was paused."""
-    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 0.2)
     silent, *others = trio
     async with client.connect(endpoints(trio)) as kv:
         await kv.get("k")
@@ -140,7 +137,6 @@ async def test_node_that_takes_a_large_value_slowly_is_not_silent(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It was left after a second, and given the value anew from the beginning, until the time was up."""
-    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 0.3)
     looks = []
 
     def look(connection: Connection) -> None:
@@ -157,6 +153,7 @@ async def test_node_that_takes_a_large_value_slowly_is_not_silent(
     assert node.accepted == 1
 
 
+@pytest.mark.real_time
 @pytest.mark.asyncio_client
 async def test_what_a_node_takes_of_a_large_value_is_a_sign_of_life(node: FakeNode) -> None:
     channel = Channel(PATIENCE_S, 1, Random(1))
@@ -172,7 +169,7 @@ async def test_what_a_node_takes_of_a_large_value_is_a_sign_of_life(node: FakeNo
         connection.look_whether_it_takes()
     untaken_bytes = connection.untaken_bytes
     reading.resume_reading()
-    await eventually(lambda: connection.untaken_bytes < untaken_bytes)
+    await eventually(lambda: connection.untaken_bytes < untaken_bytes, PATIENCE_S)
     connection.look_whether_it_takes()
     assert connection.heard_s > heard_s
     connection.abort("done")
@@ -185,8 +182,8 @@ async def test_node_that_answers_anything_is_not_silent(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv:
         slow = asyncio.create_task(kv.get("slow"))
         await eventually(lambda: node.held)
-        until_s = asyncio.get_running_loop().time() + 1.2 * SILENCE_S_MAX
-        while asyncio.get_running_loop().time() < until_s:
+        for _ in range(10):
+            await asyncio.sleep(SILENCE_S_MAX / 4)
             await kv.get("k")
         node.release()
         await slow
@@ -219,13 +216,12 @@ async def test_node_without_a_quorum_is_left_even_for_nodes_that_were_down_befor
 
 
 @pytest.fixture
-def short_silence(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The client checks a failing node after 50 ms, and never leaves it for its silence."""
+def never_silent(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The client never leaves a node for its silence."""
 
     def look(connection: Connection) -> None:
         connection.heard_s = asyncio.get_running_loop().time()
 
-    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 0.05)
     monkeypatch.setattr(Connection, "look_whether_it_takes", look)
 
 
@@ -239,7 +235,7 @@ FAILURES = {
 
 
 @pytest.mark.asyncio_client
-@pytest.mark.usefixtures("short_silence")
+@pytest.mark.usefixtures("never_silent")
 @pytest.mark.parametrize("failure", FAILURES.values(), ids=FAILURES.keys())
 async def test_deposed_leader_that_keeps_failing_is_left(failure: Action) -> None:
     """P20: the old leader and one follower are cut off and do not know it. They still answer some requests."""
@@ -252,11 +248,11 @@ async def test_deposed_leader_that_keeps_failing_is_left(failure: Action) -> Non
             while not majority[-1].received("get"):
                 await kv.put("k", "v")
                 with suppress(Overloaded, Unavailable):
-                    await kv.with_timeout(0.02).get("k")
+                    await kv.with_timeout(0.4).get("k")
 
 
 @pytest.mark.asyncio_client
-@pytest.mark.usefixtures("short_silence")
+@pytest.mark.usefixtures("never_silent")
 async def test_deposed_leader_that_keeps_refusing_a_watch_is_left(trio: list[FakeNode]) -> None:
     deposed, *majority = trio
     async with client.connect(endpoints(trio), timeout_s=PATIENCE_S) as kv:
@@ -268,7 +264,7 @@ async def test_deposed_leader_that_keeps_refusing_a_watch_is_left(trio: list[Fak
 
 
 @pytest.mark.asyncio_client
-@pytest.mark.usefixtures("short_silence")
+@pytest.mark.usefixtures("never_silent")
 async def test_overloaded_leader_keeps_its_client(trio: list[FakeNode]) -> None:
     """One follower confirms the leader, the other knows none. A move would send the writes in flight twice."""
     leader, *followers = trio
@@ -287,10 +283,9 @@ async def test_overloaded_leader_keeps_its_client(trio: list[FakeNode]) -> None:
 
 
 @pytest.mark.asyncio_client
-@pytest.mark.usefixtures("short_silence")
-async def test_a_stalled_check_does_not_delay_a_failover(trio: list[FakeNode], monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.usefixtures("never_silent")
+async def test_a_stalled_check_does_not_delay_a_failover(trio: list[FakeNode]) -> None:
     """The leader dies while the client waits for a node that never answers its login."""
-    monkeypatch.setattr("paxoskv.client.transport.connection.LOGIN_TIMEOUT_S", 2 * PATIENCE_S)
     leader, stalled, successor = trio
     for node in trio:
         node.always["login"] = raw(protocol.OK, "token")
@@ -301,7 +296,7 @@ async def test_a_stalled_check_does_not_delay_a_failover(trio: list[FakeNode], m
         await eventually(lambda: stalled.held, PATIENCE_S)
         successor.point_to(successor)
         await leader.stop()
-        await put
+        await asyncio.wait_for(put, LOGIN_TIMEOUT_S / 2)
     assert successor.received("put")
 
 
@@ -367,8 +362,7 @@ async def test_idle_client_reconnects_only_when_it_is_used(node: FakeNode) -> No
         await kv.get("k")
         node.cut()
         await eventually(lambda: not node.connections)
-        for _ in range(20):
-            await asyncio.sleep(0)
+        await asyncio.sleep(60)
         assert node.accepted == 1
         await kv.get("k")
     assert node.accepted == 2

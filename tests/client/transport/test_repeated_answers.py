@@ -23,9 +23,8 @@ def serve_twice(connection: FakeConnection, request: Request) -> None:
     connection.send(request[1], protocol.OK, BALLOT, (0, 99, 99))
 
 
-async def test_a_refusal_that_comes_twice_is_one_refusal(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_refusal_that_comes_twice_is_one_refusal(node: FakeNode) -> None:
     """Counted twice, it would end two pauses, after each of which the request is sent again."""
-    monkeypatch.setattr("paxoskv.client.transport.channel.backoff_s", lambda retries, random: 0.0)
     async with client.connect(node.endpoint) as kv:
         node.plan["put"].append(refuse_twice)
         await kv.put("k", "v")
