@@ -4,6 +4,7 @@
     TooLarge         the same, because a limit is exceeded
     Unavailable      not applied: try again later
     DiskFull         the same, because a node that should lead has no space left: make room there
+    QuotaExceeded    the same, because the store is full: delete keys, or raise the quota
     NoAnswer         the same, because no node answered during a timed wait; also a TimeoutError
     Overloaded       not applied: try again after `retry_after_s`
     OutcomeUnknown   possibly applied: read the keys before you continue
@@ -53,6 +54,10 @@ class Unavailable(PaxoskvError):
 
 class DiskFull(Unavailable):
     """There is no leader, and the node that was asked has a full disk. The message names that node."""
+
+
+class QuotaExceeded(Unavailable):
+    """The write would grow a store that has reached its quota. Nothing was applied. Reads and deletes still work."""
 
 
 class NoAnswer(Unavailable, TimeoutError):

@@ -91,7 +91,7 @@ class LoopParts:
         random = Random()
         self._background = BackgroundTasks(self._fail)
         self.channel = Channel(silence_s, max_in_flight, random)
-        self.writer = Writer(self.channel, random, boot_s)
+        self.writer = Writer(self.channel, random, boot_s, self._background)
         self.keepalive = WatchKeepalive(self.channel, self._background)
         self.cleanups = Cleanups(self._background)
         self.keeper = LeaseKeeper(self.writer, boot_s, self._background, self.cleanups)

@@ -95,7 +95,9 @@ def of_status(status: int, message: str) -> RpcError:
     """Return the error for a request that the node refused. status: of `paxoskv.net.protocol`."""
     if status in (protocol.BAD_REQUEST, protocol.TOO_LARGE):
         return own(Code.INVALID_ARGUMENT, message)
-    known = {protocol.DISK_FULL: no_space, protocol.OVERLOADED: too_many_requests, protocol.DENIED: denied}
+    if status in (protocol.DISK_FULL, protocol.NOT_CHANGED):  # for a write, the latter means the quota
+        return no_space()
+    known = {protocol.OVERLOADED: too_many_requests, protocol.DENIED: denied}
     return known.get(status, timed_out)()
 
 

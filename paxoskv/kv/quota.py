@@ -18,6 +18,11 @@ SESSIONS_BYTES_MAX = 128 << 20
 """The most room for sessions and their replies. Clients that confirm their replies need a small part of it."""
 
 
+def megabytes(size_bytes: int) -> str:
+    """Return a size for a message."""
+    return f"{size_bytes / 1e6:,.1f} MB"
+
+
 class Usage(NamedTuple):
     """The estimated memory of each part of a state, in bytes. sessions_bytes includes the kept replies."""
 

@@ -225,7 +225,12 @@ NOT_TRANSFERRED = 11
 """The node did not take over, and another node remains the leader."""
 
 NOT_CHANGED = 12
-"""The members were not changed, or the upgrade was not finished, because the cluster is not ready for it."""
+"""Nothing was changed: the cluster is not ready for a change of members or the end of an upgrade, or see OVER_QUOTA."""
+OVER_QUOTA = 1
+"""The `more` of NOT_CHANGED for a write that would grow a full store.
+
+It has no status of its own, because a released client treats an unknown status as an unknown outcome.
+"""
 
 DENIED = 20
 """The client has not logged in, or lacks the permission. Nothing was done."""

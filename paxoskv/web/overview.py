@@ -39,7 +39,8 @@ def _summary(survey: Survey) -> str:
     leads = f"Node {leader} has led for {_duration(max(known_s))}" if known_s else "No leader is known"
     members = f"{len(there)} of {len(survey.rows)} members answer"
     keys = newest["keys"]
-    return f"{leads}. {members}. {keys:,} {'key' if keys == 1 else 'keys'}, revision {newest['revision']:,}."
+    size = f"{keys:,} {'key' if keys == 1 else 'keys'}, revision {newest['revision']:,}"
+    return ". ".join(filter(None, (leads, members, size, advice.quota_use(survey)))) + "."
 
 
 def _member(row: Mapping[str, Any], survey: Survey, found: list[advice.Problem]) -> dict[str, Any]:

@@ -47,6 +47,7 @@ _KINDS: tuple[tuple[type[Exception], int, str], ...] = (
     (errors.ProtocolMismatch, USAGE, "protocol_mismatch"),
     (errors.Overloaded, UNAVAILABLE, "overloaded"),
     (errors.DiskFull, UNAVAILABLE, "disk_full"),
+    (errors.QuotaExceeded, UNAVAILABLE, "quota_exceeded"),
     (errors.Unavailable, UNAVAILABLE, "unavailable"),
     (errors.OutcomeUnknown, OUTCOME_UNKNOWN, "outcome_unknown"),
     (errors.LeaseLost, OUTCOME_UNKNOWN, "lease_lost"),

@@ -45,5 +45,4 @@ def text_of(survey: Survey, found: list[Problem]) -> str:
 
 def _notes(survey: Survey) -> list[str]:
     """Return what the operator should know although it is no problem."""
-    way_back = advice.way_back(survey)
-    return [] if way_back is None else [way_back]
+    return list(filter(None, (advice.quota_use(survey), advice.way_back(survey))))

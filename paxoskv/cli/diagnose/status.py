@@ -54,6 +54,8 @@ def _summary(survey: Survey) -> list[str]:
         lines.append(f"mixed versions: {different}")
     if way_back := advice.way_back(survey):
         lines.append(way_back)
+    if use := advice.quota_use(survey):
+        lines.append(use)
     if survey.serves and (tolerated := advice.tolerated(survey)):
         lines.append(tolerated)
     return [*lines, "no leader is known" if survey.leader is None else f"node {survey.leader} leads"]

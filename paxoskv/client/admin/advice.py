@@ -22,6 +22,7 @@ from paxoskv.client.admin.availability import (
     tolerated,
 )
 from paxoskv.client.admin.survey import Survey
+from paxoskv.kv.quota import WARNING_SHARE, megabytes
 
 SLOW_SYNC_MS = 100
 """Users notice if a write occasionally waits this long for the disk, and it comes close to causing an election."""
@@ -44,6 +45,7 @@ __all__ = [
     "build_of",
     "heading",
     "problems",
+    "quota_use",
     "tolerated",
     "versions",
     "way_back",
@@ -58,6 +60,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_strangers(survey),
         *_different(survey),
         *_shut_out(survey),
+        *_quota(survey),
         *_versions(survey),
         *_certificates(survey),
         *_slow_disks(survey),
@@ -78,6 +81,8 @@ def verdict(survey: Survey, found: list[Problem]) -> str:
         return "It is unknown whether the cluster accepts writes"
     if not survey.serves:
         return "The cluster takes no writes"
+    if (row := _quota_row(survey)) and row.get("quota_exceeded") is True:
+        return "The store is full"
     if not found:
         return "All is well"
     return (
@@ -115,6 +120,35 @@ def _is_apart(row: Row, other: Row) -> bool:
     """Whether a node says that another one began with a different state."""
     apart = row.get("founded_otherwise")
     return isinstance(apart, (list, tuple)) and other["node"] in apart
+
+
+def _quota_row(survey: Survey) -> Row | None:
+    """Return the status that tells the use of the quota best: the leader's, or else the most advanced one."""
+    rows = [row for row in survey.rows if type(row.get("quota_bytes")) is type(row.get("quota_used_bytes")) is int]
+    rows = [row for row in rows if row["quota_bytes"] > 0]
+    return max(rows, key=lambda row: (row["node"] == survey.leader, row["applied_slot"] or 0), default=None)
+
+
+def quota_use(survey: Survey) -> str | None:
+    """Return how much of the quota is used, or None if no node reports it."""
+    row = _quota_row(survey)
+    if row is None:
+        return None
+    used, quota = row["quota_used_bytes"], row["quota_bytes"]
+    use = f"{100 * used // quota} % of the quota is used ({megabytes(used)} of {megabytes(quota)})"
+    if row.get("quota_exceeded") is True:
+        return f"{use}: writes that add data are refused"
+    return f"{use}: the store is nearly full" if used >= WARNING_SHARE * quota else use
+
+
+def _quota(survey: Survey) -> Iterator[Problem]:
+    row = _quota_row(survey)
+    if row is not None and row["quota_used_bytes"] >= WARNING_SHARE * row["quota_bytes"]:
+        remedy = (
+            f"Delete keys or revoke leases. Or give node {row.get('quota_node')}, which has the smallest quota, and any"
+            " like it more memory or a higher quota_bytes. See “The quota” in `paxoskv docs operations`."
+        )
+        yield Problem(ERROR if row.get("quota_exceeded") is True else WARNING, str(quota_use(survey)), remedy)
 
 
 def versions(survey: Survey) -> str | None:

@@ -27,6 +27,7 @@ from paxoskv.errors import (
     OutcomeUnknown,
     Overloaded,
     PaxoskvError,
+    QuotaExceeded,
     TooManyLeases,
     Unavailable,
 )
@@ -271,6 +272,8 @@ async def asking(what: str, until_s: float | None) -> AsyncIterator[None]:
         if not limit.expired():
             raise
         raise NoAnswer(f"{what}: no node answered in time. Check that a majority is running") from None
+    except QuotaExceeded:  # the nodes do answer
+        raise
     except (Unavailable, Overloaded, OutcomeUnknown) as error:
         if until_s is not None and loop.time() >= until_s:
             raise NoAnswer(f"{what}: no node answered in time: {error}") from error

@@ -321,7 +321,8 @@ _DETAILED = (protocol.COMPACTED, protocol.FUTURE_REVISION)
 def refusal(answer: tuple[Any, ...]) -> Refusal:
     """Check an answer with an error status."""
     told = _checked(answer, _Refusal)
-    detail = number(told.detail) if told.status in _DETAILED else 0
+    is_over_quota = told.status == protocol.NOT_CHANGED and told.detail == protocol.OVER_QUOTA
+    detail = number(told.detail) if told.status in _DETAILED or is_over_quota else 0
     return Refusal(told.status, words(told.message), told.retry_after_ms / 1000, detail)
 
 

@@ -20,6 +20,7 @@ from paxoskv.errors import (
     Overloaded,
     PaxoskvError,
     PermissionDenied,
+    QuotaExceeded,
     TooLarge,
     Unavailable,
 )
@@ -106,7 +107,8 @@ class Request(Struct, eq=False):
             self.uncertain |= self.is_write
         if refusal.status == protocol.COMPACTED:
             return Compacted(refusal.message, refusal.detail)
-        final = _FINAL.get(refusal.status)
+        is_over_quota = refusal.status == protocol.NOT_CHANGED and refusal.detail == protocol.OVER_QUOTA
+        final = QuotaExceeded if is_over_quota else _FINAL.get(refusal.status)
         if final is None:
             return None
         return OutcomeUnknown(self._in_doubt(refusal.message)) if self.uncertain else final(refusal.message)

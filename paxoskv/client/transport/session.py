@@ -10,18 +10,25 @@ from random import Random
 
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.answers import CROWDED, REFUSALS, Refusal, WriteAnswer, refused
+from paxoskv.client.transport.background import BackgroundTasks
 from paxoskv.client.transport.channel import Channel
 from paxoskv.client.transport.places import Places
 from paxoskv.client.transport.request import Parse, Request, backoff_s
 from paxoskv.errors import InternalError, PaxoskvError, SessionExpired, Unavailable
-from paxoskv.kv import commands, replies
+from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol
+from paxoskv.packing import pack
 
 UNFINISHED_MAX = 1_000
 """The most concurrent writes. A session can keep a few more replies than that. Further writes wait."""
 
 SILENT_S_MAX = 1.0
 """The shortest time after which a cluster may forget an idle session: see `Writer.write`."""
+
+LARGE_REPLY_BYTES = 1024
+CONFIRM_S = 0.5
+"""A client that is idle for this long after a large reply confirms it. Otherwise only its next write would."""
+_CONFIRM_TIMEOUT_S = 30.0
 
 
 class Session:
@@ -67,10 +74,14 @@ class Writer:
     clock: monotonic seconds, including suspended time.
     """
 
-    def __init__(self, channel: Channel, random: Random, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, channel: Channel, random: Random, clock: Callable[[], float], background: BackgroundTasks
+    ) -> None:
         self._channel = channel
         self._random = random
         self._clock = clock
+        self._background = background
+        self._is_confirming = False
         self._heard_s = 0.0
         self._loop = asyncio.get_running_loop()
         self._session: Session | None = None
@@ -111,6 +122,9 @@ class Writer:
                     session.finish(seq)
                 self._heard_s = self._clock()
                 if reply[0] == replies.APPLIED or reply[0] == replies.COMPARE_FAILED:
+                    if type(reply[-1]) is tuple and not self._is_confirming and len(pack(reply)) >= LARGE_REPLY_BYTES:
+                        self._is_confirming = True
+                        self._background.begin(self._confirm_when_idle(), "confirmation of replies")
                     return ballot, reply
                 self._on_rejected(reply, session, request)
         finally:
@@ -142,6 +156,16 @@ class Writer:
         request = self._channel.request(answers.write_answer, deadline_s, True, protocol.WRITE, command)
         with contextlib.suppress(PaxoskvError):
             await self._channel.perform(request)
+
+    async def _confirm_when_idle(self) -> None:
+        """Send an empty transaction, whose `acked` lets the nodes forget the replies that have arrived."""
+        while (wait_s := self._heard_s + CONFIRM_S - self._clock()) > 0:  # noqa: ASYNC110 - an event would cost each write
+            await asyncio.sleep(wait_s)
+        self._is_confirming = False
+        if self._session is not None and not self.is_closed:
+            deadline_s, nothing = self._loop.time() + _CONFIRM_TIMEOUT_S, operations.txn((), ())
+            with contextlib.suppress(PaxoskvError):  # the replies then end with the session
+                await self.write(deadline_s, answers.write_answer, commands.write, (nothing,))
 
     async def _wait_for_turn(self, deadline_s: float) -> None:
         """Wait until fewer than UNFINISHED_MAX writes are open. Raises: Unavailable, at the deadline."""

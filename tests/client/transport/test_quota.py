@@ -1,0 +1,45 @@
+"""What the client does for the quota: it reports refusals, and confirms large replies."""
+
+import pytest
+
+import paxoskv.client as client
+from paxoskv import Lock
+from paxoskv.errors import OutcomeUnknown, QuotaExceeded
+from paxoskv.net import protocol
+from tests.client.fake import refuse
+from tests.support import eventually
+
+
+def over_quota(connection, request):
+    connection.send(request[1], protocol.NOT_CHANGED, "the store is full", 0, protocol.OVER_QUOTA)
+
+
+async def test_a_write_to_a_full_store_fails_without_a_retry(node):
+    node.always["put"] = over_quota
+    async with client.connect(node.endpoint) as kv:
+        with pytest.raises(QuotaExceeded, match="the store is full"):
+            await kv.put("k", "v")
+    assert len(node.received("put")) == 1
+
+
+async def test_a_refused_retry_of_a_write_that_may_have_run_has_an_unknown_outcome(node):
+    node.plan["put"].extend([refuse(protocol.OUTCOME_UNKNOWN), over_quota])
+    async with client.connect(node.endpoint) as kv:
+        with pytest.raises(OutcomeUnknown, match="the store is full"):
+            await kv.put("k", "v")
+
+
+async def test_a_timed_wait_for_a_lock_names_the_quota(node):
+    node.always["grant"] = over_quota
+    async with client.connect(node.endpoint) as kv:
+        with pytest.raises(QuotaExceeded):
+            await Lock(kv, "job").acquire(timeout_s=0.01)
+
+
+async def test_an_idle_client_confirms_a_large_reply(node):
+    async with client.connect(node.endpoint) as kv:
+        await kv.put("k", bytes(5000))
+        await kv.put("k", "v", previous=True)
+        assert node.store.machine.reply_bytes == 5000
+        await eventually(lambda: node.store.machine.reply_bytes == 0)
+        assert (await kv.get("k")).revision == 2
