@@ -41,11 +41,20 @@ def _fails(answer: dict[str, Any], pattern: str = "") -> bool:
 # Keys and history
 
 
-def _order_of_events(case: Case, field: str) -> bool:
-    def place(event: dict[str, Any]) -> tuple[int, bytes]:
-        return event["kv"]["mod_revision"], event["kv"]["key"]
+def _in_our_order(events: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    return sorted(events, key=lambda event: (event["kv"]["mod_revision"], event["kv"]["key"]))
 
-    return field.startswith("events") and sorted(case.etcd["events"], key=place) == case.paxoskv["events"]
+
+def _order_of_events(case: Case, field: str) -> bool:
+    return field.startswith("events") and _in_our_order(case.etcd["events"]) == case.paxoskv["events"]
+
+
+def _previous_of_the_first_revision(case: Case, field: str) -> bool:
+    """etcd reads `prev_kv` one revision earlier, and leaves it out if that one is compacted."""
+    return field.startswith("events") and _in_our_order(case.etcd["events"]) == [
+        event | {"prev_kv": None} if event["kv"]["mod_revision"] == case.step.request.start_revision else event
+        for event in case.paxoskv["events"]
+    ]
 
 
 def _past_in_a_write(case: Case, _: str) -> bool:
@@ -220,6 +229,7 @@ ALLOWED: dict[str, Rule | None] = {
     "History is compacted automatically": None,
     "A long read fails": None,
     "The events of one revision are ordered by key": _order_of_events,
+    "A watch that starts at the compacted revision": _previous_of_the_first_revision,
     "A transaction that writes": _past_in_a_write,
     "A negative revision": _negative_revision,
     "A transaction cannot put a key that it deletes": _put_of_a_deleted_key,
