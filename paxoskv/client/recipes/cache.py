@@ -13,11 +13,11 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.codecs import Codec
 from paxoskv.client.events import Event
 from paxoskv.client.recipes.line import to_store
-from paxoskv.client.recipes.mirror import Mirror
+from paxoskv.client.recipes.mirror import Mirror, Unchanged
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, is_data
-from paxoskv.errors import BadRequest
+from paxoskv.errors import BadRequest, Compacted
 
 D = TypeVar("D")
 T = TypeVar("T")
@@ -148,22 +148,31 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
 
         To miss nothing, call this first, then read the cache, then iterate. An event's `previous` is the old entry,
         such as the address of a service that has left.
-        Raises: Compacted during iteration, if the reader is too slow.
+        Raises: Compacted during iteration, if a change was compacted before the reader asked for it.
         """
         self._mirror.check()
-        return self._changes(None if self._mirror.first_revision is None else self.revision + 1)
+        return self._changes(self._mirror.unchanged)
 
-    async def _changes(self, first: int | None) -> AsyncGenerator[Any, None]:
-        """Yield the changes from revision `first` on. With None, start after the first state that the cache loads."""
-        mirror = self._mirror
-        if first is None:
-            while mirror.first_revision is None:
-                await mirror.move_on()
-            first = mirror.first_revision + 1
-        async with (self._typed or self._kv).watch(self._prefix, revision=first, previous=True) as events:
-            async for event in events:
-                await mirror.reach(event.revision)
-                yield event
+    async def _changes(self, seen: Unchanged) -> AsyncGenerator[Any, None]:
+        """Yield the changes that follow a state of the cache.
+
+        The watch starts as late as the cache knows that state to last, so a compaction of other keys does not matter.
+        """
+        mirror, has_yielded = self._mirror, False
+        while mirror.first_revision is None:
+            await mirror.move_on()
+        while True:
+            first = seen.until + 1
+            try:
+                async with (self._typed or self._kv).watch(self._prefix, revision=first, previous=True) as events:
+                    async for event in events:
+                        await mirror.reach(event.revision)
+                        has_yielded = True
+                        yield event
+            except Compacted as error:
+                await mirror.reach(error.revision)
+                if has_yielded or seen.until < max(first, error.revision):
+                    raise
 
     def _find(self, key: bytes) -> Entry | None:
         entry = self._mirror.get(self._scope + key)

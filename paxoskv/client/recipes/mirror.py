@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from dataclasses import dataclass
 
 from paxoskv.client.arguments import interval
 from paxoskv.client.events import Batch
@@ -16,15 +17,24 @@ from paxoskv.errors import Compacted, Overloaded, Unavailable
 _TEMPORARY = (Unavailable, Overloaded, Compacted)
 
 
+@dataclass
+class Unchanged:
+    """One state of a mirror's entries. until: the last revision that is known to have it."""
+
+    until: int
+
+
 class Mirror:
     """The entries at `revision`, which never goes backward.
 
     what: the owner's name in messages. first_revision: that of the first state loaded, None until then.
+    unchanged: the present state, or the first one until that is loaded.
     """
 
     def __init__(self, kv: Store, prefix: bytes, what: str) -> None:
         self.revision = 0
         self.first_revision: int | None = None
+        self.unchanged = Unchanged(0)
         self._kv = kv
         self._prefix = prefix
         self._what = what
@@ -102,6 +112,8 @@ class Mirror:
         self._entries = {entry.key: entry for entry in sorted(entries, key=lambda entry: entry.created)}
         if self.first_revision is None:
             self.first_revision = revision
+        else:
+            self.unchanged = Unchanged(revision)
         self._on_change()
         self._move(revision)
 
@@ -115,6 +127,8 @@ class Mirror:
                 self._entries[key] = entry
         self._changed = {}
         if batch.events:
+            self.unchanged.until = batch.revision - 1
+            self.unchanged = Unchanged(batch.revision)
             self._on_change()
         self._move(batch.revision)
 
@@ -122,7 +136,7 @@ class Mirror:
         """For subclasses: the entries may have changed."""
 
     def _move(self, revision: int) -> None:
-        self.revision = revision
+        self.revision = self.unchanged.until = revision
         self._moved.set()
 
     def _on_ended(self, task: asyncio.Task[None]) -> None:
