@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from paxoskv.kv.leases import Leases
 from paxoskv.kv.rights import WRITE, Rights
-from paxoskv.kv.schema import Command, Compact, Govern, RaiseRevision, Revoke
+from paxoskv.kv.schema import Command, Compact, Govern, RaiseRevision, Revoke, SetLimit
 
 
 def may(rights: Rights, leases: Leases, command: Command) -> bool:
@@ -14,7 +14,7 @@ def may(rights: Rights, leases: Leases, command: Command) -> bool:
         return True
     if isinstance(command, Govern):
         return rights.may_change(user, command.action)
-    if user not in rights.users or isinstance(command, Compact | RaiseRevision):
+    if user not in rights.users or isinstance(command, Compact | RaiseRevision | SetLimit):
         return False
     if isinstance(command, Revoke):  # another user's lease is answered as if it did not exist
         return not leases.is_shared(command.lease) or may_use_lease(rights, leases, user, command.lease)

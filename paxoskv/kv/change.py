@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from paxoskv.kv.leases import Leases
-from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
+from paxoskv.kv.limits import BULK_KEYS_MAX, STORE_PASSES_MAX, KvLimits
 from paxoskv.kv.records import VALUE, Record
 from paxoskv.kv.replies import LEASE_NOT_FOUND, REPLY_TOO_LARGE, TOO_MANY_KEYS, TOO_MANY_LEASE_KEYS, Refused
 from paxoskv.kv.schema import Put
@@ -20,13 +20,24 @@ class Change:
 
     A key that is written several times has one event, and its version grows by one.
     keys_left, bytes_left: how much more the command may examine and return. bulk_left: see BULK_KEYS_MAX.
-    now_ms: log time.
+    now_ms: log time. are_lifted: see `Caps`.
     index: the running operation of a transaction, counting nested ones. It is -1 while compares are evaluated.
     """
 
-    __slots__ = ("_leases", "_priors", "bulk_left", "bytes_left", "index", "keys_left", "limits", "now_ms", "store")
+    __slots__ = (
+        "_leases",
+        "_priors",
+        "are_lifted",
+        "bulk_left",
+        "bytes_left",
+        "index",
+        "keys_left",
+        "limits",
+        "now_ms",
+        "store",
+    )
 
-    def __init__(self, store: Store, leases: Leases, limits: KvLimits, now_ms: int) -> None:
+    def __init__(self, store: Store, leases: Leases, limits: KvLimits, now_ms: int, are_lifted: bool) -> None:
         self.store = store
         self._leases = leases
         self._priors: dict[bytes, bytes | None] = {}
@@ -34,7 +45,8 @@ class Change:
         self.limits = limits
         self.now_ms = now_ms
         self.keys_left = limits.command_keys_max
-        self.bulk_left = BULK_KEYS_MAX
+        self.are_lifted = are_lifted
+        self.bulk_left = BULK_KEYS_MAX + STORE_PASSES_MAX * len(store) if are_lifted else BULK_KEYS_MAX
         self.bytes_left = limits.reply_bytes_max
 
     # Reads
@@ -50,10 +62,16 @@ class Change:
         if self.keys_left < 0 or self.bulk_left < 0:
             raise Refused(TOO_MANY_KEYS)
 
+    @property
+    def records_left(self) -> int:
+        """A number of records that cannot fit in the reply."""
+        return max(0, self.bytes_left) // _RECORD_BYTES + 2
+
     def has_room(self, key: bytes, record: Record) -> bool:
         """Whether the reply has room for this record. If so, count it."""
         size_bytes = len(key) + len(record[VALUE]) + _RECORD_BYTES
-        if size_bytes > self.bytes_left:
+        # A reader of pages could never pass a record that is larger than a reply.
+        if size_bytes > self.bytes_left and not (self.are_lifted and self.bytes_left == self.limits.reply_bytes_max):
             return False
         self.bytes_left -= size_bytes
         return True
@@ -85,12 +103,19 @@ class Change:
 
     def delete_all(self, keys: list[bytes]) -> None:
         """Remove keys that exist."""
-        for key, prior in self.store.remove(keys).items():
-            self._priors.setdefault(key, prior)
+        removed = self.store.remove(keys)
+        if len(removed) > len(self._priors):
+            removed.update(self._priors)  # an earlier write knows the record from before the command
+            self._priors = removed
+        else:
+            for key, prior in self.store.paced(removed.items()):
+                self._priors.setdefault(key, prior)
 
     def _check_lease(self, lease: int, key: bytes) -> None:
         if lease not in self._leases:
             raise Refused(LEASE_NOT_FOUND)
+        if self.are_lifted:
+            return
         keys = self.store.leased(lease)
         keys_max = BULK_KEYS_MAX if self._leases.is_shared(lease) else self.limits.lease_keys_max
         if len(keys) >= keys_max and key not in keys:
@@ -105,5 +130,5 @@ class Change:
 
     def undo(self) -> None:
         """Restore the store to its state before the change."""
-        for key, prior in self._priors.items():
+        for key, prior in self.store.paced(self._priors.items()):
             self.store.replace(key, prior)

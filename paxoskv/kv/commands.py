@@ -45,11 +45,12 @@ MEMBERS: Final = 19
 GRANT_WITH: Final = 21
 FIRST_REVISION: Final = 22
 RAISE_REVISION: Final = 24
+SET_LIMIT: Final = 25
 GOVERN: Final = 40
 ON_BEHALF: Final = 41
 
 SHARED = 1
-"""For GRANT_WITH: the lease has no owner, and holds up to BULK_KEYS_MAX keys."""
+"""For GRANT_WITH: the lease has no owner."""
 
 EXPECT_VALUE = 0
 """The key exists and holds exactly the operand, bytes."""
@@ -176,6 +177,11 @@ def compact(session: int, seq: int, acked: int, revision: int) -> bytes:
 def raise_revision(session: int, seq: int, acked: int, revision: int) -> bytes:
     """Go to `revision` and forget the history, unless the store is there already."""
     return pack((RAISE_REVISION, session, seq, acked, revision))
+
+
+def set_limit(session: int, seq: int, acked: int, limit: str, value: int) -> bytes:
+    """Change a limit for the whole cluster."""
+    return pack((SET_LIMIT, session, seq, acked, limit, value))
 
 
 def change_members(follows: int, phase2: int, members: Iterable[Member]) -> bytes:

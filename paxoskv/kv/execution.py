@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable
-from itertools import islice
+from dataclasses import replace
+from itertools import islice, takewhile
 from typing import Any
 
-from paxoskv.kv import schema
+from paxoskv.kv import commands, schema
 from paxoskv.kv.change import Change, Found
-from paxoskv.kv.leases import Leases
-from paxoskv.kv.limits import SORTED_BYTES_PER_KEY, KvLimits
+from paxoskv.kv.limits import BULK_KEYS_MAX, SORTED_BYTES_PER_KEY
 from paxoskv.kv.operations import (
     ABSENT,
     APPEND,
@@ -36,13 +36,16 @@ from paxoskv.kv.operations import (
     TXN,
     Compare,
 )
-from paxoskv.kv.queries import Query, Shape, ordered, scan
-from paxoskv.kv.records import DEADLINE, LEASE, VALUE, Record, header, lend, unpack_bare, value_head
+from paxoskv.kv.queries import Matches, Query, Shape, ordered, scan
+from paxoskv.kv.records import DEADLINE, LEASE, MODIFIED, VALUE, Record, header, lend, unpack_bare, value_head
 from paxoskv.kv.replies import (
     APPLIED,
+    COMPARE_FAILED,
     KEY_NOT_FOUND,
     NOT_A_NUMBER,
     NUMBER_OVERFLOW,
+    REPLY_TOO_LARGE,
+    TOO_MANY_KEYS,
     VALUE_TOO_LARGE,
     Refused,
 )
@@ -58,30 +61,39 @@ _PLACES = (0, 3, 1, 2, 4, 0)
 _RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (operator.eq, operator.ne, operator.lt, operator.gt)
 
 
-def execute(
-    store: Store, leases: Leases, limits: KvLimits, now_ms: int, operation: schema.Operation
-) -> tuple[Any, ...]:
+def execute(change: Change, operation: schema.Operation) -> tuple[Any, ...]:
     """Carry out an operation or a transaction atomically. A refused one changes nothing.
 
-    now_ms: log time. Returns the reply's code, and its fields after revision and slot.
+    Returns the reply's code, and its fields after revision and slot.
     """
-    if isinstance(operation, schema.Txn) and (outcome := _plain_transaction(store, operation)):
-        return outcome
-    op = operation.op
-    change = Change(store, leases, limits, now_ms)
     try:
-        result = _OPERATIONS[op](change, operation)
+        result = _OPERATIONS[operation.op](change, operation)
     except Refused as refusal:
         change.undo()
-        return (refusal.code, change.index) if op == TXN else (refusal.code,)
+        return (refusal.code, change.index) if operation.op == TXN else (refusal.code,)
     change.commit()
     return operation.outcome(result)
+
+
+def cas(store: Store, command: schema.Cas) -> tuple[Any, ...]:
+    """Carry out a cas. Returns the reply's code, and its fields after revision and slot."""
+    packed, condition, operand = store.packed(command.key), command.condition, command.operand
+    if packed is None or condition == commands.ABSENT:
+        is_met = packed is None and condition == commands.ABSENT
+    elif isinstance(operand, bytes):
+        is_met = value_head(packed, len(operand) + 1) == operand
+    else:
+        is_met = header(packed)[MODIFIED] == operand
+    if not is_met:
+        return COMPARE_FAILED, store.lend(command.key)
+    store.put(command.key, command.value)
+    return (APPLIED,)
 
 
 # Transactions
 
 
-def _plain_transaction(store: Store, txn: schema.Txn) -> tuple[Any, ...] | None:
+def plain_transaction(store: Store, txn: schema.Txn) -> tuple[Any, ...] | None:
     """Carry out the commonest transaction: compares of single keys, then puts without a lease.
 
     It cannot be refused, so it needs no `Change`. Return None for any other, and change nothing.
@@ -117,7 +129,11 @@ def _decide(change: Change, operation: schema.Txn) -> _Decided:
     succeeded = 1
     for compare in operation.compares:
         if compare[3] is not None and compare[0] != ABSENT:
-            change.spend(change.store.count(compare[2], compare[3]))
+            count = change.store.count(compare[2], compare[3])
+            if change.are_lifted:
+                change.spend(bulk=count)
+            else:
+                change.spend(count)
         if not holds(change.store, compare):
             succeeded = 0
             break
@@ -148,7 +164,8 @@ def holds(store: Store, compare: Compare) -> bool:
         return _holds_for(None, target, relation, operand)
     if target == ABSENT:
         return relation != EQUAL
-    return all(_holds_for(store.packed(key), target, relation, operand) for key in store.keys_between(start, end))
+    keys = store.paced(store.keys_between(start, end))
+    return all(_holds_for(store.packed(key), target, relation, operand) for key in keys)
 
 
 def _holds_for(packed: bytes | None, target: int, relation: int, operand: Any) -> bool:
@@ -249,9 +266,10 @@ def _put_with(change: Change, operation: schema.PutWith) -> tuple[int, Record | 
 def _delete_range(change: Change, operation: schema.DeleteRange) -> tuple[Any, ...]:
     start, end, limit, options = operation.start, operation.end, operation.limit, operation.options
     total = change.store.count(start, end)
-    if options & BULK:
+    is_page = limit and options == PREVIOUS  # it stops early, so that its records fit in the reply
+    if options & BULK or (change.are_lifted and not is_page):
         count = min(total, limit or total)
-        change.spend(bulk=count)
+        change.spend(bulk=0 if change.are_lifted else count)
     else:
         count = min(total, limit, change.keys_left) if limit else total
         change.spend(count)
@@ -265,15 +283,10 @@ def _range(change: Change, operation: schema.Range) -> tuple[int, int, tuple[Fou
     query = Query.of(operation, scan_max=change.keys_left)
     if query.shape is Shape.COUNT:
         return change.store.count(operation.start, operation.end), 0, ()
-    told: list[Found] = []
     found, following = scan(change.store, query)
     change.spend(len(found))
-    for key, packed in found:
-        shown = unpack_bare(packed) if query.shape is Shape.KEYS else lend(packed)
-        if not change.has_room(key, shown):
-            break
-        told.append((key, shown))
-    return len(told), int(following is not None or len(told) < len(found)), tuple(told)
+    records = _fitting(change, found, query)
+    return len(records), int(following is not None or len(records) < len(found)), records
 
 
 def _range_with(change: Change, operation: schema.RangeWith) -> tuple[Any, ...]:
@@ -281,15 +294,28 @@ def _range_with(change: Change, operation: schema.RangeWith) -> tuple[Any, ...]:
     query = Query.of(operation, scan_max=total)
     if query.shape is Shape.COUNT:
         return total, 0, ()
+    if change.are_lifted:
+        query = replace(query, limit=min(query.limit or total, change.records_left))
     change.spend(bulk=total if query.scans_all else min(total, query.limit or total))
     found, following = scan(change.store, query)
     if query.order == BY_VALUE:
-        change.spend(bulk=found.value_bytes // SORTED_BYTES_PER_KEY)
-    chosen = ordered(found, query)
-    change.spend(len(chosen))
+        copied = found.value_bytes // SORTED_BYTES_PER_KEY
+        change.spend(bulk=copied)
+        if copied > BULK_KEYS_MAX:
+            raise Refused(TOO_MANY_KEYS)
+    chosen = ordered(change.store, found, query)
+    change.spend(0 if change.are_lifted else len(chosen))
+    records = _fitting(change, chosen, query)
+    if len(records) < len(chosen) and not (change.are_lifted and operation.limit):
+        raise Refused(REPLY_TOO_LARGE)
+    return total, int(following is not None or len(records) < len(found)), records
+
+
+def _fitting(change: Change, found: Matches, query: Query) -> tuple[Found, ...]:
+    """Return as many of the first records as the reply has room for."""
     show = unpack_bare if query.shape is Shape.KEYS else lend
-    records = tuple([(key, change.give(key, show(packed))) for key, packed in chosen])
-    return total, int(following is not None or len(chosen) < len(found)), records
+    records = ((key, show(packed)) for key, packed in found)
+    return tuple(takewhile(lambda one: change.has_room(*one), records))
 
 
 _OPERATIONS: dict[int, Callable[[Change, Any], Any]] = {

@@ -32,13 +32,13 @@ from paxoskv.kv.operations import (
     BadCommand,
     CommandTooLarge,
 )
+from paxoskv.kv.replies import Number
 from paxoskv.kv.schema import (
     KINDS,
     OPERATIONS,
     Command,
     Grant,
     KeepAlive,
-    Number,
     OnBehalf,
     OpenSession,
     Positive,

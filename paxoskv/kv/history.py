@@ -208,7 +208,7 @@ class History:
         self._tail.bytes += size_bytes
 
     def add_all(
-        self, revision: int, priors: Sequence[tuple[bytes, bytes | None]], present: Callable[[bytes], bytes | None]
+        self, revision: int, priors: Iterable[tuple[bytes, bytes | None]], present: Callable[[bytes], bytes | None]
     ) -> None:
         """Record all changes of the next revision. A key that is absent both before and after has no event.
 

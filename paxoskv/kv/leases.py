@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from heapq import heapify, heappop, heappush, heapreplace
 from itertools import islice
 from typing import NamedTuple
 
-from sortedcontainers import SortedDict
+from msgspec import Struct
+from sortedcontainers import SortedList
 
 from paxoskv.kv.digest import MASK, of_lease
-from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.lines import is_random
 from paxoskv.kv.records import DEADLINE, HEADER_BYTES, LEASE, header, is_deadline
 from paxoskv.kv.store import Store
@@ -18,7 +17,7 @@ from paxoskv.kv.store import Store
 REMAINDER_MS_MIN = 2000
 """The minimum time that a lease has left when a leadership begins, unless its TTL is shorter."""
 
-_DUE_SPARE = 1000
+_ID_BITS = 64
 
 
 class LeaseView(NamedTuple):
@@ -30,15 +29,12 @@ class LeaseView(NamedTuple):
     keys: int
 
 
-class _Lease:
-    """ttl_ms: how long it lives after a grant or a renewal. expires_ms: the last log time at which it is alive."""
+class _Lease(Struct, frozen=True, gc=False):
+    """A lease. It is immutable, so that a snapshot only has to copy references."""
 
-    __slots__ = ("expires_ms", "is_shared", "ttl_ms")
-
-    def __init__(self, ttl_ms: int, expires_ms: int, is_shared: int = 0) -> None:
-        self.is_shared = is_shared
-        self.ttl_ms = ttl_ms
-        self.expires_ms = expires_ms
+    ttl_ms: int  # how long it lives after a grant or a renewal
+    expires_ms: int  # the last log time at which it is alive
+    is_shared: int = 0
 
 
 class Leases:
@@ -49,20 +45,17 @@ class Leases:
     A lease exists until `expire` or `revoke` removes it together with its keys, whatever the time (P18, P26).
     """
 
-    __slots__ = ("_by_id", "_due", "_limits", "_on_end", "_store", "contents", "granted")
+    __slots__ = ("_by_id", "_due", "_ids", "_on_end", "_shared", "_store", "contents", "granted")
 
-    def __init__(self, store: Store, limits: KvLimits, on_end: Callable[[int], None]) -> None:
+    def __init__(self, store: Store, on_end: Callable[[int], None]) -> None:
         self.granted = 0
         self.contents = 0
         self._store = store
-        self._limits = limits
         self._on_end = on_end
-        self._by_id: SortedDict = SortedDict()
-        self._due: list[tuple[int, int]] = []
-        """A heap of (log time, lease). The time is never later than the lease's expiry, and `_earliest` corrects it.
-
-        Revoked leases stay in the heap. It is rebuilt once they are the majority (P33).
-        """
+        self._by_id: dict[int, _Lease] = {}
+        self._ids: SortedList = SortedList()
+        self._due: SortedList = SortedList()  # for each lease, its expiry and its id in one number
+        self._shared = 0
 
     def __len__(self) -> int:
         return len(self._by_id)
@@ -72,10 +65,8 @@ class Leases:
 
     # Commands
 
-    def grant(self, ttl_ms: int, now_ms: int, lease_id: int = 0, is_shared: int = 0) -> int | None:
-        """Return the id of a new lease, None if there is no room for one. lease_id: a free one, or 0 for the next."""
-        if len(self._by_id) >= self._limits.leases_max:
-            return None
+    def grant(self, ttl_ms: int, now_ms: int, lease_id: int = 0, is_shared: int = 0) -> int:
+        """Return the id of a new lease. lease_id: a free one, or 0 for the next."""
         while not lease_id or lease_id in self._by_id:
             self.granted += 1
             lease_id = self.granted
@@ -84,58 +75,55 @@ class Leases:
 
     def renew(self, lease_id: int, now_ms: int) -> int:
         """Renew a lease for its full TTL. Return that in ms, or 0 if there is no such lease."""
-        lease: _Lease | None = self._by_id.get(lease_id)
+        lease = self._by_id.get(lease_id)
         if lease is None:
             return 0
-        self._move(lease_id, lease, now_ms + lease.ttl_ms)
+        self._prolong(lease_id, lease, now_ms + lease.ttl_ms)
         return lease.ttl_ms
 
     def renew_all(self, now_ms: int) -> int:
         """Renew every lease; return how many there are."""
-        for lease_id in self._by_id:
+        for lease_id in self._store.paced(self._ids):
             self.renew(lease_id, now_ms)
         return len(self._by_id)
 
     def keep_remainders(self, now_ms: int) -> int:
         """Give every lease at least `REMAINDER_MS_MIN`, or its TTL if that is less. Return the number of leases."""
-        for lease_id, lease in self._by_id.items():
-            self._move(lease_id, lease, max(lease.expires_ms, now_ms + min(lease.ttl_ms, REMAINDER_MS_MIN)))
+        for due in self._store.paced(list(self._due.irange(None, (now_ms + REMAINDER_MS_MIN) << _ID_BITS))):
+            lease = self._by_id[due & MASK]
+            self._prolong(due & MASK, lease, now_ms + min(lease.ttl_ms, REMAINDER_MS_MIN))
         return len(self._by_id)
 
-    def _move(self, lease_id: int, lease: _Lease, expires_ms: int) -> None:
+    def _prolong(self, lease_id: int, lease: _Lease, expires_ms: int) -> None:
         """Set the expiry of a lease. It never moves backward."""
-        if expires_ms != lease.expires_ms:
-            before = _digest(lease_id, lease)
-            lease.expires_ms = expires_ms
-            self.contents = (self.contents + _digest(lease_id, lease) - before) & MASK
+        if expires_ms > lease.expires_ms:
+            self._by_id[lease_id] = renewed = _Lease(lease.ttl_ms, expires_ms, lease.is_shared)
+            self._due.remove(lease.expires_ms << _ID_BITS | lease_id)
+            self._due.add(expires_ms << _ID_BITS | lease_id)
+            self.contents = (self.contents + _digest(lease_id, renewed) - _digest(lease_id, lease)) & MASK
 
     def revoke(self, lease_id: int) -> int | None:
         """End a lease and delete its keys at one revision; return how many, None if there is no such lease."""
-        lease: _Lease | None = self._by_id.pop(lease_id, None)
+        lease = self._by_id.pop(lease_id, None)
         if lease is None:
             return None
+        self._ids.remove(lease_id)
+        self._due.remove(lease.expires_ms << _ID_BITS | lease_id)
+        self._shared -= lease.is_shared
         self.contents = (self.contents - _digest(lease_id, lease)) & MASK
         self._on_end(lease_id)
-        if len(self._due) > 2 * len(self._by_id) + _DUE_SPARE:
-            self._due = [(one.expires_ms, id) for id, one in self._by_id.items()]
-            heapify(self._due)
-        keys = list(self._store.leased(lease_id))
-        if keys:
-            self._store.seal(self._store.remove(keys))
-        return len(keys)
+        return self._store.remove_leased(lease_id)
 
     # Expiry
 
     @property
     def next_expiry_ms(self) -> int | None:
         """Log time at which the next lease is expired, None without one."""
-        earliest = self._earliest()
-        return earliest[0] + 1 if earliest else None
+        return (self._due[0] >> _ID_BITS) + 1 if self._by_id else None
 
     def are_due(self, now_ms: int) -> bool:
         """Whether any lease has run out."""
-        earliest = self._earliest() if self._due and self._due[0][0] < now_ms else None
-        return earliest is not None and earliest[0] < now_ms
+        return bool(self._by_id) and self._due[0] >> _ID_BITS < now_ms
 
     def expire(self, now_ms: int, ended_max: int) -> None:
         """End the leases that have run out, the earliest first.
@@ -144,49 +132,32 @@ class Leases:
         early, and a large number of keys or leases must not stall a node (P42).
         """
         ended = 0
-        while ended < ended_max:
-            earliest = self._earliest()
-            if earliest is None or earliest[0] >= now_ms:
-                return
-            ended += 1 + (self.revoke(earliest[1]) or 0)
-
-    def _earliest(self) -> tuple[int, int] | None:
-        """Return expiry and id of the lease that expires first, None without one."""
-        due = self._due
-        while due:
-            noted_ms, lease_id = due[0]
-            lease = self._by_id.get(lease_id)
-            if lease is None:
-                heappop(due)
-            elif lease.expires_ms != noted_ms:
-                heapreplace(due, (lease.expires_ms, lease_id))
-            else:
-                return due[0]
-        return None
+        while ended < ended_max and self.are_due(now_ms):
+            ended += 1 + (self.revoke(self._due[0] & MASK) or 0)
 
     # Snapshots
 
     @property
     def are_plain(self) -> bool:
         """Whether no lease is shared, and none has a number that a client has chosen above those granted."""
-        return not any(lease.is_shared or one > self.granted for one, lease in self._by_id.items())
+        return not self._shared and (not self._by_id or self._ids[-1] <= self.granted)
 
     def held(self) -> Iterator[tuple[int, ...]]:
         """Yield the current id, TTL and expiry of every lease, unaffected by later changes."""
-        ids = list(self._by_id)
-        leases = list(map(self._by_id.get, ids))
-        expiries_ms = [lease.expires_ms for lease in leases]  # the only field that can change
+        ids, by_id = list(self._ids), self._by_id.copy()
         return (
-            (one, lease.ttl_ms, end_ms, 1) if lease.is_shared else (one, lease.ttl_ms, end_ms)
-            for one, lease, end_ms in zip(ids, leases, expiries_ms, strict=True)
+            (one, lease.ttl_ms, lease.expires_ms, 1) if lease.is_shared else (one, lease.ttl_ms, lease.expires_ms)
+            for one, lease in zip(ids, map(by_id.pop, ids), strict=True)
         )
 
     def take(self, held: Iterable[tuple[int, ...]]) -> None:
         """Add leases, each as `held` yields it."""
         for lease_id, *fields in held:
             self._by_id[lease_id] = lease = _Lease(*fields)
+            self._ids.add(lease_id)
+            self._due.add(lease.expires_ms << _ID_BITS | lease_id)
+            self._shared += lease.is_shared
             self.contents = (self.contents + _digest(lease_id, lease)) & MASK
-            heappush(self._due, (lease.expires_ms, lease_id))
 
     # Reads
 
@@ -208,7 +179,7 @@ class Leases:
 
     def next_key(self, lease_id: int, start: bytes) -> bytes | None:
         """Return the first key of a lease from `start` on, None if there is none."""
-        return self._store.next_leased(lease_id, start)
+        return next(self._store.leased_from(lease_id, start), None)
 
     def view(self, lease_id: int, now_ms: int) -> LeaseView | None:
         """Return a view of a lease, or None if it does not exist. A deadline counts as a lease with one key."""
@@ -222,7 +193,7 @@ class Leases:
 
     def ids_after(self, after: int, limit: int) -> list[int]:
         """Return at most `limit` ids of leases above `after`, ascending."""
-        return list(islice(self._by_id.irange(after, inclusive=(False, True)), limit))
+        return list(islice(self._ids.irange(after, inclusive=(False, True)), limit))
 
 
 def _digest(lease_id: int, lease: _Lease) -> int:

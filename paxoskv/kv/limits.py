@@ -3,19 +3,27 @@
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
+from typing import Literal, NamedTuple
 
 ITEMS_MAX = 1024
 """The longest array inside a command that a decoder accepts. No log contains a longer one (H3)."""
 DEPTH_MAX = 8
 """The deepest nesting of transactions that a decoder accepts."""
 BULK_KEYS_MAX = 50_000
-"""The most keys that one command sorts, filters or deletes in bulk, and that a shared lease holds.
+"""Before LARGE_STORE: the most keys that one command sorts, filters or deletes in bulk, and that a shared lease holds.
 
-It affects the results of commands in the log, so it must never change. Deleting this many keys takes about 0.15 s, well
-below an election timeout (P42).
+It affects the results of commands in the log, so it must never change. That is true of all numbers here.
 """
+STORE_PASSES_MAX = 4
+"""With LARGE_STORE, one command may also compare, sort or filter every key of the store this many times."""
+LEASES_DEFAULT, SESSIONS_DEFAULT = 50_000, 10_000
+COUNT_MAX = 1 << 24
+"""The highest value of `leases_max` and `sessions_max`. LARGE_STORE replaces their defaults by it."""
 SORTED_BYTES_PER_KEY = 512
 """Sorting by value copies the values, so this many bytes count as one more key."""
+
+LIFT = " In an upgraded cluster, `paxoskv upgrade finish` lifts the default limit"
+"""The end of each error about a limit that LARGE_STORE lifts."""
 
 _READABLE_MAX = {"txn_operations_max": ITEMS_MAX, "txn_depth_max": DEPTH_MAX, "keep_alive_leases_max": ITEMS_MAX}
 
@@ -39,7 +47,7 @@ class KvLimits:
     """The admission limits and those of the history may differ between nodes, and may change at any restart.
 
     All others decide what a command does, so they are a part of the cluster's identity: every replica must have the
-    same ones from its first slot on (P26). The machine mixes them into its digest.
+    same ones from its first slot on (P26). The machine mixes them into its digest. The log can change some: see `Caps`.
 
     Admission to the log:
 
@@ -78,7 +86,7 @@ class KvLimits:
     value_bytes_max: int = 3 << 19
     batch_commands_max: int = 4096
     batch_bytes_max: int = 1 << 20
-    sessions_max: int = 10_000
+    sessions_max: int = SESSIONS_DEFAULT
     session_replies_max: int = 1024
     session_reply_bytes_max: int = 16 << 20
     session_idle_ms: int = 600_000
@@ -88,7 +96,7 @@ class KvLimits:
     lease_ttl_ms_min: int = 500
     lease_ttl_ms_max: int = 9_000_000_000_000
     keep_alive_leases_max: int = 1024
-    leases_max: int = 50_000
+    leases_max: int = LEASES_DEFAULT
     lease_keys_max: int = 4096
     expiry_keys_max: int = 4096
     command_keys_max: int = 10_000
@@ -104,3 +112,29 @@ class KvLimits:
         for name, most in _READABLE_MAX.items():
             if getattr(self, name) > most:
                 raise ValueError(f"{name} is {getattr(self, name)}: it must be at most {most}")
+
+
+Settable = Literal["leases_max", "sessions_max"]
+"""The fields of `Caps` that SET_LIMIT changes."""
+
+
+class Caps(NamedTuple):
+    """The limits on counts that are in force. They begin as those of `KvLimits`, and are part of the replicated state.
+
+    are_lifted: whether the log has the feature LARGE_STORE. A lease then holds any number of keys, and a write deletes
+    any number. Only the quota bounds them.
+    """
+
+    leases_max: int
+    sessions_max: int
+    are_lifted: bool = False
+
+    def lifted(self) -> Caps:
+        """Return the limits under LARGE_STORE. Those that an operator has chosen stay."""
+        if self.are_lifted:
+            return self
+        return Caps(
+            leases_max=COUNT_MAX if self.leases_max == LEASES_DEFAULT else self.leases_max,
+            sessions_max=COUNT_MAX if self.sessions_max == SESSIONS_DEFAULT else self.sessions_max,
+            are_lifted=True,
+        )

@@ -9,39 +9,19 @@ from typing import Any
 from zlib_ng.zlib_ng import crc32
 
 from paxoskv.kv import access, digest, milestones, queries, schema
-from paxoskv.kv.commands import (
-    ABSENT,
-    CAS,
-    CLOSE_SESSION,
-    COMPACT,
-    DELETE,
-    EXPECT_VALUE,
-    EXTEND,
-    FIRST_REVISION,
-    GOVERN,
-    GRANT,
-    GRANT_WITH,
-    KEEP_ALIVE,
-    MEMBERS,
-    OPEN_SESSION,
-    PUT,
-    RAISE_REVISION,
-    RESUME,
-    REVOKE,
-    SHARED,
-)
-from paxoskv.kv.execution import execute
+from paxoskv.kv.change import Change as StoreChange
+from paxoskv.kv.commands import EXTEND, KEEP_ALIVE, PUT, RESUME, SHARED
+from paxoskv.kv.execution import cas, execute, plain_transaction
 from paxoskv.kv.founding import Founding, digest_of_rules, founding_of
 from paxoskv.kv.gate import FEATURES, Decoded, read
 from paxoskv.kv.history import Change, KeptEvent, told
 from paxoskv.kv.leases import Leases, LeaseView
-from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.limits import Caps, KvLimits
 from paxoskv.kv.members import Change as MembersChange, Members
-from paxoskv.kv.operations import PUT_WITH, STRICT_EXPIRY
-from paxoskv.kv.records import MODIFIED, Record, header, unpack, value_head
+from paxoskv.kv.operations import LARGE_STORE, PUT_WITH, STRICT_EXPIRY
+from paxoskv.kv.records import Record, unpack
 from paxoskv.kv.replies import (
     APPLIED,
-    COMPARE_FAILED,
     DENIED,
     FUTURE_REVISION,
     LEASE_EXISTS,
@@ -84,7 +64,7 @@ class Machine:
     cluster: the cluster's id, or "" if it was not set. Limits and digests alone do not distinguish two clusters.
     milestones: the digests of much older slots (see `paxoskv.kv.milestones`). They are saved with the state.
     founding: the state that the log continues. features: those that the log has used, which all members support.
-    rights: users and permissions. Every command is checked against them when it is applied.
+    rights: users and permissions. Every command is checked against them when it is applied. caps: see `Caps`.
     """
 
     __slots__ = (
@@ -96,6 +76,7 @@ class Machine:
         "_store",
         "applied_slot",
         "batch_slot",
+        "caps",
         "cluster",
         "features",
         "founding",
@@ -116,9 +97,10 @@ class Machine:
         self.marks: dict[int, str] = {}
         self.milestones: dict[int, str] = {}
         self._limits = limits
+        self.caps = Caps(limits.leases_max, limits.sessions_max)
         self.rights = Rights()
         self._store = Store(limits)
-        self._leases = Leases(self._store, limits, partial(self.rights.end, LEASE))
+        self._leases = Leases(self._store, partial(self.rights.end, LEASE))
         self._sessions = Sessions(limits, partial(self.rights.end, SESSION))
         self._members = Members()
         self._history = digest_of_rules(limits)
@@ -204,6 +186,8 @@ class Machine:
         head |= {"revision": store.revision, "granted": self._leases.granted, "opened": self._sessions.opened}
         head |= {"beginning": self._beginning(), "founding": self.founding, "features": sorted(self.features)}
         head |= {"milestones": tuple(self.milestones.items()), "cluster": self.cluster}
+        if self.caps.are_lifted:
+            head["caps"] = self.caps
         if store.history.cutoffs:
             head["cutoffs"] = tuple(store.history.cutoffs)
         return Snapshot(head, store, self._leases, self._sessions, self._members, self.rights, form)
@@ -227,6 +211,7 @@ class Machine:
                 raise NewerSnapshot(f"it requires a newer version, which understands {', '.join(map(shown, unknown))}")
             if self.digest() != head["digest"]:
                 raise BadSnapshot(f"its digest is {shown(head['digest'])}, that of its contents {self.digest()}")
+            self.caps = Caps(*head.get("caps", self.caps))
             self.founding = founding_of(head)
             self.cluster = head.get("cluster", "")
             self.milestones = milestones.of(head)
@@ -315,17 +300,23 @@ class Machine:
         if len(self.marks) > MARKS_MAX:
             del self.marks[next(iter(self.marks))]
 
-    def apply(self, slot: int, value: bytes, decoded: Decoded | None = None) -> list[Reply]:
+    def apply(
+        self, slot: int, value: bytes, decoded: Decoded | None = None, pulse: Callable[[], None] | None = None
+    ) -> list[Reply]:
         """Apply the value chosen in `slot`, the one after `applied_slot`; return a reply for each of its commands.
 
         decoded: the contents of `value`, if the caller has decoded it already.
+        pulse: called every few milliseconds during long work, such as a large delete. It must not use the machine.
         Raises: BadBatch or UnknownCommand, if this version cannot read the value. The machine is then unchanged (P35).
         """
         assert slot == self.applied_slot + 1, f"slot {slot} after {self.applied_slot}: slots are applied in order"
         elapsed_ms, commands, features = decoded or read(slot, value)
         self.applied_slot, period = slot, self.now_ms // MARK_MS
+        self._store.pulse = pulse
         if features:
             self.features = self.features.union(features)
+            if LARGE_STORE in features:
+                self.caps = self.caps.lifted()
         if elapsed_ms:
             self.now_ms += elapsed_ms
             self._sessions.expire(self.now_ms)
@@ -341,6 +332,7 @@ class Machine:
         if value:
             self.batch_slot = slot
         self._store.history.settle()
+        self._store.pulse = None
         self._history = digest.mix(self._history, _checksum(value, replies))
         if not slot % MARK_SLOTS:
             self.mark()
@@ -415,9 +407,9 @@ class Machine:
     def _open_session(self, command: Command) -> Reply:
         if self.rights.is_enforced and command.user not in self.rights.users:
             return self._reply(DENIED)
-        session_id = self._sessions.open(self.now_ms)
-        if session_id is None:
+        if len(self._sessions) >= self.caps.sessions_max:
             return self._reply(TOO_MANY_SESSIONS)
+        session_id = self._sessions.open(self.now_ms)
         self.rights.own(command.user, SESSION, session_id)
         return self._reply(APPLIED, session_id)
 
@@ -434,11 +426,7 @@ class Machine:
         return self._reply(APPLIED, int(deleted))
 
     def _cas(self, command: schema.Cas) -> Reply:
-        key, value, condition, operand = command.key, command.value, command.condition, command.operand
-        if not _holds(condition, operand, self._store.packed(key)):
-            return self._reply(COMPARE_FAILED, self._store.lend(key))
-        self._store.put(key, value)
-        return self._reply(APPLIED)
+        return self._reply(*cas(self._store, command))
 
     def _close_session(self, command: Command) -> Reply:
         self._sessions.close(command.session)
@@ -446,7 +434,10 @@ class Machine:
 
     def _operate(self, command: schema.Operation) -> Reply:
         """Execute an operation or a transaction of `paxoskv.kv.operations`."""
-        return self._reply(*execute(self._store, self._leases, self._limits, self.now_ms, command))
+        if isinstance(command, schema.Txn) and (outcome := plain_transaction(self._store, command)):
+            return self._reply(*outcome)
+        change = StoreChange(self._store, self._leases, self._limits, self.now_ms, self.caps.are_lifted)
+        return self._reply(*execute(change, command))
 
     def _first_revision(self, command: Command) -> Reply:
         if not self._store.revision:
@@ -465,15 +456,19 @@ class Machine:
             self._store.history.restart(command.revision)
         return self._reply(APPLIED)
 
+    def _set_limit(self, command: schema.SetLimit) -> Reply:
+        self.caps = Caps(**self.caps._asdict() | {command.limit: command.value})
+        return self._reply(APPLIED)
+
     # Leases
 
     def _grant(self, command: schema.Grant) -> Reply:
         chosen, options = (command.lease, command.options) if isinstance(command, schema.GrantWith) else (0, 0)
         if chosen in self._leases:
             return self._reply(LEASE_EXISTS)
-        lease = self._leases.grant(command.ttl_ms, self.now_ms, chosen, options & SHARED)
-        if lease is None:
+        if len(self._leases) >= self.caps.leases_max:
             return self._reply(TOO_MANY_LEASES)
+        lease = self._leases.grant(command.ttl_ms, self.now_ms, chosen, options & SHARED)
         self.rights.own(None if options & SHARED else command.user, LEASE, lease)
         return self._reply(APPLIED, lease, command.ttl_ms)
 
@@ -511,33 +506,26 @@ class Machine:
 
 _WRITES: dict[int, Callable[[Machine, Any], Reply]] = {
     **dict.fromkeys(schema.OPERATIONS, Machine._operate),  # the three most frequent ones have shortcuts
-    PUT: Machine._put,
-    DELETE: Machine._delete,
-    CAS: Machine._cas,
-    CLOSE_SESSION: Machine._close_session,
-    GRANT: Machine._grant,
-    GRANT_WITH: Machine._grant,
-    REVOKE: Machine._revoke,
-    COMPACT: Machine._compact,
-    RAISE_REVISION: Machine._raise_revision,
-    GOVERN: Machine._govern,
+    schema.Put.op: Machine._put,
+    schema.Delete.op: Machine._delete,
+    schema.Cas.op: Machine._cas,
+    schema.CloseSession.op: Machine._close_session,
+    schema.Grant.op: Machine._grant,
+    schema.GrantWith.op: Machine._grant,
+    schema.Revoke.op: Machine._revoke,
+    schema.Compact.op: Machine._compact,
+    schema.RaiseRevision.op: Machine._raise_revision,
+    schema.SetLimit.op: Machine._set_limit,
+    schema.Govern.op: Machine._govern,
 }
 _WITHOUT_SESSION: dict[int, Callable[[Machine, Any], Reply]] = {
-    OPEN_SESSION: Machine._open_session,
-    KEEP_ALIVE: Machine._keep_alive,
-    FIRST_REVISION: Machine._first_revision,
-    EXTEND: Machine._extend,
-    RESUME: Machine._resume,
-    MEMBERS: Machine._change_members,
+    schema.OpenSession.op: Machine._open_session,
+    schema.KeepAlive.op: Machine._keep_alive,
+    schema.FirstRevision.op: Machine._first_revision,
+    schema.Extend.op: Machine._extend,
+    schema.Resume.op: Machine._resume,
+    schema.ChangeMembers.op: Machine._change_members,
 }
-
-
-def _holds(condition: int, operand: Any, packed: bytes | None) -> bool:
-    """Whether the condition of a cas holds for the present record."""
-    if packed is None or condition == ABSENT:
-        return packed is None and condition == ABSENT
-    present = value_head(packed, len(operand) + 1) if condition == EXPECT_VALUE else header(packed)[MODIFIED]
-    return bool(present == operand)
 
 
 def _checksum(value: bytes, replies: list[Reply]) -> int:

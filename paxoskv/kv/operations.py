@@ -45,7 +45,7 @@ KEEP_VALUE = 32
 MUST_EXIST = 64
 """For PUT_WITH: if the key is absent, the whole command is refused."""
 BULK = 2
-"""For DELETE_RANGE: it may delete up to BULK_KEYS_MAX keys."""
+"""For DELETE_RANGE: before LARGE_STORE, it may delete up to BULK_KEYS_MAX keys."""
 
 DESCENDING = 1
 KEYS_ONLY = 2

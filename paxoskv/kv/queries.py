@@ -262,13 +262,13 @@ def read(store: Store, query: Query) -> Page:
         return Page(revision, Matches([], []), len(found), _resume(following, query))
     found, following = scan(store, query)
     has_values = query.shape is Shape.RECORDS or query.order == BY_VALUE
-    chosen = found if query.order == BY_VALUE else ordered(found, query)  # sorting by value copies all values
+    chosen = found if query.order == BY_VALUE else ordered(store, found, query)  # sorting by value copies all values
     if _fitting(chosen, has_values, query.bytes_max) < len(chosen):
         count = _fitting(found, has_values, query.bytes_max)
         found, following = found.first(count), found.keys[count]
-        chosen = ordered(found, query)
+        chosen = ordered(store, found, query)
     elif query.order == BY_VALUE:
-        chosen = ordered(found, query)
+        chosen = ordered(store, found, query)
     return Page(revision, chosen, len(found), _resume(following, query), has_values)
 
 
@@ -291,7 +291,7 @@ def scan(store: Store, query: Query) -> tuple[Matches, bytes | None]:
         gone = store.history.deleted_keys(query.start, query.end, query.is_backwards)
         keys = iter(merge(keys, gone, reverse=query.is_backwards))
     found = Matches([], [])
-    for key in islice(keys, query.scan_max):
+    for key in store.paced(islice(keys, query.scan_max)):
         packed = store.packed_at(key, query.revision) if is_past else store.packed(key)
         if packed is not None and _passes(packed, query):
             if len(found.keys) == most:
@@ -301,14 +301,14 @@ def scan(store: Store, query: Query) -> tuple[Matches, bytes | None]:
     return found, next(keys, None)
 
 
-def ordered(found: Matches, query: Query) -> Matches:
+def ordered(store: Store, found: Matches, query: Query) -> Matches:
     """Return the first `limit` records of a scan in the order of the query."""
     limit = query.limit or len(found)
     if query.order == BY_KEY:
         return found.first(limit)
     place, first = _SORTED_FIELD[query.order], nlargest if query.descending else nsmallest
     fields = unpack if query.order == BY_VALUE else header
-    chosen = first(limit, found, key=lambda one: fields(one[1])[place])
+    chosen = first(limit, store.paced(found) if limit < len(found) else found, key=lambda one: fields(one[1])[place])
     return Matches([key for key, _ in chosen], [packed for _, packed in chosen])
 
 

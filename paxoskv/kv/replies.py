@@ -12,12 +12,36 @@ revision: the store's, right after the command. slot: where the command was firs
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta, Struct
+
+from paxoskv.kv import operations
 
 Reply = tuple[Any, ...]
+Number = Annotated[int, Meta(ge=0, le=operations.NUMBER_MAX)]
+Unsigned = Annotated[int, Meta(ge=0)]
+"""A number of 64 bits, such as a lease or 0; msgpack has no larger ones."""
 
 BARE_ITEMS = 3
 """A reply that has no more than code, revision and slot."""
+
+
+class Record(Struct, array_like=True, gc=False):
+    """A record in a reply; see `paxoskv.kv.records`. Later versions may append fields."""
+
+    value: bytes
+    created: Number
+    modified: Number
+    version: Number
+    lease: Unsigned
+
+
+class Found(Struct, array_like=True, gc=False):
+    """A key and its record in a reply."""
+
+    key: bytes
+    record: Record
 
 
 class Refused(Exception):

@@ -13,43 +13,30 @@ from typing import Annotated, Any, ClassVar, Final, Literal, TypeVar
 from msgspec import Meta, Raw, Struct
 
 from paxoskv.kv import commands, operations as ops, rights
-from paxoskv.kv.limits import DEPTH_MAX, ITEMS_MAX
+from paxoskv.kv.limits import COUNT_MAX, DEPTH_MAX, ITEMS_MAX, Settable
 from paxoskv.kv.members import MemberList, check_members
 from paxoskv.kv.operations import ETCD, EXPIRING, NUMBER_MAX, BadCommand
 from paxoskv.kv.records import is_deadline
-from paxoskv.kv.replies import APPLIED, COMPARE_FAILED
+from paxoskv.kv.replies import (
+    APPLIED,
+    COMPARE_FAILED,
+    Found as Found,
+    Number as Number,
+    Record as Record,
+    Unsigned as Unsigned,
+)
 from paxoskv.untrusted import shown, unpack
 
-Number = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
 Positive = Annotated[int, Meta(ge=1, le=NUMBER_MAX)]
 Signed = Annotated[int, Meta(le=NUMBER_MAX)]
 Key = Annotated[bytes, Meta(min_length=1)]
 Lease = Annotated[int, Meta(ge=1)]
-Unsigned = Annotated[int, Meta(ge=0)]
-"""A number of 64 bits, such as a lease or 0; msgpack has no larger ones."""
 
 _Target = Annotated[int, Meta(ge=ops.VALUE, le=ops.ABSENT)]
 _Relation = Annotated[int, Meta(ge=ops.EQUAL, le=ops.GREATER)]
 _Compare = tuple[_Target, _Relation, bytes, bytes | None, Unsigned | bytes | None]
 _OPERANDS: Final = (bytes, int, int, int, int, type(None))
 """The type of a compare's operand, by its target. Only ABSENT has none."""
-
-
-class Record(Struct, array_like=True, gc=False):
-    """A record in a reply; see `paxoskv.kv.records`. Later versions may append fields."""
-
-    value: bytes
-    created: Number
-    modified: Number
-    version: Number
-    lease: Unsigned
-
-
-class Found(Struct, array_like=True, gc=False):
-    """A key and its record in a reply."""
-
-    key: bytes
-    record: Record
 
 
 class Command(Struct, array_like=True, forbid_unknown_fields=True):
@@ -442,6 +429,15 @@ class RaiseRevision(Command, tag=commands.RAISE_REVISION, kw_only=True):
 
     name, feature = "raise revision", "raise-revision"
     revision: Annotated[int, Meta(ge=0, le=NUMBER_MAX // 2)]
+
+
+@register
+class SetLimit(Command, tag=commands.SET_LIMIT, kw_only=True):
+    """Change a limit. Leases and sessions above a lowered limit stay."""
+
+    name, feature = "set limit", ops.LARGE_STORE
+    limit: Settable
+    value: Annotated[int, Meta(ge=1, le=COUNT_MAX)]
 
 
 @register

@@ -102,10 +102,8 @@ class Sessions:
         """The size of the keys and values in all replies."""
         return sum([session.reply_bytes for session in self._by_activity.values()])
 
-    def open(self, now_ms: int) -> int | None:
-        """Return the id of a new session, None if there is no room for one."""
-        if len(self._by_activity) >= self._limits.sessions_max:
-            return None
+    def open(self, now_ms: int) -> int:
+        """Return the id of a new session."""
         self.opened += 1
         self._by_activity[self.opened] = Session(now_ms)
         return self.opened

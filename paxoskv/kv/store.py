@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import islice
 from struct import Struct
-from typing import Any
+from typing import Any, TypeVar
 
 from sortedcontainers import SortedList
 
 from paxoskv.kv.digest import MASK, of_record
 from paxoskv.kv.history import History
-from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
 from paxoskv.kv.lines import etcd_lock_name
 from paxoskv.kv.records import (
     DEADLINE,
@@ -27,6 +27,7 @@ from paxoskv.kv.records import (
     unpack,
 )
 from paxoskv.kv.schema import Put, PutWith
+from paxoskv.kv.walk import Walk
 
 EXPIRY_KEYS_MAX = 1024
 """The most keys that a slot removes beyond the number that it creates. That takes a few milliseconds (P42)."""
@@ -36,6 +37,13 @@ EXPIRY_BYTES_MAX = 16 << 20
 SKIPPED_KEYS_MAX = 100_000
 """The most overdue keys that a read of an interval skips. That takes about 50 ms (P42)."""
 
+_PULSE_KEYS = 4096
+"""Long work calls `Store.pulse` after this many keys, which take some milliseconds."""
+_REBUILD_RATIO = 10
+"""Removing one key from a sorted list takes as long as building the list anew takes for this many."""
+
+T = TypeVar("T")
+
 _NO_KEYS: dict[bytes, None] = {}
 _NOTHING = (0, 0)
 """The digest and the lease of an absent record."""
@@ -43,36 +51,6 @@ _NOTHING = (0, 0)
 _DUE_BYTES = 8
 _due = Struct(">Q").pack
 """Encodes a deadline so that bytes sort by time. The key follows it in the index of deadlines."""
-
-
-class _Walk:
-    """The position of a walk, and the old records that it has yet to return.
-
-    next_key: keys below it have been returned. kept: for each key changed since the walk began, its record at that
-    time, or None if it was absent.
-    """
-
-    __slots__ = ("kept", "next_key")
-
-    def __init__(self) -> None:
-        self.next_key = b""
-        self.kept: dict[bytes, bytes | None] = {}
-
-    def keep(self, key: bytes, prior: bytes | None) -> None:
-        """Save the record of `key`, which is about to change."""
-        if key >= self.next_key and key not in self.kept:
-            self.kept[key] = prior
-
-    def deleted(self, keys_max: int, bytes_max: int) -> list[bytes] | None:
-        """Return some of the keys deleted during the walk, with their records, or None at the end. Called last."""
-        found: list[bytes] = []
-        size = 0
-        while self.kept and len(found) < 2 * keys_max and size <= bytes_max:
-            key, packed = self.kept.popitem()
-            if packed is not None:
-                found += (key, packed)
-                size += len(key) + len(packed)
-        return found or None
 
 
 class Store:
@@ -84,10 +62,11 @@ class Store:
     cutoff: 0, unless expired keys wait to be removed. It is then DEADLINE plus log time, and the keys with an earlier
     deadline are overdue. They are still stored, but reads treat them as absent. `remove_overdue` precedes a write.
 
-    packed: returns the packed record of a key, or None if the key is absent.
+    packed: returns the packed record of a key, or None if the key is absent. pulse: see `Machine.apply`.
     _deadlines: the sorted deadlines of all keys with a TTL, each followed by its key. _taken: the deadlines of a state
-    that is being loaded, which are sorted at the end. _leased_order: the sorted keys of each lease that `next_leased`
-    was asked about. _named: for each NAME, the keys `NAME/LEASE` that are attached to the lease LEASE.
+    that is being loaded, which are sorted at the end. _leased_order: the sorted keys of each lease that `leased_from`
+    was asked about, or that is too large to sort in one turn. _named: for each NAME, the keys `NAME/LEASE` that are
+    attached to the lease LEASE.
 
     The order is kept apart from the map, so that reading or overwriting a key costs no more than in a plain dict.
     """
@@ -105,6 +84,7 @@ class Store:
         "cutoff",
         "history",
         "packed",
+        "pulse",
         "revision",
         "size_bytes",
     )
@@ -117,16 +97,24 @@ class Store:
         self._packed: dict[bytes, bytes] = {}
         self.cutoff = 0
         self.packed: Callable[[bytes], bytes | None] = self._packed.get
+        self.pulse: Callable[[], None] | None = None
         self._order: SortedList = SortedList()
         self._leased: dict[int, dict[bytes, None]] = {}
         self._leased_order: dict[int, SortedList] = {}
         self._named: dict[bytes, dict[bytes, None]] = {}
         self._deadlines: SortedList = SortedList()
         self._taken: list[bytes] = []
-        self._walk: _Walk | None = None
+        self._walk: Walk | None = None
 
     def __len__(self) -> int:
         return len(self._packed)
+
+    def paced(self, items: Iterable[T]) -> Iterator[T]:
+        """Yield the items of a loop that may be long, and call `pulse` now and then."""
+        for count, item in enumerate(items):
+            if not count % _PULSE_KEYS and self.pulse is not None:
+                self.pulse()
+            yield item
 
     def get(self, key: bytes) -> Record | None:
         """Return the record of `key`, None if it is absent."""
@@ -149,13 +137,11 @@ class Store:
         """Return the keys that a lease holds, in no particular order."""
         return self._leased.get(lease, _NO_KEYS).keys()
 
-    def next_leased(self, lease: int, start: bytes) -> bytes | None:
-        """Return the first key of a lease from `start` on, None if there is none."""
-        if lease not in self._leased:
-            return None
-        if lease not in self._leased_order:
+    def leased_from(self, lease: int, start: bytes) -> Iterator[bytes]:
+        """Yield the keys of a lease from `start` on, in order."""
+        if lease in self._leased and lease not in self._leased_order:
             self._leased_order[lease] = SortedList(self._leased[lease])
-        return next(self._leased_order[lease].irange(start), None)
+        return self._leased_order[lease].irange(start) if lease in self._leased else iter(())
 
     def leased_by(self, leases: Iterable[int]) -> list[Collection[bytes]]:
         """Return the keys of each of these leases that has any. This is for callers that scan many leases."""
@@ -288,28 +274,42 @@ class Store:
 
     def remove(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
         """Remove keys that exist, and return their records. For many keys this is much quicker than `replace`."""
-        priors = list(map(self._packed.pop, keys))
-        self.size_bytes -= sum(map(len, keys)) + sum(map(len, priors))
-        digests = 0
-        for key, prior in zip(keys, priors, strict=True):
+        records, walk = self._packed, self._walk
+        priors: dict[bytes, bytes | None] = {}
+        digests = size_bytes = 0
+        for key in self.paced(keys):
+            priors[key] = prior = records.pop(key)
             digest, _, _, _, lease = header(prior)
             digests += digest
+            size_bytes += len(key) + len(prior)
             if lease:
                 self._move(key, lease, 0)
-            if self._walk is not None:
-                self._walk.keep(key, prior)
+            if walk is not None:
+                walk.keep(key, prior)
         self.contents = (self.contents - digests) & MASK
-        if len(keys) > len(self._packed):
-            self._order = SortedList(self._packed)
+        self.size_bytes -= size_bytes
+        if len(keys) * _REBUILD_RATIO > len(records):
+            self._order = SortedList(filter(records.__contains__, self.paced(self._order)) if records else ())
         else:
-            for key in keys:
+            for key in self.paced(keys):
                 self._order.remove(key)
-        return dict(zip(keys, priors, strict=True))
+        return priors
+
+    def remove_leased(self, lease: int) -> int:
+        """Remove the keys of a lease: one revision if it has any. Return how many."""
+        keys = list(self._leased_order.pop(lease, None) or self.leased(lease))
+        if keys:
+            self.seal(self.remove(keys))
+        return len(keys)
 
     def seal(self, priors: dict[bytes, bytes | None]) -> None:
         """End a revision made of the preceding writes. priors: the previous record of every key that they touched."""
         self.revision += 1
-        self.history.add_all(self.revision, sorted(priors.items()), self.packed)
+        if len(priors) < _PULSE_KEYS:
+            self.history.add_all(self.revision, sorted(priors.items()), self.packed)
+        else:
+            keys = sorted(priors)
+            self.history.add_all(self.revision, self.paced(zip(keys, map(priors.get, keys), strict=True)), self.packed)
 
     def _move(self, key: bytes, prior: int, lease: int) -> None:
         """Update the indexes when the lease field of `key` changes from `prior` to `lease`. 0 means none."""
@@ -332,9 +332,12 @@ class Store:
         if is_deadline(lease):
             self._deadlines.add(_due(lease) + key)
         elif lease:
-            self._leased.setdefault(lease, {})[key] = None
+            keys = self._leased.setdefault(lease, {})
+            keys[key] = None
             if lease in self._leased_order:
                 self._leased_order[lease].add(key)
+            elif len(keys) > BULK_KEYS_MAX:
+                self._leased_order[lease] = SortedList(keys)
             if name := etcd_lock_name(key, lease):
                 self._named.setdefault(name, {})[key] = None
 
@@ -402,32 +405,16 @@ class Store:
     def begin_walk(self) -> None:
         """Make `walk` return the records as they are now, regardless of later writes. One walk at a time."""
         assert self._walk is None, "a walk is under way"
-        self._walk = _Walk()
+        self._walk = Walk()
 
     def end_walk(self) -> None:
         """Discard the walk, finished or not."""
         self._walk = None
 
     def walk(self, keys_max: int, bytes_max: int) -> list[bytes] | None:
-        """Return the next keys, each followed by its packed record. The list may be empty. None marks the end.
-
-        It holds at most `keys_max` keys and ends once it exceeds `bytes_max`, because snapshot pieces must be small.
-        """
-        found: list[bytes] = []
-        walk, size = self._walk, 0
-        assert walk is not None, "no walk has begun"
-        for key in islice(self._order.irange(walk.next_key, None), keys_max):
-            packed = walk.kept.pop(key, self._packed[key])
-            walk.next_key = key + b"\0"
-            if packed is not None:
-                found += (key, packed)
-                size += len(key) + len(packed)
-                if size > bytes_max:
-                    break
-        else:
-            if not found and self._order.bisect_left(walk.next_key) == len(self._order):
-                return walk.deleted(keys_max, bytes_max)
-        return found
+        """Return the next records of the walk: see `Walk.step`."""
+        assert self._walk is not None, "no walk has begun"
+        return self._walk.step(self._order, self._packed, keys_max, bytes_max)
 
     def take(self, records: Sequence[bytes]) -> None:
         """Load records, given as alternating keys and packed records. Call `end_taking` after the last ones."""
@@ -455,7 +442,7 @@ class Store:
         if not self.cutoff:
             return keys
         records, cutoff = self._packed, self.cutoff
-        return (key for key in keys if not DEADLINE <= header(records[key])[LEASE] < cutoff)
+        return (key for key in self.paced(keys) if not DEADLINE <= header(records[key])[LEASE] < cutoff)
 
     def count(self, start: bytes, end: bytes) -> int:
         """Return how many keys there are of `start` <= key < `end`. It visits none, unless keys are overdue."""
@@ -465,7 +452,7 @@ class Store:
         overdue = self._overdue_count()
         if stored < overdue:
             return sum(1 for _ in self.keys_between(start, end))
-        keys = (due[_DUE_BYTES:] for due in self._deadlines.islice(0, overdue))
+        keys = (due[_DUE_BYTES:] for due in self.paced(self._deadlines.islice(0, overdue)))
         return stored - sum(1 for key in keys if start <= key and (not end or key < end))
 
     def has_many_overdue(self, start: bytes, end: bytes) -> bool:

@@ -209,5 +209,9 @@ def random_log(seed: int, slots: int = 120) -> list[bytes]:
                 )
             )
         elapsed_ms = random.choice([0, 0, 1, 5, 30 if batch else 0])
-        log.append(commands.encode_batch(elapsed_ms, batch) if batch or elapsed_ms else b"")
+        features = [ops.LARGE_STORE] if seed % 4 > 1 and len(log) > slots // 3 else []
+        if features and random.random() < 0.1:
+            limit = random.choice(["leases_max", "sessions_max"])
+            batch.append(commands.set_limit(1, seq := seq + 1, seq - 1, limit, random.randint(2, 9)))
+        log.append(commands.encode_batch(elapsed_ms, batch, features) if batch or elapsed_ms else b"")
     return log

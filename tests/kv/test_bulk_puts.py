@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.kv import commands, execution, machine as machines, operations
+from paxoskv.kv import commands, machine as machines, operations
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 
@@ -78,6 +78,6 @@ def test_puts_have_the_same_effect_together_and_one_by_one(seed, monkeypatch):
 @pytest.mark.parametrize("seed", range(3))
 def test_plain_transactions_have_the_same_effect_on_their_short_path(seed, monkeypatch):
     short = list(observed(seed, transactions))
-    monkeypatch.setattr(execution, "_plain_transaction", lambda store, txn: None)
+    monkeypatch.setattr("paxoskv.kv.machine.plain_transaction", lambda store, txn: None)
     for one, other in zip(short, observed(seed, transactions), strict=True):
         assert one == other

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
 from typing import Any
 
@@ -79,7 +80,9 @@ class WatchedMachine(Machine):
         super().adopt(other)
         self._watcher.on_state(self._node, self)
 
-    def apply(self, slot: int, value: bytes, decoded: Decoded | None = None) -> list[Any]:
-        replies = super().apply(slot, value, decoded)
+    def apply(
+        self, slot: int, value: bytes, decoded: Decoded | None = None, pulse: Callable[[], None] | None = None
+    ) -> list[Any]:
+        replies = super().apply(slot, value, decoded, pulse)
         self._watcher.on_applied(self._node, slot, value, replies, self)
         return replies

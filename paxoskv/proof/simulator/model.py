@@ -80,7 +80,8 @@ class Model:
         self.permissions = Permissions(self._keys_of_shared)
         self._shared: dict[int, bool] = {}
         self._keys: dict[bytes, Record] = {}
-        self._is_strict = False
+        self._is_strict = self._is_large = False
+        self._most = {"leases_max": limits.leases_max, "sessions_max": limits.sessions_max}
         self._overdue = range(0)
 
     @property
@@ -98,6 +99,10 @@ class Model:
         assert slot == self.applied_slot + 1, f"slot {slot} after {self.applied_slot}"
         elapsed_ms, batch, features = commands.decode_batch(value)
         self._is_strict |= ops.STRICT_EXPIRY in features
+        if ops.LARGE_STORE in features and not self._is_large:
+            self._is_large = True
+            defaults = {"leases_max": 50_000, "sessions_max": 10_000}
+            self._most = {name: 2**24 if most == defaults[name] else most for name, most in self._most.items()}
         decoded = [decode_command(command) for command in batch]
         self.applied_slot = slot
         self.now_ms += elapsed_ms
@@ -252,7 +257,7 @@ class Model:
     def _open(self, user: str | None) -> Reply:
         if not self.permissions.is_known(user):
             return self._reply(replies.DENIED)
-        if len(self._sessions) >= self.limits.sessions_max:
+        if len(self._sessions) >= self._most["sessions_max"]:
             return self._reply(replies.TOO_MANY_SESSIONS)
         self._opened += 1
         self._sessions[self._opened] = _Session(self.now_ms)
@@ -286,7 +291,7 @@ class Model:
         overdue = {key: record for key, record in overdue.items() if key in self._keys}
         self.beside_overdue += bool(overdue)
         live = {key: record for key, record in self._keys.items() if key not in overdue}
-        trial = Trial(live, self.revision, room, self.limits, self.now_ms)
+        trial = Trial(live, self.revision, room, self.limits, self.now_ms, self._is_large)
         try:
             outcome = trial.run(deed)
         except Refusal as refusal:
@@ -303,7 +308,7 @@ class Model:
     def _grant(self, ttl_ms: int, chosen: int = 0, options: int = 0) -> tuple[Any, ...]:
         if chosen in self.leases.alive:
             return (replies.LEASE_EXISTS,)
-        if len(self.leases.alive) >= self.limits.leases_max:
+        if len(self.leases.alive) >= self._most["leases_max"]:
             return (replies.TOO_MANY_LEASES,)
         lease = self.leases.grant(ttl_ms, self.now_ms, self.applied_slot, chosen)
         self._shared[lease] = options == commands.SHARED
@@ -324,6 +329,10 @@ class Model:
         if revision > self.revision:
             return (replies.FUTURE_REVISION,)
         self.compactions.append((self.applied_slot, max(revision, self.compactions[-1][1])))
+        return (replies.APPLIED,)
+
+    def _set_limit(self, limit: str, value: int) -> tuple[Any, ...]:
+        self._most[limit] = value
         return (replies.APPLIED,)
 
     def _renew(self, leases: Any) -> tuple[int, ...]:
@@ -353,6 +362,7 @@ _SPECIAL: dict[int, Callable[..., tuple[Any, ...]]] = {
     commands.GRANT_WITH: Model._grant,
     commands.REVOKE: Model._revoke,
     commands.COMPACT: Model._compact,
+    commands.SET_LIMIT: Model._set_limit,
 }
 
 

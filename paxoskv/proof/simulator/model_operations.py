@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from paxoskv.kv import commands, operations as ops, replies
@@ -36,10 +37,17 @@ class Trial:
     wrote: whether a key was written or removed, which makes a revision.
     values: the written values, in order. An appended text counts as one.
     index: of the current operation, in the order of execution. leases: how many keys each one may hold.
+    is_large: whether the log has the feature LARGE_STORE.
     """
 
     def __init__(
-        self, keys: Mapping[bytes, Record], revision: int, leases: Mapping[int, int], limits: KvLimits, now_ms: int
+        self,
+        keys: Mapping[bytes, Record],
+        revision: int,
+        leases: Mapping[int, int],
+        limits: KvLimits,
+        now_ms: int,
+        is_large: bool,
     ) -> None:
         self.keys = dict(keys)
         self.wrote = False
@@ -50,6 +58,7 @@ class Trial:
         self._leases = leases
         self._limits = limits
         self._now_ms = now_ms
+        self._is_large = is_large
         self._keys_left = limits.command_keys_max
         self._bytes_left = limits.reply_bytes_max
 
@@ -102,9 +111,7 @@ class Trial:
         found = [key for key in self._before if key in Interval(start, end)]
         if target == ops.ABSENT:
             return bool(found) == (relation == ops.NOT_EQUAL)
-        if len(found) > self._keys_left:
-            raise Refusal(replies.TOO_MANY_KEYS)
-        self._keys_left -= len(found)
+        self._count(found)
         records: list[Record | None] = [self._before[key] for key in found]
         return all(_compare(record, target, relation, operand) for record in records or [None])
 
@@ -176,9 +183,10 @@ class Trial:
 
     def _delete_range(self, start: bytes, end: bytes, limit: int, options: int) -> tuple[Any, ...]:
         found = self._found(start, end)
-        if not limit and len(found) > self._keys_left and not options & ops.BULK:
+        is_bulk = options & ops.BULK or (self._is_large and not (limit and options & ops.PREVIOUS))
+        if not limit and len(found) > self._keys_left and not is_bulk:
             raise Refusal(replies.TOO_MANY_KEYS)
-        chosen = found[: limit or None] if options & ops.BULK else self._look_at(found, limit)
+        chosen = found[: limit or None] if is_bulk else self._look_at(found, limit)
         told = [(key, self._tell(key, self.keys[key])) for key in chosen] if options & ops.PREVIOUS else []
         for key in chosen:
             self._delete(key)
@@ -188,13 +196,7 @@ class Trial:
         found = self._found(start, end)
         if options & ops.COUNT_ONLY:
             return len(found), 0, ()
-        told: list[Any] = []
-        for key in self._look_at(found[::-1] if options & ops.DESCENDING else found, limit):
-            record = self.keys[key]
-            shown: Record = (b"", *record[1:]) if options & ops.KEYS_ONLY else record
-            if len(key) + len(shown[0]) + _COST_OF_A_RECORD > self._bytes_left:
-                break
-            told.append((key, self._tell(key, shown)))
+        told = self._fitting(self._look_at(found[::-1] if options & ops.DESCENDING else found, limit), options)
         return len(told), int(len(told) < len(found)), tuple(told)
 
     def _range_with(self, start: bytes, end: bytes, limit: int, options: int, order: int, *bounds: int) -> Any:
@@ -208,14 +210,28 @@ class Trial:
             key=lambda one: (one[0], one[1][3], one[1][1], one[1][2], one[1][0])[order],
             reverse=bool(options & ops.DESCENDING),
         )
-        chosen = passed[: limit or None]
-        self._keys_left -= len(chosen)
-        if self._keys_left < 0:
-            raise Refusal(replies.TOO_MANY_KEYS)
-        told = [(key, self._tell(key, (b"", *one[1:]) if options & ops.KEYS_ONLY else one)) for key, one in chosen]
-        return len(found), int(len(chosen) < len(passed)), tuple(told)
+        chosen = [key for key, _ in passed[: limit or None]]
+        self._count(chosen)
+        told = self._fitting(chosen, options)
+        if len(told) < len(chosen) and not (self._is_large and limit):
+            raise Refusal(replies.REPLY_TOO_LARGE)
+        return len(found), int(len(told) < len(passed)), tuple(told)
 
     # Helpers
+
+    def _count(self, keys: list[bytes]) -> None:
+        self._keys_left -= 0 if self._is_large else len(keys)
+        if self._keys_left < 0:
+            raise Refusal(replies.TOO_MANY_KEYS)
+
+    def _fitting(self, keys: list[bytes], options: int) -> list[Any]:
+        """Put the first records into the reply, until one does not fit."""
+        told = []
+        with suppress(Refusal):
+            for key in keys:
+                record = self.keys[key]
+                told.append((key, self._tell(key, (b"", *record[1:]) if options & ops.KEYS_ONLY else record)))
+        return told
 
     def _held(self, key: bytes, absent: bytes) -> tuple[bytes, int]:
         """Return value and lease of a key."""
@@ -227,7 +243,7 @@ class Trial:
         if lease and lease not in DEADLINES and (before is None or before[4] != lease):
             if lease not in self._leases:
                 raise Refusal(replies.LEASE_NOT_FOUND)
-            if sum(record[4] == lease for record in self.keys.values()) >= self._leases[lease]:
+            if not self._is_large and sum(record[4] == lease for record in self.keys.values()) >= self._leases[lease]:
                 raise Refusal(replies.TOO_MANY_LEASE_KEYS)
         created, version = (self._revision, 1) if before is None else (before[1], before[3])
         if before is not None and before[2] != self._revision:
@@ -248,7 +264,8 @@ class Trial:
         """Put a record into the reply."""
         if record is not None:
             cost = len(key) + len(record[0]) + _COST_OF_A_RECORD
-            if cost > self._bytes_left:
+            is_first = self._bytes_left == self._limits.reply_bytes_max
+            if cost > self._bytes_left and not (self._is_large and is_first):
                 raise Refusal(replies.REPLY_TOO_LARGE)
             self._bytes_left -= cost
         return record

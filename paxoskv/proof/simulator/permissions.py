@@ -56,7 +56,7 @@ class Permissions:
         """Whether a user may do a deed."""
         if not self.counts or self.is_admin(user):
             return True
-        if user not in self.users or deed[0] in (commands.COMPACT, commands.GOVERN):
+        if user not in self.users or deed[0] in (commands.COMPACT, commands.GOVERN, commands.SET_LIMIT):
             return False
         if deed[0] == commands.REVOKE and self._keys_of_shared(deed[1]) is not None:
             return self.may_end(user, deed[1])
