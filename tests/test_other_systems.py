@@ -17,7 +17,7 @@ import pytest
 from paxoskv.launcher import detached
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.node.status.footprint import footprint
-from scripts.measure.clusters import require_proc
+from scripts.measure.meters import require_proc
 from tests.support import wait_for
 
 
@@ -60,6 +60,6 @@ def test_memory_is_reported_without_proc(tmp_path: Path, monkeypatch: pytest.Mon
 
 
 def test_a_measurement_says_that_it_needs_linux(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("scripts.measure.clusters.Path", lambda path: tmp_path / "missing")
+    monkeypatch.setattr("scripts.measure.meters.Path", lambda path: tmp_path / "missing")
     with pytest.raises(click.ClickException, match="needs Linux"):
         require_proc()

@@ -20,10 +20,9 @@ import click
 
 import paxoskv
 from paxoskv.launcher.ports import LOOPBACK, Ports
+from scripts.cluster import NODES, Cluster, cluster, free_base, http_endpoint, wait_for
 from scripts.deploy.files import BUILD, DEPLOY, header_blocks, record
-from scripts.etcd.servers import NODES, endpoint_of, wait_for
 from scripts.etcd.tools import program
-from scripts.measure.clusters import Cluster, cluster, free_base
 
 RULES = "alerts.yml"
 INTERVAL_S = 15
@@ -45,7 +44,7 @@ def run() -> None:
     BUILD.mkdir(parents=True, exist_ok=True)
     base_port = free_base(len(NODES))
     with (
-        cluster(MEMORY if MEMORY.is_dir() else BUILD, len(NODES), "--tls", base_port=base_port) as made,
+        cluster(MEMORY if MEMORY.is_dir() else BUILD, "--tls", base_port=base_port) as made,
         _prometheus(server, _configuration(rules, made, base_port)) as url,
     ):
         wait_for("a scrape of every node", lambda: len(_query(url, "up == 1")) == len(NODES), 120)
@@ -66,7 +65,7 @@ def run() -> None:
 def _configuration(rules: str, made: Cluster, base_port: int) -> str:
     """Return the example from the header of the rules, with this cluster's CA and addresses."""
     (example,) = header_blocks(rules)
-    targets = json.dumps([endpoint_of(node, base_port) for node in NODES])
+    targets = json.dumps([http_endpoint(node, base_port) for node in NODES])
     example, replaced = re.subn(r"targets: \[.*?\]", f"targets: {targets}", example)
     assert replaced == 1, "only this cluster may be scraped"
     example = example.replace("/etc/prometheus/paxoskv-ca.pem", json.dumps(str(made.directory / "certs/ca.pem")))

@@ -8,9 +8,9 @@ import shutil
 import sys
 from pathlib import Path
 
+from scripts.cluster import paxoskv
 from scripts.etcd.run import Outcomes, Run
 from scripts.etcd.tools import HERE, compile_go, etcd_source, output, program, write_script
-from scripts.measure.clusters import paxoskv
 
 V3_TESTS = "^Test(CtlV3|V3)"
 """The others test the v2 API, and the flags, files and proxies of the program etcd."""

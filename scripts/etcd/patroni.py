@@ -24,10 +24,10 @@ from string import Template
 
 import click
 
+from scripts.cluster import NODES, Cluster, free_base, http_endpoint, wait_for
 from scripts.etcd.run import Outcomes, Run
-from scripts.etcd.servers import NODES, call, endpoint_of, servers, wait_for
+from scripts.etcd.servers import call, servers
 from scripts.etcd.tools import HERE, Missing, python_with
-from scripts.measure.clusters import Cluster, free_base
 
 TTL_S = 20
 """The life of the leader key: the least that Patroni allows."""
@@ -50,7 +50,7 @@ class Database:
         self._directory.mkdir(0o700)
         configuration = Template((HERE / "patroni.yml").read_text()).substitute(
             name=self.name,
-            endpoints=",".join(endpoint_of(node, base_port) for node in NODES),
+            endpoints=",".join(http_endpoint(node, base_port) for node in NODES),
             port=self._port,
             api_port=self._port + 10,
             programs=self._programs,
@@ -188,19 +188,19 @@ def _steps(trial: Trial, cluster: Cluster | None, base_port: int) -> Iterator[st
     yield "kill the leader of paxoskv"
     leader = cluster.verb("status")["leader"]
     others = [node for node in NODES if node != leader]
-    with trial.no_failover(endpoint_of(others[0], base_port)):
+    with trial.no_failover(http_endpoint(others[0], base_port)):
         cluster.verb("kill", str(leader))
     cluster.verb("start", str(leader))
 
     yield "kill and start the other nodes in turn, so that every Patroni has lost its node"
-    with trial.no_failover(endpoint_of(leader, base_port)):
+    with trial.no_failover(http_endpoint(leader, base_port)):
         for node in others:
             cluster.verb("kill", str(node))
             time.sleep(5)
             cluster.verb("start", str(node))
 
     yield "replace a node of paxoskv"
-    with trial.no_failover(endpoint_of(others[0], base_port)):
+    with trial.no_failover(http_endpoint(others[0], base_port)):
         cluster.verb("replace", str(leader))
 
     yield "kill the primary and the leader of paxoskv together"

@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import json
+import subprocess
 import tempfile
-import time
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
-from scripts.bench_etcd import etcd_cluster
+from paxoskv.launcher.ports import LOOPBACK, Ports
+from scripts.cluster import NODES, Cluster, cluster, http_endpoint, wait_for
 from scripts.etcd.tools import program
-from scripts.measure.clusters import Cluster, cluster, free_base
 
-T = TypeVar("T")
-NODES = (1, 2, 3)
 KINDS = ("paxoskv", "etcd")
 
 
@@ -41,24 +39,48 @@ class Servers:
 @contextmanager
 def servers(kind: str, parent: Path, base_port: int | None = None) -> Iterator[Servers]:
     """Run a new cluster of one of `KINDS` in a temporary directory below `parent`."""
-    base_port = base_port or free_base(len(NODES))
-    endpoints = [endpoint_of(node, base_port) for node in NODES]
     if kind == "paxoskv":
         with cluster(parent, base_port=base_port) as made:
-            yield Servers(endpoints, leader_of(endpoints), [row["pid"] for row in made.verb("status")["nodes"]], made)
-        return
-    program("etcd", "etcd-server")
-    ports = [base_port + offset + node for offset in (200, 100) for node in NODES]
-    with (
-        tempfile.TemporaryDirectory(prefix=".measure-", dir=parent) as directory,
-        etcd_cluster(len(NODES), Path(directory), ports) as (processes, _),
-    ):
-        yield Servers(endpoints, leader_of(endpoints), [process.pid for process in processes])
+            yield servers_of(made)
+    else:
+        ports = [base_port + offset + node for offset in (200, 100) for node in NODES] if base_port else []
+        with etcd_cluster(parent, program("etcd", "etcd-server"), len(NODES), ports) as running:
+            yield running
 
 
-def endpoint_of(node: int, base_port: int) -> str:
-    """Return the endpoint of a node of `paxoskv cluster up`."""
-    return f"127.0.0.1:{base_port + 200 + node}"
+def servers_of(made: Cluster) -> Servers:
+    """Wait until a cluster of paxoskv has a leader, and describe it."""
+    endpoints = [http_endpoint(node, made.base_port) for node in NODES]
+    return Servers(endpoints, leader_of(endpoints), [made.pid(node) for node in NODES], made)
+
+
+@contextmanager
+def etcd_cluster(parent: Path, binary: str, nodes: int, ports: Sequence[int] = ()) -> Iterator[Servers]:
+    """Run etcd with its defaults below `parent`, and wait for a leader. ports: those for clients, then for peers."""
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=".etcd-", dir=parent)))
+        reserved = Ports()
+        stack.callback(reserved.release)
+        addresses = [f"{LOOPBACK}:{port}" for port in ports or [reserved.take() for _ in range(2 * nodes)]]
+        clients, peers = addresses[:nodes], addresses[nodes:]
+        members = ",".join(f"n{index}=http://{peer}" for index, peer in enumerate(peers))
+        pids = []
+        for index, (client, peer) in enumerate(zip(clients, peers, strict=True)):
+            command = [binary, f"--name=n{index}", f"--data-dir={directory}/n{index}", f"--initial-cluster={members}"]
+            command += [f"--listen-client-urls=http://{client}", f"--advertise-client-urls=http://{client}"]
+            command += [f"--listen-peer-urls=http://{peer}", f"--initial-advertise-peer-urls=http://{peer}"]
+            log = stack.enter_context((directory / f"n{index}.log").open("wb"))
+            # Linux may share the processors among sessions, and every node of paxoskv has its own.
+            process = subprocess.Popen([*command, "--log-level=warn"], stdout=log, stderr=log, start_new_session=True)
+            stack.enter_context(process)
+            stack.callback(process.kill)
+            pids.append(process.pid)
+        try:
+            leader = leader_of(clients)
+        except click.ClickException as error:
+            logs = "\n".join(path.read_text(errors="replace")[-1_000:] for path in sorted(directory.glob("*.log")))
+            raise click.ClickException(f"{error.message}. etcd logged:\n{logs}") from None
+        yield Servers(clients, leader, pids)
 
 
 def leader_of(endpoints: list[str]) -> str:
@@ -78,17 +100,3 @@ def call(endpoint: str, method: str, *, token: str = "", **fields: object) -> An
     request = urllib.request.Request(f"http://{endpoint}/v3/{method}", json.dumps(fields).encode(), headers)
     with without_proxy.open(request, timeout=10) as answer:
         return json.load(answer)
-
-
-def wait_for(what: str, condition: Callable[[], T], within_s: float = 60) -> T:
-    """Return the first true result of `condition`. An OSError counts as false. Raises: ClickException."""
-    deadline = time.monotonic() + within_s
-    reason = ""
-    while time.monotonic() < deadline:
-        try:
-            if result := condition():
-                return result
-        except OSError as error:
-            reason = f"; last error: {error}"
-        time.sleep(0.2)
-    raise click.ClickException(f"waited {within_s:g} s in vain for {what}{reason}")

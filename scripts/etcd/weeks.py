@@ -29,12 +29,11 @@ import click
 
 from paxoskv.proof.testbed.shim.compiled import prepare
 from paxoskv.proof.testbed.shim.page import Page
-from paxoskv.storage.lockfile import holder
+from scripts.cluster import NODES, cluster, free_base, http_endpoint, wait_for
 from scripts.etcd import patroni
 from scripts.etcd.run import Outcomes, Run
-from scripts.etcd.servers import NODES, call, endpoint_of, wait_for
+from scripts.etcd.servers import call
 from scripts.etcd.tools import HERE, Missing, compile_go
-from scripts.measure.clusters import cluster, free_base
 
 DAYS = 21
 DAY_S = 24 * 3600
@@ -62,7 +61,7 @@ class Nodes:
         stack.callback(self._page.close)
         self._variables = shim.environment(self._page.path, run.directory)
         self.base_port = run.base_port or free_base(23)  # the databases use the ports from 11 to 23 above it
-        self.endpoints = [endpoint_of(node, self.base_port) for node in NODES]
+        self.endpoints = [http_endpoint(node, self.base_port) for node in NODES]
         with self._on_their_clock():
             self._cluster = stack.enter_context(cluster(run.directory, base_port=self.base_port))
         self._enable_authentication()
@@ -87,14 +86,10 @@ class Nodes:
 
     def restart(self, node: int, how: signal.Signals) -> str:
         """End a node with a signal and start it again. Return its endpoint."""
-        data = self._cluster.directory / f"node{node}"
-        if (pid := holder(data)) is None:
-            raise click.ClickException(f"node {node} has ended by itself")
-        os.kill(pid, how)
-        wait_for(f"the end of node {node}", lambda: holder(data) is None)
+        self._cluster.stop(node, signal_number=how)
         with self._on_their_clock():
             self._cluster.verb("start", str(node))
-        return endpoint_of(node, self.base_port)
+        return http_endpoint(node, self.base_port)
 
     def check_clocks(self) -> None:
         """Raises: ClickException unless every node has seen all the skipped time."""

@@ -1,4 +1,4 @@
-/* Slows down the monotonic clock of a process (LD_PRELOAD); see cost.py for the reason.
+/* Slows down the monotonic clock of a process (LD_PRELOAD); see meters.py for the reason.
  *
  * SLOW_CLOCK_FILE names a file of 8 bytes: the time in nanoseconds from which the clock runs slowly, or 0 for never.
  */

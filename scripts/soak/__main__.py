@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import click
 
-from scripts.measure.clusters import require_proc
+from scripts.measure.meters import require_proc
 from scripts.soak.app.run import app_command
 from scripts.soak.crowd import crowd_command
 

@@ -19,7 +19,7 @@ from paxoskv.etcd import messages as m, methods
 from paxoskv.grpc.protobuf import MASK_64
 from paxoskv.grpc.status import RpcError
 from paxoskv.node.peers.announcements import Announcements
-from scripts.bench_etcd import etcd_cluster, find_leader, stop
+from scripts.etcd.servers import etcd_cluster
 from tests.certificates import Certificates
 from tests.cluster.clusters import Cluster
 from tests.etcd.conftest import Etcd, dial
@@ -37,17 +37,18 @@ async def start_etcd(request, tmp_path_factory, ports):
     async def start(count=1):
         directory = tmp_path_factory.mktemp("source")
         if request.param == "etcd":
-            processes, http = stack.enter_context(etcd_cluster(count, directory, ports.take(2 * count)))
-            await find_leader(http, directory)
+            taken = ports.take(2 * count)
+            source = await asyncio.to_thread(stack.enter_context, etcd_cluster(directory, "etcd", count, taken))
+            http, pids = taken[:count], source.pids
         else:
             cluster, http = Cluster(directory, ports, count), ports.take(count)
             for node, port in zip(cluster, http, strict=True):
                 node.flags += ["--listen-http", f"127.0.0.1:{port}"]
             await stack.enter_async_context(cluster)
-            processes = [node.process for node in cluster]
+            pids = [node.process.pid for node in cluster]
         etcd = Etcd(await stack.enter_async_context(await dial(f"127.0.0.1:{http[-1]}")))
         etcd.addresses = ",".join(f"http://127.0.0.1:{port}" for port in http)
-        etcd.pids = [process.pid for process in processes]
+        etcd.pids = pids
         stack.callback(lambda: [os.kill(pid, signal.SIGCONT) for pid in etcd.pids])
         return etcd
 
@@ -252,7 +253,7 @@ async def test_tls_and_a_password(kind, target, tmp_path_factory, ports, monkeyp
             line = ["etcd", "--listen-client-urls", url, "--advertise-client-urls", url, "--trusted-ca-file", ca]
             line += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster"]
             line += [f"default={peer}", "--cert-file", node["cert"], "--key-file", node["key"]]
-            stack.callback(stop, await asyncio.to_thread(Popen, line, cwd=directory))
+            stack.callback(stack.enter_context(await asyncio.to_thread(Popen, line, cwd=directory)).kill)
         etcd = Etcd(await stack.enter_async_context(await eventually(dialled, 30)))
         await etcd.put(b"secret")
         await etcd(methods.USER_ADD, "root", "open sesame", m.UserAddOptions())

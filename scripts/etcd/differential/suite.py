@@ -14,13 +14,13 @@ import click
 from paxoskv.etcd import messages as m, methods
 from paxoskv.grpc.client import connect
 from paxoskv.grpc.status import RpcError
-from scripts.bench_etcd import HOST, etcd_cluster
+from paxoskv.launcher.ports import LOOPBACK
 from scripts.etcd.differential.allowed import explanation
 from scripts.etcd.differential.comparison import Case
 from scripts.etcd.differential.generator import ROOT, Generator, Step, Watching
 from scripts.etcd.differential.server import Server
 from scripts.etcd.run import Outcomes, Run
-from scripts.etcd.servers import leader_of
+from scripts.etcd.servers import etcd_cluster
 from scripts.etcd.tools import Missing, output
 
 VERSION_MIN = (3, 5, 30)
@@ -37,9 +37,9 @@ _READS = {
 
 def suite(run: Run) -> Outcomes:
     """Run each seed with and without authentication. REFERENCE_ETCD is the path of etcd. Raises: Missing."""
-    with etcd_cluster(1, run.directory, binary=_binary()) as (_, (port,)), run.servers() as servers:
-        leader_of([f"{HOST}:{port}"])
-        return asyncio.run(_run_all(run, port, int(servers.follower.rpartition(":")[2])))
+    with etcd_cluster(run.directory, _binary(), nodes=1) as etcd, run.servers() as servers:
+        ports = (int(endpoint.rpartition(":")[2]) for endpoint in (etcd.leader, servers.follower))
+        return asyncio.run(_run_all(run, *ports))
 
 
 def _binary() -> str:
@@ -56,7 +56,7 @@ def _binary() -> str:
 
 async def _run_all(run: Run, etcd_port: int, paxoskv_port: int) -> Outcomes:
     outcomes: Outcomes = {}
-    async with await connect(HOST, etcd_port) as etcd, await connect(HOST, paxoskv_port) as paxoskv:
+    async with await connect(LOOPBACK, etcd_port) as etcd, await connect(LOOPBACK, paxoskv_port) as paxoskv:
         pair = Pair(Server(etcd), Server(paxoskv), run.log)
         for seed in range(SEEDS):
             for has_auth in (False, True):

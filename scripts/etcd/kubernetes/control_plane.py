@@ -12,11 +12,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from scripts.cluster import paxoskv, wait_for
 from scripts.etcd.kubernetes.api import Api, Object, expect
 from scripts.etcd.run import Run
-from scripts.etcd.servers import wait_for
 from scripts.etcd.tools import Missing
-from scripts.measure.clusters import paxoskv
 
 FOLDER_VARIABLE = "KUBERNETES_BIN"
 API_SERVER = "kube-apiserver"

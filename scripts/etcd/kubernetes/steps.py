@@ -13,6 +13,7 @@ from functools import partial
 
 import click
 
+from scripts.cluster import free_base, wait_for
 from scripts.etcd.kubernetes.api import (
     CONFIG_MAP,
     DEPLOYMENT,
@@ -29,9 +30,8 @@ from scripts.etcd.kubernetes.control_plane import COMPACTION_INTERVAL_S, Control
 from scripts.etcd.kubernetes.store import SPARE, Store, store
 from scripts.etcd.kubernetes.traffic import KINDS, Writers, undisturbed
 from scripts.etcd.run import Outcomes, Run
-from scripts.etcd.servers import servers, wait_for
+from scripts.etcd.servers import servers
 from scripts.etcd.tools import HERE, Missing, program
-from scripts.measure.clusters import free_base
 
 MANIFEST = HERE.parents[1] / "deploy/kubernetes.yaml"
 API_PORT_OFFSETS = (11, 12)
@@ -141,7 +141,7 @@ def manifest(plane: ControlPlane, _: Store) -> None:
 def kill_leader(plane: ControlPlane, nodes: Store) -> None:
     """The leader crashes, and returns later."""
     with undisturbed(plane, nodes) as writers:
-        nodes.stop(nodes.leader())
+        nodes.stop(nodes.cluster.leader())
         writers.await_writes()
         nodes.start()
         deployments(plane, nodes)
@@ -150,7 +150,7 @@ def kill_leader(plane: ControlPlane, nodes: Store) -> None:
 def restart_in_turn(plane: ControlPlane, nodes: Store) -> None:
     """The nodes are restarted as for an upgrade. No request may fail."""
     with undisturbed(plane, nodes) as writers:
-        for node in nodes.nodes():
+        for node in nodes.cluster.nodes():
             nodes.stop(node, signal_number=signal.SIGTERM)
             nodes.start()
             writers.await_writes()
@@ -167,9 +167,9 @@ def restart_at_once(plane: ControlPlane, nodes: Store) -> None:
 def replace_member(plane: ControlPlane, nodes: Store) -> None:
     """The leader is replaced. Then another node stops, so that the quorum needs the new member."""
     with undisturbed(plane, nodes) as writers:
-        nodes.cluster.verb("replace", str(nodes.leader()))
+        nodes.cluster.verb("replace", str(nodes.cluster.leader()))
         writers.await_writes()
-        nodes.stop(next(node for node in nodes.nodes() if node != SPARE), signal_number=signal.SIGTERM)
+        nodes.stop(next(node for node in nodes.cluster.nodes() if node != SPARE), signal_number=signal.SIGTERM)
         deployments(plane, nodes)
         nodes.start()
 
@@ -178,7 +178,7 @@ def compaction(_: ControlPlane, nodes: Store) -> None:
     """The API servers compact the history, which is too short for the store's own compaction."""
 
     def is_compacted() -> bool:
-        return all(row["compacted_revision"] > 1 for row in nodes.status()["nodes"])
+        return all(row["compacted_revision"] > 1 for row in nodes.cluster.status()["nodes"])
 
     wait_for("a compaction", is_compacted, 4 * COMPACTION_INTERVAL_S)
 

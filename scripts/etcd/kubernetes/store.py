@@ -6,18 +6,13 @@ import json
 import signal
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any, NamedTuple
 
-import click
-
-from paxoskv.cli.local import layout, processes
-from paxoskv.launcher import detached
+from scripts.cluster import NODES, Cluster, cluster, http_endpoint, paxoskv, wait_for
 from scripts.etcd.kubernetes.api import expect
 from scripts.etcd.run import Run
-from scripts.etcd.servers import NODES, endpoint_of, wait_for
 from scripts.etcd.tools import program
-from scripts.measure.clusters import Cluster, cluster, paxoskv
 
 USER = "kube-apiserver"
 SPARE = len(NODES) + 1
@@ -38,8 +33,8 @@ class Period(NamedTuple):
 class Store:
     """The cluster. It records when a request had a reason to fail."""
 
-    def __init__(self, run: Run, running: Cluster, base_port: int) -> None:
-        self._run, self.cluster, self._base_port = run, running, base_port
+    def __init__(self, run: Run, running: Cluster) -> None:
+        self._run, self.cluster = run, running
         self.kills: list[Period] = []
         self.outages: list[Period] = []
         """The times without a quorum."""
@@ -60,36 +55,16 @@ class Store:
     def etcdctl(self, *arguments: str, certified: bool = True) -> Any:
         """Ask the leader, with the API servers' certificate or with none. Raises: ClickException."""
         authority, *certificate = self._files(USER, "--cacert", "--cert", "--key")
-        flags = [f"--endpoints={self._url(self.leader())}", "--write-out=json", "--dial-timeout=10s", authority]
+        flags = [f"--endpoints={self._url(self.cluster.leader())}", "--write-out=json", "--dial-timeout=10s", authority]
         flags += certificate if certified else []
         succeeded, printed = self._run.execute(program("etcdctl", "etcd-client"), *flags, *arguments, within_s=60)
         expect(f"etcdctl succeeds exactly if it has a certificate ({printed.strip()})", succeeded, certified)
         return json.loads(printed) if succeeded else None
 
-    def status(self) -> dict[str, Any]:
-        """Wait until a node leads, and return the status. On a busy machine the command gives up too early."""
-
-        def ask() -> dict[str, Any]:
-            with suppress(click.ClickException):
-                return self.cluster.verb("status")
-            return {}
-
-        return wait_for("a leader in `paxoskv cluster status`", ask)
-
-    def leader(self) -> int:
-        """Return the node that leads."""
-        return int(self.status()["leader"])
-
-    def nodes(self) -> list[int]:
-        """Return the members."""
-        return list(layout.read(self.cluster.directory).nodes)
-
     def stop(self, *nodes: int, signal_number: int = signal.SIGKILL) -> None:
         """Signal nodes, and wait for their end. The command line would take too long to tell the moment of a kill."""
-        files, began_s = layout.read(self.cluster.directory), time.time()
-        for node in nodes:
-            detached.send(files.data(node), signal_number)
-        expect("the nodes that did not stop", processes.wait_gone(files, nodes, 60), [])
+        began_s = time.time()
+        self.cluster.stop(*nodes, signal_number=signal_number)
         if signal_number == signal.SIGKILL:
             # An API server can still send a request until it has noticed that the connection is closed.
             self.kills.append(Period(began_s, time.time() + 0.5))
@@ -97,17 +72,17 @@ class Store:
     def start(self) -> None:
         """Start the stopped nodes, and wait until all are healthy."""
         self.cluster.verb("up", "--detach")
-        wait_for("healthy nodes", lambda: all(row["healthy"] for row in self.status()["nodes"]))
+        wait_for("healthy nodes", lambda: all(row["healthy"] for row in self.cluster.status()["nodes"]))
 
     def crash(self) -> None:
         """Kill all nodes at once, and start them again."""
         began_s = time.time()
-        self.stop(*self.nodes())
+        self.stop(*self.cluster.nodes())
         self.cluster.verb("up", "--detach")
         self.outages.append(Period(began_s, time.time()))
 
     def _url(self, node: int) -> str:
-        return f"https://{endpoint_of(node, self._base_port)}"
+        return f"https://{http_endpoint(node, self.cluster.base_port)}"
 
     def _files(self, user: str, *flags: str) -> list[str]:
         names = "ca.pem", f"client-{user}.pem", f"client-{user}.key"
@@ -117,9 +92,9 @@ class Store:
 @contextmanager
 def store(run: Run, base_port: int) -> Iterator[Store]:
     """Run a new cluster, and add the logs of its nodes to the log of the run."""
-    with cluster(run.directory, len(NODES), "--tls", base_port=base_port) as running:
+    with cluster(run.directory, "--tls", base_port=base_port) as running:
         try:
-            yield Store(run, running, base_port)
+            yield Store(run, running)
         finally:
             for path in sorted(running.directory.glob("*.log")):
                 print(f"{path.name}:\n{path.read_text()}", file=run.log, flush=True)

@@ -16,10 +16,10 @@ from typing import NamedTuple
 
 import click
 
+from scripts.cluster import wait_for
 from scripts.etcd.kubernetes.api import CONFIG_MAP, EVENT, WIDGET, Api, Kind, Object, expect, versions
 from scripts.etcd.kubernetes.control_plane import ControlPlane
 from scripts.etcd.kubernetes.store import Period, Store
-from scripts.etcd.servers import wait_for
 
 KINDS = (CONFIG_MAP, EVENT, WIDGET)
 BROKEN_CONNECTION = re.compile("error reading from server|connection reset by peer|broken pipe")

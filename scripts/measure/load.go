@@ -1,4 +1,4 @@
-// Load puts a closed-loop load on a server of etcd's v3 API and prints the result as one JSON document.
+// Load puts a closed-loop load on servers of etcd's v3 API. It has the flags and the dialogue of load.py.
 // Any failed call or wrong answer ends it with exit code 1.
 package main
 
@@ -12,33 +12,34 @@ import (
 	"math/rand"
 	"os"
 	"sort"
-	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
 )
 
 var (
-	endpoint    = flag.String("endpoint", "", "HOST:PORT of the server")
-	op          = flag.String("op", "put", "put, get, range, txn, lease, grant or watch")
+	endpoints   = flag.String("endpoints", "", "HOST:PORT, with commas; each client sends to them in turn")
+	op          = flag.String("op", "put", "put, get, range, txn, lease or watch")
 	clients     = flag.Int("clients", 64, "goroutines, each with one call at a time")
-	connections = flag.Int("connections", 8, "connections that the goroutines share")
-	seconds     = flag.Float64("seconds", 4, "duration of the load")
+	connections = flag.Int("connections", 8, "clients of etcd that the goroutines share")
 	valueSize   = flag.Int("value-size", 256, "bytes of a value")
 	keys        = flag.Int("keys", 10000, "number of keys; a range reads all of them")
-	watchers    = flag.Int("watchers", 100, "with -op watch: watches, each of which receives every put")
-	pids        = flag.String("pids", "", "processes of the servers, with commas, whose processor time is reported")
 
 	ctx   = context.Background()
 	value string
 )
 
-const prefix = "load/"
+const (
+	prefix   = "load/"
+	watchers = 100
+	patience = 300 * time.Second
+)
 
 var operations = map[string]func(c *clientv3.Client, number int) error{
-	"put": put, "get": get, "range": getRange, "txn": txn, "lease": lease, "grant": grant, "watch": put,
+	"put": put, "get": get, "range": getRange, "txn": txn, "lease": lease, "watch": put,
 }
 
 func key(number int) string { return fmt.Sprintf("%s%08d", prefix, number%*keys) }
@@ -76,21 +77,8 @@ func txn(c *clientv3.Client, number int) error {
 	return err
 }
 
-// lease grants a lease, attaches a key and revokes the lease. The three calls count as one operation.
-func lease(c *clientv3.Client, number int) error {
-	granted, err := c.Grant(ctx, 60)
-	if err != nil {
-		return err
-	}
-	if _, err = c.Put(ctx, key(number), value, clientv3.WithLease(granted.ID)); err != nil {
-		return err
-	}
-	_, err = c.Revoke(ctx, granted.ID)
-	return err
-}
-
-// grant grants a lease and revokes it, as `paxoskv bench --op lease` does.
-func grant(c *clientv3.Client, _ int) error {
+// lease grants a lease and revokes it.
+func lease(c *clientv3.Client, _ int) error {
 	granted, err := c.Grant(ctx, 60)
 	if err == nil {
 		_, err = c.Revoke(ctx, granted.ID)
@@ -102,7 +90,7 @@ func grant(c *clientv3.Client, _ int) error {
 func watch(pool []*clientv3.Client) func(puts int) {
 	const last = prefix + "last"
 	counts := make(chan int)
-	for i := 0; i < *watchers; i++ {
+	for i := 0; i < watchers; i++ {
 		changes := pool[i%len(pool)].Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 		<-changes
 		go func() {
@@ -112,9 +100,10 @@ func watch(pool []*clientv3.Client) func(puts int) {
 				for _, event := range change.Events {
 					if string(event.Kv.Key) == last {
 						counts <- count
-						return
+						count = 0
+					} else {
+						count++
 					}
-					count++
 				}
 			}
 			log.Fatal("a watch ended early")
@@ -123,7 +112,7 @@ func watch(pool []*clientv3.Client) func(puts int) {
 	return func(puts int) {
 		_, err := pool[0].Put(ctx, last, "")
 		check(err)
-		for i := 0; i < *watchers; i++ {
+		for i := 0; i < watchers; i++ {
 			if count := <-counts; count != puts {
 				log.Fatalf("a watcher received %d events for %d puts", count, puts)
 			}
@@ -149,28 +138,13 @@ func inParallel(pool []*clientv3.Client, count int, work func(c *clientv3.Client
 	group.Wait()
 }
 
-// processorSeconds returns the user and kernel time of the processes so far. Linux counts it in hundredths.
-func processorSeconds(pids string) (total float64) {
-	for _, pid := range strings.Fields(strings.ReplaceAll(pids, ",", " ")) {
-		stat, err := os.ReadFile("/proc/" + pid + "/stat")
-		check(err)
-		afterName := string(stat[strings.LastIndex(string(stat), ")")+1:])
-		for _, field := range strings.Fields(afterName)[11:13] {
-			ticks, err := strconv.ParseFloat(field, 64)
-			check(err)
-			total += ticks / 100
-		}
-	}
-	return total
-}
-
 // prepare opens the connections, and writes the keys that the load will read.
 func prepare() (pool []*clientv3.Client) {
 	noise := make([]byte, *valueSize)
 	rand.Read(noise)
 	value = string(noise)
 	for i := 0; i < *connections; i++ {
-		c, err := clientv3.New(clientv3.Config{Endpoints: []string{*endpoint}})
+		c, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(*endpoints, ",")})
 		check(err)
 		check(put(c, 0))
 		pool = append(pool, c)
@@ -186,13 +160,13 @@ func prepare() (pool []*clientv3.Client) {
 	return pool
 }
 
-// run returns the latency of every operation in milliseconds.
-func run(pool []*clientv3.Client) (latencies []float64) {
+// turn works until the seconds or the calls are used up, and returns the latency of every call in milliseconds.
+func turn(pool []*clientv3.Client, seconds float64, calls int64) (latencies []float64) {
 	var lock sync.Mutex
 	began := time.Now()
 	inParallel(pool, *clients, func(c *clientv3.Client, _ int) {
 		var own []float64
-		for len(own) == 0 || time.Since(began).Seconds() < *seconds {
+		for (len(own) == 0 || time.Since(began).Seconds() < seconds) && atomic.AddInt64(&calls, -1) >= 0 {
 			asked := time.Now()
 			check(operations[*op](c, rand.Intn(*keys)))
 			own = append(own, time.Since(asked).Seconds()*1e3)
@@ -204,31 +178,42 @@ func run(pool []*clientv3.Client) (latencies []float64) {
 	return latencies
 }
 
+// giveUpAfter ends the program unless its result is stopped in time. The client waits for ever for a dead server.
+func giveUpAfter(limit time.Duration) *time.Timer {
+	return time.AfterFunc(limit, func() { log.Fatal("the server does not answer") })
+}
+
 func main() {
 	flag.Parse()
-	if *endpoint == "" || operations[*op] == nil || *clients < 1 || *connections < 1 || *keys < 1 || *valueSize < 0 {
+	if *endpoints == "" || operations[*op] == nil || *clients < 1 || *connections < 1 || *keys < 1 || *valueSize < 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
-	// The client waits for ever for a server that is away.
-	time.AfterFunc(time.Duration(*seconds+120)*time.Second, func() { log.Fatal("the server does not answer") })
+	timer := giveUpAfter(patience)
 	pool := prepare()
 	awaitWatchers, opsPerCall := func(int) {}, 1
 	if *op == "watch" {
-		awaitWatchers, opsPerCall = watch(pool), *watchers
+		awaitWatchers, opsPerCall = watch(pool), watchers
 	}
-	began, serversBefore, ownBefore := time.Now(), processorSeconds(*pids), processorSeconds("self")
-	latencies := run(pool)
-	awaitWatchers(len(latencies))
-	elapsed, servers, own := time.Since(began), processorSeconds(*pids), processorSeconds("self")
-	sort.Float64s(latencies)
-	ops := float64(len(latencies) * opsPerCall)
-	check(json.NewEncoder(os.Stdout).Encode(map[string]float64{
-		"ops":              ops,
-		"ops_per_s":        ops / elapsed.Seconds(),
-		"p50_ms":           latencies[len(latencies)/2],
-		"p99_ms":           latencies[len(latencies)*99/100],
-		"server_us_per_op": (servers - serversBefore) * 1e6 / ops,
-		"client_us_per_op": (own - ownBefore) * 1e6 / ops,
-	}))
+	fmt.Println("ready")
+	for {
+		timer.Stop()
+		var seconds float64
+		var calls int64
+		if _, err := fmt.Scan(&seconds, &calls); err != nil {
+			return
+		}
+		timer = giveUpAfter(time.Duration(seconds)*time.Second + patience)
+		began := time.Now()
+		latencies := turn(pool, seconds, calls)
+		awaitWatchers(len(latencies))
+		elapsed := time.Since(began)
+		sort.Float64s(latencies)
+		check(json.NewEncoder(os.Stdout).Encode(map[string]float64{
+			"ops":     float64(len(latencies) * opsPerCall),
+			"seconds": elapsed.Seconds(),
+			"p50_ms":  latencies[len(latencies)/2],
+			"p99_ms":  latencies[len(latencies)*99/100],
+		}))
+	}
 }

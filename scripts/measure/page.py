@@ -1,0 +1,154 @@
+"""Turns results into Markdown, and puts it into docs/speed.md and the README."""
+
+from __future__ import annotations
+
+import os
+import platform
+import re
+import sqlite3
+import textwrap
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+import click
+import msgspec
+
+from scripts.etcd.tools import output
+from scripts.measure.chart import chart
+from scripts.measure.loads import COMPARISONS
+from scripts.measure.results import OURS, Results, Spread, Table, rounded
+from scripts.measure.rigs import Work
+
+ROOT = Path(__file__).resolve().parents[2]
+RESULTS = Path("scripts/measure/results.json")
+HEADINGS = {
+    "etcd": "The same program against both",
+    "compare": "Each with its own client",
+    "bare": "Beside a bare pipeline",
+    "recovery": "Failover and start",
+    "size": "A large state",
+}
+"""The section of the page that shows each command's table."""
+LIMIT_ROWS = {"compare": "put:64:256 put:1000:256 put:64:10000 get:64:256", "etcd": "put:64:256"}
+TIMED = {"ops_per_s": "per second", "servers": "µs each"}
+COUNTED = {"servers": "servers' instructions", "leader": "leader's", "client": "client's"}
+CLAIM = re.compile(r"^With three nodes and the load on .*?\n\n", re.MULTILINE | re.DOTALL)
+LINE_WIDTH = 120
+
+
+def markdown(table: Table) -> str:
+    """Return a table for people. If it has several rivals, there is one table for each."""
+    return "\n".join(_beside(table, rival) for rival in table.rivals) or _beside(table, None)
+
+
+def machine(seconds: float) -> dict[str, str]:
+    """Describe this machine and this checkout, before a run whose turns take `seconds`."""
+    processor = re.search(r"^model name\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    return {
+        "processor": processor[1] if processor else platform.machine(),
+        "cores": str(len(os.sched_getaffinity(0))),
+        "memory": f"{os.sysconf('SC_PHYS_PAGES') * os.sysconf('SC_PAGE_SIZE') / 2**30:.0f} GiB",
+        "system": platform.freedesktop_os_release()["PRETTY_NAME"],
+        "software": f"Python {platform.python_version()}, SQLite {sqlite3.sqlite_version}",
+        "commit": output("git", "-C", ROOT, "rev-parse", "--short=8", "HEAD").strip(),
+        "load average before the run": f"{os.getloadavg()[0]:.1f}",
+        "length of a turn": f"{seconds:g} s",
+    }
+
+
+def read(path: Path) -> Results:
+    """Return stored results. Raises: ClickException."""
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=Results)
+    except (OSError, msgspec.DecodeError) as error:
+        raise click.ClickException(f"cannot read the results in {path}: {error}") from None
+
+
+def store(results: Results, path: Path) -> None:
+    """Write results, with one line for each round."""
+    text = msgspec.json.format(msgspec.json.encode(results), indent=1).decode()
+    text = re.sub(r"\{[^{}\[\]]*\}", lambda innermost: " ".join(innermost[0].split()), text)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text + "\n", encoding="utf-8")
+
+
+def files(results: Results, root: Path) -> dict[Path, str]:
+    """Return the page, its chart and the README as they read with these results. Raises: ClickException."""
+    tables = {HEADINGS[name]: markdown(table) for name, table in results.tables.items()}
+    tables["The machine"] = _table(["", ""], results.machine.items())
+    tables["Where the limit is"] = _limit(results)
+    page, readme = root / "docs/speed.md", root / "README.md"
+    text = page.read_text(encoding="utf-8")
+    for heading, table in tables.items():
+        # The first table of the section: all lines before it start with neither "|" nor "#".
+        pattern = re.compile(rf"^## {heading}\n(?:(?![|#]).*\n)*((?:\|.*\n)+)", re.MULTILINE)
+        text = _replaced(text, pattern, 1, table, f"a table under the heading {heading!r} of {page}")
+    claimed = _replaced(readme.read_text(encoding="utf-8"), CLAIM, 0, _claim(results), f"the claim in {readme}")
+    picture = chart({heading: results.tables[name] for name, heading in HEADINGS.items() if name in COMPARISONS})
+    return {page: text, page.with_suffix(".svg"): picture, readme: claimed}
+
+
+def _replaced(text: str, pattern: re.Pattern[str], group: int, new: str, what: str) -> str:
+    if (found := pattern.search(text)) is None:
+        raise click.ClickException(f"cannot find {what}")
+    return text[: found.start(group)] + new + text[found.end(group) :]
+
+
+def _beside(table: Table, rival: str | None) -> str:
+    is_load = all("value" not in turns[OURS][0] for turns in table.rows.values())
+    figures = {"value": ""} if not is_load else COUNTED if table.counts_instructions else TIMED
+    rounds = len(next(iter(table.rows.values()))[OURS])
+    head = [f"{rounds} round{'s' * (rounds > 1)}" if is_load else ""]
+    for title in figures.values():
+        head += [f"{OURS}, {title}" if title else OURS, *([table.labels[rival], "ratio"] if rival else [])]
+    lines = []
+    for row in table.rows:
+        line = [Work.parse(row).title() if is_load else row]
+        for figure in figures:
+            ours = table.spread(row, OURS, figure)
+            if rival and (ratio := table.ratio(row, rival, figure)):
+                line += [rounded(ours.median), rounded(table.spread(row, rival, figure).median), _ratio(ratio)]
+            else:
+                line += [f"{rounded(ours.median)} ({rounded(ours.least)} to {rounded(ours.most)})"]
+                line += ["", ""] if rival else []
+        lines.append(line)
+    return _table(head, lines)
+
+
+def _ratio(ratio: Spread) -> str:
+    return f"**{ratio.median:.2f}** ({ratio.least:.2f} to {ratio.most:.2f})"
+
+
+def _limit(results: Results) -> str:
+    """Return the rates at which the leader would use one whole core."""
+    lines = []
+    for name, row in ((name, row) for name, rows in LIMIT_ROWS.items() for row in rows.split()):
+        leader_us = results.tables[name].spread(row, OURS, "leader").median
+        title = Work.parse(row).title() + (", etcd's API" if name == "etcd" else "")
+        lines.append([title, rounded(leader_us), rounded(1e6 / leader_us, digits=2)])
+    return _table(["", "leader's µs each", "top rate per second"], lines)
+
+
+def _claim(results: Results) -> str:
+    table = results.tables["compare"]
+
+    def times(row: str) -> str:
+        ratio = table.ratio(row, "etcd", "ops_per_s")
+        assert ratio is not None, "both sides have a rate in every row"
+        return f"{ratio.median:.1f} times"
+
+    text = (
+        f"With three nodes and the load on {results.machine['cores']} cores, 64 clients [got](docs/speed.md)"
+        f" {times('put:64:256')} the writes and {times('get:64:256')} the reads of {table.labels['etcd']}, and one"
+        f" client got {times('put:1:256')} the writes. A node uses about one core, so etcd can be"
+        " [faster](docs/speed.md#where-the-limit-is) on large machines."
+    )
+    return textwrap.fill(text, LINE_WIDTH, break_on_hyphens=False) + "\n\n"
+
+
+def _table(head: Sequence[str], lines: Iterable[Sequence[str]]) -> str:
+    """Return a Markdown table whose columns are aligned, so that it reads well in a terminal too."""
+    rows = [head, *lines]
+    widths = [max(3, *map(len, column)) for column in zip(*rows, strict=True)]
+    rows.insert(1, ["-" * width for width in widths])
+    return "".join(f"| {' | '.join(map(str.ljust, row, widths))} |\n" for row in rows)

@@ -1,0 +1,77 @@
+"""What a measurement yields: the figures of every turn. Medians and ratios are derived from them."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+OURS = "paxoskv"
+Figures = dict[str, float]
+Turns = dict[str, list[Figures]]
+"""The figures of each round, by who was measured."""
+
+
+class Spread(NamedTuple):
+    """The median and the range of several rounds."""
+
+    median: float
+    least: float
+    most: float
+
+    @classmethod
+    def of(cls, numbers: Sequence[float]) -> Spread:
+        """Summarize rounds."""
+        return cls(statistics.median(numbers), min(numbers), max(numbers))
+
+
+class Table(msgspec.Struct):
+    """One table of the page. labels: what to call each side in a heading. rows: by their names."""
+
+    labels: dict[str, str]
+    rows: dict[str, Turns] = {}
+    counts_instructions: bool = False
+
+    @property
+    def rivals(self) -> list[str]:
+        """The sides that paxoskv is compared with."""
+        return [side for side in self.labels if side != OURS]
+
+    def spread(self, row: str, side: str, figure: str) -> Spread:
+        """Return a figure of one side."""
+        return Spread.of([turn[figure] for turn in self.rows[row][side]])
+
+    def ratio(self, row: str, rival: str, figure: str) -> Spread | None:
+        """Return paxoskv's figure over a rival's, round by round. None if the rival has no such figure."""
+        pairs = zip(self.rows[row][OURS], self.rows[row].get(rival, ()), strict=False)
+        ratios = [ours[figure] / theirs[figure] for ours, theirs in pairs if theirs[figure]]
+        return Spread.of(ratios) if ratios else None
+
+    def document(self) -> dict[str, Any]:
+        """Return the table for programs: each row has its spreads by side, its ratios by rival, and its turns."""
+        rows = {}
+        for row, turns in self.rows.items():
+            figures = turns[OURS][0]
+            spreads = {side: {one: self.spread(row, side, one)._asdict() for one in figures} for side in turns}
+            ratios = {
+                rival: {one: ratio._asdict() for one in figures if (ratio := self.ratio(row, rival, one))}
+                for rival in self.rivals
+            }
+            rows[row] = {**spreads, "ratio": ratios, "turns": turns}
+        return {"labels": self.labels, "counts_instructions": self.counts_instructions, "rows": rows}
+
+
+class Results(msgspec.Struct):
+    """All that the page shows. machine: facts about the run, by their names. tables: by their commands."""
+
+    machine: dict[str, str] = {}
+    tables: dict[str, Table] = {}
+
+
+def rounded(number: float, digits: int = 3) -> str:
+    """Return a number with this many significant digits, and with commas."""
+    places = digits - 1 - math.floor(math.log10(number)) if number > 0 else 0
+    return f"{round(number, places):,.{max(0, places)}f}"
