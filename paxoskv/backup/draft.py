@@ -60,7 +60,7 @@ class Draft:
         self._overwrite = overwrite
         self._draft = path.with_name(path.name + SUFFIX)
         self._lock: int | None = None
-        self._row = Unframer(takes_large=True)
+        self._row = Unframer(takes_large=True, takes_crc=True)
         self._reading = Reading()
         self._leases = 0
         self._is_newer = False

@@ -1,7 +1,7 @@
 """Checkpoints: copies of the whole state on disk, which allow the journal to be trimmed (P15, P16).
 
     directory/checkpoint        the newest one
-    directory/checkpoint.old    the previous one, used if the newest is damaged
+    directory/checkpoint.old    the previous one, used if the newest is damaged; a large one makes room for the next
     directory/checkpoint.new    being written; removed at startup
     directory/checkpoint.fetched     being received from a peer; removed at startup
     directory/checkpoint.copy        being written for export; removed at startup
@@ -17,6 +17,8 @@ import asyncio
 import logging
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 
+from zlib_ng.zlib_ng import crc32
+
 from paxoskv.paxos.ballot import Slot
 from paxoskv.storage.folder import Folder, HeldFile, Unreadable
 from paxoskv.storage.pieces import HEAD_BYTES, Framer, Head, LargePiece, PiecesDamaged, Unframer, head_of
@@ -26,6 +28,9 @@ DRAFT, FETCHED, COPY = "checkpoint.new", "checkpoint.fetched", "checkpoint.copy"
 WRONG, DRAFT_WRONG = "checkpoint.wrong", "checkpoint.wrong.new"
 
 READ_BYTES = 1 << 20
+
+LARGE_BYTES = 32 << 20
+"""From this size on, a node keeps two files at a time and not three: see `Checkpoints.make_room`."""
 
 Check = Callable[[AsyncIterator[bytes]], Awaitable[None]]
 """Reads all pieces of a state, and raises if they are not a valid state."""
@@ -56,6 +61,9 @@ class Checkpoints:
         self.saving = asyncio.Lock()
         self.wrong = ""
         self._renaming = asyncio.Lock()
+        self._sizes: dict[str, int] = {}
+        self._crcs: dict[str, int] = {}
+        """The CRC-32 of each file that has passed `read`. Comparing it costs a quarter of reading the pieces again."""
 
     async def look(self) -> None:
         """Find the checkpoints at startup, and remove unfinished files. Raises: StorageError."""
@@ -63,7 +71,8 @@ class Checkpoints:
             await self.folder.remove(name)
         self.heads = []
         for name in (NEWEST, OLDER):
-            if await self.folder.size(name) is not None:
+            if (size := await self.folder.size(name)) is not None:
+                self._sizes[name] = size
                 try:
                     self.heads.append((name, await self.head(name)))
                 except CheckpointDamaged as error:
@@ -83,6 +92,57 @@ class Checkpoints:
         """The slot up to which the journal may be trimmed, because two files contain that state (P15)."""
         return self.heads[1][1].slot if len(self.heads) == 2 else 0
 
+    @property
+    def sizes(self) -> list[int]:
+        """The sizes of the usable files, newest first."""
+        return [self._sizes[name] for name, _ in self.heads]
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the older file makes room for the next one."""
+        return bool(self.heads) and self.sizes[0] >= LARGE_BYTES
+
+    def needed_bytes(self, state_bytes: int) -> int:
+        """Return the further space that checkpoints of such a state need before the journal can be trimmed."""
+        if not self.is_large:
+            return state_bytes * (3 - len(self.heads))
+        return max(0, 2 * state_bytes - sum(self.sizes) - self._sizes.get(DRAFT, 0))
+
+    async def make_room(self) -> None:
+        """Remove the older file before a large state is written, if the disk still returns the newest one intact.
+
+        Until the next file is complete, the node then depends on one checkpoint and its journal. A damaged newest file
+        is distrusted instead, so that the next one replaces it. The caller holds `saving`. Raises: StorageError.
+        """
+        if not self.is_large or len(self.heads) < 2:
+            return
+        try:
+            await self.folder.flush(NEWEST)
+            await self._compare(NEWEST, NEWEST)
+        except CheckpointDamaged as error:
+            log.error("a checkpoint was damaged since it was written", extra={"reason": str(error)})
+            await self._discard(NEWEST)
+        else:
+            await self._discard(OLDER)
+
+    async def duplicate(self) -> None:
+        """Replace the older file by a copy of the newest one, at a third of the cost of `save`.
+
+        The caller holds `saving`. Raises: CheckpointDamaged, DiskFull (the copy is removed); any other StorageError.
+        """
+        (name, head), *_ = self.heads
+        try:
+            await self._remove(DRAFT)
+            for at in range(0, self._sizes[name], READ_BYTES):
+                await self._append(DRAFT, await self._read(name, at, READ_BYTES))
+            await self.folder.flush(DRAFT)
+            await self._compare(DRAFT, name)
+            async with self._renaming:
+                await self._publish(DRAFT, OLDER if name == NEWEST else NEWEST)
+                self.heads = [(NEWEST, head), (OLDER, head)]
+        finally:
+            await self._remove(DRAFT)
+
     async def save(self, head: Head, pieces: AsyncIterable[bytes], check: Check = _read_through) -> int:
         """Write a state durably as the newest checkpoint, and return the size of the file.
 
@@ -91,25 +151,25 @@ class Checkpoints:
         Raises: CheckpointDamaged, DiskFull or whatever `check` raises (the file is removed); any other StorageError.
         """
         try:
-            size = await self._write(DRAFT, head, pieces)
+            size = await self._write(DRAFT, head, pieces, Framer())
             await self.folder.flush(DRAFT)
             await check(self.read(DRAFT))
             await self.rotate(DRAFT)
         finally:
-            await self.folder.remove(DRAFT)
+            await self._remove(DRAFT)
         return size
 
-    async def copy(self, head: Head, pieces: AsyncIterable[bytes]) -> HeldFile:
+    async def copy(self, head: Head, pieces: AsyncIterable[bytes], uses_crc: bool = False) -> HeldFile:
         """Write a state for export, into a file that is already unlinked when this returns.
 
         The copy is not a checkpoint of this node: it is not flushed and allows no trimming. Make one copy at a time.
         Raises: CheckpointDamaged, StorageError.
         """
         try:
-            await self._write(COPY, head, pieces)
+            await self._write(COPY, head, pieces, Framer(uses_crc))
             return await self.folder.hold(COPY)
         finally:
-            await self.folder.remove(COPY)
+            await self._remove(COPY)
 
     async def rotate(self, name: str) -> None:
         """Make a complete file the newest checkpoint, and the previous newest the older one.
@@ -125,9 +185,9 @@ class Checkpoints:
                 return
             counting = dict(self.heads)
             if NEWEST in counting:
-                await self.folder.publish(NEWEST, OLDER)
+                await self._publish(NEWEST, OLDER)
                 counting[OLDER] = counting[NEWEST]
-            await self.folder.publish(name, NEWEST)
+            await self._publish(name, NEWEST)
             counting[NEWEST] = head
             self.heads = [(one, counting[one]) for one in (NEWEST, OLDER) if one in counting]
 
@@ -145,8 +205,8 @@ class Checkpoints:
         """
         async with self._renaming:
             head = await self.head(name)
-            await self.folder.remove(OLDER)
-            await self.folder.publish(name, NEWEST)
+            await self._remove(OLDER)
+            await self._publish(name, NEWEST)
             self.heads = [(NEWEST, head)]
             await self.folder.remove(WRONG)
             self.wrong = ""
@@ -157,7 +217,7 @@ class Checkpoints:
 
     async def read(self, name: str) -> AsyncIterator[bytes]:
         """Yield the pieces after the head, each verified. Raises: CheckpointDamaged; StorageError."""
-        head, row = await self.head(name), Unframer(takes_large=True)
+        head, row, crc = await self.head(name), Unframer(takes_large=True), 0
         while not row.is_whole:
             if row.large is not None:
                 await self._check_large(name, row.large)
@@ -171,8 +231,10 @@ class Checkpoints:
                 pieces = await asyncio.to_thread(row.feed, data)
             except PiecesDamaged as error:
                 raise CheckpointDamaged(f"{name} of slot {head.slot} {error}") from error
+            crc = crc32(data, crc)
             for piece in pieces:
                 yield piece
+        self._crcs[name], self._sizes[name] = crc, row.at
 
     async def part(self, slot: Slot, offset: int, size: int) -> tuple[Slot, int, int, bytes]:
         """Return a part of the checkpoint of `slot`, or the first part of the newest one if that is gone.
@@ -210,28 +272,53 @@ class Checkpoints:
         if at < end or int.from_bytes(piece.hasher.digest()) != piece.checksum:
             raise CheckpointDamaged(f"{name} has a damaged piece of {piece.length} bytes")
 
-    async def _write(self, name: str, head: Head, pieces: AsyncIterable[bytes]) -> int:
-        await self.folder.remove(name)
-        framer, size = Framer(), 0
+    async def _compare(self, name: str, original: str) -> None:
+        """Check that a file holds what `read` has verified in `original`. Raises: CheckpointDamaged, StorageError."""
+        if original not in self._crcs:
+            await _read_through(self.read(original))
+        crc = 0
+        for at in range(0, self._sizes[original], READ_BYTES):
+            crc = crc32(await self._read(name, at, READ_BYTES), crc)
+        if crc != self._crcs[original]:
+            raise CheckpointDamaged(f"{name} differs from what was written")
+        self._crcs[name] = crc
+
+    async def _write(self, name: str, head: Head, pieces: AsyncIterable[bytes], framer: Framer) -> int:
+        """Write a stream and return its size. Checksums are computed off the event loop, as in `read` (P42)."""
+        await self._remove(name)
         begun, waiting = framer.begin(head), list[bytes]()
         try:
             async for piece in pieces:
                 waiting.append(piece)
                 if sum(map(len, waiting)) >= READ_BYTES:
-                    size += await self._append(name, begun, framer, waiting)
+                    await self._append(name, await asyncio.to_thread(_framed, begun, framer, waiting))
                     begun, waiting = b"", []
-            return size + await self._append(name, begun, framer, [*waiting, b""])
+            await self._append(name, await asyncio.to_thread(_framed, begun, framer, [*waiting, b""]))
         except PiecesDamaged as error:
             raise CheckpointDamaged(f"{name} of slot {head.slot} {error}") from error
+        return self._sizes[name]
 
-    async def _append(self, name: str, begun: bytes, framer: Framer, pieces: list[bytes]) -> int:
-        """Append the prefix `begun` and the next pieces, and return the number of bytes written.
-
-        Checksums are computed off the event loop, here and in `read`, because a megabyte takes milliseconds (P42).
-        """
-        data = await asyncio.to_thread(_framed, begun, framer, pieces)
+    async def _append(self, name: str, data: bytes) -> None:
         await self.folder.append(name, data)
-        return len(data)
+        self._sizes[name] = self._sizes.get(name, 0) + len(data)
+
+    async def _publish(self, name: str, new_name: str) -> None:
+        size = await self.folder.size(name) or 0
+        await self.folder.publish(name, new_name)
+        self._sizes[new_name] = size
+        self._crcs.pop(new_name, None)
+        if name in self._crcs:
+            self._crcs[new_name] = self._crcs.pop(name)
+
+    async def _discard(self, name: str) -> None:
+        async with self._renaming:
+            self.distrust(name)
+        await self._remove(name)
+
+    async def _remove(self, name: str) -> None:
+        self._sizes.pop(name, None)
+        self._crcs.pop(name, None)
+        await self.folder.remove(name)
 
 
 def _framed(begun: bytes, framer: Framer, pieces: list[bytes]) -> bytes:

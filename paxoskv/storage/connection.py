@@ -43,13 +43,14 @@ SETTINGS: tuple[tuple[str, str, Any], ...] = (
     ("trusted_schema", "OFF", 0),
     ("secure_delete", "FAST", 2),
     ("mmap_size", "0", 0),
+    ("temp_store", "MEMORY", 2),
     ("wal_autocheckpoint", "0", 0),
 )
 """(PRAGMA, value to set, value it must read back).
 
 The exclusive lock is set first, so that SQLite uses no shared memory. The two fullfsync settings matter only on macOS.
 With secure delete, Debian's default, every page that a trim frees would be rewritten, and the write-ahead log would
-grow by all that is trimmed.
+grow by all that is trimmed. VACUUM must not depend on a folder for temporary files.
 """
 
 

@@ -59,6 +59,12 @@ TRIM_ROWS_MAX = 256
 TRIM_BYTES_MAX = 1 << 20
 """Limits on the votes that one statement removes."""
 
+WAL_BYTES_MAX = 4 << 20
+"""A log larger than this is moved between two transactions, even if the next one waits. That takes milliseconds."""
+
+VACUUM_BYTES_MAX = 8 << 20
+"""The file is shrunk only while it holds no more than this. All of that is copied, in memory, while votes wait."""
+
 MARK_TIMEOUT_S = 1.0
 
 _TRIM = "DELETE FROM votes WHERE slot BETWEEN ? AND ? AND seq <= ?"
@@ -319,7 +325,19 @@ class Journal:
                 last = one
             await self._connection.query(_TRIM, (at, last, self._compaction.seq))
             self._count_commit(self.seq, 0)
+            if self.unsettled_bytes > WAL_BYTES_MAX:  # the writer checks this only after votes
+                await self.checkpoint()
             at = last + 1
+
+    async def shrink(self) -> None:
+        """Give the free pages back to the file system, if few others are left. This is one transaction.
+
+        Raises: StorageError, as `write`.
+        """
+        used_bytes = int(await self._connection.pragma("page_count")) * PAGE_BYTES - await self.spare_bytes()
+        if used_bytes <= VACUUM_BYTES_MAX:
+            await self._connection.query("VACUUM")
+            await self.checkpoint()
 
     # Reading
 

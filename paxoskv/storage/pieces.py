@@ -2,6 +2,9 @@
 
 A stream is a magic line followed by pieces. Each piece has a length and a checksum that also covers the previous
 checksum, so damaged, lost, reordered and truncated pieces are detected. The first piece is the head. The last is empty.
+
+A checkpoint uses BLAKE2b. The copy for a backup may use CRC-32, which takes a twentieth of the time: that copy is never
+loaded, and the client verifies the backup that it makes of it against the digest of the state.
 """
 
 from __future__ import annotations
@@ -11,6 +14,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
+from zlib_ng.zlib_ng import crc32
+
 from paxoskv.paxos.ballot import Ballot, Slot
 from paxoskv.storage.hashing import Hasher, hasher
 
@@ -18,6 +23,8 @@ PIECE_BYTES_MAX = 64 << 20
 """The limit for pieces that are written or received, because a reader holds a whole piece in memory."""
 
 _MAGIC = b"paxoskv-state-1\n"
+_CRC_MAGIC = b"paxoskv-state-c\n"
+_COMMON_BYTES = len(b"paxoskv-state-")
 _PIECE = struct.Struct(">IQ")
 _HEAD = struct.Struct(">3Q")
 HEAD_BYTES = len(_MAGIC) + _PIECE.size + _HEAD.size
@@ -42,6 +49,8 @@ class Head(NamedTuple):
 class _Chain:
     """The checksums of the pieces, in their order."""
 
+    magic = _MAGIC
+
     def __init__(self) -> None:
         self._last = _MAGIC
 
@@ -57,15 +66,26 @@ class _Chain:
         return hasher(self._last, size_bytes)
 
 
+class _CrcChain(_Chain):
+    """The same with CRC-32."""
+
+    magic = _CRC_MAGIC
+    _crc = 0
+
+    def next(self, payload: bytes) -> int:
+        self._crc = crc32(payload, self._crc + 1 & 0xFFFFFFFF)  # zeros must not pass for an empty piece
+        return self._crc
+
+
 class Framer:
     """Encodes a stream."""
 
-    def __init__(self) -> None:
-        self._chain = _Chain()
+    def __init__(self, uses_crc: bool = False) -> None:
+        self._chain = _CrcChain() if uses_crc else _Chain()
 
     def begin(self, head: Head) -> bytes:
         """Return the magic line and the head."""
-        return _MAGIC + b"".join(self.add(_HEAD.pack(head.slot, *head.promised)))
+        return self._chain.magic + b"".join(self.add(_HEAD.pack(head.slot, *head.promised)))
 
     def add(self, payload: bytes) -> tuple[bytes, bytes]:
         """Return the header and the payload of the next piece, separately because the payload may be large.
@@ -94,15 +114,17 @@ class Unframer:
 
     takes_large: a piece above PIECE_BYTES_MAX is not treated as damage. Decoding pauses at its start and sets `large`.
     The caller, which has the whole stream, verifies the piece before memory is spent on it, and then calls `accept`.
+    takes_crc: the stream may use CRC-32.
     head: None until it is decoded. at: the bytes fed so far. is_whole: whether the last piece has arrived.
     """
 
-    def __init__(self, takes_large: bool = False) -> None:
+    def __init__(self, takes_large: bool = False, takes_crc: bool = False) -> None:
         self.head: Head | None = None
         self.at = 0
         self.is_whole = False
         self.large: LargePiece | None = None
         self._takes_large = takes_large
+        self._takes_crc = takes_crc
         self._chain = _Chain()
         self._checksum = 0
         self._parts: list[memoryview] = []
@@ -140,11 +162,13 @@ class Unframer:
 
     def _check_magic(self) -> None:
         """Reject data in another format at once, even if it is shorter than the magic line."""
-        if self._next is Unframer._take_magic and not _MAGIC.startswith(b"".join(self._parts)):
+        if self._next is Unframer._take_magic and not _MAGIC.startswith(b"".join(self._parts)[:_COMMON_BYTES]):
             raise PiecesDamaged("does not begin like a checkpoint")
 
     def _take_magic(self, found: bytes, _: int, __: list[bytes]) -> None:
-        if found != _MAGIC:
+        if found == _CRC_MAGIC and self._takes_crc:
+            self._chain = _CrcChain()
+        elif found != _MAGIC:
             raise PiecesDamaged("does not begin like a checkpoint")
         self._missing, self._next = _PIECE.size, Unframer._take_length
 

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from paxoskv.histogram import Histogram
 from paxoskv.paxos.effects import SaveVote, Write
 from paxoskv.storage.errors import DiskFull, JournalFailed, Shortage, StorageError
-from paxoskv.storage.journal import STATEMENT_BYTES_MAX, STATEMENT_ROWS_MAX, Journal
+from paxoskv.storage.journal import STATEMENT_BYTES_MAX, STATEMENT_ROWS_MAX, WAL_BYTES_MAX, Journal
 
 RETRY_S = 0.2
 """The pause between two attempts to write to a full disk."""
@@ -23,9 +23,6 @@ REFILL_S = 1.0
 IDLE_S = 0.05
 IDLE_CHECKPOINT_BYTES = 256 << 10
 """A log larger than this is moved into the database when nothing was submitted for IDLE_S."""
-
-WAL_BYTES_MAX = 4 << 20
-"""A log larger than this is moved between two transactions, even if the next one waits. That takes milliseconds."""
 
 CLOSE_TIMEOUT_S = 5.0
 

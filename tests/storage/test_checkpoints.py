@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from pathlib import Path
 from threading import get_ident
 
@@ -272,4 +273,76 @@ async def test_large_pieces_of_older_versions_are_read(
             await read(checkpoints, NEWEST)
     path.write_bytes(whole[:2_000])
     with pytest.raises(CheckpointDamaged, match="damaged piece"):
+        await read(checkpoints, NEWEST)
+
+
+# Large states
+
+
+def flip_last_byte(path: Path) -> None:
+    content = path.read_bytes()
+    path.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
+
+
+@pytest.mark.parametrize(
+    ("large_bytes", "is_damaged", "left"),
+    [(1 << 20, False, {NEWEST: 9, OLDER: 5}), (1_000, False, {NEWEST: 9}), (1_000, True, {OLDER: 5})],
+)
+async def test_the_older_file_makes_room_only_for_a_large_state_whose_newest_file_is_intact(
+    tmp_path, monkeypatch, large_bytes, is_damaged, left
+):
+    monkeypatch.setattr(module, "LARGE_BYTES", large_bytes)
+    checkpoints = await saved(tmp_path, 5, 9)
+    if is_damaged:
+        flip_last_byte(tmp_path / NEWEST)
+    for _ in range(2):  # the last file always stays
+        await checkpoints.make_room()
+        assert {name: head.slot for name, head in checkpoints.heads} == left
+        assert set(os.listdir(tmp_path)) == set(left)
+    await checkpoints.save(Head(12, B1), some(b"c"))
+    assert (checkpoints.slot, checkpoints.safe_slot) == (12, max(left.values()))
+
+
+async def test_a_large_state_needs_space_for_two_files_and_a_small_one_for_three(tmp_path, monkeypatch):
+    checkpoints = await saved(tmp_path, 5, 9)
+    size = (tmp_path / NEWEST).stat().st_size
+    assert checkpoints.needed_bytes(size) == size
+    monkeypatch.setattr(module, "LARGE_BYTES", 1_000)
+    assert (checkpoints.needed_bytes(size), checkpoints.needed_bytes(size + 10)) == (0, 20)
+    await checkpoints.make_room()
+    assert checkpoints.needed_bytes(size) == size
+
+
+async def test_a_duplicate_counts_only_if_it_is_intact(tmp_path):
+    await saved(tmp_path, 5)
+    disk = Disk(tmp_path)
+    checkpoints = Checkpoints(disk)
+    await checkpoints.look()
+    disk.bad = DRAFT
+    with pytest.raises(CheckpointDamaged):
+        await checkpoints.duplicate()
+    assert (checkpoints.safe_slot, os.listdir(tmp_path)) == (0, [NEWEST])
+    disk.bad = ""
+    await checkpoints.duplicate()
+    assert checkpoints.safe_slot == 5
+    assert await read(checkpoints, OLDER) == await read(checkpoints, NEWEST)
+    flip_last_byte(tmp_path / NEWEST)
+    with pytest.raises(CheckpointDamaged, match="differs"):
+        await checkpoints.duplicate()
+    assert await read(checkpoints, OLDER) == [b"a5", b"b" * 3_000]
+
+
+async def test_a_copy_with_crc_reveals_every_flipped_byte_and_is_no_checkpoint(tmp_path):
+    checkpoints = await saved(tmp_path)
+    file = await checkpoints.copy(Head(5, B1), some(b"first", b"second"), uses_crc=True)
+    content = await file.read(0, file.size)
+    file.close()
+    assert pieces.Unframer(takes_crc=True).feed(content) == [b"first", b"second"]
+    for at in range(len(content)):
+        decoder = pieces.Unframer(takes_crc=True)
+        with suppress(pieces.PiecesDamaged):
+            decoder.feed(content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :])
+        assert not decoder.is_whole, at
+    (tmp_path / NEWEST).write_bytes(content)
+    with pytest.raises(CheckpointDamaged, match="does not begin like a checkpoint"):
         await read(checkpoints, NEWEST)

@@ -218,3 +218,20 @@ async def test_the_latest_transaction_is_known_when_its_row_is_trimmed(tmp_path:
         assert await journal._connection.query("SELECT slot FROM votes") == []
     async with opened(tmp_path) as journal:
         assert journal.recovered.seq == seq
+
+
+async def test_a_trimmed_journal_gives_its_space_back_unless_much_would_have_to_be_copied(tmp_path, monkeypatch):
+    monkeypatch.setattr(module, "VACUUM_BYTES_MAX", 200_000)
+    value = bytes(100_000)
+    await written(tmp_path, *(vote(slot, value, commit_slot=slot - 1) for slot in range(1, 11)))
+    async with opened(tmp_path) as journal:
+        await journal.trim(5)
+        await journal.shrink()
+        assert journal.file_bytes() > 1_000_000
+        await journal.trim(9)
+        await journal.shrink()
+        assert journal.file_bytes() < 200_000
+        await journal.write([vote(11, b"next", commit_slot=10)])
+    async with opened(tmp_path) as journal:
+        assert await journal.load(10, 10, 1 << 20) == [(10, Vote(B1, value))]
+        assert (journal.compacted_slot, list(journal.recovered.open_votes)) == (9, [11])
