@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import traceback
 from contextlib import suppress
@@ -11,7 +12,7 @@ from click.exceptions import NoArgsIsHelpError
 
 from paxoskv import errors
 from paxoskv.cli.common.hints import option_hint
-from paxoskv.cli.common.output import OutputLost, print_document, print_message
+from paxoskv.cli.common.output import OutputLost, print_message
 from paxoskv.environment.access import BadEnvironment
 from paxoskv.environment.choices import DamagedChoices
 
@@ -80,6 +81,10 @@ class UsageFailure(Failure):
         super().__init__(USAGE, "usage", message)
 
 
+class Unfinished(Exception):
+    """Its cause has interrupted a JSON document, right before a field. The fields of the error complete it."""
+
+
 def unwritable(path: object, error: OSError) -> Failure:
     """Return the failure for a file that cannot be written."""
     return Failure(USAGE, "unwritable", f"cannot write {path}: {error.strerror or error}")
@@ -95,6 +100,9 @@ def report(error: Exception, as_json: bool) -> int:
     """Print `error`, and return the exit code."""
     if os.environ.get(TRACEBACK_VARIABLE):
         traceback.print_exception(error)
+    opening = "{"
+    if isinstance(error, Unfinished) and isinstance(error.__cause__, Exception):
+        error, opening = error.__cause__, ""
     if isinstance(error, OutputLost):
         return _report_lost(error)
     if isinstance(error, NoArgsIsHelpError) and not as_json:
@@ -105,7 +113,7 @@ def report(error: Exception, as_json: bool) -> int:
     print_message(line)
     if as_json:
         with suppress(OutputLost):  # the error is on stderr, and its exit code matters more
-            print_document({"error": line, "code": kind})
+            click.echo(opening + json.dumps({"error": line, "code": kind})[1:])
     return code
 
 

@@ -53,7 +53,7 @@ def delete_command(
 ) -> int:
     """Delete KEY. The exit code is 1 if it does not exist.
 
-    A range of keys is deleted at one revision. If it is too large for that, use --limit to delete it in parts.
+    A range of keys is deleted at one revision, whatever its size.
 
     \b
       paxoskv delete config/color

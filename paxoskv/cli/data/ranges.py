@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any
+import json
+import sys
+from collections.abc import Sequence
+from typing import Any, NoReturn
 
 import click
 
-from paxoskv.cli.common.failures import DONE
+from paxoskv.cli.common.failures import DONE, Unfinished
 from paxoskv.cli.common.options import (
     ClientOptions,
     base64_option,
@@ -20,16 +23,17 @@ from paxoskv.cli.common.output import (
     age,
     entry_document,
     place,
-    print_document,
     print_entries,
     print_message,
     print_result,
 )
 from paxoskv.cli.common.runner import perform
-from paxoskv.client import Client, Continuation
+from paxoskv.client import Client, Continuation, Entry
 from paxoskv.client.ops import ORDERS
+from paxoskv.errors import PaxoskvError
 
 PAGE_ENTRIES = 1000
+_OPENING = '{"entries": ['
 
 
 @click.command("range")
@@ -90,41 +94,59 @@ def range_command(
         return _sorted(client, keys_only, by=sort_by, limit=limit or 0, descending=descending, **which)
     last = None if after is None else to_bytes(after, is_base64)
     which |= {"after": last, "descending": descending, "min_revision": min_revision}
-    document = perform(client, lambda kv: _read(kv, client.as_json, limit, keys_only, **which))
-    if client.as_json:
-        print_document(document)
-    if not document["count"] and key.endswith("*") and end is None:
+    count = perform(client, lambda kv: _read(kv, _Listing(client.as_json, keys_only), limit, **which))
+    if not count and key.endswith("*") and end is None:
         print_message(f"no key begins with {key!r}, and a prefix has no wildcard: leave the * out")
     return DONE
 
 
+class _Listing:
+    """Prints entries as they arrive, also in JSON, so that memory does not grow with the range."""
+
+    def __init__(self, as_json: bool, keys_only: bool) -> None:
+        self.keys_only = keys_only
+        self.count = 0
+        self._as_json = as_json
+
+    def add(self, entries: Sequence[Entry]) -> None:
+        if not self._as_json:
+            print_entries(entries, self.keys_only)
+        else:
+            for at in range(0, len(entries), PAGE_ENTRIES):
+                documents = [entry_document(entry, self.keys_only) for entry in entries[at : at + PAGE_ENTRIES]]
+                sys.stdout.write((", " if self.count or at else _OPENING) + json.dumps(documents)[1:-1])
+        self.count += len(entries)
+
+    def end(self, **fields: Any) -> None:
+        if self._as_json:
+            click.echo(f"{'' if self.count else _OPENING}], {json.dumps({'count': self.count, **fields})[1:]}")
+
+    def fail(self, error: PaxoskvError) -> NoReturn:
+        if not (self._as_json and self.count):
+            raise error
+        sys.stdout.write("], ")
+        raise Unfinished from error
+
+
 def _sorted(client: ClientOptions, keys_only: bool, **arguments: Any) -> int:
     result = perform(client, lambda kv: kv.sorted_range(keys_only=keys_only, **arguments))
-    if client.as_json:
-        entries = [entry_document(entry, keys_only) for entry in result.entries]
-        counts = {"count": len(entries), "total": result.total, "more": result.more}
-        print_document({"entries": entries, **counts, **place(result)})
-    else:
-        print_entries(result.entries, keys_only)
+    listing = _Listing(client.as_json, keys_only)
+    listing.add(result.entries)
+    listing.end(total=result.total, more=result.more, **place(result))
     return DONE
 
 
-async def _read(kv: Client, as_json: bool, limit: int | None, keys_only: bool, **arguments: Any) -> dict[str, Any]:
-    """Read at most `limit` entries, page by page. Print them, or with `as_json` collect them in the returned document.
-
-    arguments: the other arguments of `Client.range`.
-    """
-    entries: list[dict[str, Any]] = []
-    count = 0
+async def _read(kv: Client, listing: _Listing, limit: int | None, **arguments: Any) -> int:
+    """Print at most `limit` entries, page by page, and return how many. arguments: others for `Client.range`."""
     continuation: Continuation | None = None
     while True:
-        size = PAGE_ENTRIES if limit is None else min(limit - count, PAGE_ENTRIES)
-        page = await kv.range(continuation=continuation, limit=size, keys_only=keys_only, **arguments)
-        if as_json:
-            entries += [entry_document(entry, keys_only) for entry in page.entries]
-        else:
-            print_entries(page.entries, keys_only)
-        count += len(page.entries)
+        size = PAGE_ENTRIES if limit is None else min(limit - listing.count, PAGE_ENTRIES)
+        try:
+            page = await kv.range(continuation=continuation, limit=size, keys_only=listing.keys_only, **arguments)
+        except PaxoskvError as error:
+            listing.fail(error)
+        listing.add(page.entries)
         continuation = page.continuation
-        if continuation is None or count == limit:
-            return {"entries": entries, "count": count, "more": page.more, **place(page), **age(page.age_s)}
+        if continuation is None or listing.count == limit:
+            listing.end(more=page.more, **place(page), **age(page.age_s))
+            return listing.count

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from paxoskv import Client, Unavailable
 from tests.cli.conftest import Outcome, Shell, feed
 
 
@@ -120,3 +121,17 @@ async def test_a_range_is_sorted_alone_and_in_a_transaction(shell, monkeypatch):
     assert b"range: 1 of 3\n  b\t1\n" in (await shell("txn")).out
     feed(monkeypatch, b'then\nrange "" --sort-by size\n')
     assert "cannot sort by 'size'" in (await shell("txn")).err
+
+
+async def test_an_error_after_the_first_page_completes_the_json_document(shell: Shell, monkeypatch) -> None:
+    shell.seed({b"k%04d" % number: b"v" for number in range(1_500)})
+    read_page = Client.range
+
+    async def first_page_only(kv, *, continuation, **arguments):
+        if continuation is not None:
+            raise Unavailable("no leader")
+        return await read_page(kv, **arguments)
+
+    monkeypatch.setattr(Client, "range", first_page_only)
+    outcome = await shell("range", "k", "-o", "json")
+    assert (outcome.code, outcome.document["code"], len(keys(outcome))) == (3, "unavailable", 1_000)
