@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain
@@ -113,6 +113,7 @@ class Journal:
         self._path = directory / JOURNAL_NAME
         self._connection = connection
         self._variables_max = variables_max()
+        self._votes_max = min(STATEMENT_ROWS_MAX, self._rows_max(VOTE_COLUMNS))
         self._seal = Seal(identity.cluster)
         self._reader = Reader(connection, self._seal, self._path)
         self._promised = recovered.promised
@@ -236,7 +237,7 @@ class Journal:
             await self._save_promise(highest, self.seq + 1)
         if compacted_slot > self.compacted_slot:
             await self._save_compaction(compacted_slot)
-        for chunk in _chunks(votes, min(STATEMENT_ROWS_MAX, self._rows_max(VOTE_COLUMNS))):
+        for chunk in _chunks(votes, self._votes_max):
             await self._save_votes(chunk)
 
     async def prove(self) -> None:
@@ -506,16 +507,17 @@ class Journal:
         self.unsettled_bytes += (_FRAMES_PER_STATEMENT + value_bytes // PAGE_BYTES) * _FRAME_BYTES
 
 
-def _chunks(votes: Sequence[SaveVote], rows_max: int) -> Iterator[Sequence[SaveVote]]:
+def _chunks(votes: Sequence[SaveVote], rows_max: int) -> list[list[SaveVote]]:
     """Split votes, in order, into chunks that fit into one transaction.
 
     Replaced votes are dropped only within a chunk, because a vote's commit_slot refers to the votes before it.
     """
-    begin, size = 0, 0
-    for end, save in enumerate(votes):
+    chunks: list[list[SaveVote]] = []
+    size = 0
+    for save in votes:
         size += len(save.vote.value)
-        if end > begin and (end - begin == rows_max or size > STATEMENT_BYTES_MAX):
-            yield votes[begin:end]
-            begin, size = end, len(save.vote.value)
-    if votes:
-        yield votes[begin:]
+        if not chunks or len(chunks[-1]) == rows_max or size > STATEMENT_BYTES_MAX:
+            chunks.append([])
+            size = len(save.vote.value)
+        chunks[-1].append(save)
+    return chunks

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, NamedTuple
+
+from msgspec import Struct
 
 from paxoskv.histogram import Histogram
 from paxoskv.paxos.effects import SaveVote, Write
@@ -31,7 +32,7 @@ _RECORD_BYTES = 100
 log = logging.getLogger(__name__)
 
 
-class _Unit(NamedTuple):
+class _Unit(Struct):
     """The writes of one step of the core, which become durable together."""
 
     ticket: int
@@ -105,7 +106,7 @@ class JournalWriter:
         for write in writes:
             if isinstance(write, SaveVote):
                 size_bytes += len(write.vote.value)
-        self._queue.append(_Unit(ticket, writes, size_bytes))
+        self._queue.append(_Unit(ticket, [*writes], size_bytes))
         self._idle_timer.note()
         self.backlog_bytes += size_bytes
         self.backlog_records += len(writes)
@@ -143,45 +144,50 @@ class JournalWriter:
             if self._journal.ballast.is_missing:
                 await self._refill()
             while self._queue or not self._closing:
-                if not self._queue:
+                if self._queue:
+                    await self._write(self._take())
+                elif self.stalled is not None:
+                    await self._wait_for_space()
+                else:
                     await self._idle()
-                elif await self._write(self._take()) and self._journal.unsettled_bytes > WAL_BYTES_MAX:
-                    await self._checkpoint()
+                    if self._is_quiet and not self._queue:
+                        await self._checkpoint()
+                    self._is_quiet = False
         except StorageError as error:
             self._fail(error)
 
-    async def _write(self, unit: _Unit) -> bool:
-        """Make a unit durable and report it. Return False if the writer closes while the disk is still full."""
-        ticket, writes, size_bytes = unit
-        began_s = self._clock()
-        while not await self._try(self._journal.write(writes)):
-            if self._closing:
-                log.warning("closing with unwritten records, because the disk is full", extra={"records": len(writes)})
-                self._queue.clear()  # a later ticket would report these records as written too
-                return False
-            await asyncio.sleep(RETRY_S)
+    async def _write(self, unit: _Unit) -> None:
+        """Make a unit durable and report it, unless the writer closes while the disk is still full."""
+        while True:
             began_s = self._clock()
+            try:
+                await self._journal.write(unit.writes)
+                break
+            except DiskFull as error:
+                await self._on_disk_full(error)
+            if self._closing:
+                records = len(unit.writes)
+                log.warning("closing with unwritten records, because the disk is full", extra={"records": records})
+                self._queue.clear()  # a later ticket would report these records as written too
+                return
+            await asyncio.sleep(RETRY_S)
+        if self.stalled is not None:
+            await self._refill()
         self.times.record_s(self._clock() - began_s)
         if self._journal.value_bytes >= self._awaited_bytes:
             self._has_grown.set()
-        self.backlog_bytes -= size_bytes
-        self.backlog_records -= len(writes)
-        self._on_written(ticket)
-        return True
+        self.backlog_bytes -= unit.size_bytes
+        self.backlog_records -= len(unit.writes)
+        self._on_written(unit.ticket)
+        if self._journal.unsettled_bytes > WAL_BYTES_MAX:
+            await self._checkpoint()
 
-    async def _try(self, operation: Coroutine[Any, Any, None]) -> bool:
-        """Return whether `operation` succeeded; False if the disk is full, and then `stalled` says so (P9)."""
-        try:
-            await operation
-        except DiskFull as error:
-            self._stall(error)
-            if not isinstance(error, Shortage):
-                with suppress(Shortage):
-                    await self._journal.ballast.release()
-            return False
-        if self.stalled is not None:
-            await self._refill()
-        return True
+    async def _on_disk_full(self, error: DiskFull) -> None:
+        """Stop the votes, and give up the reserve for what is queued (P9)."""
+        self._stall(error)
+        if not isinstance(error, Shortage):
+            with suppress(Shortage):
+                await self._journal.ballast.release()
 
     def _stall(self, error: DiskFull) -> None:
         if self.stalled is None:
@@ -209,32 +215,22 @@ class JournalWriter:
 
     def _take(self) -> _Unit:
         """Merge the queued units that fit into one transaction, at least one, into a single unit."""
-        ticket, first, size_bytes = self._queue.popleft()
-        writes = list(first)
+        merged = self._queue.popleft()
         while self._queue:
             unit = self._queue[0]
-            if (
-                size_bytes + unit.size_bytes > STATEMENT_BYTES_MAX
-                or len(writes) + len(unit.writes) > STATEMENT_ROWS_MAX
-            ):
+            size_bytes = merged.size_bytes + unit.size_bytes
+            if size_bytes > STATEMENT_BYTES_MAX or len(merged.writes) + len(unit.writes) > STATEMENT_ROWS_MAX:
                 break
-            self._queue.popleft()
-            writes += unit.writes
-            ticket, size_bytes = unit.ticket, size_bytes + unit.size_bytes
-        return _Unit(ticket, writes, size_bytes)
+            merged.writes += self._queue.popleft().writes
+            merged.ticket, merged.size_bytes = unit.ticket, size_bytes
+        return merged
 
-    async def _idle(self) -> None:
-        """Wait for work. A long log is checkpointed as soon as there is nothing to write (P8)."""
-        if self.stalled is not None:
-            await self._wait_for_space()
-            return
+    def _idle(self) -> asyncio.Future[None]:
+        """Return what to await for work. A long log is checkpointed as soon as there is nothing to write (P8)."""
         if self._journal.unsettled_bytes >= IDLE_CHECKPOINT_BYTES:
             self._idle_timer.expect()
         self._sleep = self._loop.create_future()
-        await self._sleep
-        if self._is_quiet and not self._queue:
-            await self._checkpoint()
-        self._is_quiet = False
+        return self._sleep
 
     async def _wait_for_space(self) -> None:
         """Wait for work, or check the full disk after RETRY_S. A write does that check itself."""
@@ -257,8 +253,14 @@ class JournalWriter:
 
     async def _checkpoint(self) -> None:
         """Checkpoint the log. On a full disk it stays as it is, and the next attempt is at least RETRY_S later."""
-        if not await self._try(self._journal.checkpoint()):
+        try:
+            await self._journal.checkpoint()
+        except DiskFull as error:
+            await self._on_disk_full(error)
             await asyncio.sleep(RETRY_S)
+        else:
+            if self.stalled is not None:
+                await self._refill()
 
     def _fail(self, error: StorageError) -> None:
         """Stop permanently (P6). In a running node, every storage error is reported as JournalFailed."""
