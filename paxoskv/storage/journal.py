@@ -339,6 +339,12 @@ class Journal:
         if used_bytes <= VACUUM_BYTES_MAX:
             await self._connection.query("VACUUM")
             await self.checkpoint()
+            # The next write cuts the log. wal_checkpoint(TRUNCATE) would empty it, which a start takes for a loss.
+            await self._connection.query("PRAGMA journal_size_limit = 0")
+            try:
+                await self._connection.query("PRAGMA user_version = 0")
+            finally:
+                await self._connection.query("PRAGMA journal_size_limit = -1")
 
     # Reading
 

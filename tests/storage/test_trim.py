@@ -13,6 +13,7 @@ from paxoskv.storage import journal as module
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.identity import FORMAT_TRIMMED, FORMAT_WHOLE
 from paxoskv.storage.journal import Journal
+from paxoskv.storage.precheck import WAL_NAME
 from tests.storage.journals import B1, B2, B3, opened, replayed, tamper, vote, written
 
 
@@ -231,6 +232,7 @@ async def test_a_trimmed_journal_gives_its_space_back_unless_much_would_have_to_
         await journal.trim(9)
         await journal.shrink()
         assert journal.file_bytes() < 200_000
+        assert 4096 < (tmp_path / WAL_NAME).stat().st_size < 20_000
         await journal.write([vote(11, b"next", commit_slot=10)])
     async with opened(tmp_path) as journal:
         assert await journal.load(10, 10, 1 << 20) == [(10, Vote(B1, value))]
