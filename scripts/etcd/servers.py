@@ -6,7 +6,7 @@ import json
 import subprocess
 import tempfile
 import urllib.request
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,6 +29,7 @@ class Servers:
     leader: str
     pids: list[int]
     paxoskv: Cluster | None = None
+    etcd: Etcd | None = None
 
     @property
     def follower(self) -> str:
@@ -54,33 +55,84 @@ def servers_of(made: Cluster) -> Servers:
     return Servers(endpoints, leader_of(endpoints), [made.pid(node) for node in NODES], made)
 
 
+class Etcd:
+    """The members of an etcd, with the methods that `Cluster` has for its nodes."""
+
+    def __init__(self, directory: Path, command: Sequence[str], ports: Callable[[], int]) -> None:
+        self.directory, self._command, self._ports = directory, command, ports
+        self.endpoints: dict[int, str] = {}
+        self._peers: dict[int, str] = {}
+        self._processes: dict[int, subprocess.Popen[bytes]] = {}
+
+    def found(self, nodes: int) -> None:
+        """Start the first members."""
+        self.endpoints = {node: f"{LOOPBACK}:{self._ports()}" for node in range(1, nodes + 1)}
+        self._peers = {node: f"http://{LOOPBACK}:{self._ports()}" for node in self.endpoints}
+        for node in self.endpoints:
+            self.start(node)
+
+    def data(self, node: int) -> Path:
+        """Return the data directory of a member."""
+        return self.directory / f"n{node}"
+
+    def pid(self, node: int) -> int:
+        """Return the process of a member."""
+        return self._processes[node].pid
+
+    def start(self, node: int, *flags: str) -> None:
+        """Start a member, without waiting for it."""
+        client, peer = f"http://{self.endpoints[node]}", self._peers[node]
+        members = ",".join(f"n{one}={url}" for one, url in self._peers.items())
+        command = [*self._command, f"--name=n{node}", f"--data-dir={self.data(node)}", f"--initial-cluster={members}"]
+        command += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}", "--log-level=warn"]
+        command += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}", *flags]
+        with (self.directory / f"n{node}.log").open("ab") as log:
+            # Linux may share the processors among sessions, and every node of paxoskv has its own.
+            self._processes[node] = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+
+    def stop(self, *nodes: int) -> None:
+        """Kill members, and wait until they have ended."""
+        for node in nodes:
+            self._processes[node].kill()
+            self._processes.pop(node).wait()
+
+    def replace(self, old: int) -> int:
+        """Replace a member by a new one, and return the new one's number."""
+        member = call(self.endpoints[old], "maintenance/status")["header"]["member_id"]
+        new = max(self.endpoints) + 1
+        self.stop(old)
+        del self.endpoints[old], self._peers[old]
+        other = next(iter(self.endpoints.values()))
+        self.endpoints[new], self._peers[new] = f"{LOOPBACK}:{self._ports()}", f"http://{LOOPBACK}:{self._ports()}"
+        wait_for("etcd to remove a member", lambda: call(other, "cluster/member/remove", ID=member))
+        wait_for("etcd to add a member", lambda: call(other, "cluster/member/add", peerURLs=[self._peers[new]]))
+        self.start(new, "--initial-cluster-state=existing")
+        return new
+
+    def close(self) -> None:
+        """Kill all members."""
+        self.stop(*self._processes)
+
+
 @contextmanager
-def etcd_cluster(parent: Path, binary: str, nodes: int, ports: Sequence[int] = ()) -> Iterator[Servers]:
-    """Run etcd with its defaults below `parent`, and wait for a leader. ports: those for clients, then for peers."""
+def etcd_cluster(
+    parent: Path, binary: str, nodes: int, ports: Sequence[int] = (), flags: Sequence[str] = ()
+) -> Iterator[Servers]:
+    """Run etcd below `parent`, and wait for a leader. ports: those for clients, then for peers."""
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=".etcd-", dir=parent)))
         reserved = Ports()
         stack.callback(reserved.release)
-        addresses = [f"{LOOPBACK}:{port}" for port in ports or [reserved.take() for _ in range(2 * nodes)]]
-        clients, peers = addresses[:nodes], addresses[nodes:]
-        members = ",".join(f"n{index}=http://{peer}" for index, peer in enumerate(peers))
-        pids = []
-        for index, (client, peer) in enumerate(zip(clients, peers, strict=True)):
-            command = [binary, f"--name=n{index}", f"--data-dir={directory}/n{index}", f"--initial-cluster={members}"]
-            command += [f"--listen-client-urls=http://{client}", f"--advertise-client-urls=http://{client}"]
-            command += [f"--listen-peer-urls=http://{peer}", f"--initial-advertise-peer-urls=http://{peer}"]
-            log = stack.enter_context((directory / f"n{index}.log").open("wb"))
-            # Linux may share the processors among sessions, and every node of paxoskv has its own.
-            process = subprocess.Popen([*command, "--log-level=warn"], stdout=log, stderr=log, start_new_session=True)
-            stack.enter_context(process)
-            stack.callback(process.kill)
-            pids.append(process.pid)
+        made = Etcd(directory, [binary, *flags], iter(ports).__next__ if ports else reserved.take)
+        stack.callback(made.close)
+        made.found(nodes)
+        endpoints = list(made.endpoints.values())
         try:
-            leader = leader_of(clients)
+            leader = leader_of(endpoints)
         except click.ClickException as error:
             logs = "\n".join(path.read_text(errors="replace")[-1_000:] for path in sorted(directory.glob("*.log")))
             raise click.ClickException(f"{error.message}. etcd logged:\n{logs}") from None
-        yield Servers(clients, leader, pids)
+        yield Servers(endpoints, leader, [made.pid(node) for node in made.endpoints], etcd=made)
 
 
 def leader_of(endpoints: list[str]) -> str:

@@ -89,12 +89,16 @@ def recovery_command(rounds: int | None, parent: Path, output: str) -> None:
 @main.command("size")
 @click.option("--keys", type=click.IntRange(1, 1_000_000), multiple=True, default=size.KEYS, help="Repeatable.")
 @click.option("--write", is_flag=True, help="Put the table into docs/speed.md.")
+@click.option("--rival/--no-rival", "has_rival", default=True, help="Whether etcd takes turns.")
 @rounds_option
+@etcd_option
 @dir_option
 @output_option
-def size_command(keys: tuple[int, ...], write: bool, rounds: int | None, parent: Path, output: str) -> None:
+def size_command(
+    keys: tuple[int, ...], write: bool, has_rival: bool, rounds: int | None, etcd: str, parent: Path, output: str
+) -> None:
     """Measure clusters that hold many values of 5 kB."""
-    table = size.measure(parent, keys, rounds or size.ROUNDS)
+    table = size.measure(parent, keys, rounds or size.ROUNDS, etcd if has_rival else None)
     _show(table, output)
     if write:
         results = page.read(page.ROOT / page.RESULTS)

@@ -1,47 +1,274 @@
-"""What a large state costs a cluster."""
+"""What a large state costs a cluster. The same program loads paxoskv and etcd, through etcd's API."""
 
 from __future__ import annotations
 
+import asyncio
+import os
+import random
+import subprocess
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from itertools import pairwise
 from pathlib import Path
+from typing import NamedTuple
 
-from scripts.cluster import NODES, Cluster, cluster, paxoskv, wait_for
-from scripts.measure.meters import resident_mb
+import click
+import uvloop
+
+from paxoskv.etcd import messages as m, methods
+from paxoskv.etcd.client import call
+from paxoskv.etcd.methods import Method, Request, Response
+from paxoskv.grpc.client import Channel, connect
+from scripts.cluster import NODES, Cluster, cluster, http_endpoint, wait_for
+from scripts.etcd import servers
+from scripts.etcd.tools import program
+from scripts.measure.loads import etcd_label
+from scripts.measure.meters import processor_s, resident_mb
 from scripts.measure.results import OURS, Figures, Table
 
 KEYS = (20_000, 200_000)
 VALUE_BYTES = 5_000
-ROUNDS = 3
-RESTART_S_MAX = 600.0
+ROUNDS = 1
+WRITERS = 16
+PREFIX, PREFIX_END = b"data/", b"data0"
+
+PATIENCE_S = 1_800.0
+SHRINKING_S = 60.0
+QUIET_S = 1.0
+QUIET_SHARE = 0.04
+"""A node has finished its work when it uses less than this share of a core during QUIET_S."""
 
 
-def measure(parent: Path, counts: tuple[int, ...], rounds: int) -> Table:
-    """Fill a new cluster with each number of keys. A row has one figure, `value`, and its name ends with the unit."""
-    table = Table({OURS: OURS})
+class Usage(NamedTuple):
+    """What a command has used."""
+
+    processor_s: float
+    peak_mb: float
+
+
+class Run:
+    """A cluster that is filled and then goes through all steps. figures: what they measured, by the name of the row.
+
+    The steps that need a follower use `_node`.
+    """
+
+    def __init__(self, made: Cluster | servers.Etcd, keys: int) -> None:
+        self.figures: Figures = {}
+        self._made, self._keys = made, keys
+        self._data_mb = keys * VALUE_BYTES / 1e6
+        self._nodes = list(NODES)
+        self._node = next(node for node in NODES if self._endpoint(node) != self._leader())
+
+    def measure(self) -> Figures:
+        """Take all steps in turn."""
+        self._restart("of an empty store")
+        self.figures["disk of an empty store, MB"] = self._disk_mb(self._node)
+        self._write(self._keys)
+        for step in (self._overwrite, self._back_up, self._return, self._replace, self._read_all, self._delete_all):
+            self._settle(*self._nodes)
+            click.echo(f"{self._data_mb:,g} MB: {step.__doc__}", err=True)
+            step()
+        return self.figures
+
+    def _overwrite(self) -> None:
+        """Overwrite every key twice."""
+        pause_s, disk_mb = self._write(2 * self._keys)
+        self.figures["longest pause of writes under overwrites, s"] = pause_s
+        self.figures["peak disk under overwrites, times the data"] = disk_mb / self._data_mb
+        self.figures["peak memory under overwrites, MB"] = max(map(self._peak_mb, self._nodes))
+
+    def _back_up(self) -> None:
+        """Take a backup from a follower."""
+        made, before_s = self._made, self._processor_s()
+        file = made.directory / "backup.db"
+        if isinstance(made, Cluster):
+            used = _run(*made.build, "backup", str(file), self._own_port(made))
+        else:
+            used = _run(*self._etcdctl(), "snapshot", "save", str(file))
+        self.figures["processor time of a backup in the node, s"] = self._processor_s() - before_s
+        self.figures["processor time of a backup in the command, s"] = used.processor_s
+        file.unlink()
+
+    def _return(self) -> None:
+        """Restart a follower at once, and again after a long absence."""
+        self._restart("with the data")
+        self._made.stop(self._node)
+        self._nodes.remove(self._node)
+        self._write(3 * self._keys // 2)
+        peers_mb = max(map(self._peak_mb, self._nodes))
+        self._made.start(self._node)
+        self._await_catch_up()
+        self._nodes.append(self._node)
+        self.figures["peak memory of a returning node, times its peers'"] = self._peak_mb(self._node) / peers_mb
+
+    def _replace(self) -> None:
+        """Replace a follower."""
+        made, old = self._made, self._node
+        self._node = made.verb("replace", str(old))["node"] if isinstance(made, Cluster) else made.replace(old)
+        self._nodes[self._nodes.index(old)] = self._node
+        self._await_catch_up()
+        restart_s = self.figures["processor time of a restart with the data, s"]
+        self.figures["processor time of a replacing node, restarts"] = self._processor_s() / restart_s
+
+    def _read_all(self) -> None:
+        """Read all keys from a follower."""
+        made = self._made
+        commands = {"etcdctl": [*self._etcdctl(), "get", "--prefix"]}
+        if isinstance(made, Cluster):
+            commands["`paxoskv range`"] = [*made.build, "range", "-o", "json", self._own_port(made)]
+        for name, command in commands.items():
+            Path(f"/proc/{made.pid(self._node)}/clear_refs").write_text(
+                "5"
+            )  # the peak starts again at the present size
+            before_mb, used = self._peak_mb(self._node), _run(*command, PREFIX.decode())
+            self.figures[f"further memory of a node for all keys to {name}, MB"] = self._peak_mb(self._node) - before_mb
+            if name != "etcdctl":
+                self.figures[f"peak memory of {name} for all keys, MB"] = used.peak_mb
+
+    def _delete_all(self) -> None:
+        """Delete all keys, and defragment one node."""
+        leader = self._leader()
+        header = _ask(leader, methods.DELETE_RANGE, m.DeleteRangeRequest(PREFIX, PREFIX_END)).header
+        assert header is not None, "every response has a header"
+        deadline_s = time.monotonic() + SHRINKING_S
+        _ask(leader, methods.COMPACT, m.CompactionRequest(header.revision, physical=True))
+        if isinstance(self._made, servers.Etcd):
+            self._settle(self._node)  # each member compacts in the background
+        _ask(self._endpoint(self._node), methods.DEFRAGMENT, m.Empty())
+        self.figures["disk after deleting everything and Defragment, MB"] = defragmented_mb = self._disk_mb(self._node)
+        if isinstance(self._made, Cluster):
+            self._node = next(node for node in self._nodes if node != self._node)
+            while time.monotonic() < deadline_s and self._disk_mb(self._node) > defragmented_mb + 2:
+                time.sleep(0.5)
+            self.figures["disk a minute after deleting everything, MB"] = self._disk_mb(self._node)
+        self._restart("after deleting everything")
+
+    def _restart(self, when: str) -> None:
+        self._made.stop(self._node)
+        self._made.start(self._node)
+        self._await_catch_up()
+        self.figures[f"processor time of a restart {when}, s"] = self._processor_s()
+
+    def _write(self, puts: int) -> tuple[float, float]:
+        """Return the longest time without an acknowledgement, and the largest directory, in MB."""
+        acknowledged_s: list[float] = []
+        numbers, value = iter(range(puts)), random.randbytes(VALUE_BYTES)
+
+        async def write(channel: Channel) -> None:
+            for number in numbers:
+                key = PREFIX + b"%08d" % (number * 1_000_003 % self._keys)  # a prime: each key in turn, out of order
+                header = (await call(channel, methods.PUT, m.PutRequest(key, value))).header
+                acknowledged_s.append(time.monotonic())
+                # etcd keeps all versions until a client compacts them.
+                if header and isinstance(self._made, servers.Etcd) and not (number + 1) % max(1, self._keys // 10):
+                    await call(channel, methods.COMPACT, m.CompactionRequest(header.revision))
+
+        async def watch_disks(endpoint: str) -> float:
+            disk_mb = 0.0
+            async with await _connect(endpoint) as channel:
+                writing = asyncio.gather(*(write(channel) for _ in range(WRITERS)))
+                while not writing.done():
+                    disk_mb = max(disk_mb, *map(self._disk_mb, self._nodes))
+                    await asyncio.wait([writing], timeout=0.1)
+                await writing
+            return disk_mb
+
+        disk_mb = uvloop.run(watch_disks(self._leader()))
+        return max((later - earlier for earlier, later in pairwise(acknowledged_s)), default=0.0), disk_mb
+
+    def _await_catch_up(self) -> None:
+        def revision(node: int) -> int:
+            return int(servers.call(self._endpoint(node), "maintenance/status")["header"]["revision"])
+
+        latest = max(revision(node) for node in self._nodes if node != self._node)
+        wait_for(f"node {self._node} to catch up", lambda: revision(self._node) >= latest, PATIENCE_S)
+        self._settle(self._node)
+
+    def _settle(self, *nodes: int) -> None:
+        pids = [self._made.pid(node) for node in nodes]
+
+        def are_quiet() -> bool:
+            before_s = sum(map(processor_s, pids))
+            time.sleep(QUIET_S)
+            return sum(map(processor_s, pids)) - before_s < QUIET_SHARE * QUIET_S * len(pids)
+
+        wait_for(f"nodes {nodes} to finish their work", are_quiet, PATIENCE_S, pause_s=0)
+
+    def _endpoint(self, node: int) -> str:
+        made = self._made
+        return http_endpoint(node, made.base_port) if isinstance(made, Cluster) else made.endpoints[node]
+
+    def _leader(self) -> str:
+        return servers.leader_of([self._endpoint(node) for node in self._nodes])
+
+    def _own_port(self, made: Cluster) -> str:
+        return f"--endpoints=127.0.0.1:{made.base_port + self._node}"
+
+    def _etcdctl(self) -> list[str]:
+        endpoint = self._endpoint(self._node)
+        return [program("etcdctl", "etcd-client"), f"--endpoints={endpoint}", f"--command-timeout={PATIENCE_S:g}s"]
+
+    def _processor_s(self) -> float:
+        return processor_s(self._made.pid(self._node))
+
+    def _peak_mb(self, node: int) -> float:
+        return resident_mb(self._made.pid(node), "VmHWM") * 2**20 / 1e6
+
+    def _disk_mb(self, node: int) -> float:
+        blocks = 0
+        for folder, _, names in os.walk(self._made.data(node)):
+            for name in names:
+                with suppress(FileNotFoundError):  # checkpoints come and go
+                    blocks += Path(folder, name).stat().st_blocks
+        return blocks * 512 / 1e6
+
+
+def measure(parent: Path, counts: tuple[int, ...], rounds: int, etcd: str | None) -> Table:
+    """Measure a new cluster for each number of keys, side and round. The name of a row ends with its unit."""
+    table = Table({OURS: OURS} | ({} if etcd is None else {"etcd": etcd_label(etcd)}))
+    program("etcdctl", "etcd-client")  # fails now, and not after the fill
     for keys in counts:
-        with cluster(parent) as made:
-            fill = ("bench", "--op=get", "--seconds=0.1", "--warmup=0", f"--keys={keys}", f"--value-size={VALUE_BYTES}")
-            paxoskv(*fill, f"--endpoints={made.endpoints}")
-            rows: dict[str, list[Figures]] = {
-                "memory of a node, MB": [{"value": resident_mb(made.pid(node))} for node in NODES],
-                "restart of a follower, s": [{"value": _restart_s(made)} for _ in range(rounds)],
-            }
-        table.rows |= {f"{keys * VALUE_BYTES / 1e6:,g} MB: {name}": {OURS: turns} for name, turns in rows.items()}
+        for side in [*table.labels] * rounds:
+            with _cluster(parent, None if side == OURS else etcd) as made:
+                figures = Run(made, keys).measure()
+            for name, value in figures.items():
+                turns = table.rows.setdefault(f"{keys * VALUE_BYTES / 1e6:,g} MB: {name}", {})
+                turns.setdefault(side, []).append({"value": round(value, 3)})
     return table
 
 
-def _restart_s(made: Cluster) -> float:
-    """Kill a follower, and return how long it takes from its start until it has applied what it had before."""
-    leader = made.leader()
-    node = next(node for node in NODES if node != leader)
-    applied_slot = wait_for("a status", lambda: made.node_status(node))["applied_slot"]
-    made.stop(node)
-    began_s = time.monotonic()
-    made.start(node)
+@contextmanager
+def _cluster(parent: Path, etcd: str | None) -> Iterator[Cluster | servers.Etcd]:
+    if etcd is None:
+        with cluster(parent) as made:
+            yield made
+    else:
+        with servers.etcd_cluster(parent, etcd, len(NODES), flags=[f"--quota-backend-bytes={8 << 30}"]) as running:
+            assert running.etcd is not None, "it is etcd"
+            yield running.etcd
 
-    def serves() -> bool:
-        status = made.node_status(node)
-        return status is not None and status["leader"] > 0 and status["applied_slot"] >= applied_slot
 
-    wait_for(f"node {node} to serve", serves, RESTART_S_MAX, pause_s=0.02)
-    return time.monotonic() - began_s
+async def _connect(endpoint: str) -> Channel:
+    host, _, port = endpoint.rpartition(":")
+    return await connect(host, int(port))
+
+
+def _ask(endpoint: str, method: Method[Request, Response], request: Request) -> Response:
+    async def ask() -> Response:
+        async with await _connect(endpoint) as channel:
+            return await call(channel, method, request)
+
+    return uvloop.run(ask())
+
+
+def _run(*command: str) -> Usage:
+    """Run a command, and discard its output. Raises: ClickException."""
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+        assert process.stderr is not None, "it is a pipe"
+        complaint = process.stderr.read()
+        _, status, usage = os.wait4(process.pid, 0)
+        process.returncode = os.waitstatus_to_exitcode(status)
+    if process.returncode:
+        raise click.ClickException(f"{' '.join(command)} ended with {process.returncode}: {complaint.strip()}")
+    return Usage(usage.ru_utime + usage.ru_stime, usage.ru_maxrss * 1024 / 1e6)

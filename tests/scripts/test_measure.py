@@ -129,6 +129,7 @@ def test_every_operation_is_measured_beside_etcd_and_another_build(measure, comm
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("arguments", [["recovery"], ["size", "--keys=100"]])
+@pytest.mark.parametrize("arguments", [["recovery"], ["size", "--keys=100", "--no-rival"]])
 def test_single_figures_are_measured(measure, arguments):
-    assert min(row["paxoskv"]["value"]["median"] for row in measure(*arguments).values()) > 0
+    rows = measure(*arguments)
+    assert min(row["paxoskv"]["value"]["median"] for name, row in rows.items() if "further memory" not in name) > 0
