@@ -29,6 +29,7 @@ MAY_IMPORT = {
     "kv": {"packing", "untrusted"},
     "errors": set(),
     "backlog": set(),
+    "scheduler": set(),
     "grpc": {"backlog", "untrusted"},
     "etcd": {"grpc", "interpreter", "node", "net", "kv", "packing", "untrusted"},
     "net": {"packing", "paxos", "untrusted"},
@@ -38,9 +39,9 @@ MAY_IMPORT = {
     "client": {"backup", "environment", "garbage", "net", "kv", "errors", "packing", "untrusted"},
     "sync": {"client", "embedded", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"}
-    | {"backlog", "errors", "grpc"},
+    | {"backlog", "errors", "grpc", "scheduler"},
     "web": {"backlog", "etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "storage", "untrusted"},
-    "simulator": JUDGING | {"client", "errors", "node", "net", "storage", "kv", "paxos"},
+    "simulator": JUDGING | {"client", "errors", "scheduler", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
     "embedded": {"client", "errors", "interpreter", "launcher", "net", "node", "storage", "untrusted", "web"},
     "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "storage", "kv"},
@@ -258,7 +259,7 @@ def test_the_checker_lets_what_is_pure_pass(package: str, source: str) -> None:
 LAYERS = {
     "node": (
         *("process", "server", "service", "client_port", "api", "status", "access", "members", "keys", "state"),
-        *("replication", "peers", "config", "runtime", "settings", "answers"),
+        *("replication", "peers", "config", "runtime", "settings", "features", "answers"),
     ),
     "cli": (
         *("shell", "prompt", "app", "admin", "backups", "data", "proof", "docs", "diagnose", "migration", "local"),
@@ -271,22 +272,6 @@ STILL_UPWARD = {
     "client: store -> typed",
     "client: transaction -> store",
     "node: client_port.local_connection -> service",
-    "node: members.upgrade -> service",
-    "node: peers.founders -> state.digests",
-    "node: peers.handshake -> access.logins",
-    "node: peers.handshake -> members.leader_transfer",
-    "node: peers.handshake -> members.tolerance",
-    "node: peers.handshake -> replication.log_time",
-    "node: peers.handshake -> replication.membership",
-    "node: peers.handshake -> state.checkpointer",
-    "node: peers.handshake -> state.digests",
-    "node: peers.handshake -> state.disk_room",
-    "node: peers.mesh -> keys.forwards",
-    "node: peers.mesh -> members.leader_transfer",
-    "node: peers.mesh -> members.tolerance",
-    "node: peers.mesh -> replication.membership",
-    "node: peers.mesh -> state.digests",
-    "node: peers.mesh -> state.disk_room",
     "node: server -> process.joining",
 }
 

@@ -19,7 +19,7 @@ below it:
 - `peers`: the connections between nodes.
 - `config`: every setting of a node.
 - `runtime`: tasks, timers, logs, ports and certificates.
-- `settings` (how a setting is parsed) and `answers` (requests that wait).
+- `settings` (how a setting is parsed), `features` (what a version supports) and `answers` (requests that wait).
 """
 
 from __future__ import annotations

@@ -17,8 +17,8 @@ from typing import NamedTuple
 from paxoskv.kv import members
 from paxoskv.kv.commands import BadBatch
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.members import Change
 from paxoskv.net import protocol
+from paxoskv.net.dialling import Dialler
 from paxoskv.net.frames import frame
 from paxoskv.net.handshakes import TlsServer
 from paxoskv.net.peering import Roll, encode_refusal
@@ -29,18 +29,14 @@ from paxoskv.node.client_port.clients import SIGN_OF_LIFE_S, Clients, ClientStre
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.members import member_changes
 from paxoskv.node.members.member_changes import MemberChanges
-from paxoskv.node.members.upgrade import Upgrade
-from paxoskv.node.peers import redial
-from paxoskv.node.peers.announcements import Announcements
-from paxoskv.node.peers.handshake import FEATURES, Handshake, PeerMemory
+from paxoskv.node.members.tolerance import Views
+from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.inbound import Inbound
 from paxoskv.node.peers.mesh import Mesh
-from paxoskv.node.peers.roster import Roster
 from paxoskv.node.process.joining import kept
+from paxoskv.node.replication import redial
 from paxoskv.node.replication.catch_up import CatchUp
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.replication.log_time import LogTime
-from paxoskv.node.replication.membership import Membership
 from paxoskv.node.replication.ticker import Ticker
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.runtime.exits import NOT_YET, USAGE, NodeFailure, Quarantined, Removed, as_failure
@@ -48,20 +44,20 @@ from paxoskv.node.runtime.host import clock_for, room_for
 from paxoskv.node.runtime.ports import bind, cannot_listen
 from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.node.runtime.watchdog import Watchdog
-from paxoskv.node.service import Bounds, Service
-from paxoskv.node.settings import parse_address
+from paxoskv.node.service import Service
 from paxoskv.node.state.checkpointer import Checkpointer, load
-from paxoskv.node.state.digests import Digests
 from paxoskv.node.state.disk_room import DiskRoom
 from paxoskv.node.state.divergence import Divergence
+from paxoskv.node.state.health import SLOTS_SHOWN, Health
 from paxoskv.node.state.scrubber import Scrubber
 from paxoskv.node.state.state_transfer import StateTransfer
 from paxoskv.node.status.recent import Recent, Times
-from paxoskv.node.status.report import SLOTS_SHOWN, Health, Status
+from paxoskv.node.status.report import Status
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.log import Log
 from paxoskv.paxos.replica import Replica, Settings
 from paxoskv.paxos.timing import Timing
+from paxoskv.scheduler import Scheduler
 from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.directory import directory_id, quarantine
 from paxoskv.storage.errors import JournalCorrupt, StorageError
@@ -114,7 +110,7 @@ async def serve(
     """
     config = replace(config, connections_max=room_for(config.connections_max))
     core_clock = clock_for(config.lease_reads)
-    supervisor = Supervisor()
+    supervisor, scheduler = Supervisor(), Scheduler(asyncio.get_running_loop(), time.monotonic)
     asyncio.get_running_loop().set_exception_handler(supervisor.on_loop_error)
     try:
         async with AsyncExitStack() as stack:
@@ -132,12 +128,12 @@ async def serve(
             on_loaded()
             replica = Replica(*replica_arguments(config, journal), random.Random(), core_clock())
             joined = kept(config.directory)
-            told = None if joined is None else joined.roll
-            node = Node(config, journal, checkpoints, replica, machine, supervisor, time.monotonic, core_clock, told)
+            recovered = Recovered(journal, checkpoints, machine, replica, None if joined is None else joined.roll)
+            node = Node(config, recovered, Runtime(supervisor, scheduler, core_clock, credentials))
             stack.push_async_callback(node.close)
             for tell in to_tell:
                 tell(node)
-            await node.start(client_socket, peer_socket, credentials)
+            await node.start(client_socket, peer_socket)
             supervisor.inform(node.watchdog.run, "watchdog")
             supervisor.inform(node.recent.run, "samples")
             supervisor.inform(partial(node.service.timekeeper.run, config.directory), "times of revisions")
@@ -166,97 +162,79 @@ class Parts(NamedTuple):
     checkpointer: Checkpointer
 
 
+class Recovered(NamedTuple):
+    """What a node has found in its directory. The machine and the replica are at the durable commit slot."""
+
+    journal: Journal
+    checkpoints: Checkpoints
+    machine: Machine
+    replica: Replica
+    joined: Roll | None  # the member list that the node received, if it joined later
+
+
+class Runtime(NamedTuple):
+    """What a node gets from its process. The simulator supplies its own."""
+
+    supervisor: Supervisor
+    scheduler: Scheduler
+    core_clock: Callable[[], float]  # with read leases it counts suspended time, which the scheduler's clock does not
+    credentials: Credentials | None = None  # None without TLS
+    dialler: type[Dialler] = Dialler
+
+
 class Node:
     """The parts of a running node, and the order in which they start and stop.
 
-    replica, machine: as of the durable commit slot. clock: monotonic seconds. core_clock: the replica's clock. With
-    read leases it also counts the time in which the machine is suspended, which log time does not. told: the member
-    list that the node received if it joined later.
     watchdog, recent: measure the event loop and the node's activity; the caller runs them. service: serves the clients.
-    status: answers STATUS. upgrade: answers UPGRADE. backups: answers BACKUP.
+    status: answers STATUS. backups: answers BACKUP.
     on_state_replaced, before_retiring: callbacks for other ports, whose clients have to reconnect at these moments.
     on_serving: called when the ports are open.
     """
 
-    _credentials: Credentials | None = None
-
-    def __init__(
-        self,
-        config: NodeConfig,
-        journal: Journal,
-        checkpoints: Checkpoints,
-        replica: Replica,
-        machine: Machine,
-        supervisor: Supervisor,
-        clock: Callable[[], float],
-        core_clock: Callable[[], float],
-        told: Roll | None = None,
-    ) -> None:
+    def __init__(self, config: NodeConfig, recovered: Recovered, runtime: Runtime) -> None:
+        journal, checkpoints, machine, replica, joined = recovered
+        supervisor, scheduler, core_clock, credentials, dialler = runtime
+        clock = scheduler.clock
         self._config = config
         self._supervisor = supervisor
+        self._credentials = credentials
         self.on_state_replaced: list[Callable[[], None]] = []
         self.on_serving: list[Callable[[], None]] = []
         self.before_retiring: list[Callable[[], Awaitable[None]]] = []
         self._servers: list[asyncio.AbstractServer | TlsServer] = []
-        self._roster = roster = Roster(config.cluster, told)
-        handshake = self._introduce(journal, machine)
-        self._mesh = mesh = Mesh(handshake, supervisor)
-        mesh.birth = config.birth
-        roster.on_changed = lambda: mesh.follow(self._peers)
-        catch_up = CatchUp(journal, replica, mesh.send, supervisor)
-        self._engine = engine = Engine(replica, machine, mesh.send, catch_up.load, core_clock)
-        catch_up.connect(engine)
-        self._writer = JournalWriter(
-            journal, engine.on_written, lambda error: supervisor.fail(as_failure(error)), engine.on_disk_full
-        )
-        self._keep_states(journal, checkpoints, clock)
-        self._scrubber = Scrubber(journal, engine.on_damaged, config.scrub_s, clock)
-        divergence, checkpointer = self._divergence, self._checkpointer
-        self._health = Health(replica, self._writer, self._scrubber, lambda: divergence.error() or checkpointer.problem)
-        self.watchdog = Watchdog(clock=clock)
-        self.status = self._status(journal)
-        self.service = service = Service(
-            engine,
-            config.kv_limits,
-            Bounds(config.bytes_in_flight_max, config.watches_max, config.watches_per_connection_max),
-            mesh,
-            lambda share: mesh.has_room(replica.quorums, share),
-            self.status.report,
-            clock,
-            asyncio.get_running_loop(),
-            LogTime(machine, handshake.all_understand, mesh.tell_idle),
-            lambda: self._clients.on_leader(),
-        )
-        self.upgrade = Upgrade(engine, handshake, service)
-        self.status.gauges.update(self.upgrade.gauges())
-        self.backups = Backups(machine, service.reads, self._checkpointer.copy, supervisor.spawn)
-        service.requests.add(self.backups.handlers, service.reads.may_copy)
-        self._changes = self._member_changes(journal)
-        self._clients = self._serve_clients(journal)
-        self._ticker = self._make_ticker()
-        times = Times(service.proposals.times, service.gate.times, self._writer.times)
-        self.recent = Recent(config.directory, lambda: (engine.machine.revision, self._clients.reads), times, clock)
-        self.status.gauges.update(self.recent.gauges())
-        engine.on_members = self._on_members
-        engine.connect(self._writer, service, self._transfer.on_behind)
-        mesh.connect(service.peer_events(self._checkpointer, self._transfer, self._divergence, self._changes))
 
-    def _introduce(self, journal: Journal, machine: Machine) -> Handshake:
-        """Create the handshake with peers, and what it remembers of them."""
-        config = self._config
-        self._announcements = Announcements(journal, FEATURES)
-        self._memory = PeerMemory(journal.peers, self._announcements.save_peers)
-        return Handshake(
-            journal.identity,
-            self._roster,
-            config.advertise_client,
-            self._memory,
-            lambda: journal.seq,
-            self._supervisor.fail,
-            self._announcements,
-            founding=lambda: None if config.has_joined and not machine.applied_slot else machine.founding,
-            needed=lambda: machine.features,
-        )
+        handshake = Handshake(config, journal, machine, supervisor, joined)
+        self.mesh = mesh = Mesh(config, handshake, supervisor, credentials.peers if credentials else None, dialler)
+        self.engine = engine = Engine(replica, machine, mesh, core_clock)
+        self.writer = writer = JournalWriter(journal, engine.on_written, supervisor.fail, engine.on_disk_full)
+
+        self.checkpointer = checkpointer = Checkpointer(config, engine, mesh, journal, checkpoints, clock)
+        self._disk_room = DiskRoom(checkpoints.folder, journal, checkpointer, writer)
+        self._transfer = StateTransfer(config, engine, mesh, journal, checkpoints, self._on_taken)
+        self._divergence = Divergence(engine, mesh, checkpointer, self._transfer, clock, self._dismiss)
+        self._scrubber = Scrubber(journal, engine.on_damaged, config.scrub_s, clock)
+        self._health = Health(replica, writer, self._scrubber, checkpointer, self._divergence)
+
+        self.watchdog = Watchdog(clock=clock)
+        self.status = Status(config, engine, mesh, writer, self.watchdog)
+        self.service = service = Service(config, engine, mesh, scheduler, self.status)
+        self.changes = MemberChanges(config, engine, mesh, journal, service.proposals, service.reads, supervisor)
+        views = Views(engine, mesh, self._health)
+
+        self.backups = Backups(machine, service.reads, checkpointer.copy, supervisor.spawn)
+        self._clients = self._serve_clients(journal)
+        times = Times(service.proposals.times, service.gate.times, writer.times)
+        self.recent = Recent(config.directory, lambda: (machine.revision, self._clients.reads), times, clock)
+        for part in (self._health, checkpointer, service, self.changes, views, self.recent):
+            self.status.gauges.update(part.gauges())
+        self.status.gauges.update(clients=self._clients.__len__, journal_bytes=journal.file_bytes)
+
+        self._ticker = Ticker(engine, service, self.watchdog, scheduler.loop, TICK_S)
+        self._ticker.every(redial.LOOK_S, redial.Redial(config, engine, mesh).look)
+        self._ticker.every(member_changes.LOOK_S, self.changes.look)
+        self._ticker.every(SIGN_OF_LIFE_S, self._clients.reassure)
+        self._ticker.every(VIEW_S, views.send)
+        engine.connect(writer, service, CatchUp(engine, mesh, journal, supervisor).load, self._transfer.on_behind)
 
     def _serve_clients(self, journal: Journal) -> Clients:
         """Create the registry of client connections."""
@@ -270,50 +248,13 @@ class Node:
             self._leader,
             config.requests_in_flight_max,
             config.connections_max,
-            lambda: self._engine.machine.rights,
+            lambda: self.engine.machine.rights,
         )
-        service.on_rights = clients.on_rights
+        service.on_rights.append(clients.on_rights)
+        service.on_leader.append(clients.on_leader)
+        service.requests.add(self.backups.handlers, service.reads.may_copy)
+        service.requests.add(self.changes.handlers)
         return clients
-
-    def _member_changes(self, journal: Journal) -> MemberChanges:
-        """Create the part that lists and changes the members."""
-        service, handshake = self.service, self._mesh.handshake
-        founders = Membership(self._config.phase2_quorum or 0, max(self._config.cluster), self._roster.logged_members)
-        changes = MemberChanges(
-            self._engine,
-            service.proposals,
-            service.reads,
-            handshake,
-            self._mesh,
-            founders,
-            lambda: journal.commit_slot,
-            self._supervisor.fail,
-            lambda: self._health.error() is None,
-        )
-        self.status.gauges.update(changes.gauges())
-        service.requests.add(changes.handlers)
-        return changes
-
-    def _keep_states(self, journal: Journal, checkpoints: Checkpoints, clock: Callable[[], float]) -> None:
-        """Create the parts that write checkpoints, fetch states from peers, and compare states."""
-        config, engine, mesh = self._config, self._engine, self._mesh
-        digests = Digests(config.node, lambda: engine.replica.members, engine.machine, clock)
-        self._checkpointer = Checkpointer(
-            checkpoints, journal, engine, mesh, clock, config.scrub_s, digests, mesh.handshake.all_understand
-        )
-        self._disk_room = DiskRoom(checkpoints.folder, journal, self._checkpointer, self._writer)
-        self._transfer = StateTransfer(mesh, engine, journal, checkpoints, config.kv_limits, self._on_taken)
-        self._divergence = Divergence(
-            digests,
-            engine,
-            checkpoints,
-            self._checkpointer,
-            mesh,
-            self._transfer.on_behind,
-            self._dismiss,
-            clock,
-            mesh.handshake.founders,
-        )
 
     @property
     def directory(self) -> Path:
@@ -323,7 +264,7 @@ class Node:
     @property
     def parts(self) -> Parts:
         """The parts that hold this node's counters."""
-        return Parts(self._engine, self._writer, self._mesh, self._clients, self._checkpointer)
+        return Parts(self.engine, self.writer, self.mesh, self._clients, self.checkpointer)
 
     @property
     def certificate_ends(self) -> Mapping[str, float]:
@@ -333,40 +274,26 @@ class Node:
     @property
     def endpoints(self) -> dict[int, str]:
         """The client endpoint of every member, or "" for a member that has not sent a hello."""
-        known = self._mesh.handshake.client_endpoints
-        return {member.node: known.get(member.node, "") for member in self._roster.members}
+        known = self.mesh.handshake.client_endpoints
+        return {member.node: known.get(member.node, "") for member in self.mesh.handshake.roster.members}
 
-    @property
-    def _peers(self) -> dict[int, tuple[str, int]]:
-        """The addresses at which this node reaches its peers."""
-        routes, addresses = self._config.routes, self._roster.addresses
-        own = addresses.get(self._config.node)  # for a while, also that of the member that this node replaces
-        others = [node for node, address in addresses.items() if node != self._config.node and address != own]
-        return {node: parse_address(routes.get(node, addresses[node])) for node in others}
-
-    async def start(
-        self, client_socket: socket.socket, peer_socket: socket.socket, credentials: Credentials | None = None
-    ) -> None:
-        """Start the journal writer, the listeners, the links to peers and the timers.
-
-        credentials: the certificates, or None without TLS.
-        """
+    async def start(self, client_socket: socket.socket, peer_socket: socket.socket) -> None:
+        """Start the journal writer, the listeners, the links to peers and the timers."""
         self._divergence.begin()
-        self._supervisor.spawn(self._announcements.run(), "announcements")
-        self._supervisor.spawn(self._writer.run(), "journal writer")
-        if credentials is not None:
-            self._credentials, self._mesh.names = credentials, credentials.peers
+        self._supervisor.spawn(self.mesh.handshake.announcements.run(), "announcements")
+        self._supervisor.spawn(self.writer.run(), "journal writer")
+        if (credentials := self._credentials) is not None:
             self.status.gauges["certificate_days_left"] = lambda: credentials.days_left
             self.status.gauges["authority_days_left"] = lambda: credentials.authority_days_left
             self._supervisor.inform(credentials.watch, "certificates")
-        await self._listen(lambda: Inbound(self._mesh), peer_socket, self._config.listen_peer, "peers")
+        await self._listen(lambda: Inbound(self.mesh), peer_socket, self._config.listen_peer, "peers")
         await self._listen(lambda: ClientStream(self._clients), client_socket, self._config.listen_client, "clients")
-        self._mesh.start(self._peers, self._config.peer_queue_bytes_max)
+        self.mesh.start()
         self._ticker.start()
-        self._supervisor.spawn(self._memory.run(), "memory of peers")
+        self._supervisor.spawn(self.mesh.handshake.memory.run(), "memory of peers")
         self._supervisor.inform(self._health.watch, "health")
-        self._supervisor.spawn(self._checkpointer.run(), "checkpoints")
-        self._supervisor.spawn(self._checkpointer.serve(), "states for peers")
+        self._supervisor.spawn(self.checkpointer.run(), "checkpoints")
+        self._supervisor.spawn(self.checkpointer.serve(), "states for peers")
         self._supervisor.spawn(self._transfer.run(), "state of a peer")
         self._supervisor.spawn(self._divergence.run(), "digests")
         self._supervisor.spawn(self._disk_room.run(), "room on the disk")
@@ -403,12 +330,12 @@ class Node:
                 await self.service.proposals.drain()
         except TimeoutError:
             log.warning("shutting down with writes in flight: their outcome is unknown to their clients")
-        self._engine.step_down()
+        self.engine.step_down()
         self._clients.close("this node is shutting down")
-        self._mesh.close("this node is shutting down")
+        self.mesh.close("this node is shutting down")
         try:
             async with asyncio.timeout(DRAIN_TIMEOUT_S):
-                await self._memory.save()
+                await self.mesh.handshake.memory.save()
         except TimeoutError:
             log.warning("shutting down without saving the latest progress of peers")
 
@@ -416,23 +343,13 @@ class Node:
         """End every task. The writer first writes everything that it was given."""
         self._stop_listening()
         await self._clients.logins.close()
-        await self._writer.close()
+        await self.writer.close()
         self._ticker.stop()
         await self._supervisor.cancel()
 
     def _stop_listening(self) -> None:
         for server in self._servers:
             server.close()
-
-    def _make_ticker(self) -> Ticker:
-        engine = self._engine
-        links = redial.Redial(self._mesh, engine.replica.hears, engine.clock, self._config.heartbeat_s)
-        ticker = Ticker(engine, self.service, self.watchdog, asyncio.get_running_loop().call_later, TICK_S)
-        ticker.every(redial.LOOK_S, links.look)
-        ticker.every(member_changes.LOOK_S, self._changes.look)
-        ticker.every(SIGN_OF_LIFE_S, self._clients.reassure)
-        ticker.every(VIEW_S, self._changes.views.tell)
-        return ticker
 
     def _on_taken(self) -> None:
         """Disconnect clients after loading a peer's state, because their watches would miss the changes in between."""
@@ -447,39 +364,9 @@ class Node:
 
     def _leader(self) -> tuple[int, str, list[str]]:
         """Return the leader or 0, its client endpoint, and the client endpoints of all members (P17)."""
-        leader = self._engine.replica.leader or 0
+        leader = self.engine.replica.leader or 0
         everywhere = [endpoint for endpoint in self.endpoints.values() if endpoint]
-        return leader, self._mesh.handshake.client_endpoints.get(leader, ""), everywhere[:ENDPOINTS_TOLD_MAX]
-
-    def _on_members(self, changes: tuple[Change, ...]) -> None:
-        """Connect to the new members, and send their endpoints to the clients."""
-        self._roster.follow(changes)
-        self._clients.on_leader()
-
-    def _status(self, journal: Journal) -> Status:
-        gauges = {
-            **self._health.gauges(),
-            **self._checkpointer.gauges(),
-            "leader_for_s": lambda: round(self._engine.clock() - self.service.counts.leader_since_s, 3),
-            "phase2_quorum": lambda: self._engine.replica.quorums.phase2,
-            "keys": lambda: self._engine.machine.keys,
-            "sessions": lambda: self._engine.machine.sessions,
-            "leases": lambda: self._engine.machine.leases,
-            "compacted_revision": lambda: self._engine.machine.compacted_revision,
-            "watches": lambda: len(self.service.watches),
-            "watches_behind": lambda: self.service.watches.behind,
-            "clients": lambda: len(self._clients),
-            "bytes_in_flight": lambda: self.service.bytes_in_flight,
-            "peers": lambda: self._mesh.connected,
-            "reasons": self._engine.reasons.report,
-            "founded_otherwise": lambda: self._mesh.handshake.founders.others,
-            "journal_bytes": journal.file_bytes,
-            "journal_backlog_bytes": lambda: self._writer.backlog_bytes,
-            "loop_stalls": lambda: self.watchdog.stalls,
-            "loop_stall_max_ms": lambda: self.watchdog.stall_max_ms,
-            "loop_late_max_ms": lambda: round(self.watchdog.late_max_ms, 1),
-        }
-        return Status(journal.identity.cluster, self._config.advertise_client, self._engine, gauges, time.monotonic())
+        return leader, self.mesh.handshake.client_endpoints.get(leader, ""), everywhere[:ENDPOINTS_TOLD_MAX]
 
 
 def replica_arguments(config: NodeConfig, journal: Journal) -> tuple[Settings, Log, Ballot]:

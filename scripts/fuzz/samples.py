@@ -8,7 +8,8 @@ from paxoskv.kv import commands, operations
 from paxoskv.net import codec, peering, protocol
 from paxoskv.net.flow import MARK, MARKED, PIECE
 from paxoskv.net.peering import Life
-from paxoskv.node.peers.mesh import DIGESTS, FORWARD, FORWARDED, IDLE
+from paxoskv.node.peers.messages import FORWARD, FORWARDED, Idle, StateDigests
+from paxoskv.packing import pack
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot, Vote
 from paxoskv.paxos.messages import (
     Accept,
@@ -135,8 +136,8 @@ def peer_payloads(rng: Random, ballot: Ballot = BALLOT, slot: Slot = 1) -> list[
         (PIECE, 8, cut, len(bulk), bulk[cut:]),
         (MARK, rng.randrange(1 << 20)),
         (MARKED, rng.randrange(1 << 20)),
-        (IDLE, slot, rng.randrange(1000)),
-        (DIGESTS, [(slot, f"{rng.getrandbits(64):016x}")], 0),
+        protocol.decode(pack(Idle(slot, rng.randrange(1000)))),
+        protocol.decode(pack(StateDigests(((slot, f"{rng.getrandbits(64):016x}"),), 0))),
     ]
 
 

@@ -1,9 +1,14 @@
-"""A journal in memory, as far as announcements need one."""
+"""A journal in memory, as far as announcements and the handshake need one."""
 
-from paxoskv.node.peers.announcements import Announcements
+from types import SimpleNamespace
+
+import pytest
+
+from paxoskv.node.peers.handshake import Handshake
+from tests.node.lab import configured
 
 
-class Shelf:
+class FakeJournal:
     """seq: 1 for a directory that no version has used yet."""
 
     def __init__(self, seq=2):
@@ -18,6 +23,9 @@ class Shelf:
         self.peers.update(peers)
 
 
-def announcing(features):
-    """Return the announcements of a node in a cluster that was upgraded."""
-    return Announcements(Shelf(), features)
+def handshake_of(identity, journal, features, fail=pytest.fail, client_endpoint="127.0.0.1:7301"):
+    """Return the handshake of a founder of a cluster of nodes 1 to 3, which starts on `journal`."""
+    journal.identity = identity
+    config = configured(node=identity.node, cluster={1: "a:1", 2: "a:2", 3: "a:3"}, advertise_client=client_endpoint)
+    machine = SimpleNamespace(founding=None, features=frozenset())
+    return Handshake(config, journal, machine, SimpleNamespace(fail=fail), supported=features)

@@ -6,8 +6,12 @@ at the end of a turn until the turn ends, and the clock stands still until it is
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Collection
+from functools import partial
+from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 from paxoskv.kv import commands
@@ -17,10 +21,11 @@ from paxoskv.kv.replies import Reply
 from paxoskv.net import protocol
 from paxoskv.net.stream import Act
 from paxoskv.node.answers import Waiter
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.peers.messages import PeerMessage
+from paxoskv.node.peers.roster import Roster
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.replication.log_time import LogTime
-from paxoskv.node.runtime.turns import Turns
-from paxoskv.node.service import Bounds, Service
+from paxoskv.node.service import Service
 from paxoskv.paxos.ballot import NO_BALLOT
 from paxoskv.paxos.effects import Load, Write
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
@@ -29,6 +34,7 @@ from paxoskv.paxos.messages import Message
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Replica, Settings
 from paxoskv.paxos.timing import Timing
+from paxoskv.scheduler import Loop, Scheduler
 
 TIMING = Timing()
 TICK_S = 0.01
@@ -64,6 +70,70 @@ class Disk:
             self.on_written(done[-1][0])
 
 
+_DEFAULTS = NodeConfig(node=1, directory=Path("/nowhere"), cluster={node: f"127.0.0.1:{node}" for node in (1, 2, 3)})
+
+
+def configured(**settings: Any) -> Any:
+    """Return the default configuration with these changes. They are not checked, so a limit can be tiny."""
+    return SimpleNamespace(**{name: getattr(_DEFAULTS, name) for name in dir(_DEFAULTS) if name[0] != "_"} | settings)
+
+
+class FakeHandshake:
+    """What a node knows of its peers. supported: the features that all have announced."""
+
+    def __init__(self, members: Collection[int]) -> None:
+        self.cluster = "c1"
+        self.supported: set[str] = set()
+        self.roster = Roster({node: f"host{node}:1" for node in members})
+        self.announcements = SimpleNamespace(is_uniform=False)
+
+    def all_understand(self, feature: str) -> bool:
+        return feature in self.supported
+
+    def understands(self, node: int, feature: str) -> bool:
+        return feature in self.supported
+
+    def who_lacks(self, feature: str) -> tuple[int, bool] | None:
+        return None if feature in self.supported else (1, False)
+
+
+class FakeMesh:
+    """A mesh without sockets. sent: (peer, message), where peer 0 stands for all."""
+
+    def __init__(self, node: int = 1, members: Collection[int] = (1,)) -> None:
+        self.handshake = FakeHandshake(members)
+        self.links = [member for member in members if member != node]
+        self.sent: list[tuple[int, Any]] = []
+        self._handlers: defaultdict[type, list[Callable[[int, Any], object]]] = defaultdict(list)
+
+    @property
+    def connected(self) -> list[int]:
+        return self.links
+
+    def on(self, kind: type, handler: Callable[[int, Any], object]) -> None:
+        self._handlers[kind].append(handler)
+
+    def on_writes(self, one: object, many: object) -> None:
+        pass
+
+    def receive(self, peer: int, message: object) -> None:
+        """Let a message of a peer arrive."""
+        for handler in self._handlers[type(message)]:
+            handler(peer, message)
+
+    def send(self, to: int, message: object) -> None:
+        self.sent.append((to, message))
+
+    def broadcast(self, message: object) -> None:
+        self.send(0, message)
+
+    def forward(self, leader: int, number: int, command: bytes) -> bool:
+        return False
+
+    def has_room(self, quorums: Quorums, share: float) -> bool:
+        return True
+
+
 class Seat:
     """One node of a lab: its engine, its disk, and what it did, in order (`events`).
 
@@ -77,16 +147,12 @@ class Seat:
         self.listeners: list[Any] = []
         self.disk = Disk()
         self.replica = Replica(settings, Log(), NO_BALLOT, Random(node), lab.now_s)
-        self.engine = Engine(
-            self.replica,
-            machine,
-            lambda to, message: self._send(lab, node, to, message),
-            self._load,
-            lab.clock,
-        )
+        self.mesh = FakeMesh(node, members)
+        self.mesh.send = partial(self._send, lab, node)
+        self.engine = Engine(self.replica, machine, self.mesh, lab.clock)
         self.disk.on_written = self.engine.on_written
         self.disk.note = self.events.append
-        self.engine.connect(self.disk, self, self.on_behind)
+        self.engine.connect(self.disk, self, self._load, self.on_behind)
 
     def take(self) -> list[Event]:
         """Return what was done since the last call."""
@@ -100,6 +166,9 @@ class Seat:
         for listener in self.listeners:
             if hasattr(listener, "on_role"):
                 listener.on_role()
+
+    def on_members(self) -> None:
+        pass
 
     def on_chosen(self, slots: list[int]) -> None:
         self.events.append(("chosen", slots))
@@ -122,7 +191,10 @@ class Seat:
             if hasattr(listener, "on_reads"):
                 listener.on_reads(ready, failed)
 
-    def _send(self, lab: Lab, node: int, to: int, message: Message) -> None:
+    def _send(self, lab: Lab, node: int, to: int, message: Message | PeerMessage) -> None:
+        if isinstance(message, PeerMessage):
+            self.mesh.sent.append((to, message))
+            return
         self.events.append(("send", to, message))
         lab.wire.append((node, to, message))
 
@@ -165,7 +237,9 @@ class Lab:
         self.seats = {node: Seat(self, node, members, machine(limits or KvLimits()), lease) for node in members}
         self.seat = self.seats[1]
         self.engine = self.seat.engine
+        self.mesh = self.seat.mesh
         self.disk = self.seat.disk
+        self.scheduler = Scheduler(self, self.clock)
 
     def clock(self) -> float:
         """Monotonic seconds, as far as the lab goes."""
@@ -268,53 +342,14 @@ class Answers:
         return {number: fields[0] for number, fields in self.got.items()}
 
 
-BOUNDS = Bounds(64 << 20, 1_000, 100)
-
-
-def among_old_peers(lab: Lab) -> LogTime:
-    """Return what a lab's first node knows of the log's time where not every member can do anything with that."""
-    return LogTime(lab.engine.machine, lambda feature: False, lambda slot, elapsed_ms: None)
-
-
-class NoLinks:
-    """The links of a node that has no peers to ask. forward: what becomes of writes that it passes on all the same."""
-
-    peers: Collection[int] = ()
-    connected: Collection[int] = ()
-
-    def __init__(self, forward: Callable[[int, int, bytes], bool] = lambda *_: False) -> None:
-        self.forward = forward
-
-    def understands(self, peer: int, feature: str) -> bool:
-        return False
-
-    def ask_transfer(self, peer: int, successor: int) -> None:
-        raise AssertionError(f"node {peer} is asked, and there is none")
-
-    def answer_transfer(self, peer: int, successor: int, why_not: str) -> None:
-        raise AssertionError(f"node {peer} is answered, and there is none")
-
-
 def serve(
-    lab: Lab,
-    limits: KvLimits,
-    forward: Callable[[int, int, bytes], bool],
-    turns: Turns | None = None,
-    bounds: Bounds = BOUNDS,
+    lab: Lab, limits: KvLimits, forward: Callable[[int, int, bytes], bool], loop: Loop | None = None, **settings: Any
 ) -> Service:
-    """Return what serves the clients of a lab's first node. turns: whose they are, the lab's own if None."""
-    service = Service(
-        lab.engine,
-        limits,
-        bounds,
-        NoLinks(forward),
-        lambda _: True,
-        lambda: {"node": 1},
-        lab.clock,
-        turns or lab,
-        among_old_peers(lab),
-        lambda: None,
-    )
+    """Return what serves the clients of a lab's first node. loop: the lab's own if None."""
+    lab.mesh.forward = forward
+    scheduler = lab.scheduler if loop is None else Scheduler(loop, lab.clock)
+    status = SimpleNamespace(report=lambda: {"node": 1})
+    service = Service(configured(kv_limits=limits, **settings), lab.engine, lab.mesh, scheduler, status)
     lab.seat.listeners.append(service)
     return service
 

@@ -10,9 +10,8 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.operations import Operation
 from paxoskv.net import protocol
-from paxoskv.node.service import Bounds
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
-from tests.node.lab import BOUNDS, OPEN, Answers, Lab, do, serve
+from tests.node.lab import OPEN, Answers, Lab, do, serve
 
 LIMITS = KvLimits(key_bytes_max=32, value_bytes_max=1 << 20)
 
@@ -90,10 +89,10 @@ class Theatre:
     """Node 1 of a lab, which leads, with a session; everything that happens to the store is in `events`."""
 
     def __init__(
-        self, limits: KvLimits = LIMITS, bounds: Bounds = BOUNDS, nodes: int = 1, lease: LeaseTerms = NO_LEASES
+        self, limits: KvLimits = LIMITS, nodes: int = 1, lease: LeaseTerms = NO_LEASES, **settings: int
     ) -> None:
         self.lab = Lab(nodes, limits, lease=lease)
-        self.service = serve(self.lab, limits, lambda leader, number, command: False, bounds=bounds)
+        self.service = serve(self.lab, limits, lambda leader, number, command: False, **settings)
         self.events: list[Told] = []
         self.desk = Answers()
         self._numbers = count(1)

@@ -13,6 +13,8 @@ import pytest
 from paxoskv.net import codec
 from paxoskv.net.peering import decode_hello
 from paxoskv.net.protocol import decode
+from paxoskv.node.peers import messages
+from tests.released.write import NODE_SAMPLES, node_messages
 
 RELEASES = ("d7ebf96", "d556886b")
 WORDS = {
@@ -28,6 +30,16 @@ def test_a_message_is_what_it_was(release: str, name: str) -> None:
     message, announced = codec.decode(WORDS[release, name])
     assert type(message).__name__ == name
     assert codec.encode(message, *[announced] * isinstance(message, codec.ANNOUNCING)) == WORDS[release, name]
+
+
+NODE_MESSAGES = json.loads((Path(__file__).parent / "d556886b" / "node_messages.json").read_text())
+
+
+@pytest.mark.parametrize("name", NODE_MESSAGES)
+def test_a_message_of_the_node_is_what_it_was(name: str) -> None:
+    payload = bytes.fromhex(NODE_MESSAGES[name])
+    assert messages.parse(decode(payload)) == NODE_SAMPLES[name]
+    assert node_messages()[name] == payload.hex()
 
 
 @pytest.mark.parametrize("release", RELEASES)

@@ -14,6 +14,7 @@ import os
 import sys
 import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import paxoskv
@@ -24,8 +25,25 @@ from paxoskv.kv.machine import Machine
 from paxoskv.net import codec, protocol
 from paxoskv.net.peering import Hello, InitialState, Life, Roll
 from paxoskv.node.config import NodeConfig
+from paxoskv.node.peers.mesh import PeerSink
+from paxoskv.node.peers.messages import (
+    Forward,
+    Forwarded,
+    Idle,
+    Mark,
+    Marked,
+    Piece,
+    Settled,
+    StateDigests,
+    StatePart,
+    StateRequest,
+    TransferAnswer,
+    TransferRequest,
+    View,
+)
 from paxoskv.node.server import recover, serve
 from paxoskv.node.state import checkpointer
+from paxoskv.packing import pack
 from paxoskv.paxos import messages
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.storage.checkpoints import Checkpoints
@@ -162,6 +180,34 @@ def words() -> dict[str, str]:
     return {name: payload.hex() for name, payload in {**said, "Card": card.encode()}.items()}
 
 
+NODE_SAMPLES = {
+    type(message).__name__: message
+    for message in (
+        Forward(number=2**61 + 5, command=b"command"),
+        Forwarded(number=2**61 + 5, answer=(protocol.OK, (7, 3), (0, 12, 901))),
+        Piece(whole=0xAB6AB35C, offset=8, size=17, data=b"in piece"),
+        Mark(position=70_000),
+        Marked(position=70_000),
+        Idle(slot=901, elapsed_ms=1500),
+        StateRequest(slot=901, offset=262_144),
+        StatePart(slot=901, offset=262_144, size=262_149, data=b"state"),
+        TransferRequest(successor=3),
+        TransferAnswer(successor=3, why_not="it is behind"),
+        StateDigests(marks=((900, "a" * 16), (901, "b" * 16)), needed_slot=0),
+        Settled(slot=901, wants_reply=1),
+        View(seen=(2, 3)),
+    )
+}
+
+
+def node_messages() -> dict[str, str]:
+    """Return the messages of peers that are not the core's."""
+    payloads = {name: pack(message) for name, message in NODE_SAMPLES.items()}
+    link: Any = SimpleNamespace(send=lambda payload: payloads.update(Forwarded=payload))
+    PeerSink(link).answer(NODE_SAMPLES["Forwarded"].number, *NODE_SAMPLES["Forwarded"].answer)
+    return {name: payload.hex() for name, payload in payloads.items()}
+
+
 async def back_up(kv: paxoskv.Client, target: Path) -> None:
     """Write `backup`, and `backup.json` with what it has to hold."""
     made = await kv.backup(target / "backup")
@@ -230,6 +276,7 @@ async def main(target: Path) -> None:
     await journal.close()
     document = {**contents(machine), "replies": replies}
     (target / "data.json").write_text(json.dumps(document) + "\n")
+    (target / "node_messages.json").write_text(json.dumps(node_messages(), indent=1) + "\n")
     (target / "words.json").write_text(json.dumps(words(), indent=1) + "\n")
 
 

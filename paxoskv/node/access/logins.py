@@ -23,9 +23,6 @@ from paxoskv.untrusted import unpack
 
 log = logging.getLogger(__name__)
 
-FEATURE = "users"
-"""Leaders of earlier versions create the first user only when all members have announced this (P35)."""
-
 TOKEN_PREFIX = "pxt1."
 """The prefix of every token. No password may start with it."""
 TOKEN_S = 12 * 3600

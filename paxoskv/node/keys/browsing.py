@@ -19,7 +19,7 @@ from paxoskv.net.checks import blob, items, number
 from paxoskv.net.protocol import prefix_end
 from paxoskv.net.stream import Act
 from paxoskv.node.answers import Waiter
-from paxoskv.node.keys.read_gates import Scan, Scans
+from paxoskv.node.keys.read_gates import Scan
 from paxoskv.node.keys.reads import PAST_KEYS, Reads, Request
 from paxoskv.node.keys.revision_times import Timekeeper
 from paxoskv.node.replication.engine import Engine
@@ -156,10 +156,9 @@ def _versions(store: Store, key: bytes, before: int) -> Iterator[Change]:
 class Browsing:
     """Answers LS and HISTORY, with a page that costs no more than one of a range (P42)."""
 
-    def __init__(self, engine: Engine, reads: Reads, scans: Scans, timekeeper: Timekeeper, limits: KvLimits) -> None:
+    def __init__(self, engine: Engine, reads: Reads, timekeeper: Timekeeper, limits: KvLimits) -> None:
         self._engine = engine
         self._reads = reads
-        self._scans = scans
         self._timekeeper = timekeeper
         self._limits = limits
         self.handlers = {protocol.LS: self._ls, protocol.HISTORY: self._history}
@@ -181,7 +180,7 @@ class Browsing:
             return None
         if mode == protocol.LEASE_READ and self._engine.replica.grants_leases:
             mode = protocol.LINEARIZABLE  # the scan may wait for its turn longer than a lease lasts (P24)
-        return partial(self._reads.read, mode, 0, partial(self._scans.submit, scan), waiter)
+        return partial(self._reads.read, mode, 0, partial(self._reads.queue_scan, scan), waiter)
 
     def _serve_ls(self, prefix: bytes, start: bytes, limit: int, user: str | None, waiter: Waiter) -> int:
         machine = self._engine.machine
@@ -213,7 +212,7 @@ class Browsing:
             waiter.deny()
             return 0
         if machine.store.history.prepare(machine.compacted_revision):
-            self._scans.submit(partial(self._serve_history, key, before, limit, user), waiter)
+            self._reads.queue_scan(partial(self._serve_history, key, before, limit, user), waiter)
             return PAGE_KEYS_MAX
         self._timekeeper.sample()  # so that the newest change keeps its time in later answers
         found: list[tuple[Change, int | None]] = []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from paxoskv.node.runtime.turns import CallLater, Timer
+from paxoskv.scheduler import Loop, Timer
 
 COMMANDS_MIN = 16
 """With fewer concurrent commands than this, batches are not delayed."""
@@ -25,8 +25,8 @@ class CommitDelay:
     on_late: called when a delay times out.
     """
 
-    def __init__(self, call_later: CallLater, on_late: Callable[[], None]) -> None:
-        self._call_later = call_later
+    def __init__(self, loop: Loop, on_late: Callable[[], None]) -> None:
+        self._call_later = loop.call_later
         self._on_late = on_late
         self._wanted = 0
         self._timer: Timer | None = None

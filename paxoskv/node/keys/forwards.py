@@ -3,25 +3,16 @@
 from __future__ import annotations
 
 import random
-import time
 from collections.abc import Callable
-from typing import Any
 
 from msgspec import Struct
 
-from paxoskv.net import protocol, shapes
-from paxoskv.net.link import PeerLink
+from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter
-from paxoskv.packing import pack
-
-FORWARD = 20
-"""The tag of `[FORWARD, number, command]`."""
-FORWARDED = 21
-"""The tag of `[FORWARDED, number, status, ...]`, with the fields of the answer to a client."""
-FORWARDS = shapes.command_shape(FORWARD)
-PUT_ANSWERS = shapes.put_answer_shape(FORWARDED)
-
-Send = Callable[[int, int, bytes], bool]
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.keys.commit_notices import CommitNotices
+from paxoskv.node.peers.mesh import Disconnected, Mesh
+from paxoskv.node.peers.messages import Forwarded
 
 TIMEOUT_S = 5.0
 """A forwarded write that has no answer after this time counts as lost. A network can drop single frames without
@@ -40,18 +31,18 @@ class _Entry(Struct):
 
 
 class Forwards:
-    """Sends each command to the leader exactly once. Only the client retries, with its own request number.
+    """Sends each command to the leader exactly once. Only the client retries, with its own request number."""
 
-    send: (leader, number, command) -> whether the link accepted it. clock: monotonic seconds.
-    """
-
-    def __init__(self, send: Send, bytes_max: int, clock: Callable[[], float] = time.monotonic) -> None:
-        self._send = send
-        self._bytes_max = bytes_max
+    def __init__(self, config: NodeConfig, mesh: Mesh, notices: CommitNotices, clock: Callable[[], float]) -> None:
+        self._bytes_max = config.bytes_in_flight_max
+        self._mesh = mesh
+        self._notices = notices
         self._clock = clock
         self.bytes_in_flight = 0
         self._number = random.getrandbits(_NUMBER_BITS)  # an answer from before a restart must match no write (P31)
         self._open: dict[int, _Entry] = {}
+        mesh.on(Forwarded, self._on_answer)
+        mesh.on(Disconnected, self._on_disconnected)
 
     def submit(self, leader: int, command: bytes, waiter: Waiter) -> None:
         """Forward a valid command."""
@@ -59,20 +50,21 @@ class Forwards:
             waiter.fail(protocol.OVERLOADED, f"more than {self._bytes_max} bytes are in flight on this node")
             return
         self._number += 1
-        if not self._send(leader, self._number, command):
+        if not self._mesh.forward(leader, self._number, command):
             waiter.unavailable(f"the leader, node {leader}, cannot be reached from here, or its queue is full")
             return
         self.bytes_in_flight += len(command)
         self._open[self._number] = _Entry(leader, len(command), waiter, self._clock())
 
-    def on_answer(self, leader: int, number: int, fields: tuple[Any, ...]) -> None:
+    def _on_answer(self, leader: int, forwarded: Forwarded) -> None:
         """Pass on the leader's answer. A late or repeated answer is ignored (P31)."""
-        entry = self._open.get(number)
+        self._notices.on_forwarded(leader, forwarded)
+        entry = self._open.get(forwarded.number)
         if entry is None or entry.leader != leader:
             return
-        del self._open[number]
+        del self._open[forwarded.number]
         self.bytes_in_flight -= entry.size_bytes
-        entry.waiter.sink.answer(entry.waiter.number, *fields)
+        entry.waiter.sink.answer(entry.waiter.number, *forwarded.answer)
 
     def on_timer(self) -> None:
         """Fail the writes that have timed out, oldest first."""
@@ -87,7 +79,7 @@ class Forwards:
         """Fail the writes that were sent to any node but the new leader."""
         self._fail([number for number, entry in self._open.items() if entry.leader != leader])
 
-    def fail_peer(self, peer: int) -> None:
+    def _on_disconnected(self, peer: int, _: Disconnected) -> None:
         """Fail the writes sent to `peer`. Its connection broke, so they or their answers may be lost."""
         self._fail([number for number, entry in self._open.items() if entry.leader == peer])
 
@@ -96,21 +88,3 @@ class Forwards:
             entry = self._open.pop(number)
             self.bytes_in_flight -= entry.size_bytes
             entry.waiter.unknown("the leader was lost before it answered: retry with the same number")
-
-
-class PeerSink:
-    """Sends the leader's answers back to the follower that forwarded the writes."""
-
-    is_writable = True
-
-    def __init__(self, link: PeerLink) -> None:
-        self._link = link
-
-    def hold(self, work: Callable[[], object]) -> None:
-        work()
-
-    def answer(self, *answer: Any) -> None:
-        self._link.send(pack((FORWARDED, *answer)))
-
-    def flush(self) -> None:
-        self._link.flush()

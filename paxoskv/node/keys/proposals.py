@@ -5,30 +5,28 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import chain, repeat
-from operator import itemgetter
+
+from msgspec import Struct
 
 from paxoskv.histogram import Histogram
 from paxoskv.kv.commands import CLOSE_SESSION, encode_batch
-from paxoskv.kv.gate import FEATURES, Decoded, Entry, admit_own, features_needed
-from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.gate import Decoded, Entry, admit_own, features_needed
 from paxoskv.kv.replies import Reply
 from paxoskv.kv.schema import Command
 from paxoskv.kv.weights import WEIGHTY
 from paxoskv.net import protocol
 from paxoskv.node.answers import Sink, Waiter
+from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.commit_delay import CommitDelay
+from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.peers.messages import Marked
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.replication.log_time import TELL_S, LogClock, LogTime
-from paxoskv.node.runtime.turns import CallLater, CallSoon
+from paxoskv.node.replication.log_time import LogClock, LogTime
+from paxoskv.node.replication.upgrade import Upgrade
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot
-
-Submitted = tuple[bytes, Command, Waiter, float]
-"""An encoded command, its decoded form, its waiter, and its arrival time."""
-
-HasRoom = Callable[[float], bool]
-"""Whether a quorum would get another batch soon. The argument is the usable share of the links' limit (P46)."""
+from paxoskv.scheduler import Scheduler
 
 PIPELINED_COMMANDS = 256
 PIPELINED_BYTES = 64 << 10
@@ -60,45 +58,40 @@ BATCH_WEIGHT_MS_MAX = 50.0
 """A batch always takes one command, and takes more until applying it would last this long."""
 
 
+class Submitted(Struct, gc=False):
+    """A command that waits for its slot, or for its answer."""
+
+    command: bytes
+    fields: Command  # the same, decoded
+    waiter: Waiter
+    arrived_s: float
+
+
 class Proposals:
     """Makes one batch of all commands that arrive in one turn of the loop, or while the batch before is in flight.
 
-    bytes_in_flight: the size of the commands accepted and not yet answered. Beyond `bytes_max` the answer is OVERLOADED
-    (P33). So is the answer to a command that the links do not take within WAIT_S_MAX.
+    bytes_in_flight: the size of the commands accepted and not yet answered. Beyond `bytes_in_flight_max` the answer is
+    OVERLOADED (P33). So is the answer to a command that the links do not take within WAIT_S_MAX.
     Log time: see `replication.log_time`. If there are leases or keys with a TTL, the first batch of a leadership
     begins with a command that gives the log's age and extends leases, since they could not be renewed without a leader
     (P18).
-    call_soon: runs a function at the end of this turn of the event loop. call_later: runs it after some seconds.
     times: from the arrival of a command to its answer.
     full_disks: why no quorum can vote, or None (P9).
-    who_lacks: see `Handshake`. Until it is set, every command that needs a feature is refused.
-    add_features: see `Upgrade.added_to`.
     """
 
-    def __init__(
-        self,
-        engine: Engine,
-        limits: KvLimits,
-        bytes_max: int,
-        has_room: HasRoom,
-        clock: Callable[[], float],
-        call_soon: CallSoon,
-        call_later: CallLater,
-        log_time: LogTime,
-    ) -> None:
+    def __init__(self, config: NodeConfig, engine: Engine, mesh: Mesh, scheduler: Scheduler, upgrade: Upgrade) -> None:
+        self._limits = config.kv_limits
+        self._bytes_max = config.bytes_in_flight_max
         self._engine = engine
-        self._limits = limits
-        self._bytes_max = bytes_max
-        self._has_room = has_room
-        self._clock = clock
-        self._call_soon = call_soon
-        self._log_time = log_time
-        self._log_clock = LogClock(engine, clock, limits.session_idle_ms)
-        self._tell_s = 0.0
+        self._mesh = mesh
+        self._upgrade = upgrade
+        self._clock = clock = scheduler.clock
+        self._call_soon = scheduler.loop.call_soon
+        self._log_time = LogTime(engine.machine, mesh, clock)
+        self._log_clock = LogClock(engine, clock, self._limits.session_idle_ms)
+        self.who_lacks = mesh.handshake.who_lacks
         self.bytes_in_flight = 0
         self.closing = False
-        self.who_lacks: Callable[[str], tuple[NodeId, bool] | None] = lambda feature: (engine.replica.node, False)
-        self.add_features: Callable[[list[Command], tuple[str, ...]], tuple[str, ...]] = lambda batch, needed: needed
         self.full_disks: str | None = None
         self.times = Histogram()
         self._queue: deque[Submitted] = deque()
@@ -107,7 +100,7 @@ class Proposals:
         self._pending: dict[Slot, list[Submitted]] = {}
         self._in_flight: set[Slot] = set()
         self._large_in_flight: dict[Slot, float] = {}
-        self._commit_delay = CommitDelay(call_later, self._flush)
+        self._commit_delay = CommitDelay(scheduler.loop, self._flush)
         self._ballot: Ballot | None = None
         self._opening: Slot | None = None
         self._is_heavy = False
@@ -115,6 +108,7 @@ class Proposals:
         self._flush_is_due = False
         self._waits_for_room = False
         self._drained = asyncio.Event()
+        mesh.on(Marked, self._on_room)
 
     @property
     def is_idle(self) -> bool:
@@ -130,7 +124,7 @@ class Proposals:
             waiter.fail(protocol.DISK_FULL, self.full_disks)
             return
         command, fields = entry
-        if FEATURES and fields.op > CLOSE_SESSION and not self._is_understood(fields, waiter):
+        if fields.op > CLOSE_SESSION and not self._is_understood(fields, waiter):
             return
         size = len(command)
         if self.bytes_in_flight + size > self._bytes_max:
@@ -138,13 +132,13 @@ class Proposals:
             return
         self.bytes_in_flight += size
         if size < LARGE_BYTES:
-            self._queue.append((command, fields, waiter, self._clock()))
+            self._queue.append(Submitted(command, fields, waiter, self._clock()))
             self._queue_bytes += size
             if not self._may_be_heavy:
                 self._may_be_heavy = fields.op in WEIGHTY
         else:
             self._drop_queued_copy(fields)
-            self._large.append((command, fields, waiter, self._clock()))
+            self._large.append(Submitted(command, fields, waiter, self._clock()))
         if not self._flush_is_due:
             self._flush_soon()
 
@@ -158,7 +152,7 @@ class Proposals:
             return
         self.bytes_in_flight += size
         self._queue_bytes += size
-        self._queue += zip(commands, puts, waiters, repeat(self._clock()))
+        self._queue += map(Submitted, commands, puts, waiters, repeat(self._clock()))
         if not self._flush_is_due:
             self._flush_soon()
 
@@ -179,11 +173,11 @@ class Proposals:
     def _drop_queued_copy(self, fields: Command) -> None:
         """Drop the queued copy of a retried large command, so that it is sent once. Its client has left that route."""
         for former in self._large:
-            command, queued, waiter, _ = former
+            queued = former.fields
             if queued.session and (queued.session, queued.seq) == (fields.session, fields.seq):
                 self._large.remove(former)
-                self.bytes_in_flight -= len(command)
-                waiter.unknown("the same write arrived again by another route")
+                self.bytes_in_flight -= len(former.command)
+                former.waiter.unknown("the same write arrived again by another route")
                 return
 
     async def drain(self) -> None:
@@ -216,9 +210,8 @@ class Proposals:
                 self._propose([])
         elif not clock.is_running or clock.is_due():
             self._propose([])
-        elif machine.has_time_limits and self._clock() >= self._tell_s:
-            self._tell_s = self._clock() + TELL_S
-            self._log_time.say(machine.batch_slot, elapsed_ms)
+        elif machine.has_time_limits:
+            self._log_time.announce(elapsed_ms)
 
     def idle_s(self) -> float:
         """Return how long `on_timer` can wait: until the next expiry, if no write is open."""
@@ -240,7 +233,7 @@ class Proposals:
         self._log_clock.discard()
         self._drop_queue(protocol.DISK_FULL, self.full_disks)
         for slot, commands in list(self._pending.items()):
-            if commands[0][3] < now - WAIT_S_MAX:
+            if commands[0].arrived_s < now - WAIT_S_MAX:
                 del self._pending[slot]
                 self._in_flight.discard(slot)
                 self._large_in_flight.pop(slot, None)
@@ -271,17 +264,17 @@ class Proposals:
 
     def _fail_unknown(self, commands: list[Submitted], reason: str) -> None:
         """Answer these commands with an unknown outcome."""
-        for command, _, waiter, _ in commands:
-            self.bytes_in_flight -= len(command)
-            waiter.unknown(reason)
+        for one in commands:
+            self.bytes_in_flight -= len(one.command)
+            one.waiter.unknown(reason)
 
     def _drop_queue(self, status: int, reason: str) -> None:
         """Fail all queued commands. They were not proposed, so they are certainly not applied."""
         queue, self._queue, self._queue_bytes = [*self._queue, *self._large], deque(), 0
         self._large.clear()
-        for command, _, waiter, _ in queue:
-            self.bytes_in_flight -= len(command)
-            waiter.fail(status, reason)
+        for one in queue:
+            self.bytes_in_flight -= len(one.command)
+            one.waiter.fail(status, reason)
 
     def on_chosen(self, slots: list[Slot]) -> None:
         """Free the slots' room in the window, and propose the next batch without waiting for the state machine."""
@@ -306,8 +299,9 @@ class Proposals:
         assert len(commands) == len(replies), f"slot {slot}: {len(commands)} commands, {len(replies)} replies"
         ballot, ok = self._ballot, protocol.OK
         sinks: dict[Sink, None] = {}
-        for (command, _, waiter, _), reply in zip(commands, replies, strict=True):
-            self.bytes_in_flight -= len(command)
+        for one, reply in zip(commands, replies, strict=True):
+            self.bytes_in_flight -= len(one.command)
+            waiter = one.waiter
             sink = waiter.sink
             sink.answer(waiter.number, ok, ballot, reply)
             sinks[sink] = None
@@ -321,14 +315,14 @@ class Proposals:
         """Record the latency of commands, given oldest first. In a large batch, samples stand for their neighbours."""
         now, step = self._clock(), 1 + len(answered) // TIMED_COMMANDS
         for at in range(0, len(answered), step):
-            self.times.record_s(now - answered[at][3], min(step, len(answered) - at))
+            self.times.record_s(now - answered[at].arrived_s, min(step, len(answered) - at))
 
     def _flush_soon(self) -> None:
         """Propose at the end of this turn of the loop, together with the other commands of the turn."""
         self._flush_is_due = True
         self._call_soon(self._flush)
 
-    def on_room(self) -> None:
+    def _on_room(self, peer: NodeId, _: Marked) -> None:
         """The links may have room again. Flush only if a batch waited for it, so that a turn still shares a slot."""
         if self._waits_for_room and not self._flush_is_due:
             self._flush_soon()
@@ -342,18 +336,22 @@ class Proposals:
                 return  # otherwise several slots would be applied in one turn of the loop
             if self._large_is_next():
                 take = self._take_large
-            elif self._queue and self._is_worth_a_slot() and self._has_room(1.0):
+            elif self._queue and self._is_worth_a_slot() and self._has_room():
                 take = self._take_batch
             else:
-                self._waits_for_room = bool(self._large) or not self._has_room(1.0)
+                self._waits_for_room = bool(self._large) or not self._has_room()
                 return
-            if not has_time and self._log_clock.is_needed_by(map(itemgetter(1), chain(self._queue, self._large))):
+            if not has_time and self._log_clock.is_needed_by(one.fields for one in chain(self._queue, self._large)):
                 return  # until the open slots are chosen
             self._propose(take())
 
+    def _has_room(self, share: float = 1.0) -> bool:
+        """Whether a quorum would get another batch soon. share: the usable part of the links' limit (P46)."""
+        return self._mesh.has_room(self._engine.replica.quorums, share)
+
     def _large_is_next(self) -> bool:
         """Whether a large command goes before the small ones: it came first, and links and disks have room for it."""
-        if not self._large or (self._queue and self._queue[0][3] < self._large[0][3]):
+        if not self._large or (self._queue and self._queue[0].arrived_s < self._large[0].arrived_s):
             return False
         now = self._clock()
         if now - next(iter(self._large_in_flight.values()), now) > LARGE_AGE_S:
@@ -363,12 +361,12 @@ class Proposals:
     def _take_large(self) -> list[Submitted]:
         """Take the oldest large commands that fit in one batch, one at least."""
         commands, size = [self._large.popleft()], 0
-        weight_ms = self._engine.machine.weight_ms(commands[0][1])
+        weight_ms = self._engine.machine.weight_ms(commands[0].fields)
         bytes_max = min(LARGE_BATCH_BYTES, self._limits.batch_bytes_max)
         while self._large and len(commands) < self._limits.batch_commands_max:
-            size += len(commands[-1][0])
-            weight_ms += self._engine.machine.weight_ms(self._large[0][1])
-            if size + len(self._large[0][0]) > bytes_max or weight_ms > BATCH_WEIGHT_MS_MAX:
+            size += len(commands[-1].command)
+            weight_ms += self._engine.machine.weight_ms(self._large[0].fields)
+            if size + len(self._large[0].command) > bytes_max or weight_ms > BATCH_WEIGHT_MS_MAX:
                 break
             commands.append(self._large.popleft())
         self._is_heavy = weight_ms > BATCH_WEIGHT_MS_MAX
@@ -378,11 +376,11 @@ class Proposals:
         """Fail the commands that have been queued too long, because the links or disks cannot keep up."""
         before_s = self._clock() - WAIT_S_MAX
         for queue in (self._queue, self._large):
-            while queue and queue[0][3] < before_s:
-                command, _, waiter, _ = queue.popleft()
-                self.bytes_in_flight -= len(command)
-                self._queue_bytes -= len(command) if queue is self._queue else 0
-                waiter.fail(
+            while queue and queue[0].arrived_s < before_s:
+                overdue = queue.popleft()
+                self.bytes_in_flight -= len(overdue.command)
+                self._queue_bytes -= len(overdue.command) if queue is self._queue else 0
+                overdue.waiter.fail(
                     protocol.OVERLOADED,
                     f"the links to a quorum had no room for it within {WAIT_S_MAX:g} s",
                     WAITED_RETRY_MS,
@@ -401,37 +399,37 @@ class Proposals:
         return not self._in_flight and not self._commit_delay.wants_more(len(self._queue))
 
     def _propose(self, commands: list[Submitted]) -> None:
-        own = self._own_commands()
-        fields = list(map(itemgetter(1), (*own, *commands)))
+        encoded, fields = [one.command for one in commands], [one.fields for one in commands]
+        if opening := self._opening_command():
+            command, decoded_command = opening
+            encoded, fields = [command, *encoded], [decoded_command, *fields]
         elapsed_ms = self._log_clock.advance()
         if self._ballot is None:
             self._ballot = self._engine.ballot
-        features = _features_of(fields) if FEATURES else ()
-        features = self.add_features(fields, features)
-        encoded = list(map(itemgetter(0), (*own, *commands)))
+        features = self._upgrade.features_for(fields, _features_of(fields))
         value, decoded = encode_batch(elapsed_ms, encoded, features), Decoded(elapsed_ms, fields, features)
         slot = self._engine.replica.next_slot
-        if own:
+        if opening:
             self._opening = slot
         if commands:
             self._pending[slot] = commands
-            if len(commands[0][0]) < LARGE_BYTES:
+            if len(commands[0].command) < LARGE_BYTES:
                 self._in_flight.add(slot)
                 self._commit_delay.end()
             else:
                 self._large_in_flight[slot] = self._clock()
         self._engine.propose(value, decoded)
 
-    def _own_commands(self) -> list[Entry]:
-        """Return the commands that start a leadership. They have no waiter.
+    def _opening_command(self) -> Entry | None:
+        """Return the command that starts a leadership, if one is due. It has no waiter.
 
         A recovered slot that is not applied yet may hold a lease or a TTL that this node does not know of.
         """
         if self._ballot is not None:
-            return []
+            return None
         machine = self._engine.machine
         may_have_limits = machine.has_time_limits or machine.applied_slot + 1 < self._engine.replica.next_slot
-        return [admit_own(self._log_time.first_command())] if may_have_limits else []
+        return admit_own(self._log_time.first_command()) if may_have_limits else None
 
     def _take_batch(self) -> list[Submitted]:
         """Take the oldest commands that fit in one batch, one at least."""
@@ -446,14 +444,14 @@ class Proposals:
         size, weight_ms = 0, 0.0
         commands: list[Submitted] = []
         while queue and len(commands) < limits.batch_commands_max:
-            size += len(queue[0][0])
+            size += len(queue[0].command)
             if commands and size > limits.batch_bytes_max:
                 break
-            weight_ms += self._engine.machine.weight_ms(queue[0][1])
+            weight_ms += self._engine.machine.weight_ms(queue[0].fields)
             if commands and weight_ms > BATCH_WEIGHT_MS_MAX:
                 break
             commands.append(queue.popleft())
-            self._queue_bytes -= len(commands[-1][0])
+            self._queue_bytes -= len(commands[-1].command)
         self._is_heavy = weight_ms > BATCH_WEIGHT_MS_MAX
         self._may_be_heavy = bool(queue)
         return commands

@@ -1,8 +1,7 @@
-"""What a read waits for: the leader's confirmation (`ReadGate`), a revision (`RevisionWaits`), its turn (`Scans`)."""
+"""What a read waits for: the leader's confirmation (`ReadGate`), a revision (`RevisionWaits`), its turn to scan."""
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from functools import partial
 from heapq import heapify, heappop, heappush
@@ -11,7 +10,7 @@ from typing import Any, NamedTuple
 from paxoskv.histogram import Histogram
 from paxoskv.node.answers import Waiter
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.runtime.turns import CallSoon
+from paxoskv.scheduler import SLICE_S, Budget, Loop
 
 Serve = Callable[[Waiter], object]
 
@@ -23,6 +22,7 @@ Scan = Callable[[Waiter], int]
 """Answers the waiter, and returns how many keys it looked at."""
 
 TURN_KEYS_MAX = 2_000
+"""Looking at this many keys is taken to use up the time for scans in one turn of the loop."""
 
 
 class _Draft:
@@ -50,10 +50,9 @@ class ReadGate:
     this node holds a lease, reads need no confirmation. times: the latency of confirmations.
     """
 
-    def __init__(self, engine: Engine, call_soon: CallSoon) -> None:
-        """call_soon: runs a function at the end of this turn of the event loop."""
+    def __init__(self, engine: Engine, loop: Loop) -> None:
         self._engine = engine
-        self._call_soon = call_soon
+        self._call_soon = loop.call_soon
         self._token = 0
         self._turn: list[tuple[Serve, Waiter]] = []
         self._held: dict[int, tuple[float, list[tuple[Serve, Waiter]]]] = {}
@@ -152,36 +151,13 @@ class RevisionWaits:
             heapify(self._order)
 
 
-class Scans:
-    """Runs confirmed reads of many keys in small steps, so that they do not block the event loop (P42).
+def queue_scan(budget: Budget, scan: Scan, waiter: Waiter) -> None:
+    """Call `scan(waiter)` after the scans before it, when the loop has time (P42) and the connection has room (H5)."""
 
-    Scans run in order. A turn ends with the scan that brings it to TURN_KEYS_MAX keys.
-    call_soon: runs a function at the end of this turn of the event loop.
-    """
+    def step() -> None:
+        if waiter.sink.is_writable:
+            budget.spend((1 + scan(waiter)) / TURN_KEYS_MAX * SLICE_S)
+        else:
+            waiter.sink.hold(partial(queue_scan, budget, scan, waiter))
 
-    def __init__(self, call_soon: CallSoon) -> None:
-        self._call_soon = call_soon
-        self._queue: deque[tuple[Scan, Waiter]] = deque()
-        self._is_due = False
-
-    def submit(self, scan: Scan, waiter: Waiter) -> None:
-        """Queue `scan(waiter)`. It runs only while the connection has room for its answer (H5)."""
-        self._queue.append((scan, waiter))
-        self._run_soon()
-
-    def _run_soon(self) -> None:
-        if not self._is_due:
-            self._is_due = True
-            self._call_soon(self._run)
-
-    def _run(self) -> None:
-        self._is_due = False
-        left = TURN_KEYS_MAX
-        while self._queue and left > 0:
-            scan, waiter = self._queue.popleft()
-            if waiter.sink.is_writable:
-                left -= 1 + scan(waiter)
-            else:
-                waiter.sink.hold(partial(self.submit, scan, waiter))
-        if self._queue:
-            self._run_soon()
+    budget.defer(step)

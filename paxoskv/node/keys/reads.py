@@ -24,9 +24,10 @@ from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Columns
 from paxoskv.net.stream import Act
 from paxoskv.node.answers import RETRY_AFTER_MS, Waiter, denial
-from paxoskv.node.keys.read_gates import ReadGate, RevisionWaits, Scan, Scans, Serve
+from paxoskv.node.keys.read_gates import ReadGate, RevisionWaits, Scan, Serve, queue_scan
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.freshness import Freshness
+from paxoskv.scheduler import Budget
 from paxoskv.untrusted import shown
 
 KEY_BYTES = PAGE_BYTES_MAX // PAGE_KEYS_MAX
@@ -51,14 +52,14 @@ class Reads:
         engine: Engine,
         gate: ReadGate,
         waits: RevisionWaits,
-        scans: Scans,
+        scans: Budget,
         freshness: Freshness,
         limits: KvLimits,
     ) -> None:
         self._engine = engine
         self._gate = gate
         self._waits = waits
-        self._scans = scans
+        self.queue_scan = partial(queue_scan, scans)
         self._freshness = freshness
         self._limits = limits
 
@@ -248,11 +249,11 @@ class Reads:
         A lease read waits in the opposite order, because nothing may come between checking the lease and reading (P24).
         """
         if revision:
-            self._scans.submit(lambda waiter: self._prepare(mode, least, scan, waiter, revision), waiter)
+            self.queue_scan(lambda waiter: self._prepare(mode, least, scan, waiter, revision), waiter)
         elif mode == protocol.LEASE_READ:
-            self._scans.submit(lambda waiter: self._scan_leased(scan, waiter), waiter)
+            self.queue_scan(lambda waiter: self._scan_leased(scan, waiter), waiter)
         else:
-            self.read(mode, least, lambda waiter: self._scans.submit(scan, waiter), waiter)
+            self.read(mode, least, lambda waiter: self.queue_scan(scan, waiter), waiter)
 
     def _prepare(self, mode: Any, least: int, scan: Scan, waiter: Waiter, revision: int) -> int:
         """Index one piece of the history in this turn. Continue with the read once all of it is indexed."""

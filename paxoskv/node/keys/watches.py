@@ -3,7 +3,7 @@
 Most watches are *level*: they are at the end of the history, and together receive the events of each turn of the loop.
 The others catch up with them, see `UnsyncedWatches`. If the history is compacted before a watch has received it, the
 watch ends with COMPACTED (P29). No memory is spent on clients that do not read (P33). Sending leaves half of the loop's
-time to writes, see `Throttle`. A connection gets one message for all its watches of the same keys, see `Group`.
+time to writes, see `Scheduler`. A connection gets one message for all its watches of the same keys, see `Group`.
 """
 
 from __future__ import annotations
@@ -17,17 +17,16 @@ from paxoskv.kv.snapshot import EVENT_BYTES_MAX, EVENTS_MAX
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.answers import Waiter, denial
+from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.watch_groups import Cohort, Subscriber, Subscription, UnsyncedWatches, Watch
 from paxoskv.node.replication.freshness import Freshness
-from paxoskv.node.runtime.turns import Turns
+from paxoskv.scheduler import Scheduler
 
 PROGRESS_S = 2.0
 PROGRESS_REVISIONS_MIN = 64
 """The fewest revisions between two progress messages, however short the history is."""
 SYNC_PROGRESS_S = 0.25
 """A client that waits for a sync considers a node dead if it is silent for a second."""
-REST_S_MAX = 1.0
-"""The longest pause of a `Throttle`. Work that seems to take longer was interrupted, as by a suspended machine."""
 
 
 class TooManyWatches(Exception):
@@ -35,30 +34,20 @@ class TooManyWatches(Exception):
 
 
 class Watches:
-    """All watches of a node.
+    """All watches of a node."""
 
-    watches_max, own_watches_max: on this node, and on one connection. clock: monotonic seconds.
-    """
-
-    def __init__(
-        self,
-        machine: Machine,
-        freshness: Freshness,
-        turns: Turns,
-        clock: Callable[[], float],
-        watches_max: int,
-        own_watches_max: int,
-    ) -> None:
+    def __init__(self, config: NodeConfig, machine: Machine, freshness: Freshness, scheduler: Scheduler) -> None:
+        self._watches_max = config.watches_max
+        self._own_watches_max = config.watches_per_connection_max
         self._machine = machine
         self._freshness = freshness
-        self._clock = clock
-        self._watches_max = watches_max
-        self._own_watches_max = own_watches_max
+        self._clock = scheduler.clock
+        self._budget = scheduler.watches
         self._subscriptions: dict[Subscriber, Subscription] = {}
         self._syncing: dict[Subscription, None] = {}
         self._level = Cohort((1, 0))
-        self._throttle = Throttle(self._step, turns, clock)
-        self._late = UnsyncedWatches(machine, self._throttle.run_soon)
+        self._is_due = False
+        self._late = UnsyncedWatches(machine, self._step_soon)
         self._count = 0
         self._marked = self._marked_bytes = 0
         self._marked_s = 0.0
@@ -94,7 +83,7 @@ class Watches:
             self._level.join(watch)
         else:
             self._late.add(watch)
-        self._throttle.run_soon()
+        self._step_soon()
 
     def cancel(self, sink: Subscriber, number: int) -> bool:
         """End a watch; return whether there was one of this number."""
@@ -112,7 +101,7 @@ class Watches:
             return
         subscription.syncs.append((revision, answer))
         self._syncing[subscription] = None
-        self._throttle.run_soon()
+        self._step_soon()
 
     def end_denied(self) -> None:
         """End the watches whose users may no longer read all their keys. Call this when users or roles have changed."""
@@ -158,7 +147,7 @@ class Watches:
     def on_applied(self) -> None:
         """A slot was applied."""
         if self._count and self._level:
-            self._throttle.run_soon()
+            self._step_soon()
 
     def on_timer(self) -> None:
         """Some milliseconds have passed."""
@@ -167,8 +156,15 @@ class Watches:
         if self._syncing and self._clock() - self._reassured_s >= SYNC_PROGRESS_S:
             self._reassure()
 
+    def _step_soon(self) -> None:
+        """Request a step. All that happens until it has time is sent in one larger and cheaper step."""
+        if not self._is_due:
+            self._is_due = True
+            self._budget.defer(self._step)
+
     def _step(self) -> None:
         """Send one page to the level watches, and one to those that are behind."""
+        self._is_due, began_s = False, self._clock()
         if self._level:
             self._tell_level()
         else:
@@ -180,7 +176,8 @@ class Watches:
         if self._is_mark_due():
             self._mark()
         if not self._late.is_idle or (self._level and self._level.position[0] <= self._machine.revision):
-            self._throttle.run_soon()
+            self._step_soon()
+        self._budget.spend(self._clock() - began_s)
 
     def _tell_level(self) -> None:
         try:
@@ -253,43 +250,3 @@ class Watches:
                     [self._level.position, *[watch.place for watch in subscription.watches.values()]]
                 )
                 subscription.sink.push(protocol.encode(0, protocol.PROGRESS, next_revision - 1, age_ms))
-
-
-class Throttle:
-    """Runs work at the end of the turn in which it is requested, then pauses for as long as the work took.
-
-    So the work takes at most half of the event loop's time, and a write waits for at most one run. Requests during the
-    pause accumulate, and are served in one larger and cheaper run. clock: monotonic seconds.
-    """
-
-    def __init__(self, work: Callable[[], None], turns: Turns, clock: Callable[[], float]) -> None:
-        self._work = work
-        self._turns = turns
-        self._clock = clock
-        self._is_wanted = False
-        self._is_due = False
-        self._rests_until_s = 0.0
-
-    def run_soon(self) -> None:
-        """Request a run. The work itself may call this too."""
-        self._is_wanted = True
-        if not self._is_due:
-            self._schedule()
-
-    def _schedule(self) -> None:
-        self._is_due = True
-        rest_s = self._rests_until_s - self._clock()
-        if rest_s > 0:
-            self._turns.call_later(rest_s, self._run)
-        else:
-            self._turns.call_soon(self._run)
-
-    def _run(self) -> None:
-        self._is_wanted = False
-        began_s = self._clock()
-        self._work()
-        ended_s = self._clock()
-        self._rests_until_s = ended_s + min(ended_s - began_s, REST_S_MAX)
-        self._is_due = False
-        if self._is_wanted:
-            self._schedule()

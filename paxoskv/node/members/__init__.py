@@ -1,5 +1,5 @@
 """Changes of the cluster.
 
 Where to start reading: `member_changes`, with `tolerance` (how many nodes can fail). `leader_transfer` moves the
-leadership, and `upgrade` decides when the log starts to use new features.
+leadership.
 """

@@ -13,50 +13,27 @@ import logging
 from collections import deque
 from collections.abc import Callable, Collection
 from functools import partial
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from paxoskv.net import protocol
 from paxoskv.net.checks import number
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act
+from paxoskv.node import features
 from paxoskv.node.answers import Waiter
+from paxoskv.node.peers.mesh import Disconnected, Mesh
+from paxoskv.node.peers.messages import TransferAnswer, TransferRequest
 from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import NodeId
+from paxoskv.untrusted import prose
 
 log = logging.getLogger(__name__)
-
-FEATURE = "transfer"
-"""A node must announce this before it is asked to hand over or to take over (P35)."""
 
 ANSWER_S = 0.5
 """A peer that does not say within this time whether it could lead is not chosen as successor."""
 
 WISH_S = 3.0
 """A request fails after this time, and the client may repeat it. A message may have been lost."""
-
-
-class Links(Protocol):
-    """The part of the mesh that this module uses."""
-
-    @property
-    def peers(self) -> Collection[NodeId]:
-        """All other members."""
-
-    @property
-    def connected(self) -> Collection[NodeId]:
-        """The peers to which frames can be sent now."""
-
-    def forward(self, leader: NodeId, number: int, command: bytes) -> bool:
-        """Forward a client's write. Return whether it was sent and a connection for the answer exists."""
-
-    def understands(self, peer: NodeId, feature: str) -> bool:
-        """Return whether a peer has announced a feature."""
-
-    def ask_transfer(self, peer: NodeId, successor: NodeId) -> None:
-        """Ask a leader to hand over to `successor`, or `successor` itself whether it could lead."""
-
-    def answer_transfer(self, peer: NodeId, successor: NodeId, why_not: str) -> None:
-        """Answer `ask_transfer`. An empty `why_not` means yes."""
 
 
 class _Request(NamedTuple):
@@ -86,15 +63,18 @@ class _Attempt:
 class Transfers:
     """The pending requests for a transfer of leadership, and the leader's current attempt."""
 
-    def __init__(self, engine: Engine, links: Links, clock: Callable[[], float]) -> None:
+    def __init__(self, engine: Engine, mesh: Mesh, clock: Callable[[], float]) -> None:
         self._engine = engine
-        self._links = links
+        self._mesh = mesh
         self._clock = clock
         self._wishes: list[_Request] = []
         self._asking: dict[NodeId, set[NodeId]] = {}
         self._attempt: _Attempt | None = None
         self._settled = asyncio.Event()
         self._is_leaving = False
+        mesh.on(TransferRequest, self._on_request)
+        mesh.on(TransferAnswer, self._on_answer)
+        mesh.on(Disconnected, self._on_disconnected)
 
     # Clients
 
@@ -105,7 +85,7 @@ class Transfers:
         return partial(self._wish, number(request[2]), waiter)
 
     def _wish(self, successor: NodeId, waiter: Waiter) -> None:
-        replica, members = self._engine.replica, sorted([self._engine.replica.node, *self._links.peers])
+        replica, members = self._engine.replica, sorted([self._engine.replica.node, *self._mesh.links])
         leader = replica.leader
         if successor not in members:
             known = ", ".join(map(str, members))
@@ -121,25 +101,25 @@ class Transfers:
             if self._engine.leads:
                 self._begin([successor])
             else:
-                self._links.ask_transfer(leader, successor)
+                self._mesh.send(leader, TransferRequest(successor))
 
     # Peers
 
-    def on_asked(self, peer: NodeId, successor: NodeId) -> None:
+    def _on_request(self, peer: NodeId, request: TransferRequest) -> None:
         """Handle a peer that asks whether this node could lead, or that forwards a client's request to hand over."""
-        replica = self._engine.replica
+        replica, successor = self._engine.replica, request.successor
         if successor == replica.node:
             why_not = "it is shutting down" if self._is_leaving else replica.why_not_leading(self._engine.clock())
-            self._links.answer_transfer(peer, successor, why_not or "")
+            self._mesh.send(peer, TransferAnswer(successor, why_not or ""))
         elif not self._engine.leads:
-            self._links.answer_transfer(peer, successor, f"node {replica.node} does not lead any more")
-        elif successor in self._links.peers:
+            self._mesh.send(peer, TransferAnswer(successor, f"node {replica.node} does not lead any more"))
+        elif successor in self._mesh.links:
             self._asking.setdefault(successor, set()).add(peer)
             self._begin([successor])
 
-    def on_answered(self, peer: NodeId, successor: NodeId, why_not: str) -> None:
+    def _on_answer(self, peer: NodeId, answer: TransferAnswer) -> None:
         """Handle a peer's answer to whether it could lead, or the leader's reason for not handing over."""
-        attempt = self._attempt
+        attempt, successor, why_not = self._attempt, answer.successor, prose(answer.why_not)
         if not self._engine.leads:
             self._refuse(successor, peer, why_not)
         elif attempt is not None and successor == peer and peer in attempt.asked:
@@ -150,9 +130,9 @@ class Transfers:
                 attempt.able.append(peer)
             self._go_on(attempt)
 
-    def on_broken(self, peer: NodeId) -> None:
+    def _on_disconnected(self, peer: NodeId, _: Disconnected) -> None:
         """A connection with `peer` ended: its answer may be lost."""
-        self.on_answered(peer, peer, "its connection has just ended")
+        self._on_answer(peer, TransferAnswer(peer, "its connection has just ended"))
         for wish in self._take(lambda wish: wish.leader == peer):
             wish.waiter.unavailable(f"the connection with node {peer}, which leads, has just ended")
 
@@ -185,12 +165,12 @@ class Transfers:
 
     async def give_away(self) -> None:
         """Hand over to any peer that can lead. Return when one leads, or when none can."""
-        self._is_leaving, is_tried = True, not self._links.peers
+        self._is_leaving, is_tried = True, not self._mesh.links
         while self._engine.leads and not is_tried:
             self._settled.clear()
             if self._attempt is None:
                 is_tried = True
-                self._begin(self._links.peers)
+                self._begin(self._mesh.links)
             await self._settled.wait()
 
     def stay(self) -> None:
@@ -211,7 +191,7 @@ class Transfers:
                 attempt.asked.remove(successor)
                 attempt.why_not[successor] = why_not
             else:
-                self._links.ask_transfer(successor, successor)
+                self._mesh.send(successor, TransferRequest(successor))
         self._go_on(attempt)
 
     def _go_on(self, attempt: _Attempt) -> None:
@@ -237,7 +217,7 @@ class Transfers:
         for successor, reason in why_not.items():
             self._refuse(successor, self._engine.replica.node, reason)
             for peer in self._asking.pop(successor, ()):
-                self._links.answer_transfer(peer, successor, reason)
+                self._mesh.send(peer, TransferAnswer(successor, reason))
 
     def _refuse(self, successor: NodeId, leader: NodeId, why_not: str) -> None:
         """Fail the requests of this node's clients that asked `leader` to hand over to `successor`."""
@@ -253,8 +233,8 @@ class Transfers:
 
     def _why_not_asked(self, peer: NodeId) -> str:
         """Return why a peer cannot be asked for anything, "" if it can."""
-        if peer not in self._links.connected:
+        if peer not in self._mesh.connected:
             return "it is not connected"
-        if not self._links.understands(peer, FEATURE):
+        if not self._mesh.handshake.understands(peer, features.TRANSFER):
             return "its version does not support transfers: upgrade it"
         return ""

@@ -9,9 +9,9 @@ leader proposes empty batches, because the fact that a slot was chosen becomes d
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Protocol
+from typing import Any
 
 from paxoskv.kv import replies
 from paxoskv.kv.commands import BadCommand, change_members
@@ -22,16 +22,19 @@ from paxoskv.net.addresses import why_no_address
 from paxoskv.net.checks import items, number, text
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act
+from paxoskv.node import features
 from paxoskv.node.answers import Sink, Waiter
+from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.keys.reads import Reads
-from paxoskv.node.members import tolerance
-from paxoskv.node.members.tolerance import Views
-from paxoskv.node.peers.handshake import REMOVED_REMEDY, Handshake
+from paxoskv.node.members.tolerance import is_able, is_heard
+from paxoskv.node.peers import newcomers
+from paxoskv.node.peers.handshake import REMOVED_REMEDY
+from paxoskv.node.peers.mesh import Mesh, Newcomer
+from paxoskv.node.peers.messages import Settled
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.membership import (
     ADD,
-    FEATURE,
     MOVE,
     PROMOTE,
     ChangeRequest,
@@ -42,61 +45,41 @@ from paxoskv.node.replication.membership import (
     tidying,
     why_not_able,
 )
-from paxoskv.node.runtime.exits import NodeFailure, Quarantined, Removed
+from paxoskv.node.runtime.exits import Quarantined, Removed
+from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.paxos.ballot import NodeId, Slot
+from paxoskv.storage.journal import Journal
 
 log = logging.getLogger(__name__)
 
 LOOK_S = 0.1
 
-BEHIND_MAX = 256
-"""A member that is at most this many slots behind catches up at once, even under load."""
-
-
-class Links(tolerance.Links, Protocol):
-    """The part of the mesh that this module uses."""
-
-    @property
-    def connected(self) -> Collection[NodeId]:
-        """The peers to which frames can be sent now."""
-
-    def tell_settled(self, slot: Slot, peer: NodeId | None = None) -> None:
-        """Send a peer the slot up to which this node durably knows the log.
-
-        Without `peer`, send it to all, which reply.
-        """
-
 
 class MemberChanges:
-    """Serves requests about members, and drives each change until it has settled.
-
-    founding: the members before the first change. fail: stops the node. durable_slot: returns the slot up to which all
-    chosen values are durable here. is_well: whether this node is healthy. views: which members can reach one another.
-    """
+    """Serves requests about members, and drives each change until it has settled."""
 
     def __init__(
         self,
+        config: NodeConfig,
         engine: Engine,
+        mesh: Mesh,
+        journal: Journal,
         proposals: Proposals,
         reads: Reads,
-        handshake: Handshake,
-        links: Links,
-        founding: Membership,
-        durable_slot: Callable[[], Slot],
-        fail: Callable[[NodeFailure], None],
-        is_well: Callable[[], bool] = lambda: True,
+        supervisor: Supervisor,
     ) -> None:
+        self._config = config
         self._engine = engine
+        self._mesh = mesh
+        self._handshake = mesh.handshake
+        self._journal = journal
         self._proposals = proposals
         self._reads = reads
-        self._handshake = handshake
-        self._links = links
-        self._founding = founding
-        self._durable_slot = durable_slot
-        self._fail = fail
+        self._supervisor = supervisor
         self._durable: dict[NodeId, Slot] = {}
-        self.views = Views(engine.replica.node, lambda: engine.replica.quorums, self._is_able, is_well, links)
         self._own_wish = _OwnRequest()
+        mesh.on(Settled, self._on_settled)
+        mesh.on(Newcomer, self._on_newcomer)
 
     @property
     def handlers(self) -> dict[int, Callable[[tuple[Any, ...], Waiter, Any], Act | None]]:
@@ -113,21 +96,24 @@ class MemberChanges:
     def _look(self, last: Change) -> None:
         own = next((member for member in last.members if member.node == self._engine.replica.node), None)
         if not self._has_settled(last):
-            self._links.tell_settled(self._durable_slot())
+            self._mesh.broadcast(Settled(self._journal.commit_slot, wants_reply=1))
             self._proposals.advance()
         elif own is not None and own.part == FORMER:
             if any(member.address == own.address and member.part != FORMER for member in last.members):
                 # Its disk came back too late. The quarantine lets `rejoin` take the place that is kept for it.
-                self._fail(Quarantined(f"node {own.node} was replaced at its own address: {REMOVED_REMEDY}"))
+                self._supervisor.fail(Quarantined(f"node {own.node} was replaced at its own address: {REMOVED_REMEDY}"))
             else:
-                self._fail(Removed(f"node {own.node} was removed from the cluster"))
+                self._supervisor.fail(Removed(f"node {own.node} was removed from the cluster"))
         elif self._engine.leads and not self._own_wish.is_open:
-            able = {member.node for member in last.members if self._is_able(member.node)}
+            able = {member.node for member in last.members if is_able(self._engine, member.node)}
             if wish := tidying(last.members, able):
                 former = self._own_wish.why_not
                 self._wish(wish)
                 if (why_not := self._own_wish.why_not) not in ("", former):
                     log.warning("two members still share an address", extra={"reason": why_not})
+
+    def _on_newcomer(self, _: NodeId, newcomer: Newcomer) -> None:
+        newcomers.answer(newcomer.inbound, newcomer.request, self._handshake, self._config.birth, self.renew)
 
     def renew(self, node: NodeId) -> tuple[str, NodeId]:
         """Replace `node` with a new member, because the process at its address has lost its directory.
@@ -163,15 +149,14 @@ class MemberChanges:
 
     def _has_settled(self, last: Change) -> bool:
         replica = self._engine.replica
-        known = {**self._durable, replica.node: self._durable_slot()}
+        known = {**self._durable, replica.node: self._journal.commit_slot}
         quorums = PlannedChange(last.phase2, last.members, 0).quorums
         return quorums.is_phase2([node for node in quorums.members if known.get(node, 0) >= last.first_slot - 1])
 
-    def on_settled(self, peer: NodeId, slot: Slot, asks: bool) -> None:
-        """Record that a peer durably knows the log up to `slot`, and reply with our own slot if it asks."""
-        self._durable[peer] = slot
-        if asks:
-            self._links.tell_settled(self._durable_slot(), peer)
+    def _on_settled(self, peer: NodeId, settled: Settled) -> None:
+        self._durable[peer] = settled.slot
+        if settled.wants_reply:
+            self._mesh.send(peer, Settled(self._journal.commit_slot, wants_reply=0))
 
     # Listing the members
 
@@ -184,7 +169,10 @@ class MemberChanges:
     def _known(self) -> Membership:
         changes = self._engine.machine.members
         if not changes:
-            return self._founding
+            founders = self._handshake.roster.founders
+            return Membership(
+                self._config.phase2_quorum or 0, founders.highest, tuple(map(Member._make, founders.members))
+            )
         return Membership(changes[-1].phase2, changes[-1].highest, changes[-1].members)
 
     def _tell(self, waiter: Waiter) -> None:
@@ -208,7 +196,6 @@ class MemberChanges:
             "members": lambda: [self._described(member) for member in self._known().members if member.part != FORMER],
             "members_slot": lambda: changes.members[-1].slot if changes.members else 0,
             "predecessor": lambda: self.predecessor,
-            **self.views.gauges(),
         }
 
     def _described(self, member: Member) -> dict[str, Any]:
@@ -280,10 +267,10 @@ class MemberChanges:
     def _why_not_yet(self, known: Membership, wish: ChangeRequest) -> str | None:
         """Return a reason to retry that may pass soon. A node that has just joined or died may not be noticed yet."""
         at_its_place = any(one.node == wish.other and one.address == wish.address for one in known.members)
-        if wish.kind == ADD and at_its_place and self._is_heard(wish.other):
+        if wish.kind == ADD and at_its_place and is_heard(self._engine, wish.other):
             return f"node {wish.other} is itself running at {wish.address}: stop it first, or use another address"
         parts = {member.node: member.part for member in known.members}
-        if wish.kind != PROMOTE or parts[wish.node] != LEARNER or self._is_able(wish.node):
+        if wish.kind != PROMOTE or parts[wish.node] != LEARNER or is_able(self._engine, wish.node):
             return None
         behind = self._engine.replica.behind(wish.node)
         how = "has not joined yet, or cannot be reached" if behind is None else f"is {behind} slots behind"
@@ -296,7 +283,7 @@ class MemberChanges:
                 f"node {node} has not yet announced support for membership changes: start it with this version, or"
                 " replace it"
             )
-        able = {member.node for member in planned.members if self._is_able(member.node)}
+        able = {member.node for member in planned.members if is_able(self._engine, member.node)}
         return why_not_able(planned, able)
 
     def _who_may_not_follow(self, known: Membership, wish: ChangeRequest) -> NodeId | None:
@@ -313,19 +300,9 @@ class MemberChanges:
         is_repair = any(node in about and not handshake.has_spoken(node) for node in nodes)
         for node in nodes:
             may_wait = is_repair and not handshake.has_spoken(node)
-            if node not in about and not may_wait and not handshake.understands(node, FEATURE):
+            if node not in about and not may_wait and not handshake.understands(node, features.MEMBERS):
                 return node
         return None
-
-    def _is_able(self, node: NodeId) -> bool:
-        """Return whether a member could take part in a quorum at once."""
-        replica = self._engine.replica
-        behind = 0 if node == replica.node else replica.behind(node)
-        return behind is not None and behind <= BEHIND_MAX and self._is_heard(node)
-
-    def _is_heard(self, node: NodeId) -> bool:
-        replica = self._engine.replica
-        return node == replica.node or replica.hears(node, self._engine.clock())
 
     def _with_incarnation(self, member: Member) -> Member:
         """Add the incarnation of a member's directory. With another directory it is not the same member."""

@@ -7,21 +7,25 @@ another one fails. So the computation is based on which nodes could form a quoru
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Set
+from collections.abc import Callable, Iterable, Mapping, Set
 from itertools import chain
-from typing import Any, Final, Protocol
+from typing import Any
 
+from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.peers.messages import View
+from paxoskv.node.replication.engine import Engine
+from paxoskv.node.state.health import Health
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.quorum import Quorums
-
-FEATURE: Final = "views"
-"""A peer that has announced this feature receives the views of the others."""
 
 Reachability = Mapping[NodeId, Set[NodeId]]
 """For each member, the nodes with which it could form a quorum. A member need not list itself."""
 
 REPEAT_EVERY = 10
 """An unchanged view is resent every tenth time, because a message can get lost."""
+
+BEHIND_MAX = 256
+"""A member that is at most this many slots behind catches up at once, even under load."""
 
 _NOBODY: Set[NodeId] = frozenset()
 
@@ -49,62 +53,57 @@ def gaps(voters: Iterable[NodeId], sight: Reachability) -> list[tuple[NodeId, No
     ]
 
 
-class Links(Protocol):
-    """The part of the mesh that this module uses."""
+def is_heard(engine: Engine, node: NodeId) -> bool:
+    """Return whether a member answers this node's heartbeats, or is this node."""
+    return node == engine.replica.node or engine.replica.hears(node, engine.clock())
 
-    def tell_view(self, seen: Collection[NodeId]) -> None:
-        """Send all peers the nodes with which this node could form a quorum."""
+
+def is_able(engine: Engine, node: NodeId) -> bool:
+    """Return whether a member could take part in a quorum at once."""
+    behind = 0 if node == engine.replica.node else engine.replica.behind(node)
+    return behind is not None and behind <= BEHIND_MAX and is_heard(engine, node)
 
 
 class Views:
-    """The views of all members, as one of them knows them.
+    """The views of all members, as one of them knows them."""
 
-    quorums: returns the current quorums. is_able: whether another member could form a quorum with this node at once.
-    is_well: whether this node is healthy.
-    """
-
-    def __init__(
-        self,
-        node: NodeId,
-        quorums: Callable[[], Quorums],
-        is_able: Callable[[NodeId], bool],
-        is_well: Callable[[], bool],
-        links: Links,
-    ) -> None:
-        self._node = node
-        self._quorums = quorums
-        self._is_able = is_able
-        self._is_well = is_well
-        self._links = links
-        self._told: dict[NodeId, Set[NodeId]] = {}
+    def __init__(self, engine: Engine, mesh: Mesh, health: Health) -> None:
+        self._engine = engine
+        self._replica = engine.replica
+        self._node = engine.replica.node
+        self._mesh = mesh
+        self._health = health
+        self._received: dict[NodeId, Set[NodeId]] = {}
         self._sent: Set[NodeId] | None = None
         self._occasions = 0
+        mesh.on(View, self._on_view)
 
     @property
     def own(self) -> Set[NodeId]:
         """The nodes with which this node could form a quorum. Empty while it is unhealthy."""
-        if not self._is_well():
+        if self._health.error() is not None:
             return _NOBODY
-        return frozenset(node for node in self._quorums().members if node != self._node and self._is_able(node))
+        return frozenset(
+            node for node in self._replica.quorums.members if node != self._node and is_able(self._engine, node)
+        )
 
-    def tell(self) -> None:
+    def send(self) -> None:
         """Send the view to the peers if it has changed, and now and then if it has not."""
         own = self.own
         self._occasions += 1
         if own != self._sent or self._occasions % REPEAT_EVERY == 0:
             self._sent = own
-            self._links.tell_view(own)
+            self._mesh.broadcast(View(tuple(sorted(own))))
 
-    def hear(self, peer: NodeId, seen: Collection[NodeId]) -> None:
-        """Record the nodes with which a peer could form a quorum."""
-        self._told[peer] = frozenset(seen)
+    def _on_view(self, peer: NodeId, view: View) -> None:
+        self._received[peer] = frozenset(view.seen)
 
     @property
     def sight(self) -> Reachability:
         """All views. A member that has sent none, perhaps because it is older, is assumed to have this node's view."""
         own = self.own
         assumed = own | {self._node}
-        return {**{node: self._told.get(node, assumed) for node in self._quorums().members}, self._node: own}
+        return {**{node: self._received.get(node, assumed) for node in self._replica.quorums.members}, self._node: own}
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
         """Return the status fields about failure tolerance.
@@ -113,11 +112,11 @@ class Views:
         connected. gaps: the pairs of voters that do not count as connected.
         """
         return {
-            "failure_tolerance": lambda: failure_tolerance(self._quorums(), self.sight),
+            "failure_tolerance": lambda: failure_tolerance(self._replica.quorums, self.sight),
             "failure_tolerance_max": self._tolerance_max,
-            "gaps": lambda: gaps(self._quorums().members, self.sight),
+            "gaps": lambda: gaps(self._replica.quorums.members, self.sight),
         }
 
     def _tolerance_max(self) -> int:
-        quorums = self._quorums()
+        quorums = self._replica.quorums
         return len(quorums.members) - max(quorums.phase1, quorums.phase2)

@@ -8,11 +8,14 @@ them is right, and the nodes that agree may form a quorum.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 
 from paxoskv.kv.founding import Founding
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.members import VOTER
 from paxoskv.net.peering import Refused
-from paxoskv.node.state.digests import named
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.peers.roster import Roster, named
 from paxoskv.paxos.ballot import NodeId, Slot
 
 REMEDY = (
@@ -24,19 +27,21 @@ log = logging.getLogger(__name__)
 
 
 class Founders:
-    """The founding states of the voters.
+    """The founding states of the voters. Only they count towards a majority."""
 
-    own: returns the state that this node's log starts from, or None if the node has just joined and has no state.
-    voters: returns the current voters. Only they count towards a majority.
-    """
-
-    def __init__(
-        self, node: NodeId, own: Callable[[], Founding | None], voters: Callable[[], Collection[NodeId]]
-    ) -> None:
-        self.own = own
-        self._node = node
-        self._voters = voters
+    def __init__(self, config: NodeConfig, machine: Machine, roster: Roster) -> None:
+        self._node = config.node
+        self._has_joined = config.has_joined
+        self._machine = machine
+        self._roster = roster
         self._told: dict[NodeId, Founding] = {}
+
+    def own(self) -> Founding | None:
+        """Return the state that this node's log starts from, or None if the node has just joined and has no state."""
+        return None if self._has_joined and not self._machine.applied_slot else self._machine.founding
+
+    def _voters(self) -> list[NodeId]:
+        return [member.node for member in self._roster.members if member.part == VOTER]
 
     def check(self, peer: NodeId, theirs: Founding | None) -> None:
         """Check the founding state in a member's hello. theirs: None if the member does not know it.

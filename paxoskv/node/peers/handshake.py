@@ -8,34 +8,19 @@ from collections.abc import Awaitable, Callable, Mapping, Set
 
 from paxoskv.kv import gate
 from paxoskv.kv.founding import Founding
-from paxoskv.kv.members import VOTER
-from paxoskv.net.peering import Hello, InitialState, Life, Refused
-from paxoskv.net.protocol import BUNDLES
-from paxoskv.node.access import logins
-from paxoskv.node.members import leader_transfer, tolerance
+from paxoskv.kv.machine import Machine
+from paxoskv.net.peering import Hello, InitialState, Life, Refused, Roll
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.features import FEATURES
 from paxoskv.node.peers.announcements import Announcements
 from paxoskv.node.peers.founders import Founders
 from paxoskv.node.peers.roster import Roster
-from paxoskv.node.replication import log_time, membership
-from paxoskv.node.runtime.exits import NodeFailure, Quarantined
-from paxoskv.node.state import checkpointer, digests, disk_room
+from paxoskv.node.runtime.exits import Quarantined
+from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.storage.errors import DiskFull
-from paxoskv.storage.identity import Identity
+from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import PeerRecord
 from paxoskv.untrusted import prose
-
-FEATURES: frozenset[str] = gate.FEATURES | {
-    log_time.FEATURE,
-    logins.FEATURE,
-    membership.FEATURE,
-    leader_transfer.FEATURE,
-    digests.FEATURE,
-    checkpointer.FEATURE,
-    disk_room.FEATURE,
-    tolerance.FEATURE,
-    BUNDLES,
-}
-"""The names of the optional features that this version supports. A name is never reused (P35)."""
 
 REPLACE_REMEDY = (
     "its directory was emptied, swapped or restored, so its promises are lost. It must not rejoin under this number:"
@@ -60,36 +45,30 @@ Save = Callable[[Mapping[int, PeerRecord]], Awaitable[None]]
 class Handshake:
     """Checks hellos against what is known about the members, and remembers every incarnation that it meets.
 
-    roster: the members. memory: what is known about the peers. seq: returns the durable sequence number of our journal.
-    fail: stops the node. announcements: this node's features, and what the other members have announced.
-    founding: returns the state that the log starts from, or None while the node has no state.
-    needed: returns the features that the log requires. etcd_url: where this node serves etcd's API, or "".
+    joined: the member list that this node received if it joined later. supported: the features that it announces.
+    etcd_url: where this node serves etcd's API, or "".
     """
 
     def __init__(
         self,
-        identity: Identity,
-        roster: Roster,
-        client_endpoint: str,
-        memory: PeerMemory,
-        seq: Callable[[], int],
-        fail: Callable[[NodeFailure], None],
-        announcements: Announcements,
-        founding: Callable[[], Founding | None] = lambda: None,
-        needed: Callable[[], Set[str]] = frozenset,
+        config: NodeConfig,
+        journal: Journal,
+        machine: Machine,
+        supervisor: Supervisor,
+        joined: Roll | None = None,
+        supported: Set[str] = FEATURES,
     ) -> None:
-        self._identity = identity
+        self._identity = identity = journal.identity
+        self._journal = journal
+        self._machine = machine
+        self._supervisor = supervisor
+        self._client_endpoint = config.advertise_client
+        self.cluster = identity.cluster
         self.node = identity.node
-        self.roster = roster
-        self._client_endpoint = client_endpoint
-        self._fail = fail
-        self.founders = Founders(
-            identity.node, founding, lambda: [member.node for member in roster.members if member.part == VOTER]
-        )
-        self.needed = needed
-        self.memory = memory
-        self.seq = seq
-        self.announcements = announcements
+        self.roster = Roster(config.cluster, joined)
+        self.founders = Founders(config, machine, self.roster)
+        self.announcements = Announcements(journal, supported)
+        self.memory = PeerMemory(journal.peers, self.announcements.save_peers)
         self.etcd_url = ""
         self._vouchers: set[tuple[int, str | None]] = set()  # peer incarnations that have found no data missing here
         self._refused_by: set[int] = set()
@@ -105,6 +84,10 @@ class Handshake:
     def etcd_urls(self) -> dict[int, str]:
         """The last known URL of each node's etcd API, or "" if it serves none."""
         return {self.node: self.etcd_url, **{node: one.etcd_url for node, one in self.announcements.of.items()}}
+
+    def seq(self) -> int:
+        """Return the durable sequence number of this node's journal."""
+        return self._journal.seq
 
     def hello(self, to_node: int) -> Hello:
         """Return this node's hello."""
@@ -143,7 +126,7 @@ class Handshake:
         it is refused. In a cluster that has only run this release, a member that has never started is taken to run at
         least the previous one.
         """
-        if feature in self.needed():
+        if feature in self._machine.features:
             return None
         lacking = [member.node for member in self.roster.members if not self.understands(member.node, feature)]
         if self.announcements.is_uniform and feature in gate.PREVIOUS_FEATURES:
@@ -227,7 +210,7 @@ class Handshake:
     def on_forgotten(self, peer: int, reason: str) -> None:
         """Stop this node. A peer remembers more of it than it does itself, so it must not vote (P3, P4)."""
         me = self._identity
-        self._fail(Quarantined(f"node {peer} refuses node {me.node} of cluster {me.cluster}: {reason}"))
+        self._supervisor.fail(Quarantined(f"node {peer} refuses node {me.node} of cluster {me.cluster}: {reason}"))
 
     def _check(self, hello: Hello, expected: int | None) -> None:
         me = self._identity
@@ -246,7 +229,7 @@ class Handshake:
             raise Refused(
                 f"node {hello.node} meant to reach node {hello.to_node}, this is node {me.node}: check the addresses"
             )
-        if lacking := ", ".join(sorted(self.needed() - hello.features)):
+        if lacking := ", ".join(sorted(self._machine.features - hello.features)):
             raise Refused(f"node {hello.node} runs a version that does not understand {lacking}: {UPGRADE_REMEDY}")
         self._check_memory_of(hello, expected)
         self._check_own_memory(hello)

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
-from collections.abc import Collection, Hashable, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from itertools import takewhile
-from typing import Any
+from typing import Any, NamedTuple, TypeVar
 
-from paxoskv.kv.machine import MARKS_MAX
-from paxoskv.kv.members import MEMBERS_MAX
-from paxoskv.net import checks, codec, protocol
+from paxoskv.net import checks, codec, protocol, shapes
 from paxoskv.net.dialling import Dialler
-from paxoskv.net.flow import MARK, MARKED, PIECE, Pieces, cut
+from paxoskv.net.flow import Pieces, cut
 from paxoskv.net.founding import Answer
 from paxoskv.net.frames import frame
 from paxoskv.net.link import PeerLink
@@ -22,96 +23,148 @@ from paxoskv.net.peering import Hello, Refused, Request
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Messages
 from paxoskv.net.stream import Act, act_on_all
+from paxoskv.node import features
 from paxoskv.node.answers import Sink, Waiter
-from paxoskv.node.keys.forwards import FORWARD as FORWARD, FORWARDED as FORWARDED, FORWARDS, PUT_ANSWERS, PeerSink
-from paxoskv.node.members.leader_transfer import FEATURE as TRANSFER_FEATURE
-from paxoskv.node.members.tolerance import FEATURE as VIEWS_FEATURE
-from paxoskv.node.peers import newcomers
+from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.inbound import Inbound
-from paxoskv.node.peers.liveness import LivenessProbes
-from paxoskv.node.peers.peer_events import PeerEvents, StatePart
-from paxoskv.node.replication.membership import FEATURE as MEMBERS_FEATURE
+from paxoskv.node.peers.messages import (
+    FORWARD,
+    FORWARDED,
+    Forward,
+    Forwarded,
+    Mark,
+    Marked,
+    PeerMessage,
+    Piece,
+    StatePart,
+    parse,
+)
 from paxoskv.node.runtime.supervisor import Supervisor
-from paxoskv.node.state.digests import DIGEST_CHARS, FEATURE
-from paxoskv.node.state.disk_room import FEATURE as FULL_FEATURE
+from paxoskv.node.settings import parse_address
 from paxoskv.packing import pack
-from paxoskv.paxos.ballot import NodeId, Slot
+from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.messages import Accept, Full, Heartbeat, Learn, Message, Promise, Recalled, TakeOver
 from paxoskv.paxos.quorum import Quorums
-from paxoskv.untrusted import shown
 
 log = logging.getLogger(__name__)
 
-IDLE = 25
-STATE = 26
-STATE_PART = 27
-TRANSFER = 28
-TRANSFER_ANSWER = 29
-DIGESTS = 30
-SETTLED = 31
-VIEW = 32
-_NEEDED: Mapping[type[Message], str] = {TakeOver: TRANSFER_FEATURE, Full: FULL_FEATURE}
-"""The feature that a peer must support before it is sent one of these messages."""
+_NEEDED: Mapping[type[Message], str] = {TakeOver: features.TRANSFER, Full: features.FULL_DISKS}
+"""The feature that a peer must support before it is sent one of these messages of the core."""
+
+_FORWARDS = shapes.command_shape(FORWARD)
+_PUT_ANSWERS = shapes.put_answer_shape(FORWARDED)
 
 STRANGERS_MAX = 32
 """Connections that may wait for their welcome at the same time; a peer's takes milliseconds (H7)."""
 
+PROBE = Mark(0)
+"""Asks whether a peer is alive. No value ends at this position."""
+PROBE_S = 0.25
+"""How long to wait for the answer. A member that really reconnects is delayed by at most this time."""
+
+M = TypeVar("M")
+
+
+class Disconnected:
+    """A connection to or from a peer has ended, so messages in transit may be lost."""
+
+
+class Gone:
+    """The process of a peer does not exist."""
+
+
+class Newcomer(NamedTuple):
+    """A node that is no peer yet asks to join."""
+
+    inbound: Inbound
+    request: Request
+
 
 class Mesh:
-    """The links to all peers, and one incoming connection from each. Call `connect` before `start`.
+    """The links to all peers, and one incoming connection from each.
 
-    names: checks the certificates of peers. None for plain text.
-    birth: the settings that the founders agreed on, for new members. dialler: the class that connects to an address.
+    names: checks the certificates of peers. None for plain text. dialler: the class that connects to an address.
     """
 
-    _events: PeerEvents
-    dialler: type[Dialler] = Dialler
-    names: PeerNames | None = None
-    birth: Mapping[str, Any] = {}
-
-    def __init__(self, handshake: Handshake, supervisor: Supervisor) -> None:
+    def __init__(
+        self,
+        config: NodeConfig,
+        handshake: Handshake,
+        supervisor: Supervisor,
+        names: PeerNames | None = None,
+        dialler: type[Dialler] = Dialler,
+    ) -> None:
         self.handshake = handshake
+        self.names = names
+        self.links: dict[NodeId, PeerLink] = {}
+        self._config = config
         self._supervisor = supervisor
-        self._links: dict[NodeId, PeerLink] = {}
+        self._dialler = dialler
+        self._handlers: defaultdict[type, list[Callable[[NodeId, Any], object]]] = defaultdict(list)
         self._inbound: dict[NodeId, Inbound] = {}
         self._strangers: dict[Inbound, None] = {}
         self._sinks: dict[NodeId, Sink] = {}
+        self._probes: dict[NodeId, asyncio.Event] = {}
         self._last: tuple[Message | None, int, tuple[bytes, ...]] = (None, 0, ())
-        self._queue_bytes_max = 0
-        self._liveness = LivenessProbes()
+        self._is_started = False
+        handshake.roster.on_changed.append(self._follow)
+        self.on(Mark, self._on_mark)
+        self.on(Marked, self._on_marked)
 
-    def connect(self, events: PeerEvents) -> None:
-        """Set the receiver of the peers' events."""
-        self._events = events
+    def on(self, kind: type[M], handler: Callable[[NodeId, M], object]) -> None:
+        """Call `handler(peer, message)` for each message of a class, after the handlers that were added before.
 
-    def start(self, addresses: Mapping[int, tuple[str, int]], queue_bytes_max: int) -> None:
+        `Disconnected`, `Gone` and `Newcomer` arrive like messages. A handler may raise Implausible, which ends the
+        connection.
+        """
+        self._handlers[kind].append(handler)
+
+    def on_writes(
+        self, one: Callable[[bytes, Waiter], Act | None], many: Callable[[Messages, Sink], Act | None]
+    ) -> None:
+        """Name the functions that validate forwarded writes, and return the action to take.
+
+        They are no handlers, because an error in validation must end only the connection; see `FrameStream`.
+        many: takes a bundle, and returns None if each write has to go through `one`.
+        """
+        self._parse_write, self._parse_writes = one, many
+
+    def start(self) -> None:
         """Begin to dial every peer."""
-        self._queue_bytes_max = queue_bytes_max
-        self.follow(addresses)
+        self._is_started = True
+        self._follow()
 
-    def follow(self, addresses: Mapping[int, tuple[str, int]]) -> None:
-        """Dial exactly these peers from now on. Before `start`, no peer is dialled.
+    def _addresses(self) -> dict[NodeId, tuple[str, int]]:
+        """Return the addresses at which this node reaches its peers."""
+        config, addresses = self._config, self.handshake.roster.addresses
+        own = addresses.get(config.node)  # for a while, also that of the member that this node replaces
+        others = [node for node, address in addresses.items() if node != config.node and address != own]
+        return {node: parse_address(config.routes.get(node, addresses[node])) for node in others}
+
+    def _follow(self) -> None:
+        """Dial exactly the peers in the roster from now on.
 
         A peer is disconnected if its incarnation turns out not to be the one that has the vote (P3).
         """
         for peer, inbound in list(self._inbound.items()):
             if self.handshake.incarnation(peer) != inbound.incarnation:
                 inbound.close(f"node {peer} is participating with another directory")
-        if not self._queue_bytes_max:
+        if not self._is_started:
             return
-        for peer in self._links.keys() - addresses.keys():
-            self._links.pop(peer).leave()
+        addresses = self._addresses()
+        for peer in self.links.keys() - addresses.keys():
+            self.links.pop(peer).leave()
             del self._sinks[peer]
             if peer in self._inbound:
                 self._inbound[peer].close(f"node {peer} is no longer a member")
         for peer, address in addresses.items():
-            if peer in self._links:
-                self._links[peer].move(address)
+            if peer in self.links:
+                self.links[peer].move(address)
                 continue
             hello = partial(self.handshake.hello, peer)
-            link = PeerLink(peer, address, hello, self, self._queue_bytes_max, self.names, self.dialler)
-            self._links[peer] = link
+            link = PeerLink(peer, address, hello, self, self._config.peer_queue_bytes_max, self.names, self._dialler)
+            self.links[peer] = link
             self._sinks[peer] = PeerSink(link)
             if peer in self._inbound:
                 self._inbound[peer].traffic = link.traffic
@@ -120,38 +173,48 @@ class Mesh:
     @property
     def connected(self) -> list[int]:
         """The peers whose links are up."""
-        return sorted(peer for peer, link in self._links.items() if link.is_up)
+        return sorted(peer for peer, link in self.links.items() if link.is_up)
 
-    @property
-    def links(self) -> Mapping[NodeId, PeerLink]:
-        """The link to each peer, for inspection."""
-        return self._links
-
-    def send(self, to: int, message: Message) -> None:
-        """Send a core message, or drop it. The same object sent to several peers is encoded once.
+    def send(self, to: NodeId, message: Message | PeerMessage) -> None:
+        """Send a message, or drop it. The same message of the core sent to several peers is encoded once.
 
         Values are bulk. They are dropped if too much is queued, and not resent while they are in flight. A peer that
         lacks them asks for them, or gets them again (P33, P46). A promise is requested only once, so it is always sent.
         """
-        link = self._links.get(to)
+        link = self.links.get(to)
         if link is None:  # a member that this node does not know yet, or no longer knows
             return
         if isinstance(message, Accept):
             self._send_values(link, message, (message.slot, message.ballot))
+        elif isinstance(message, PeerMessage):
+            self._send_own(link, message)
         elif isinstance(message, Learn):
             self._send_learn(link, message)
         elif isinstance(message, Recalled):
             self._send_values(link, message, (Recalled, message.slot))
         elif isinstance(message, Promise):
             self._send_promise(link, cut(codec.encode(message, self.handshake.seq())))
-        elif (feature := _NEEDED.get(type(message))) is not None and not self.understands(to, feature):
-            return  # the peer would treat it as damage and close the connection (P35)
         elif type(message) in codec.ANNOUNCING:
             link.send_at_once(frame(codec.encode(message, self.handshake.seq())))
+        elif (feature := _NEEDED.get(type(message))) is not None and not self.handshake.understands(to, feature):
+            return  # the peer would treat it as damage and close the connection (P35)
         else:
             link.send_at_once(self._parcel(message)[0])
             if type(message) is Heartbeat:
                 link.look()
+
+    def broadcast(self, message: PeerMessage) -> None:
+        """Send a message to all peers."""
+        for link in self.links.values():
+            self._send_own(link, message)
+
+    def _send_own(self, link: PeerLink, message: PeerMessage) -> None:
+        if message.feature and not self.handshake.understands(link.peer, message.feature):
+            return
+        if type(message) is StatePart:
+            link.send_bulk(cut(pack(message)))
+        else:
+            link.send(pack(message))
 
     def _send_promise(self, link: PeerLink, parcel: tuple[bytes, ...]) -> None:
         if len(parcel) == 1:
@@ -183,84 +246,18 @@ class Mesh:
         """Whether values sent now would reach a phase 2 quorum soon. share: see `Lane.has_room`."""
         missing = quorums.phase2
         for node in quorums.members:
-            missing -= self._links[node].has_room(share) if node in self._links else 1  # no link: this node
+            missing -= self.links[node].has_room(share) if node in self.links else 1  # no link: this node
         return missing <= 0
 
     def forward(self, leader: int, number: int, command: bytes) -> bool:
         """Forward a client's write. Return whether the link took it and a connection exists for the answer."""
-        link = self._links.get(leader)
-        return link is not None and leader in self._inbound and link.offer(pack((FORWARD, number, command)))
-
-    def tell_idle(self, slot: Slot, elapsed_ms: int) -> None:
-        """Tell all peers how long the log has been idle since a slot."""
-        for link in self._links.values():
-            link.send(protocol.encode(IDLE, slot, elapsed_ms))
-
-    def ask_state(self, peer: int, slot: Slot, offset: int) -> bool:
-        """Ask for a part of the peer's checkpoint of `slot`, or of its newest if 0. The request may be lost.
-
-        Returns whether the link is up.
-        """
-        link = self._links.get(peer)
-        if link is None:
-            return False
-        link.send(protocol.encode(STATE, slot, offset))
-        return link.is_up
-
-    def send_state(self, peer: int, part: StatePart) -> None:
-        """Answer `ask_state`, behind the queued values. A peer asks for one part at a time."""
-        if peer in self._links:
-            self._links[peer].send_bulk(cut(protocol.encode(STATE_PART, *part)))
-
-    # node.transfers.Links; connected: see above
-
-    @property
-    def peers(self) -> Collection[int]:
-        """All other members."""
-        return self._links.keys()
-
-    def understands(self, peer: int, feature: str) -> bool:
-        """Whether a peer has announced a feature."""
-        return self.handshake.understands(peer, feature)
-
-    def ask_transfer(self, peer: int, successor: int) -> None:
-        """Ask a leader to hand over to `successor`, or `successor` itself whether it could lead."""
-        self._send_short(peer, TRANSFER, successor)
-
-    def answer_transfer(self, peer: int, successor: int, why_not: str) -> None:
-        """Answer `ask_transfer`. An empty `why_not` means yes."""
-        self._send_short(peer, TRANSFER_ANSWER, successor, why_not)
-
-    def _send_short(self, peer: int, *fields: Any) -> None:
-        """Send a short message to a peer. It is dropped if the link is down or the node is no longer a peer."""
-        if peer in self._links:
-            self._links[peer].send(protocol.encode(*fields))
-
-    def tell_digests(self, marks: Mapping[Slot, str], needed_slot: Slot) -> None:
-        """Send the digests of slots to all peers that support them. See `divergence` for `needed_slot`."""
-        self._broadcast(FEATURE, protocol.encode(DIGESTS, sorted(marks.items()), needed_slot))
-
-    def _broadcast(self, feature: str, payload: bytes) -> None:
-        for peer, link in self._links.items():
-            if self.handshake.understands(peer, feature):
-                link.send(payload)
-
-    # node.member_changes.Links
-
-    def tell_settled(self, slot: Slot, peer: int | None = None) -> None:
-        """Send the slot up to which this node durably knows what was chosen: to `peer`, or to all, who then reply."""
-        for one in self._links if peer is None else (peer,):
-            if self.handshake.understands(one, MEMBERS_FEATURE):
-                self._send_short(one, SETTLED, slot, int(peer is None))
-
-    def tell_view(self, seen: Collection[int]) -> None:
-        """Send to all peers the members with which this node could form a quorum."""
-        self._broadcast(VIEWS_FEATURE, protocol.encode(VIEW, sorted(seen)))
+        link = self.links.get(leader)
+        return link is not None and leader in self._inbound and link.offer(pack(Forward(number, command)))
 
     def redial(self, peer: int, reason: str) -> None:
         """Drop a useless connection to a peer, and reconnect."""
-        if peer in self._links:
-            self._links[peer].reset(reason)
+        if peer in self.links:
+            self.links[peer].reset(reason)
 
     def close(self, reason: str) -> None:
         """Close the incoming connections. The links end with their tasks."""
@@ -276,10 +273,10 @@ class Mesh:
             raise Refused(str(refused)) from refused  # the peer has lost its data, not this node
 
     def on_link_down(self, peer: int) -> None:
-        self._events.on_broken(peer)
+        self._deliver(peer, Disconnected())
 
     def on_peer_gone(self, peer: int) -> None:
-        self._events.on_gone(peer)
+        self._deliver(peer, Gone())
 
     def on_refused(self, peer: int, refused: Refused) -> None:
         if refused.forgotten is not None:
@@ -301,7 +298,7 @@ class Mesh:
 
     def on_newcomer(self, inbound: Inbound, request: Request) -> None:
         """Answer a request to join."""
-        newcomers.answer(inbound, request, self.handshake, self.birth, self._events.on_lost)
+        self._deliver(0, Newcomer(inbound, request))
 
     def on_question(self, inbound: Inbound) -> None:
         """Tell a node with an empty directory that this cluster exists."""
@@ -315,7 +312,7 @@ class Mesh:
         if peer is not None and self._inbound.get(peer) is inbound:
             del self._inbound[peer]
             log.warning("peer hung up", extra={"peer": peer, "reason": reason})
-            self._events.on_broken(peer)
+            self._deliver(peer, Disconnected())
 
     def on_payload(self, peer: int, payload: bytes, pieces: Pieces) -> Act | None:
         """Decode a payload of a welcomed peer and return the action to take, which may raise Implausible.
@@ -326,111 +323,82 @@ class Mesh:
             return self._decode_core(peer, payload)
         if protocol.is_bundle(payload):
             return self._decode_bundle(peer, payload)
-        fields = protocol.decode(payload)
-        if fields[0] == PIECE:
-            _, whole, offset, size, part = checks.items(fields, 5)
-            complete = pieces.add(checks.number(whole), checks.number(offset), checks.number(size), checks.blob(part))
-            return partial(self._on_piece, None if complete is None else self._decode_reassembled(peer, complete))
-        if fields[0] == MARK:
-            _, position = checks.items(fields, 2)
-            return partial(self._answer_mark, peer, checks.number(position))
-        if fields[0] == MARKED:
-            _, position = checks.items(fields, 2)
-            return partial(self._on_marked, peer, checks.number(position))
-        return self._decode_node(peer, fields)
+        message = parse(protocol.decode(payload))
+        if type(message) is not Piece:
+            return self._action_for(peer, message)
+        acts: list[Act | None] = [partial(self._deliver, peer, message)]
+        if (whole := pieces.add(message.whole, message.offset, message.size, message.data)) is not None:
+            is_core = codec.is_message(whole)
+            acts.append(self._decode_core(peer, whole) if is_core else self._decode_inner(peer, protocol.decode(whole)))
+        return partial(act_on_all, acts)
 
-    def _decode_bundle(self, peer: int, payload: bytes) -> Act:
-        """Return what to do about a bundle: most hold only forwarded puts, or only their answers."""
-        if answers := PUT_ANSWERS.read(payload):
-            return partial(self._on_answers, peer, answers)
-        writes = FORWARDS.read(payload)
-        if writes and peer in self._sinks and (act := self._events.on_forward_all(writes, self._sinks[peer])):
-            return act
-        messages = writes or protocol.decode(payload)
-        if not all(map(checks.items, messages)):
-            raise ProtocolError("a message in a bundle is empty")
-        return partial(act_on_all, [self._decode_node(peer, message) for message in messages])
-
-    def _on_answers(self, peer: int, answers: Messages) -> None:
-        for answer in answers:
-            self._events.on_forwarded(peer, answer[1], answer[2:])
-
-    def _decode_reassembled(self, peer: int, payload: bytes) -> Act | None:
-        """Return what to do about a message that came in pieces."""
-        if codec.is_message(payload):
-            return self._decode_core(peer, payload)
-        return self._decode_node(peer, protocol.decode(payload))
-
-    def _decode_node(self, peer: int, fields: tuple[Any, ...]) -> Act | None:
-        """Return what to do about a message of the node layer, not of the core."""
-        if fields[0] == FORWARD:
-            _, number, command = checks.items(fields, 3)
-            if peer not in self._sinks:  # it could not be answered
-                return None
-            return self._events.on_forward(checks.blob(command), Waiter(self._sinks[peer], checks.number(number)))
-        if fields[0] == FORWARDED:
-            if len(fields) < 3:
-                raise ProtocolError("an answer to a forward has a number and a status")
-            return partial(self._events.on_forwarded, peer, checks.number(fields[1]), fields[2:])
-        if fields[0] == STATE:
-            _, slot, offset = checks.items(fields, 3)
-            return partial(self._events.on_state_asked, peer, checks.number(slot), checks.number(offset))
-        if fields[0] == STATE_PART:
-            _, slot, offset, size, data = checks.items(fields, 5)
-            part = StatePart(checks.number(slot), checks.number(offset), checks.number(size), checks.blob(data))
-            return partial(self._events.on_state_part, peer, part)
-        if fields[0] == DIGESTS:
-            _, marks, needed_slot = checks.items(fields, 3)
-            return partial(self._events.on_digests, peer, _marks(marks), checks.number(needed_slot))
-        if fields[0] == IDLE:
-            _, slot, elapsed_ms = checks.items(fields, 3)
-            return partial(self._events.on_idle, checks.number(slot), checks.number(elapsed_ms))
-        if fields[0] == TRANSFER:
-            _, successor = checks.items(fields, 2)
-            return partial(self._events.on_transfer_asked, peer, checks.number(successor))
-        if fields[0] == TRANSFER_ANSWER:
-            _, successor, why_not = checks.items(fields, 3)
-            return partial(self._events.on_transfer_answered, peer, checks.number(successor), checks.words(why_not))
-        if fields[0] == SETTLED:
-            _, slot, asks = checks.items(fields, 3)
-            return partial(self._events.on_settled, peer, checks.number(slot), bool(checks.number(asks)))
-        if fields[0] == VIEW:
-            _, seen = checks.items(fields, 2)
-            if len(checks.items(seen)) > MEMBERS_MAX:
-                raise ProtocolError(f"a peer reported more than {MEMBERS_MAX} members")
-            return partial(self._events.on_view, peer, frozenset(map(checks.number, seen)))
-        raise ProtocolError(f"unknown message type {shown(fields[0])}")
-
-    def _decode_core(self, peer: int, payload: bytes) -> Act:
-        """Return what to do about a message of the core."""
+    def _decode_core(self, peer: NodeId, payload: bytes) -> Act:
         message, seq = codec.decode(payload)
+        return partial(self._deliver, peer, message, seq)
+
+    def _decode_bundle(self, peer: NodeId, payload: bytes) -> Act:
+        """Return what to do about a bundle: most hold only forwarded puts, or only their answers."""
+        if answers := _PUT_ANSWERS.read(payload):
+            return partial(self._deliver_answers, peer, answers)
+        writes = _FORWARDS.read(payload)
+        if writes and peer in self._sinks and (act := self._parse_writes(writes, self._sinks[peer])):
+            return act
+        return partial(act_on_all, [self._decode_inner(peer, one) for one in writes or protocol.decode(payload)])
+
+    def _decode_inner(self, peer: NodeId, fields: object) -> Act | None:
+        """Return what to do about a message that came in a bundle or in pieces."""
+        message = parse(checks.items(fields))
+        if type(message) is Piece:
+            raise ProtocolError("a piece cannot be part of another message")
+        return self._action_for(peer, message)
+
+    def _action_for(self, peer: NodeId, message: PeerMessage | Forwarded) -> Act | None:
+        if type(message) is not Forward:
+            return partial(self._deliver, peer, message)
+        if peer not in self._sinks:  # it could not be answered
+            return None
+        return self._parse_write(message.command, Waiter(self._sinks[peer], message.number))
+
+    def _deliver(self, peer: NodeId, message: object, seq: int = 0) -> None:
+        """Call the handlers of a message. seq: the sequence number that it announces, or 0 (P4)."""
         if seq:
-            return partial(self._on_announced, peer, message, seq)
-        return partial(self._events.on_message, peer, message)
+            self.handshake.memory.note(peer, seq)
+        for handler in self._handlers[type(message)]:
+            handler(peer, message)
 
-    def _on_piece(self, act: Act | None) -> None:
-        """Handle a piece. act: the action for the message that this piece completed, if any."""
-        self._events.on_arriving()
-        if act is not None:
-            act()
+    def _deliver_answers(self, peer: NodeId, answers: Messages) -> None:
+        for handler in self._handlers[Forwarded]:
+            for fields in answers:
+                handler(peer, Forwarded(fields[1], fields[2:]))
 
-    def _answer_mark(self, peer: int, position: int) -> None:
-        if peer in self._links:
-            self._links[peer].send_at_once(frame(protocol.encode(MARKED, position)))
+    def _on_mark(self, peer: NodeId, mark: Mark) -> None:
+        if peer in self.links:
+            self.links[peer].send_at_once(frame(pack(Marked(mark.position))))
 
-    def _on_marked(self, peer: int, position: int) -> None:
-        self._liveness.on_marked(peer, position)
-        if peer in self._links:
-            self._links[peer].on_marked(position)
-            self._events.on_room()
+    def _on_marked(self, peer: NodeId, marked: Marked) -> None:
+        if marked.position == PROBE.position and peer in self._probes:
+            self._probes[peer].set()
+        if peer in self.links:
+            self.links[peer].on_marked(marked.position)
 
-    def _on_announced(self, peer: int, message: Message, seq: int) -> None:
-        self.handshake.memory.note(peer, seq)
-        self._events.on_message(peer, message)
+    async def _is_alive(self, peer: NodeId) -> bool:
+        """Return whether the process at a peer's address answers on its existing connection (P3).
+
+        A node that runs on a copied directory knows as much as the original, so only this tells the two apart.
+        """
+        if peer not in self.connected:
+            return False
+        answered = self._probes.setdefault(peer, asyncio.Event())
+        self.links[peer].send_at_once(frame(pack(PROBE)))
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PROBE_S):
+                await answered.wait()
+        self._probes.pop(peer, None)
+        return answered.is_set()
 
     async def _welcome(self, inbound: Inbound, hello: Hello) -> None:
         try:
-            if self._is_connected(hello) and await self._liveness.is_alive(hello.node, self._links.get(hello.node)):
+            if self._is_connected(hello) and await self._is_alive(hello.node):
                 raise Refused(
                     f"node {hello.node} is connected, and answers at its address: this is a copy of it. Stop all nodes"
                     " that run on copied directories"
@@ -444,10 +412,10 @@ class Mesh:
         former = self._inbound.pop(hello.node, None)
         if former is not None:
             former.abort(f"node {hello.node} has connected anew")
-            self._events.on_broken(hello.node)
+            self._deliver(hello.node, Disconnected())
         self._inbound[hello.node] = inbound
         self._strangers.pop(inbound, None)
-        link = self._links.get(hello.node)
+        link = self.links.get(hello.node)
         if link is not None:  # a peer may connect before dialling starts; its bytes are then not counted
             inbound.traffic = link.traffic
         inbound.incarnation = hello.incarnation
@@ -462,9 +430,19 @@ class Mesh:
         return known is not None and (known.incarnation, self.handshake.node) == (hello.incarnation, hello.to_node)
 
 
-def _marks(raw: Any) -> dict[Slot, str]:
-    """Validate the slots and digests that a peer has sent. Raises: ProtocolError."""
-    pairs = [checks.items(pair, 2) for pair in checks.items(raw)]
-    if len(pairs) > MARKS_MAX or any(len(checks.text(mark)) != DIGEST_CHARS for _, mark in pairs):
-        raise ProtocolError(f"more than {MARKS_MAX} digests, or one that does not have {DIGEST_CHARS} characters")
-    return {checks.number(slot): mark for slot, mark in pairs}
+class PeerSink:
+    """Sends the leader's answers back to the follower that forwarded the writes."""
+
+    is_writable = True
+
+    def __init__(self, link: PeerLink) -> None:
+        self._link = link
+
+    def hold(self, work: Callable[[], object]) -> None:
+        work()
+
+    def answer(self, *answer: Any) -> None:
+        self._link.send(pack((FORWARDED, *answer)))
+
+    def flush(self) -> None:
+        self._link.flush()

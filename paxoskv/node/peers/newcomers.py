@@ -15,7 +15,7 @@ from paxoskv.node.peers.inbound import Inbound
 from paxoskv.paxos.ballot import NodeId
 
 OnLost = Callable[[NodeId], tuple[str, NodeId]]
-"""See `PeerEvents.on_lost`."""
+"""Replaces a member whose directory is lost. See `MemberChanges.renew`."""
 
 
 def answer(inbound: Inbound, request: Request, handshake: Handshake, birth: Mapping[str, Any], on_lost: OnLost) -> None:

@@ -7,7 +7,7 @@ replaced would refuse them all.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from paxoskv.kv.members import FORMER, VOTER, Change, Member
 from paxoskv.net.peering import Roll
@@ -22,24 +22,19 @@ class Roster:
 
     def __init__(self, founders: Mapping[int, str], told: Roll | None = None) -> None:
         members = tuple((node, VOTER, address, "") for node, address in sorted(founders.items()))
-        self._founders = Roll(0, max(founders), members)
-        self._told = told or self._founders
+        self.founders = Roll(0, max(founders), members)
+        self._told = told or self.founders
         self._changes: tuple[Change, ...] = ()
-        self.on_changed: Callable[[], None] = lambda: None
+        self.on_changed: list[Callable[[], None]] = []
         self._update()
 
     @property
     def logged(self) -> Roll:
         """The members after the last change that this node has applied."""
         if not self._changes:
-            return self._founders
+            return self.founders
         last = self._changes[-1]
         return Roll(last.slot, last.highest, last.members)
-
-    @property
-    def logged_members(self) -> tuple[Member, ...]:
-        """The members of `logged`."""
-        return tuple(map(Member._make, self.logged.members))
 
     @property
     def latest(self) -> Roll:
@@ -91,4 +86,10 @@ class Roster:
 
     def _update(self) -> None:
         self._members = tuple(member for member in map(Member._make, self.latest.members) if member.part != FORMER)
-        self.on_changed()
+        for listener in self.on_changed:
+            listener()
+
+
+def named(nodes: Collection[int]) -> str:
+    """Return a phrase such as "nodes 1, 2"."""
+    return f"node{'s' * (len(nodes) > 1)} {', '.join(map(str, sorted(nodes)))}"

@@ -2,7 +2,8 @@
 
 Where to start reading: `engine` (carries out the effects of the core), and `ticker` (its timer).
 
-- For followers: `catch_up` (sends missing slots), `commit_notices` (announces chosen slots early).
+- For peers: `catch_up` (sends missing slots), `redial` (dead links).
+- `upgrade` decides when the log starts to use new features.
 - Time: `log_time` (by which leases expire), `freshness` (the age of the applied state).
 - `membership` computes the result of a change of members, and `reasons` records what the core refused.
 """

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 
+from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.paxos.acceptor import PART_BYTES_MAX
 from paxoskv.paxos.effects import Load
-from paxoskv.paxos.messages import Learn, Message
-from paxoskv.paxos.replica import Replica
+from paxoskv.paxos.messages import Learn
 from paxoskv.storage.errors import VoteDamaged
 from paxoskv.storage.journal import Journal
 
@@ -20,19 +19,12 @@ log = logging.getLogger(__name__)
 class CatchUp:
     """Serves one load per node at a time, so that catching up cannot starve current votes (P22)."""
 
-    def __init__(
-        self, journal: Journal, replica: Replica, send: Callable[[int, Message], None], supervisor: Supervisor
-    ) -> None:
-        self._journal = journal
-        self._replica = replica
-        self._send = send
-        self._supervisor = supervisor
-        self._engine: Engine | None = None
-        self._busy: set[int] = set()
-
-    def connect(self, engine: Engine) -> None:
-        """Set the engine that receives this node's own loads and reports of damage. Call this before the first load."""
+    def __init__(self, engine: Engine, mesh: Mesh, journal: Journal, supervisor: Supervisor) -> None:
         self._engine = engine
+        self._mesh = mesh
+        self._journal = journal
+        self._supervisor = supervisor
+        self._busy: set[int] = set()
 
     def load(self, load: Load) -> None:
         """Send the slots to the peer. A request during another load is dropped, and the peer repeats it."""
@@ -41,7 +33,6 @@ class CatchUp:
             self._supervisor.spawn(self._serve(load), f"catch-up of node {load.to}")
 
     async def _serve(self, load: Load) -> None:
-        assert self._engine is not None, "nobody listens to the journal yet"
         try:
             votes = await self._journal.load(load.from_slot, load.to_slot, PART_BYTES_MAX)
         except VoteDamaged as damage:
@@ -50,9 +41,9 @@ class CatchUp:
             return
         finally:
             self._busy.discard(load.to)
-        slots = self._replica.log
+        slots = self._engine.replica.log
         learn = Learn(slots.commit_slot, slots.compacted_slot, tuple(votes))
-        if load.to == self._replica.node:
+        if load.to == self._engine.replica.node:
             self._engine.on_message(load.to, learn)
         else:
-            self._send(load.to, learn)
+            self._mesh.send(load.to, learn)

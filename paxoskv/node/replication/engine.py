@@ -19,6 +19,9 @@ from paxoskv.kv.gate import Decoded
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import Change
 from paxoskv.kv.replies import Reply
+from paxoskv.net import codec
+from paxoskv.node.peers.mesh import Gone, Mesh
+from paxoskv.node.peers.messages import Piece
 from paxoskv.node.replication.membership import configurations
 from paxoskv.node.replication.reasons import Reasons
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot, Value
@@ -50,6 +53,9 @@ class EngineEvents(Protocol):
     def on_role(self) -> None:
         """The role or the known leader changed; called before anything newly chosen is applied."""
 
+    def on_members(self) -> None:
+        """The members changed."""
+
     def on_chosen(self, slots: list[Slot]) -> None:
         """Slots were chosen; they are applied right after this, or a moment later."""
 
@@ -63,31 +69,22 @@ class EngineEvents(Protocol):
 class Engine:
     """Owns the replica and the state machine of one node.
 
-    send: passes a message to the link of a peer. load: requests chosen slots from the journal for a lagging peer.
-    `connect` must be called before the first step.
+    The parts that receive its effects need the engine themselves, so `connect` names them before the first step.
     clock: the replica's clock, in seconds. disk_full: why the disk takes no more votes, or None (P9).
     times: how long slots took to apply. reasons: why the core refused or omitted something.
     distrusted: why this node's state must not be served, or None (P49).
-    on_members: called when the members change, before the core learns of it and sends to new ones (P17).
     on_busy: called at the first step after `idle_s` that is more than an exchange of heartbeats.
     """
 
     _journal: Journal
     _events: EngineEvents
+    _load: Callable[[Load], None]
     _on_behind: Callable[[NodeId], None]
 
-    def __init__(
-        self,
-        replica: Replica,
-        machine: Machine,
-        send: Callable[[NodeId, Message], None],
-        load: Callable[[Load], None],
-        clock: Callable[[], float],
-    ) -> None:
+    def __init__(self, replica: Replica, machine: Machine, mesh: Mesh, clock: Callable[[], float]) -> None:
         self.replica = replica
         self.machine = machine
-        self._send = send
-        self._load = load
+        self._mesh = mesh
         self.clock = clock
         self.disk_full: str | None = None
         self.times = Histogram()
@@ -101,16 +98,22 @@ class Engine:
         self._proposed: dict[Slot, tuple[Value, Decoded]] = {}
         self._stepping = False
         self._members: tuple[Change, ...] = ()
-        self.on_members: Callable[[tuple[Change, ...]], None] = lambda changes: None
         self.on_busy: Callable[[], None] = lambda: None
         self._is_busy = False
+        for kind in codec.TAGS:
+            mesh.on(kind, self.on_message)
+        mesh.on(Piece, self._on_piece)
+        mesh.on(Gone, self._on_gone)
 
-    def connect(self, journal: Journal, events: EngineEvents, on_behind: Callable[[NodeId], None]) -> None:
-        """Set the engine's journal and callbacks.
+    def connect(
+        self, journal: Journal, events: EngineEvents, load: Callable[[Load], None], on_behind: Callable[[NodeId], None]
+    ) -> None:
+        """Name the receivers of the effects.
 
+        load: requests chosen slots from the journal for a lagging peer.
         on_behind: called when a peer has trimmed the slots that this node needs next, so it needs a checkpoint (P15).
         """
-        self._journal, self._events, self._on_behind = journal, events, on_behind
+        self._journal, self._events, self._load, self._on_behind = journal, events, load, on_behind
         self._report_applied()
 
     @property
@@ -162,8 +165,7 @@ class Engine:
             return
         self._carry_out(self.replica.on_message(sender, message, self.clock()), type(message) in _ROUTINE)
 
-    def on_arriving(self) -> None:
-        """A piece of a large message has arrived from a peer."""
+    def _on_piece(self, peer: NodeId, piece: Piece) -> None:
         self.replica.on_arriving(self.clock())
 
     def on_timer(self) -> None:
@@ -216,8 +218,7 @@ class Engine:
         """The journal found these records damaged (P5)."""
         self._carry_out(self.replica.on_damaged(slots, self.clock()))
 
-    def on_peer_gone(self, peer: NodeId) -> None:
-        """The process of a peer does not exist any more."""
+    def _on_gone(self, peer: NodeId, gone: Gone) -> None:
         self._carry_out(self.replica.on_peer_down(peer, self.clock()))
 
     def on_written(self, ticket: int) -> None:
@@ -326,7 +327,8 @@ class Engine:
         changes, changed = self.machine.members, None
         if changes is not self._members:
             self._members, changed = changes, configurations(self.replica.founding, changes)
-            self.on_members(changes)
+            self._mesh.handshake.roster.follow(changes)  # before the core sends to new members
+            self._events.on_members()
         out = self.replica.on_applied(self.machine.applied_slot, self.clock(), changed)
         if out is not None:
             self._carry_out(out)
@@ -337,7 +339,7 @@ class Engine:
             if envelope.to == self.replica.node:
                 self._to_self.append(envelope.message)
             else:
-                self._send(envelope.to, envelope.message)
+                self._mesh.send(envelope.to, envelope.message)
 
     def _deliver_to_self(self) -> None:
         """Step the core for messages to this node, each only after the previous step was carried out completely."""

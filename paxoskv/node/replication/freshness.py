@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
 
+from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.replication.engine import Engine
-from paxoskv.paxos.ballot import Slot
+from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.paxos.messages import Heartbeat
 
-_WORDS_KEPT = 64
+_BEATS_KEPT = 64
 
 
 class Freshness:
@@ -17,23 +17,24 @@ class Freshness:
 
     A follower's state was complete when it received a heartbeat from a leader with a quorum, provided that it has since
     applied the commit slot in that heartbeat. A leader's state was complete when its last round trip with a quorum
-    began. clock: the engine's clock.
+    began. Ages use the engine's clock, which also times round trips.
     """
 
-    def __init__(self, engine: Engine, clock: Callable[[], float]) -> None:
+    def __init__(self, engine: Engine, mesh: Mesh) -> None:
         self._engine = engine
-        self._clock = clock
-        self._words: deque[tuple[Slot, float]] = deque(maxlen=_WORDS_KEPT)
+        self._clock = engine.clock
+        self._beats: deque[tuple[Slot, float]] = deque(maxlen=_BEATS_KEPT)
         self._fresh_s: float | None = None
-        self._applied_s = clock()
+        self._applied_s = engine.clock()
+        mesh.on(Heartbeat, self._on_heartbeat)
 
-    def on_heartbeat(self, beat: Heartbeat) -> None:
+    def _on_heartbeat(self, peer: NodeId, beat: Heartbeat) -> None:
         """Record the commit slot of a heartbeat that the core has accepted, if it comes from the current leader."""
         if not beat.connected or beat.ballot != self._engine.ballot:
             return
-        if self._words and self._words[-1][0] == beat.commit_slot:
-            self._words.pop()
-        self._words.append((beat.commit_slot, self._clock()))
+        if self._beats and self._beats[-1][0] == beat.commit_slot:
+            self._beats.pop()
+        self._beats.append((beat.commit_slot, self._clock()))
 
     def on_applied(self) -> None:
         """A slot was applied."""
@@ -42,8 +43,8 @@ class Freshness:
     def look(self) -> None:
         """Update the time of freshness. Call this periodically, because a leader forgets peers that are gone."""
         applied_slot = self._engine.machine.applied_slot
-        while self._words and self._words[0][0] <= applied_slot:
-            self._note(self._words.popleft()[1])
+        while self._beats and self._beats[0][0] <= applied_slot:
+            self._note(self._beats.popleft()[1])
         reached_s = self._engine.replica.reached_s(applied_slot, self._clock())
         if reached_s is not None:
             self._note(reached_s)

@@ -17,14 +17,13 @@ from collections.abc import Callable, Iterable
 from paxoskv.kv.commands import CLOSE_SESSION, extend, resume
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.schema import Command
+from paxoskv.node import features
+from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.peers.messages import Idle
 from paxoskv.node.replication.engine import Engine
-from paxoskv.paxos.ballot import Slot
+from paxoskv.paxos.ballot import NodeId, Slot
 
-FEATURE = "resume"
-"""All members must announce this before the RESUME command enters the log, and before the time is sent to them (P35).
-Once the command is in the log, a member without the feature has stopped, so members that are down need not be asked."""
-
-TELL_S = 0.5
+ANNOUNCE_S = 0.5
 
 RECORD_MS = 2_000
 """While there are TTLs, an idle leader writes the time to the log this often. A restart or a backup loses the rest."""
@@ -104,30 +103,34 @@ class LogTime:
     """The longest known time since the batch in the latest known slot.
 
     An idle leader sends it to its peers, which keep it in case they become leader.
-    all_understand: whether all members have announced a feature. tell: sends a slot and the time since to all peers.
     """
 
-    def __init__(
-        self, machine: Machine, all_understand: Callable[[str], bool], tell: Callable[[Slot, int], None]
-    ) -> None:
+    def __init__(self, machine: Machine, mesh: Mesh, clock: Callable[[], float]) -> None:
         self._machine = machine
-        self.all_understand = all_understand
-        self._tell = tell
+        self._mesh = mesh
+        self._clock = clock
         self._known: tuple[Slot, int] = (0, 0)
+        self._announce_s = 0.0
+        mesh.on(Idle, self._on_idle)
 
-    def hear(self, slot: Slot, elapsed_ms: int) -> None:
-        """Record that the log has been idle for at least this long since `slot`. Older reports are ignored."""
-        self._known = max(self._known, (slot, min(elapsed_ms, ELAPSED_MS_MAX)))
+    def _on_idle(self, peer: NodeId, idle: Idle) -> None:
+        """Record how long the log has been idle at least. Older reports are ignored."""
+        self._known = max(self._known, (idle.slot, min(idle.elapsed_ms, ELAPSED_MS_MAX)))
 
-    def say(self, slot: Slot, elapsed_ms: int) -> None:
-        """Record the leader's own measurement, and send it to the peers. Any of them may lead next."""
-        self.hear(slot, elapsed_ms)
-        if self._is_understood():
-            self._tell(slot, elapsed_ms)
+    def announce(self, elapsed_ms: int) -> None:
+        """Record the leader's own measurement now and then, and send it to the peers. Any of them may lead next."""
+        if self._clock() < self._announce_s:
+            return
+        self._announce_s = self._clock() + ANNOUNCE_S
+        idle = Idle(self._machine.batch_slot, elapsed_ms)
+        self._on_idle(0, idle)
+        if self._is_supported():
+            self._mesh.broadcast(idle)
 
     def first_command(self) -> bytes:
         """Return the first command of a new leader. Leases could not be renewed while there was no leader (P18)."""
-        return resume(*self._known) if self._is_understood() else extend()
+        return resume(*self._known) if self._is_supported() else extend()
 
-    def _is_understood(self) -> bool:
-        return self._machine.has_resumed or self.all_understand(FEATURE)
+    def _is_supported(self) -> bool:
+        """Once RESUME is in the log, a member without the feature has stopped, so those that are down do not count."""
+        return self._machine.has_resumed or self._mesh.handshake.all_understand(features.RESUME)

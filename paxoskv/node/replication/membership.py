@@ -10,9 +10,6 @@ from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, NODE_MAX, VOTER, Ch
 from paxoskv.paxos.configurations import Configuration, Configurations
 from paxoskv.paxos.quorum import QuorumError, Quorums
 
-FEATURE = "changing members"
-"""All members must announce this before a change of members enters the log, because they have to follow it (P35)."""
-
 ADD: Final = 1
 """Add a learner at `address`. node: its number, or 0 for the next one. other: the member that it will replace. If that
 member has the same address, it has lost its directory, and both are members until the new one has caught up."""

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.runtime.turns import CallLater, Timer
 from paxoskv.node.runtime.watchdog import Watchdog
+from paxoskv.scheduler import Loop, Timer
 
 SLEEP_S_MAX = 0.2
 """The longest time between two ticks. The timeout of a request may be this late."""
@@ -40,13 +40,11 @@ class _Job:
 class Ticker:
     """Lets time pass in the engine and the service. tick_s: the time between two ticks while there is work."""
 
-    def __init__(
-        self, engine: Engine, service: Timed, watchdog: Watchdog, call_later: CallLater, tick_s: float
-    ) -> None:
+    def __init__(self, engine: Engine, service: Timed, watchdog: Watchdog, loop: Loop, tick_s: float) -> None:
         self._engine = engine
         self._service = service
         self._watchdog = watchdog
-        self._call_later = call_later
+        self._call_later = loop.call_later
         self._tick_s = tick_s
         self._jobs: list[_Job] = []
         self._timer: Timer | None = None

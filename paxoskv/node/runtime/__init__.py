@@ -1,5 +1,5 @@
 """What a node needs from the event loop and the operating system.
 
-- The event loop: `supervisor` (tasks), `turns` (callbacks and timers), `watchdog` (stalls).
+- The event loop: `supervisor` (tasks), `watchdog` (stalls).
 - The host: `host` (clock and descriptors), `ports`, `credentials` (certificates), `logs`, `exits` (exit codes).
 """

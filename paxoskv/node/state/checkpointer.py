@@ -7,12 +7,15 @@ import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from typing import Any, Protocol
+from typing import Any
 
 from paxoskv.histogram import Histogram
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot, Form, NewerSnapshot, Snapshot, Verification, translated
-from paxoskv.node.peers.peer_events import StatePart
+from paxoskv.node import features
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.peers.messages import StatePart, StateRequest
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.state.digests import HEARD_S, Digests
 from paxoskv.paxos.ballot import NodeId, Slot
@@ -24,13 +27,8 @@ from paxoskv.storage.pieces import Head
 from paxoskv.storage.records import CONFIRMED
 from paxoskv.untrusted import shown
 
-FEATURE = "replies apart"
-"""The feature that a node needs to read checkpoints in the current form (P35); see `paxoskv.kv.snapshot`. A peer may
-ask for the checkpoint on disk, so the older form is written until all members have announced the feature.
-"""
-
 OLD_FORM_BYTES_MAX = 16 << 20
-"""While replies hold no more bytes of keys and values than this, the older form is written even then. A downgrade must
+"""While replies hold no more bytes of keys and values than this, checkpoints have the older form. A downgrade must
 stay possible until a new feature is used, and the checkpoint may be the only copy of the trimmed state.
 """
 
@@ -84,43 +82,31 @@ slower has to start over.
 log = logging.getLogger(__name__)
 
 
-class Sender(Protocol):
-    """The part of the mesh that the checkpointer uses."""
-
-    def send_state(self, peer: int, part: StatePart) -> None:
-        """Send a part of a checkpoint."""
-
-
 class Checkpointer:
     """Writes checkpoints while the node serves, and gives them to peers that are far behind.
 
-    scrub_s: how often the checkpoints on disk are verified. 0 means only before a peer gets one.
     times: how long checkpoints took to write.
     digests: reports whether this node's state matches the others' (P49).
-    all_understand: whether all members support a feature.
     problem: why no new checkpoint can be made, or None.
     """
 
     def __init__(
         self,
-        checkpoints: Checkpoints,
-        journal: Journal,
+        config: NodeConfig,
         engine: Engine,
-        mesh: Sender,
+        mesh: Mesh,
+        journal: Journal,
+        checkpoints: Checkpoints,
         clock: Callable[[], float],
-        scrub_s: float,
-        digests: Digests,
-        all_understand: Callable[[str], bool] = lambda feature: True,
     ) -> None:
-        self._digests = digests
-        self._all_understand = all_understand
+        self.digests = Digests(engine, clock)
         self.problem: str | None = None
         self._unconfirmed = 0
         self._needed_slot = 0
         self._deferrals: Counter[NodeId] = Counter()
-        self._scrub_s = scrub_s
+        self._scrub_s = config.scrub_s
         self._verified_s = float("-inf")
-        self._checkpoints = checkpoints
+        self.checkpoints = checkpoints
         self._journal = journal
         self._engine = engine
         self._mesh = mesh
@@ -131,7 +117,8 @@ class Checkpointer:
         self._size = 0
         self._rest_share = REST_SHARE
         self._served_s = self._not_before_s = float("-inf")
-        self._asked: asyncio.Queue[tuple[NodeId, Slot, int]] = asyncio.Queue(ASKED_MAX)
+        self._asked: asyncio.Queue[tuple[NodeId, StateRequest]] = asyncio.Queue(ASKED_MAX)
+        mesh.on(StateRequest, self._on_request)
 
     @property
     def written_bytes(self) -> int:
@@ -141,15 +128,15 @@ class Checkpointer:
     @property
     def needed_bytes(self) -> int:
         """The space needed before the journal can be trimmed: two checkpoints that it continues, and the next one."""
-        return self._engine.machine.snapshot_bytes * (3 - len(self._checkpoints.heads))
+        return self._engine.machine.snapshot_bytes * (3 - len(self.checkpoints.heads))
 
     async def _check_room(self, states: int) -> None:
         """Check that this many states fit on the disk and leave room for the journal. Raises: DiskFull."""
-        free, total = await self._checkpoints.folder.space()
+        free, total = await self.checkpoints.folder.space()
         needed = states * self._engine.machine.snapshot_bytes + min(LEFT_BYTES_MAX, total // LEFT_SHARE)
         if free < needed:
             raise DiskFull(
-                f"the disk of {self._checkpoints.folder.directory} has {free / 1e6:.1f} MB free, but needs"
+                f"the disk of {self.checkpoints.folder.directory} has {free / 1e6:.1f} MB free, but needs"
                 f" {needed / 1e6:.1f} MB: free space there or raise the quota"
             )
 
@@ -158,12 +145,12 @@ class Checkpointer:
         while True:
             await asyncio.sleep(LOOK_S)
             await self._confirm()
-            if self._digests.is_suspect:
+            if self.digests.is_suspect:
                 continue
             growth = max(GROWTH_BYTES_MIN, self._size // 2)
             if self._clock() - self._served_s < SERVED_S:
                 growth *= SERVED_GROWTH
-            if self._confirmed_slot != self._checkpoints.slot and len(self._checkpoints.heads) == 2:
+            if self._confirmed_slot != self.checkpoints.slot and len(self.checkpoints.heads) == 2:
                 growth += WAITING_BYTES
             if self._clock() < self._not_before_s:
                 continue
@@ -176,37 +163,37 @@ class Checkpointer:
     def _confirmed_slot(self) -> Slot:
         """The slot of the newest checkpoint that is known to be right, or 0. The digests for that are soon gone."""
         slot = int.from_bytes(self._journal.notes.get(CONFIRMED, b""))
-        return slot if any(head.slot == slot for _, head in self._checkpoints.heads) else 0
+        return slot if any(head.slot == slot for _, head in self.checkpoints.heads) else 0
 
     async def _confirm(self) -> None:
         """Record durably which checkpoint is known to be right (P49). Raises: StorageError."""
-        if self._confirmed_slot == self._checkpoints.slot:
+        if self._confirmed_slot == self.checkpoints.slot:
             return
-        async with self._checkpoints.saving:
-            slots = [head.slot for _, head in self._checkpoints.heads if head.slot > self._confirmed_slot]
-            if not self._checkpoints.wrong and (slot := next(filter(self._digests.is_undisputed, slots), 0)):
+        async with self.checkpoints.saving:
+            slots = [head.slot for _, head in self.checkpoints.heads if head.slot > self._confirmed_slot]
+            if not self.checkpoints.wrong and (slot := next(filter(self.digests.is_undisputed, slots), 0)):
                 with suppress(DiskFull):  # it is tried again
                     await self._journal.save_note(CONFIRMED, slot.to_bytes(8))
 
     @property
     def _has_one_state(self) -> bool:
         """Whether the journal depends on one checkpoint: the other is damaged, or the state came from a peer (P5)."""
-        return self._checkpoints.safe_slot < self._journal.compacted_slot
+        return self.checkpoints.safe_slot < self._journal.compacted_slot
 
     @property
     def _is_needed(self) -> bool:
         """Whether a peer needs a checkpoint that is not there yet, and can be made."""
-        return self._checkpoints.slot < self._needed_slot <= self._engine.machine.applied_slot
+        return self.checkpoints.slot < self._needed_slot <= self._engine.machine.applied_slot
 
     async def verify(self) -> None:
         """Verify the checkpoints on disk, and write a new one if one is damaged (P5). Raises: StorageError."""
-        for name, _ in list(self._checkpoints.heads):
+        for name, _ in list(self.checkpoints.heads):
             try:
-                async for _ in self._checkpoints.read(name):
+                async for _ in self.checkpoints.read(name):
                     await asyncio.sleep(0)
             except CheckpointDamaged as error:
                 log.error("a checkpoint was damaged since it was written", extra={"reason": str(error)})
-                self._checkpoints.distrust(name)
+                self.checkpoints.distrust(name)
                 await self.save()
                 break
             except Shortage as error:
@@ -221,9 +208,9 @@ class Checkpointer:
         A state that may be wrong replaces no checkpoint and allows no trimming. The same holds for a file that cannot
         be read back, because the journal may then have the only copy of the data.
         """
-        async with self._checkpoints.saving:
+        async with self.checkpoints.saving:
             self._rest_share = rest_share
-            return not self._digests.is_suspect and await self._save()
+            return not self.digests.is_suspect and await self._save()
 
     async def _save(self) -> bool:
         began_bytes, began_s = self._journal.value_bytes, self._clock()
@@ -232,7 +219,7 @@ class Checkpointer:
             await self._check_room(1)
             if head.slot == self._confirmed_slot:  # faulty memory may have changed the state without a command
                 await self._journal.save_note(CONFIRMED, b"")
-            self._size = await self._checkpoints.save(head, self._throttled(snapshot), self._check)
+            self._size = await self.checkpoints.save(head, self._throttled(snapshot), self._check)
         except DiskFull as error:
             if self._clock() >= self._not_before_s:
                 log.error("there is no room for a checkpoint: the journal grows", extra={"reason": str(error)})
@@ -250,8 +237,8 @@ class Checkpointer:
         self.times.record_s(self._clock() - began_s)
         seconds = round(self._clock() - began_s, 3)
         log.info("checkpoint", extra={"slot": head.slot, "bytes": self._size, "seconds": seconds})
-        slot = self._trimmable_slot(self._checkpoints.safe_slot)
-        if slot > self._journal.compacted_slot and not self._digests.is_suspect:
+        slot = self._trimmable_slot(self.checkpoints.safe_slot)
+        if slot > self._journal.compacted_slot and not self.digests.is_suspect:
             self._engine.on_trim(slot)
             with suppress(DiskFull):  # the rest is trimmed with the next votes
                 await self._journal.trim(slot)
@@ -263,18 +250,18 @@ class Checkpointer:
         The disk must also have room for the next checkpoint, so that a backup never stops a node from taking writes.
         Raises: CheckpointDamaged, BadSnapshot; DiskFull, StorageError.
         """
-        async with self._checkpoints.saving:
+        async with self.checkpoints.saving:
             self._rest_share = REST_SHARE
             await self._check_room(2)
             head, snapshot = self._begin(Form.CONTENTS)
             try:
-                return await self._checkpoints.copy(head, self._throttled(snapshot))
+                return await self.checkpoints.copy(head, self._throttled(snapshot))
             finally:
                 snapshot.close()
 
     def _form(self) -> Form:
         is_costly = self._engine.machine.reply_bytes > OLD_FORM_BYTES_MAX
-        return Form.WHOLE if is_costly and self._all_understand(FEATURE) else Form.OLD
+        return Form.WHOLE if is_costly and self._mesh.handshake.all_understand(features.REPLIES_APART) else Form.OLD
 
     def _begin(self, form: Form) -> tuple[Head, Snapshot]:
         machine, replica = self._engine.machine, self._engine.replica
@@ -286,11 +273,11 @@ class Checkpointer:
 
         After a long time without confirmation the result is `slot`. Otherwise absent members would fill the disk.
         """
-        if self._digests.is_confirmed(slot):
+        if self.digests.is_confirmed(slot):
             self._unconfirmed = 0
             return slot
         self._unconfirmed += 1
-        return slot if self._unconfirmed >= UNCONFIRMED_MAX else min(slot, self._digests.confirmed_slot)
+        return slot if self._unconfirmed >= UNCONFIRMED_MAX else min(slot, self.digests.confirmed_slot)
 
     async def _throttled(self, snapshot: Snapshot) -> AsyncIterator[bytes]:
         """Yield the pieces, with pauses in which the node does its other work (P42). Raises: BadSnapshot."""
@@ -319,11 +306,11 @@ class Checkpointer:
 
     # For peers that are far behind
 
-    def on_asked(self, peer: NodeId, slot: Slot, offset: int) -> None:
+    def _on_request(self, peer: NodeId, request: StateRequest) -> None:
         """Queue a peer's request for a part of a checkpoint. On a full queue it is dropped, and repeated (P33)."""
         self._served_s = self._clock()
         if not self._asked.full():
-            self._asked.put_nowait((peer, slot, offset))
+            self._asked.put_nowait((peer, request))
 
     def on_needed(self, slot: Slot) -> None:
         """A peer needs a checkpoint of `slot` or a later one."""
@@ -334,8 +321,8 @@ class Checkpointer:
 
         The wait is limited, because that member may need the same checkpoint first.
         """
-        may_be_confirmed = self._digests.can_be_confirmed(peer) or self._clock() - self._started_s < HEARD_S
-        is_ready = self._digests.is_confirmed(self._checkpoints.slot) or not may_be_confirmed
+        may_be_confirmed = self.digests.can_be_confirmed(peer) or self._clock() - self._started_s < HEARD_S
+        is_ready = self.digests.is_confirmed(self.checkpoints.slot) or not may_be_confirmed
         self._deferrals[peer] = 0 if is_ready or self._deferrals[peer] == PUT_OFF_MAX else self._deferrals[peer] + 1
         return self._deferrals[peer] > 0
 
@@ -347,41 +334,41 @@ class Checkpointer:
         checkpoint is too old and there is no dispute, the peer gets the newest one, after a wait for its confirmation.
         """
         while True:
-            peer, slot, offset = await self._asked.get()
-            if not offset and not self._sends_only_confirmed and self._is_deferred(peer):
+            peer, request = await self._asked.get()
+            if not request.offset and not self._sends_only_confirmed and self._is_deferred(peer):
                 continue
-            if not offset and self._clock() - self._verified_s > VERIFIED_S:
+            if not request.offset and self._clock() - self._verified_s > VERIFIED_S:
                 await self.verify()
             try:
-                part = await self._part(slot, offset)
+                part = await self._part(request.slot, request.offset)
             except CheckpointDamaged:
                 await self.verify()  # this writes a new one, and the peer asks again
             except Shortage:
                 continue  # the peer asks again
             else:
-                self._mesh.send_state(peer, part)
+                self._mesh.send(peer, part)
 
     async def _part(self, slot: Slot, offset: int) -> StatePart:
         """Return a part of a checkpoint that peers may have, or an empty one. Raises: as `Checkpoints.part`."""
         if not self._sends_only_confirmed:
-            return StatePart(*await self._checkpoints.part(slot, offset, PART_BYTES_MAX))
+            return StatePart(*await self.checkpoints.part(slot, offset, PART_BYTES_MAX))
         right = self._confirmed_slot
-        if slot > right or all(head.slot != slot for _, head in self._checkpoints.heads):
+        if slot > right or all(head.slot != slot for _, head in self.checkpoints.heads):
             slot, offset = right, 0
-        part = StatePart(*await self._checkpoints.part(slot, offset, PART_BYTES_MAX))
+        part = StatePart(*await self.checkpoints.part(slot, offset, PART_BYTES_MAX))
         return part if part.slot == slot else StatePart(0, 0, 0, b"")
 
     @property
     def _sends_only_confirmed(self) -> bool:
         """Whether the state here is in doubt, or the checkpoint that is known to be right is recent enough."""
         needed_slot = max(1, self._journal.compacted_slot, self._needed_slot)
-        return self._digests.is_suspect or self._confirmed_slot >= needed_slot
+        return self.digests.is_suspect or self._confirmed_slot >= needed_slot
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
         """Return the fields of a status."""
         return {
-            "checkpoint_slot": lambda: self._checkpoints.slot,
-            "confirmed_slot": lambda: self._digests.confirmed_slot,
+            "checkpoint_slot": lambda: self.checkpoints.slot,
+            "confirmed_slot": lambda: self.digests.confirmed_slot,
             "compacted_slot": lambda: self._journal.compacted_slot,
         }
 

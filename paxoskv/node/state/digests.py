@@ -7,16 +7,12 @@ changes all later digests. So two nodes that agree at one slot agree at all earl
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
-from typing import Final, NamedTuple
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
-from paxoskv.kv.machine import MARKS_MAX, Machine
+from paxoskv.kv.machine import MARKS_MAX
+from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import NodeId, Slot
-
-FEATURE: Final = "digests"
-"""A peer that has announced this feature receives digests, and may be asked for a checkpoint (P35)."""
-
-DIGEST_CHARS: Final = 16
 
 HEARD_S = 5.0
 """A peer that has sent no digests for this long is not expected to confirm a state soon."""
@@ -40,21 +36,19 @@ class Verdict(NamedTuple):
 
 
 class Digests:
-    """The digests of this node and those received from its peers. members: the current voters; other nodes are ignored.
+    """The digests of this node and those received from its peers. Only the current voters count.
 
     confirmed_slot: another member is known to have the same state up to this slot.
     is_suspect: this node's state differs from the majority's, or there is no majority. Until that is resolved, the
     state must not be written as a checkpoint or be sent to anyone, and the journal must not be trimmed on its account.
     """
 
-    def __init__(
-        self, node: NodeId, members: Callable[[], Collection[NodeId]], machine: Machine, clock: Callable[[], float]
-    ) -> None:
+    def __init__(self, engine: Engine, clock: Callable[[], float]) -> None:
         self.confirmed_slot = 0
         self.is_suspect = False
-        self._node = node
-        self._members = members
-        self._machine = machine
+        self._node = engine.replica.node
+        self._replica = engine.replica
+        self._machine = engine.machine
         self._clock = clock
         self._told: dict[NodeId, dict[Slot, str]] = {}
         self._heard_s: dict[NodeId, float] = {}
@@ -101,14 +95,14 @@ class Digests:
 
     def is_confirmed(self, slot: Slot) -> bool:
         """Return whether another member had the same state at `slot`, or there is no other member."""
-        return slot <= self.confirmed_slot or not set(self._members()) - {self._node}
+        return slot <= self.confirmed_slot or not set(self._replica.members) - {self._node}
 
     def is_undisputed(self, slot: Slot) -> bool:
         """Return whether this node's state at `slot` was right, however a dispute about a later slot may end.
 
         That is so if a majority had the same state, or if another member had it and so did every member that differs.
         """
-        own, members = self.own, set(self._members())
+        own, members = self.own, set(self._replica.members)
         agreeing = {one for one in members if one == self._node or self.agreed_slot(one) >= slot}
         if 2 * len(agreeing) > len(members):
             return True
@@ -126,7 +120,7 @@ class Digests:
 
     def _verdict(self, slot: Slot, own: str) -> Verdict:
         """Compare the digests of a slot. A non-member can differ from the majority, but never counts towards it."""
-        members = set(self._members())
+        members = set(self._replica.members)
         by_digest: dict[str, list[NodeId]] = {own: [self._node]}
         for peer, told in sorted(self._told.items()):
             if slot in told and peer in members:
@@ -135,8 +129,3 @@ class Digests:
         groups.sort(key=lambda group: len(members.intersection(group)), reverse=True)
         most = len(members.intersection(groups[0]))
         return Verdict(slot, tuple(groups), groups[0] if most > len(members) // 2 else ())
-
-
-def named(nodes: Collection[NodeId]) -> str:
-    """Return a phrase such as "nodes 1, 2"."""
-    return f"node{'s' * (len(nodes) > 1)} {', '.join(map(str, sorted(nodes)))}"

@@ -17,9 +17,6 @@ from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.precheck import WAL_NAME
 
-FEATURE = "full disks"
-"""The feature that a leader must support before it is told that a disk takes no votes (P35)."""
-
 LOOK_S = 1.0
 LOOKS_PER_SLACK = 4
 """The disk is checked at least this many times while one slack's worth of bytes is written."""

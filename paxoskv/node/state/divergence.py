@@ -12,15 +12,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Mapping
-from typing import Protocol
+from collections.abc import Callable, Collection
 
-from paxoskv.node.peers.founders import Founders
+from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.peers.messages import StateDigests
+from paxoskv.node.peers.roster import named
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.state.checkpointer import Checkpointer
-from paxoskv.node.state.digests import Digests, Verdict, named
-from paxoskv.paxos.ballot import NodeId, Slot
-from paxoskv.storage.checkpoints import Checkpoints
+from paxoskv.node.state.digests import Verdict
+from paxoskv.node.state.state_transfer import StateTransfer
+from paxoskv.paxos.ballot import NodeId
 from paxoskv.storage.directory import quarantine
 from paxoskv.storage.errors import DiskFull
 
@@ -32,47 +33,30 @@ DISPUTE_S = 5.0
 log = logging.getLogger(__name__)
 
 
-class Peers(Protocol):
-    """The part of the mesh that this module uses."""
-
-    @property
-    def connected(self) -> list[int]:
-        """The peers to which frames can be sent now."""
-
-    def tell_digests(self, marks: Mapping[Slot, str], needed_slot: Slot) -> None:
-        """Send digests to all peers that support them."""
-
-
 class Divergence:
     """Sends and receives digests, and acts on differences.
 
-    fetch: starts copying a peer's state of a slot or a later one, unless a copy is in progress. on_wrong: called when
-    this node's state is found to be wrong; clients that have seen it must be disconnected. clock: monotonic seconds.
-    A message holds recent digests and 0. From a node whose state is wrong, it holds no digests and the oldest slot of
-    which that node can use a checkpoint.
+    on_wrong: called when this node's state is found to be wrong. Clients that have seen it must be disconnected.
     """
 
     def __init__(
         self,
-        digests: Digests,
         engine: Engine,
-        checkpoints: Checkpoints,
+        mesh: Mesh,
         checkpointer: Checkpointer,
-        peers: Peers,
-        fetch: Callable[[NodeId, Slot], None],
-        on_wrong: Callable[[str], None],
+        transfer: StateTransfer,
         clock: Callable[[], float],
-        founders: Founders,
+        on_wrong: Callable[[str], None],
     ) -> None:
-        self._digests = digests
         self._engine = engine
-        self._checkpoints = checkpoints
+        self._mesh = mesh
+        self._founders = mesh.handshake.founders
         self._checkpointer = checkpointer
-        self._peers = peers
-        self._fetch = fetch
-        self._on_wrong = on_wrong
+        self._checkpoints = checkpointer.checkpoints
+        self._digests = checkpointer.digests
+        self._transfer = transfer
         self._clock = clock
-        self._founders = founders
+        self._on_wrong = on_wrong
         self._is_apart = False
         self._dispute: Verdict | None = None
         self._disputed_s = 0.0
@@ -81,6 +65,7 @@ class Divergence:
         self._wrong_slot = 0
         self._turn = 0
         self._is_noted = False
+        mesh.on(StateDigests, self._on_digests)
 
     def begin(self) -> None:
         """Stay out of service if the state was wrong before the restart. Call this before serving clients."""
@@ -89,11 +74,11 @@ class Divergence:
             self._withdraw(self._checkpoints.wrong)
             self._is_noted = True
 
-    def hear(self, peer: NodeId, marks: Mapping[Slot, str], needed_slot: Slot) -> None:
+    def _on_digests(self, peer: NodeId, message: StateDigests) -> None:
         """Receive a peer's digests, or its request for a checkpoint because its state is wrong."""
-        self._digests.hear(peer, marks)
-        if needed_slot:
-            self._checkpointer.on_needed(needed_slot)
+        self._digests.hear(peer, dict(message.marks))
+        if message.needed_slot:
+            self._checkpointer.on_needed(message.needed_slot)
 
     def error(self) -> str | None:
         """Return the known problem with this node's state, or None."""
@@ -140,7 +125,7 @@ class Divergence:
     def _compare(self) -> None:
         """Send this node's digests, and compare them with those received."""
         self._engine.machine.mark()
-        self._peers.tell_digests(self._digests.to_tell(), 0)
+        self._mesh.broadcast(StateDigests(tuple(sorted(self._digests.to_tell().items())), 0))
         verdict, me = self._digests.judge(), self._engine.replica.node
         founding = self._founders.agreed(self._digests.agreed_slot)
         if founding is not None:
@@ -189,8 +174,8 @@ class Divergence:
                 return
             self._is_noted = True
         needed_slot = max(1, self._wrong_slot, self._engine.replica.log.compacted_slot)
-        self._peers.tell_digests({}, needed_slot)
-        sources = [peer for peer in self._peers.connected if not self._right or peer in self._right]
+        self._mesh.broadcast(StateDigests((), needed_slot))
+        sources = [peer for peer in self._mesh.connected if not self._right or peer in self._right]
         if sources:
             self._turn += 1
-            self._fetch(sources[self._turn % len(sources)], needed_slot)
+            self._transfer.on_behind(sources[self._turn % len(sources)], needed_slot)

@@ -10,12 +10,12 @@ import asyncio
 import logging
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Protocol
 
-from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot
-from paxoskv.node.peers.peer_events import StatePart
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.peers.messages import StatePart, StateRequest
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.state.checkpointer import read
 from paxoskv.paxos.ballot import NodeId, Slot
@@ -41,13 +41,6 @@ class _Unusable(Exception):
     """The received state cannot be used. The message says why."""
 
 
-class Links(Protocol):
-    """The part of the mesh that this module uses."""
-
-    def ask_state(self, peer: int, slot: Slot, offset: int) -> bool:
-        """Ask a peer for a part of a checkpoint; return whether there is a connection to it."""
-
-
 class StateTransfer:
     """Fetches one state at a time, part by part, so that the peer's votes and heartbeats can pass in between.
 
@@ -56,11 +49,11 @@ class StateTransfer:
 
     def __init__(
         self,
-        mesh: Links,
+        config: NodeConfig,
         engine: Engine,
+        mesh: Mesh,
         journal: Journal,
         checkpoints: Checkpoints,
-        limits: KvLimits,
         on_taken: Callable[[], None],
     ) -> None:
         self._mesh = mesh
@@ -68,12 +61,13 @@ class StateTransfer:
         self._journal = journal
         self._checkpoints = checkpoints
         self._folder = checkpoints.folder
-        self._limits = limits
+        self._limits = config.kv_limits
         self._on_taken = on_taken
         self._behind: asyncio.Queue[NodeId] = asyncio.Queue(1)
         self._peer: NodeId | None = None
         self._needed_slot = 0
         self._parts: asyncio.Queue[StatePart] = asyncio.Queue()
+        mesh.on(StatePart, self._on_part)
 
     def on_behind(self, peer: NodeId, needed_slot: Slot = 0) -> None:
         """Fetch the state of `peer`, because it has trimmed the slots that we need or because our state is wrong.
@@ -84,7 +78,7 @@ class StateTransfer:
             self._needed_slot = needed_slot
             self._behind.put_nowait(peer)
 
-    def on_part(self, peer: NodeId, part: StatePart) -> None:
+    def _on_part(self, peer: NodeId, part: StatePart) -> None:
         """Accept a part, unless it comes from another peer or the transfer is over."""
         if peer == self._peer:
             self._parts.put_nowait(part)
@@ -185,7 +179,8 @@ class StateTransfer:
     async def _part(self, peer: NodeId, slot: Slot, offset: int) -> StatePart:
         """Return the next part. Raises: _Unusable, if the peer does not answer, or has none."""
         for tries in range(TRIES_MAX):
-            if not self._mesh.ask_state(peer, slot, offset) and tries:
+            self._mesh.send(peer, StateRequest(slot, offset))
+            if tries and peer not in self._mesh.connected:
                 raise _Unusable(f"node {peer} is gone")  # other peers have the state, and a quorum may need us
             try:
                 async with asyncio.timeout(ANSWER_S):

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 
 from paxoskv.histogram import Histogram
+from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import NodeId
+from paxoskv.paxos.messages import HeartbeatAck
 from paxoskv.paxos.settings import Role
 
 
@@ -17,22 +20,24 @@ class Counts:
     round_trips: heartbeat round-trip times, by peer.
     """
 
-    def __init__(self, now: float) -> None:
+    def __init__(self, engine: Engine, mesh: Mesh) -> None:
+        self._engine = engine
         self.elections = 0
         self.leader_changes = 0
-        self.leader_since_s = now
+        self.leader_since_s = engine.clock()
         self.round_trips: defaultdict[NodeId, Histogram] = defaultdict(Histogram)
         self._role = Role.FOLLOWER
+        mesh.on(HeartbeatAck, self._on_ack)
 
-    def on_role(self, role: Role, former: NodeId | None, leader: NodeId | None, now: float) -> None:
-        """The role of this node or the known leader may have changed."""
+    def on_role(self, former: NodeId | None) -> None:
+        """The role of this node or the known leader may have changed. former: the leader before that."""
+        role, leader = self._engine.replica.role, self._engine.replica.leader
         self.elections += role is Role.CANDIDATE and self._role is not Role.CANDIDATE
         self._role = role
         if leader != former:
-            self.leader_since_s = now
+            self.leader_since_s = self._engine.clock()
             self.leader_changes += leader is not None
 
-    def on_ack(self, peer: NodeId, began_s: float | None, now: float) -> None:
-        """Record the answer to a heartbeat that was sent at `began_s`."""
-        if began_s is not None:
-            self.round_trips[peer].record_s(now - began_s)
+    def _on_ack(self, peer: NodeId, ack: HeartbeatAck) -> None:
+        if (began_s := self._engine.replica.round_began_s(ack.round)) is not None:
+            self.round_trips[peer].record_s(self._engine.clock() - began_s)

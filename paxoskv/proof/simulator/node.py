@@ -16,12 +16,13 @@ from paxoskv.node.config import NodeConfig
 from paxoskv.node.process.joining import JoinRequest, _wait_for_answer
 from paxoskv.node.runtime.exits import BUG, OK, USAGE, NodeFailure, as_failure
 from paxoskv.node.runtime.supervisor import Supervisor
-from paxoskv.node.server import Node, recover, replica_arguments
+from paxoskv.node.server import Node, Recovered, Runtime, recover, replica_arguments
 from paxoskv.proof.simulator.disk import Disk, SimulatedBallast, SimulatedFolder
 from paxoskv.proof.simulator.instrumented import WatchedMachine, WatchedReplica, Watcher
 from paxoskv.proof.simulator.network import Network
 from paxoskv.proof.simulator.process import Process
 from paxoskv.proof.simulator.world import World
+from paxoskv.scheduler import Scheduler
 from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.connection import Connection
 from paxoskv.storage.errors import StorageError
@@ -147,8 +148,8 @@ class SimulatedNode:
         rng = Random(f"{self._world.seed}/node {self.node}/{self.life}")
         replica = WatchedReplica(*replica_arguments(config, journal), rng, loop.time(), self._watcher)
         stop = asyncio.Event()
-        server = Node(config, journal, checkpoints, replica, machine, supervisor, loop.time, loop.time, self.told)
-        server.parts.mesh.dialler = SimulatedDialler
+        runtime = Runtime(supervisor, Scheduler(loop, loop.time), loop.time, dialler=SimulatedDialler)
+        server = Node(config, Recovered(journal, checkpoints, machine, replica, self.told), runtime)
         server.status.gauges["journal_bytes"] = lambda: 0  # there is no file
         await server.start(_socket(config.listen_client), _socket(config.listen_peer))
         self.replica, self.machine, self.server, self._stop = replica, machine, server, stop

@@ -20,7 +20,6 @@ from paxoskv.net.passwords import make_verifier
 from paxoskv.node.access import logins
 from paxoskv.node.client_port import clients
 from paxoskv.node.client_port.clients import PAUSE_BYTES, Clients, ClientStream
-from paxoskv.node.service import Bounds
 from tests.cluster.wire import PlainClient, Wire, plain_client, wire
 from tests.node.lab import OPEN, Event, Lab, serve
 from tests.support import LOOPBACK, eventually, stop_listening
@@ -47,8 +46,7 @@ class Port:
         self.lab = Lab(1, LIMITS, CountingMachine)
         self.lab.elect()
         self.lab.disk.note = self._sync_soon
-        bounds = Bounds(1 << 20, 1_000, 100)
-        self.service = serve(self.lab, LIMITS, self._no_link, asyncio.get_running_loop(), bounds)
+        self.service = serve(self.lab, LIMITS, self._no_link, asyncio.get_running_loop(), bytes_in_flight_max=1 << 20)
         self.leader = (1, "127.0.0.1:7301")
         self.clients = Clients(
             self.service.requests,

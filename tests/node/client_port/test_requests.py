@@ -12,8 +12,8 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import KEYS_ONLY
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.node.keys.forwards import FORWARD
 from paxoskv.node.keys.reads import PAGE_KEYS_MAX
+from paxoskv.node.peers.messages import FORWARD
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from tests.node.lab import OPEN, Answers, Lab, do, serve
 

@@ -14,7 +14,7 @@ class Room:
     def __init__(self) -> None:
         self.lab = Lab()
         self.late = 0
-        self.delay = CommitDelay(self.lab.call_later, self._on_late)
+        self.delay = CommitDelay(self.lab, self._on_late)
 
     def _on_late(self) -> None:
         self.late += 1

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from paxoskv.net import protocol
 from paxoskv.node.keys.forwards import TIMEOUT_S, Forwards
-from tests.node.lab import Answers
+from paxoskv.node.peers.mesh import Disconnected
+from paxoskv.node.peers.messages import Forwarded
+from tests.node.lab import Answers, FakeMesh, configured
 
 
 class Desk:
@@ -20,7 +24,10 @@ class Desk:
         self.is_up = True
         self.answers = Answers()
         self.now = 100.0
-        self.forwards = Forwards(self._send, bytes_max, lambda: self.now)
+        self.mesh = FakeMesh()
+        self.mesh.forward = self._send
+        notices = SimpleNamespace(on_forwarded=lambda peer, forwarded: None)
+        self.forwards = Forwards(configured(bytes_in_flight_max=bytes_max), self.mesh, notices, lambda: self.now)
 
     def _send(self, leader: int, number: int, command: bytes) -> bool:
         if self.is_up:
@@ -37,8 +44,8 @@ def test_an_answer_finds_the_request_it_belongs_to() -> None:
     desk = Desk()
     first, second = desk.submit(2, 71), desk.submit(2, 72)
     assert first != second
-    desk.forwards.on_answer(2, second, (protocol.OK, (1, 2), (0, 5, 9)))
-    desk.forwards.on_answer(2, first, (protocol.OVERLOADED, "busy", 20))
+    desk.mesh.receive(2, Forwarded(second, (protocol.OK, (1, 2), (0, 5, 9))))
+    desk.mesh.receive(2, Forwarded(first, (protocol.OVERLOADED, "busy", 20)))
     assert desk.answers.got == {72: (protocol.OK, (1, 2), (0, 5, 9)), 71: (protocol.OVERLOADED, "busy", 20)}
     assert desk.forwards.bytes_in_flight == 0
 
@@ -47,11 +54,11 @@ def test_late_repeated_and_foreign_answers_find_nobody() -> None:
     """P31: the answer counts once, and only from the node that was asked."""
     desk = Desk()
     number = desk.submit(2, 71)
-    desk.forwards.on_answer(3, number, (protocol.OK,))
-    desk.forwards.on_answer(2, number + 1, (protocol.OK,))
+    desk.mesh.receive(3, Forwarded(number, (protocol.OK,)))
+    desk.mesh.receive(2, Forwarded(number + 1, (protocol.OK,)))
     assert desk.answers.got == {}
-    desk.forwards.on_answer(2, number, (protocol.OK,))
-    desk.forwards.on_answer(2, number, (protocol.UNAVAILABLE,))
+    desk.mesh.receive(2, Forwarded(number, (protocol.OK,)))
+    desk.mesh.receive(2, Forwarded(number, (protocol.UNAVAILABLE,)))
     assert desk.answers.got == {71: (protocol.OK,)}
 
 
@@ -60,7 +67,7 @@ def test_an_answer_to_the_former_process_finds_nobody() -> None:
     former, present = Desk(), Desk()
     number = former.submit(2, 71)
     present.submit(2, 72)
-    present.forwards.on_answer(2, number, (protocol.OK,))
+    present.mesh.receive(2, Forwarded(number, (protocol.OK,)))
     assert present.answers.got == {}
 
 
@@ -82,9 +89,9 @@ def test_a_lost_leader_leaves_the_outcome_unknown(loss: str) -> None:
         case "no leader":
             desk.forwards.fail_others(None)
         case _:
-            desk.forwards.fail_peer(2)
+            desk.mesh.receive(2, Disconnected())
     assert desk.answers.statuses == {71: protocol.OUTCOME_UNKNOWN}
-    desk.forwards.on_answer(2, number, (protocol.OK,))
+    desk.mesh.receive(2, Forwarded(number, (protocol.OK,)))
     assert desk.answers.statuses == {71: protocol.OUTCOME_UNKNOWN}
     assert desk.forwards.bytes_in_flight == 0
 
@@ -93,9 +100,9 @@ def test_news_of_the_same_leader_and_losses_of_others_change_nothing() -> None:
     desk = Desk()
     number = desk.submit(2, 71)
     desk.forwards.fail_others(2)
-    desk.forwards.fail_peer(3)
+    desk.mesh.receive(3, Disconnected())
     assert desk.answers.got == {}
-    desk.forwards.on_answer(2, number, (protocol.OK,))
+    desk.mesh.receive(2, Forwarded(number, (protocol.OK,)))
     assert desk.answers.statuses == {71: protocol.OK}
 
 
@@ -106,7 +113,7 @@ def test_the_bytes_on_their_way_are_bounded() -> None:
     desk.forwards.submit(2, b"x" * 3, desk.answers.waiter(72))
     assert desk.answers.statuses == {72: protocol.OVERLOADED}
     assert len(desk.sent) == 1
-    desk.forwards.on_answer(2, number, (protocol.OK,))
+    desk.mesh.receive(2, Forwarded(number, (protocol.OK,)))
     desk.submit(2, 73, b"x" * 10)
     assert len(desk.sent) == 2
 
@@ -122,6 +129,6 @@ def test_what_was_lost_on_the_way_is_given_up_in_time() -> None:
     desk.now += TIMEOUT_S / 2
     desk.forwards.on_timer()
     assert desk.answers.statuses == {71: protocol.OUTCOME_UNKNOWN}
-    desk.forwards.on_answer(2, lost, (protocol.OK,))
+    desk.mesh.receive(2, Forwarded(lost, (protocol.OK,)))
     assert desk.answers.statuses == {71: protocol.OUTCOME_UNKNOWN}
     assert desk.forwards.bytes_in_flight == len(b"command")

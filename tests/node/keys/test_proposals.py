@@ -13,6 +13,7 @@ from paxoskv.kv.gate import admit_own
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
+from paxoskv.node import features
 from paxoskv.node.keys import proposals
 from paxoskv.node.keys.commit_delay import COMMANDS_MIN, WAIT_S
 from paxoskv.node.keys.proposals import (
@@ -24,9 +25,12 @@ from paxoskv.node.keys.proposals import (
     WAIT_S_MAX,
     Proposals,
 )
-from paxoskv.node.replication.log_time import ELAPSED_MS_MAX, FEATURE, LATE_MS, RECORD_MS, LogTime
+from paxoskv.node.peers.messages import Idle, Marked
+from paxoskv.node.replication.log_time import ELAPSED_MS_MAX, LATE_MS, RECORD_MS
+from paxoskv.node.replication.upgrade import Upgrade
 from paxoskv.paxos.messages import Accept, Promise
-from tests.node.lab import OPEN, TICK_S, Answers, Lab
+from paxoskv.scheduler import Scheduler
+from tests.node.lab import OPEN, TICK_S, Answers, Lab, configured
 
 IDLE_MS = 1_000
 
@@ -38,38 +42,30 @@ class Desk:
 
     is_full: the links take nothing. only_small: they have room, but not for large commands.
     suspended_s: how far the clock of the log is behind that of the core, which counts suspended time (P24).
-    are_new: whether all members understand how to resume; told: what they were told of the log's time.
     """
 
     def __init__(self, nodes: int = 1, bytes_max: int = 1 << 20, suspended_s: float = 0.0, **limits: int) -> None:
         self.is_full = self.only_small = False
         kv_limits = KvLimits(session_idle_ms=IDLE_MS, **limits)
         self.lab = Lab(nodes, kv_limits)
-        self.are_new = False
-        self.told: list[tuple[int, int]] = []
-        self.log_time = LogTime(
-            self.lab.engine.machine,
-            lambda feature: self.are_new and feature == FEATURE,
-            lambda slot, elapsed_ms: self.told.append((slot, elapsed_ms)),
-        )
-        self.proposals = Proposals(
-            self.lab.engine,
-            kv_limits,
-            bytes_max,
-            self._has_room,
-            lambda: self.lab.now_s - suspended_s,
-            self.lab.call_soon,
-            self.lab.call_later,
-            self.log_time,
-        )
+        self.mesh = mesh = self.lab.mesh
+        mesh.has_room = self._has_room
+        config = configured(kv_limits=kv_limits, bytes_in_flight_max=bytes_max)
+        scheduler = Scheduler(self.lab, lambda: self.lab.now_s - suspended_s)
+        self.proposals = Proposals(config, self.lab.engine, mesh, scheduler, Upgrade(self.lab.engine, mesh.handshake))
         self.lab.seat.listeners.append(self.proposals)
         self.answers = Answers()
         self._numbers = count(1)
         self.lab.elect()
         self.lab.seat.take()
 
-    def _has_room(self, share: float) -> bool:
+    def _has_room(self, quorums: object, share: float) -> bool:
         return not self.is_full and (share > LARGE_SHARE or not self.only_small)
+
+    @property
+    def announced(self) -> list[tuple[int, int]]:
+        """What the peers were sent about the log's time: (slot, elapsed_ms)."""
+        return [(idle.slot, idle.elapsed_ms) for _, idle in self.mesh.sent]
 
     def submit(self, *submitted: bytes) -> list[int]:
         """Submit commands in this turn; return their request numbers."""
@@ -205,7 +201,7 @@ def test_small_commands_pass_large_ones_that_wait_for_the_links() -> None:
     assert desk.answers.got[small][0] == protocol.OK
     assert large not in desk.answers.got
     desk.only_small = False
-    desk.proposals.on_room()
+    desk.mesh.receive(2, Marked(1))
     desk.settle()
     assert desk.answers.got[large][0] == protocol.OK
 
@@ -235,7 +231,7 @@ def test_nothing_is_proposed_that_the_links_have_no_room_for() -> None:
     desk.settle()
     assert desk.batches() == []
     desk.is_full = False
-    desk.proposals.on_room()
+    desk.mesh.receive(2, Marked(1))
     desk.settle()
     assert desk.answers.got[number][0] == protocol.OK
 
@@ -244,7 +240,7 @@ def test_room_on_the_links_hurries_nobody_who_did_not_wait_for_it() -> None:
     """What arrives in a turn shares a slot, also if a link reports in the middle of it."""
     desk = Desk()
     desk.submit(OPEN)
-    desk.proposals.on_room()
+    desk.mesh.receive(2, Marked(1))
     desk.submit(OPEN)
     desk.settle()
     assert desk.batches() == [2]
@@ -296,7 +292,7 @@ def test_no_large_command_begins_while_one_is_in_flight_for_long_or_the_disk_has
     desk.settle()
     assert desk.batches() == [1]
     desk.lab.disk.backlog_bytes = 0
-    desk.proposals.on_room()
+    desk.mesh.receive(2, Marked(1))
     desk.settle()
     assert desk.batches() == [1]
 
@@ -699,7 +695,7 @@ def test_a_new_leader_extends_all_leases_with_its_first_batch_and_answers_only_w
 def test_a_lease_that_nobody_renews_ends_in_time_whoever_leads() -> None:
     """P26: each new leader knows for how long the log had stood still, and goes on from there."""
     desk = Desk()
-    desk.are_new = True
+    desk.mesh.handshake.supported.add(features.RESUME)
     lease = lease_of(desk, desk.session(), 60_000)
     machine, granted_s = desk.lab.engine.machine, desk.lab.now_s
     for failover_s in (10, 30, 59):
@@ -711,7 +707,7 @@ def test_a_lease_that_nobody_renews_ends_in_time_whoever_leads() -> None:
         view = machine.lease(lease)
         assert view is not None
         assert view.remaining_ms == pytest.approx(max(60_000 - failover_s * 1000, 2_000), abs=1_000)
-    slot, elapsed_ms = desk.told[-1]
+    slot, elapsed_ms = desk.announced[-1]
     assert slot < machine.applied_slot
     assert 0 < elapsed_ms <= RECORD_MS, "its peers know the time since the last batch"
     desk.lab.now_s += view.remaining_ms / 1000 + 0.1
@@ -722,7 +718,7 @@ def test_a_lease_that_nobody_renews_ends_in_time_whoever_leads() -> None:
 def test_a_key_expires_in_time_whoever_leads() -> None:
     """P26: also where there is no lease for whose sake an idle leader would tell how old the log is."""
     desk = Desk()
-    desk.are_new = True
+    desk.mesh.handshake.supported.add(features.RESUME)
     session = desk.session()
     machine = desk.lab.engine.machine
     put = commands.write(session, 1, 0, operations.put_with(b"k", b"v", 60_000, operations.EXPIRES))
@@ -749,7 +745,7 @@ def test_an_old_member_hears_of_nothing_new() -> None:
         desk.on_timer()
     desk.lead_again()
     desk.on_timer()
-    assert desk.told == []
+    assert desk.announced == []
     view = desk.lab.engine.machine.lease(lease)
     assert view is not None
     assert view.remaining_ms == 60_000
@@ -773,9 +769,9 @@ def test_what_stands_in_the_log_is_understood_by_all_who_are_left() -> None:
 def test_no_peer_and_no_clock_brings_more_time_into_the_log_than_it_has_room_for() -> None:
     """P35: a few such words, and no member could write the time into a checkpoint any more."""
     desk = Desk()
-    desk.are_new = True
+    desk.mesh.handshake.supported.add(features.RESUME)
     lease_of(desk, desk.session(), 60_000)
-    desk.log_time.hear(desk.lab.engine.machine.batch_slot, (1 << 63) - 1)
+    desk.mesh.receive(2, Idle(desk.lab.engine.machine.batch_slot, (1 << 63) - 1))
     desk.lead_again()
     desk.on_timer()
     assert desk.log_ms == ELAPSED_MS_MAX
@@ -887,8 +883,7 @@ def test_an_idle_leader_sleeps_until_the_next_expiry() -> None:
 def newer(monkeypatch: pytest.MonkeyPatch) -> bytes:
     """A command that takes the feature `texts`."""
     monkeypatch.setattr(schema.Append, "feature", "texts")
-    for module in (gate, proposals):
-        monkeypatch.setattr(module, "FEATURES", frozenset({"texts"}))
+    monkeypatch.setattr(gate, "FEATURES", frozenset({"texts"}))
     return commands.write(1, 1, 0, operations.txn([], [operations.append(b"k", b"v")]))
 
 

@@ -22,7 +22,7 @@ class Desk:
         self.lab = Lab(nodes, lease=lease)
         self.served = 0
         self.on_serve: Callable[[], None] | None = None
-        self.gate = ReadGate(self.lab.engine, self.lab.call_soon)
+        self.gate = ReadGate(self.lab.engine, self.lab)
         self.lab.seat.listeners.append(self.gate)
         self.answers = Answers()
         if leader is not None:

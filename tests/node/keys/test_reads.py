@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,11 +18,12 @@ from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.answers import Waiter
 from paxoskv.node.keys import read_gates, reads
 from paxoskv.node.keys.read_gates import TIMEOUT_S, RevisionWaits
+from paxoskv.node.peers.mesh import Gone
 from paxoskv.node.replication.freshness import Freshness
 from paxoskv.node.service import Service
 from paxoskv.paxos.lease import LeaseTerms
-from paxoskv.paxos.messages import Heartbeat
-from tests.node.lab import BOUNDS, TIMING, Answers, Lab, NoLinks, among_old_peers, do, serve
+from paxoskv.scheduler import Scheduler
+from tests.node.lab import TIMING, Answers, Lab, configured, do, serve
 from tests.node.watching import LIMITS, Theatre
 
 G, R, L, LS = protocol.GET, protocol.RANGE, protocol.LEASE, protocol.LEASES
@@ -243,9 +245,7 @@ def test_a_follower_counts_from_the_last_word_of_its_leader_that_it_has_applied(
     lab.seats[2].engine.on_timer()
     for sender, to, message in lab.wire:
         if to == 1:
-            engine.on_message(sender, message)
-            if isinstance(message, Heartbeat):
-                freshness.on_heartbeat(message)
+            lab.mesh.receive(sender, message)
     assert theatre.machine.applied_slot < lab.seats[2].engine.machine.applied_slot
     assert freshness.age_ms() == age_ms + round(TIMING.heartbeat_s * 1000), "heard of, and not applied yet"
     lab.settle()
@@ -260,8 +260,8 @@ def test_a_leader_whose_peers_are_gone_counts_from_when_it_last_reached_them() -
     lab, freshness = theatre.lab, theatre.service.freshness
     theatre.service.on_timer()
     lab.now_s += 0.2
-    lab.engine.on_peer_gone(2)
-    lab.engine.on_peer_gone(3)
+    lab.mesh.receive(2, Gone())
+    lab.mesh.receive(3, Gone())
     age_ms = freshness.age_ms()
     assert age_ms is not None
     assert age_ms >= 200
@@ -280,24 +280,14 @@ def test_what_a_leader_has_not_applied_yet_makes_it_no_fresher() -> None:
 
 def test_a_node_that_never_heard_of_anything_does_not_know_its_age() -> None:
     lab = Lab(3)
-    assert Freshness(lab.engine, lab.clock).age_ms() is None
+    assert Freshness(lab.engine, lab.mesh).age_ms() is None
 
 
 def test_ages_are_told_by_the_clock_of_the_core() -> None:
     """P24: with leases it counts suspended time, the clock of the log does not; a difference of both is no age."""
     lab = Lab(3)
-    service = Service(
-        lab.engine,
-        LIMITS,
-        BOUNDS,
-        NoLinks(),
-        lambda _: True,
-        dict,
-        lambda: lab.now_s - 3_600,
-        lab,
-        among_old_peers(lab),
-        lambda: None,
-    )
+    scheduler = Scheduler(lab, lambda: lab.now_s - 3_600)
+    service = Service(configured(), lab.engine, lab.mesh, scheduler, SimpleNamespace(report=dict))
     lab.elect(1)
     lab.settle()
     assert service.freshness.age_ms() == 0

@@ -15,7 +15,6 @@ from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.keys import watch_groups, watches
 from paxoskv.node.keys.watches import PROGRESS_S, SYNC_PROGRESS_S
-from paxoskv.node.service import Bounds
 from paxoskv.paxos.lease import LeaseTerms
 from tests.node.lab import TIMING, do
 from tests.node.watching import LIMITS, Audience, Theatre, one_key
@@ -418,7 +417,7 @@ def test_a_sync_under_a_lease_is_confirmed_by_others() -> None:
 
 
 def test_watches_beyond_the_limits_are_refused() -> None:
-    theatre = Theatre(bounds=Bounds(1 << 20, 7, 5))
+    theatre = Theatre(watches_max=7, watches_per_connection_max=5)
     first, second = Audience(), Audience()
     numbers = [theatre.watch(first) for _ in range(6)]
     assert [first.got[number][0] for number in numbers] == [OK] * 5 + [protocol.TOO_MANY_WATCHES]

@@ -9,39 +9,30 @@ import pytest
 
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.node.members.leader_transfer import ANSWER_S, FEATURE, WISH_S, Transfers
+from paxoskv.node import features
+from paxoskv.node.members.leader_transfer import ANSWER_S, WISH_S, Transfers
+from paxoskv.node.peers.mesh import Disconnected
+from paxoskv.node.peers.messages import TransferAnswer, TransferRequest
 from paxoskv.paxos.messages import TakeOver
-from tests.node.lab import TICK_S, Answers, Lab
+from tests.node.lab import TICK_S, Answers, FakeMesh, Lab
 
 
-class Words:
-    """The links of one node of a company; what it says waits until it is delivered."""
+class TransferMesh(FakeMesh):
+    """The mesh of one node, for the messages about transfers."""
 
     def __init__(self, company: Company, node: int) -> None:
+        super().__init__(node, company.lab.seats)
+        self.handshake.understands = lambda peer, feature: feature == features.TRANSFER and peer not in company.old
         self._company = company
         self._node = node
 
     @property
-    def peers(self) -> Collection[int]:
-        return [node for node in self._company.transfers if node != self._node]
-
-    @property
     def connected(self) -> Collection[int]:
-        return [node for node in self.peers if node not in self._company.lab.cut]
+        return [node for node in self.links if node not in self._company.lab.cut]
 
-    def forward(self, leader: int, number: int, command: bytes) -> bool:
-        raise AssertionError("nobody writes here")
-
-    def understands(self, peer: int, feature: str) -> bool:
-        assert feature == FEATURE
-        return peer not in self._company.old
-
-    def ask_transfer(self, peer: int, successor: int) -> None:
-        assert peer not in self._company.old, "it would close the connection"
-        self._company.said.append((self._node, peer, successor, None))
-
-    def answer_transfer(self, peer: int, successor: int, why_not: str) -> None:
-        self._company.said.append((self._node, peer, successor, why_not))
+    def send(self, to: int, message: TransferRequest | TransferAnswer) -> None:
+        assert to not in self._company.old, "it would close the connection"
+        self._company.said.append((self._node, to, message.successor, getattr(message, "why_not", None)))
 
 
 class Company:
@@ -53,8 +44,9 @@ class Company:
         self.silent: set[int] = set()
         self.said: list[tuple[int, int, int, str | None]] = []
         self.transfers: dict[int, Transfers] = {}
+        self.meshes = {node: TransferMesh(self, node) for node in self.lab.seats}
         for node, seat in self.lab.seats.items():
-            self.transfers[node] = Transfers(seat.engine, Words(self, node), self.lab.clock)
+            self.transfers[node] = Transfers(seat.engine, self.meshes[node], self.lab.clock)
             seat.listeners.append(self.transfers[node])
         self.answers = Answers()
         self.lab.elect(1)
@@ -76,9 +68,9 @@ class Company:
             if sender in self.silent or {sender, peer} & self.lab.cut:
                 continue
             if why_not is None:
-                self.transfers[peer].on_asked(sender, successor)
+                self.meshes[peer].receive(sender, TransferRequest(successor))
             else:
-                self.transfers[peer].on_answered(sender, successor, why_not)
+                self.meshes[peer].receive(sender, TransferAnswer(successor, why_not))
             self.lab.settle()
 
     def tick(self, seconds: float) -> None:
@@ -175,7 +167,7 @@ def test_a_successor_that_dies_in_between_costs_a_moment() -> None:
     assert asked == (1, 2, 2, None)
     c.said = [(2, 1, 2, "")]
     c.lab.cut = {2}
-    c.transfers[1].on_answered(2, 2, "")
+    c.meshes[1].receive(2, TransferAnswer(2, ""))
     assert not c.lab.engine.replica.can_propose()
     c.tick(0.3)
     assert c.lab.engine.replica.can_propose()
@@ -186,8 +178,8 @@ def test_a_connection_that_ends_takes_its_answer_along() -> None:
     c = Company()
     c.wish(2)
     c.wish(2, at=3, number=2)
-    c.transfers[1].on_broken(2)
-    c.transfers[3].on_broken(1)
+    c.meshes[1].receive(2, Disconnected())
+    c.meshes[3].receive(1, Disconnected())
     assert c.answers.statuses == {1: protocol.NOT_TRANSFERRED, 2: protocol.UNAVAILABLE}
 
 
@@ -245,7 +237,7 @@ async def test_who_leaves_tries_the_next_one_if_the_first_does_not_come() -> Non
     c = Company()
     leaving = asyncio.create_task(c.transfers[1].give_away())
     await asyncio.sleep(0)
-    c.transfers[1].on_answered(2, 2, "")
+    c.meshes[1].receive(2, TransferAnswer(2, ""))
     assert any(isinstance(message, TakeOver) for _, _, message in c.lab.wire)
     c.lab.cut = {2}
     async with asyncio.timeout(10):

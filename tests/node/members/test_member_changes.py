@@ -19,6 +19,7 @@ from paxoskv.kv.members import VOTER, Member
 from paxoskv.node.members import member_changes
 from paxoskv.node.replication.membership import ChangeRequest, Membership, plan
 from paxoskv.paxos.reads import LeaderReads
+from tests.node.lab import FakeMesh, configured
 from tests.nodes import config_in, running
 from tests.support import PortLease
 
@@ -93,9 +94,10 @@ def test_two_nodes_that_are_gone_do_not_hold_up_each_others_replacement(
     handshake: Any = SimpleNamespace(
         has_spoken=spoken.__contains__, understands=lambda node, feature: node in spoken - {5}
     )
-    nothing: Any = None
+    mesh = FakeMesh()
+    mesh.handshake = handshake
     changes = member_changes.MemberChanges(
-        engine, nothing, nothing, handshake, nothing, known, lambda: 0, lambda failure: None
+        configured(), engine, mesh, journal=None, proposals=None, reads=None, supervisor=None
     )
     why_not = changes._why_not(known, wish, plan(known, wish))
     assert why_not is None if holds_up is None else holds_up in str(why_not)

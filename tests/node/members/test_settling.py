@@ -11,9 +11,10 @@ from paxoskv.kv.members import FORMER, LEARNER, VOTER, Change, Member
 from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter
 from paxoskv.node.members.member_changes import MemberChanges
-from paxoskv.node.peers.roster import Roster
-from paxoskv.node.replication.membership import REMOVE, Membership
+from paxoskv.node.peers.messages import Settled
+from paxoskv.node.replication.membership import REMOVE
 from paxoskv.node.runtime.exits import NodeFailure, Quarantined, Removed
+from tests.node.lab import FakeMesh, configured
 
 FIRST_SLOT = 70
 LAST = FIRST_SLOT - 1
@@ -28,29 +29,17 @@ class Desk:
         self.change = Change(6, FIRST_SLOT, 0, 5, members)
         replica = SimpleNamespace(node=node, leader=1, behind=lambda node: None)
         engine = SimpleNamespace(leads=True, replica=replica, machine=SimpleNamespace(members=(self.change,)))
-        self.durable_slot = 0
-        self.advanced, self.told, self.ended = 0, 0, list[NodeFailure]()
+        self.journal = SimpleNamespace(commit_slot=0)
+        self.advanced, self.ended = 0, list[NodeFailure]()
         self.statuses: list[int] = []
-        anything: Any = SimpleNamespace(advance=self._advance, tell_settled=self._tell)
-        anything.roster = Roster({1: "a:1"})
-        anything.roster.follow([self.change])
-        anything.read = lambda mode, least, serve, waiter: serve(waiter)
-        self.changes = MemberChanges(
-            engine,  # type: ignore[arg-type]
-            anything,
-            anything,
-            anything,
-            anything,
-            Membership(0, 3, members),
-            lambda: self.durable_slot,
-            self.ended.append,
-        )
+        self.mesh = FakeMesh()
+        self.mesh.handshake.roster.follow([self.change])
+        proposals, supervisor = SimpleNamespace(advance=self._advance), SimpleNamespace(fail=self.ended.append)
+        reads = SimpleNamespace(read=lambda mode, least, serve, waiter: serve(waiter))
+        self.changes = MemberChanges(configured(), engine, self.mesh, self.journal, proposals, reads, supervisor)
 
     def _advance(self) -> None:
         self.advanced += 1
-
-    def _tell(self, slot: int, peer: int | None = None) -> None:
-        self.told += 1
 
     def wish(self) -> int:
         """Ask for what no cluster does, to see whether it is looked at; return the status of the answer."""
@@ -66,13 +55,13 @@ def test_there_is_no_other_change_before_the_last_one_has_settled() -> None:
     """A quorum of the new members has to know, durably, everything that the former ones chose."""
     desk = Desk()
     assert desk.wish() == protocol.UNAVAILABLE
-    desk.durable_slot = LAST
+    desk.journal.commit_slot = LAST
     for peer in (2, 3):
-        desk.changes.on_settled(peer, LAST, asks=False)
+        desk.mesh.receive(peer, Settled(LAST, wants_reply=0))
     assert desk.wish() == protocol.UNAVAILABLE, "nodes 2 and 3 decide nothing"
-    desk.changes.on_settled(4, LAST - 1, asks=False)
+    desk.mesh.receive(4, Settled(LAST - 1, wants_reply=0))
     assert desk.wish() == protocol.UNAVAILABLE, "node 4 lacks the last slot"
-    desk.changes.on_settled(4, LAST, asks=False)
+    desk.mesh.receive(4, Settled(LAST, wants_reply=0))
     assert desk.wish() == protocol.BAD_REQUEST, "now the wish is looked at, and makes no sense"
 
 
@@ -81,13 +70,13 @@ def test_who_was_removed_goes_on_until_then(part: int) -> None:
     """The log is carried on for that, and who has not heard is asked."""
     desk = Desk(part)
     desk.changes._look(desk.change)
-    assert (desk.ended, desk.advanced, desk.told) == ([], 1, 1)
-    desk.durable_slot = LAST
+    assert (desk.ended, desk.advanced, len(desk.mesh.sent)) == ([], 1, 1)
+    desk.journal.commit_slot = LAST
     for peer in (4, 5):
-        desk.changes.on_settled(peer, LAST, asks=False)
+        desk.mesh.receive(peer, Settled(LAST, wants_reply=0))
     desk.changes._look(desk.change)
     assert [type(failure) for failure in desk.ended] == ([Removed] if part == FORMER else [])
-    assert (desk.advanced, desk.told) == (1, 1)
+    assert (desk.advanced, len(desk.mesh.sent)) == (1, 1)
 
 
 @pytest.mark.parametrize(
@@ -96,9 +85,9 @@ def test_who_was_removed_goes_on_until_then(part: int) -> None:
 def test_a_rejoined_node_has_a_predecessor_until_its_promotion_has_settled(old, new, once_settled):
     desk = Desk(old, node=4, fourth=Member(4, new, "a:1", ""))
     assert desk.changes.predecessor == 1
-    desk.durable_slot = LAST
+    desk.journal.commit_slot = LAST
     for peer in (1, 5):
-        desk.changes.on_settled(peer, LAST, asks=False)
+        desk.mesh.receive(peer, Settled(LAST, wants_reply=0))
     assert desk.changes.predecessor == once_settled
 
 
@@ -111,6 +100,6 @@ def test_a_member_that_was_replaced_at_its_own_address_is_quarantined():
     """With exit code 0 no service manager would start it again, and its successor's place would stay empty."""
     desk = Desk(FORMER, fourth=Member(4, VOTER, "a:1", ""))
     for peer in (4, 5):
-        desk.changes.on_settled(peer, LAST, asks=False)
+        desk.mesh.receive(peer, Settled(LAST, wants_reply=0))
     desk.changes.look()
     assert [type(failure) for failure in desk.ended] == [Quarantined]

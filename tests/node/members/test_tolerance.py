@@ -11,6 +11,7 @@ import pytest
 
 from paxoskv.node.members.tolerance import REPEAT_EVERY, Reachability, Views, failure_tolerance, gaps
 from paxoskv.paxos.quorum import Quorums
+from tests.node.lab import FakeMesh
 
 
 def sight(nodes: Iterable[int], *apart: tuple[int, int]) -> Reachability:
@@ -77,28 +78,25 @@ class Cluster:
     def __init__(self) -> None:
         self.able = {(one, other) for one in (1, 2, 3) for other in (1, 2, 3)}
         self.unwell: set[int] = set()
+        self.meshes = {node: FakeMesh() for node in (1, 2, 3)}
         self.views = {node: self._view(node) for node in (1, 2, 3)}
 
     def _view(self, node: int) -> Views:
-        quorums = Quorums.of([1, 2, 3])
-        tell = _Tell(self, node)
-        return Views(
-            node, lambda: quorums, lambda other: (node, other) in self.able, lambda: node not in self.unwell, tell
-        )
+        replica = SimpleNamespace(node=node, quorums=Quorums.of([1, 2, 3]), behind=lambda other: 0)
+        replica.hears = lambda other, now: (node, other) in self.able
+        health = SimpleNamespace(error=lambda: "full" if node in self.unwell else None)
+        return Views(SimpleNamespace(replica=replica, clock=float), self.meshes[node], health)
+
+    def exchange(self) -> None:
+        """Let all nodes send their views to each other."""
+        for node, view in self.views.items():
+            view.send()
+            for other in self.meshes.keys() - {node}:
+                self.meshes[other].receive(node, self.meshes[node].sent[-1][1])
 
     def status(self, node: int) -> dict[str, object]:
         """Return what a node tells."""
         return {name: gauge() for name, gauge in self.views[node].gauges().items()}
-
-
-class _Tell:
-    def __init__(self, cluster: Cluster, node: int) -> None:
-        self._cluster, self._node = cluster, node
-
-    def tell_view(self, seen: Collection[int]) -> None:
-        for other, view in self._cluster.views.items():
-            if other != self._node:
-                view.hear(self._node, frozenset(seen))
 
 
 def test_a_member_that_has_said_nothing_yet_is_taken_to_see_the_same() -> None:
@@ -109,26 +107,22 @@ def test_a_member_that_has_said_nothing_yet_is_taken_to_see_the_same() -> None:
 def test_a_link_between_two_others_is_missing() -> None:
     cluster = Cluster()
     cluster.able -= {(2, 3), (3, 2)}
-    for view in cluster.views.values():
-        view.tell()
+    cluster.exchange()
     assert cluster.status(1) == {"failure_tolerance": 0, "failure_tolerance_max": 1, "gaps": [(2, 3)]}
 
 
 def test_a_view_is_sent_when_it_changes_and_repeated_seldom() -> None:
-    sent, able = [], {2, 3}
-    links = SimpleNamespace(tell_view=sent.append)
-    view = Views(1, lambda: Quorums.of([1, 2, 3]), able.__contains__, lambda: True, links)
+    cluster = Cluster()
     for _ in range(REPEAT_EVERY):
-        view.tell()
-    able.remove(3)
-    view.tell()
-    assert sent == [{2, 3}, {2, 3}, {2}]
+        cluster.views[1].send()
+    cluster.able.remove((1, 3))
+    cluster.views[1].send()
+    assert [view.seen for _, view in cluster.meshes[1].sent] == [(2, 3), (2, 3), (2,)]
 
 
 def test_a_node_whose_disk_is_full_counts_for_nothing() -> None:
     cluster = Cluster()
     cluster.unwell.add(2)
-    for view in cluster.views.values():
-        view.tell()
+    cluster.exchange()
     for node in (1, 2, 3):
         assert cluster.status(node)["gaps"] == [(1, 2), (2, 3)]

@@ -10,12 +10,10 @@ from paxoskv.kv.operations import EXPIRING, STRICT_EXPIRY
 from paxoskv.net.peering import Hello, decode_hello
 from paxoskv.node.peers import announcements as module
 from paxoskv.node.peers.announcements import Announcements
-from paxoskv.node.peers.handshake import Handshake, PeerMemory
-from paxoskv.node.peers.roster import Roster
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.records import ANNOUNCEMENTS, PeerRecord
-from tests.node.announced import Shelf
+from tests.node.announced import FakeJournal, handshake_of
 from tests.storage.journals import opened
 from tests.support import eventually
 
@@ -23,13 +21,9 @@ OLD = frozenset({EXPIRING})
 NEW = OLD | {STRICT_EXPIRY}
 
 
-def started(shelf, node=1, features=NEW):
-    """Return the handshake of a process that starts on `shelf`."""
-    announcements = Announcements(shelf, features)
-    memory = PeerMemory(shelf.peers, announcements.save_peers)
-    roster = Roster({1: "a:1", 2: "a:2", 3: "a:3"})
-    identity = Identity("c1", node, f"life-{node}")
-    return Handshake(identity, roster, f"client:{node}", memory, lambda: 10, pytest.fail, announcements)
+def started(journal, node=1, features=NEW):
+    """Return the handshake of a process that starts on `journal`."""
+    return handshake_of(Identity("c1", node, f"life-{node}"), journal, features, client_endpoint=f"client:{node}")
 
 
 def hello(node, features=NEW, seq=5, to_node=1):
@@ -56,24 +50,24 @@ async def test_features_and_addresses_of_a_dead_member_survive_a_restart(tmp_pat
 
 async def test_a_node_that_was_away_learns_of_an_upgrade_or_a_downgrade_from_the_others():
     for before, after, lacking in ((OLD, NEW, None), (NEW, OLD, (3, False))):
-        one = await heard(started(Shelf()), hello(3, before))
-        two = await heard(started(Shelf(), 2), hello(3, after, seq=6, to_node=2))
-        shelf = one.announcements._storage
-        assert (await heard(started(shelf), two.hello(1))).who_lacks(STRICT_EXPIRY) == lacking
+        one = await heard(started(FakeJournal()), hello(3, before))
+        two = await heard(started(FakeJournal(), 2), hello(3, after, seq=6, to_node=2))
+        journal = one.announcements._storage
+        assert (await heard(started(journal), two.hello(1))).who_lacks(STRICT_EXPIRY) == lacking
 
 
 async def test_what_a_member_says_itself_counts_more_than_an_earlier_report():
-    two = await heard(started(Shelf(), 2), hello(3, NEW, to_node=2))
-    one = await heard(started(Shelf()), hello(3, OLD), two.hello(1))
+    two = await heard(started(FakeJournal(), 2), hello(3, NEW, to_node=2))
+    one = await heard(started(FakeJournal()), hello(3, OLD), two.hello(1))
     assert one.who_lacks(STRICT_EXPIRY) == (3, True)
 
 
 async def test_saved_features_are_void_after_an_older_version_has_run_here():
     """Node 3 may have been downgraded meanwhile. Its address is still the best one known."""
-    shelf = Shelf(seq=1)
-    await heard(started(shelf), hello(2), hello(3))
-    shelf.peers[3] = PeerRecord("life-3", 99)
-    again = await heard(started(shelf), hello(2))
+    journal = FakeJournal(seq=1)
+    await heard(started(journal), hello(2), hello(3))
+    journal.peers[3] = PeerRecord("life-3", 99)
+    again = await heard(started(journal), hello(2))
     assert again.who_lacks(STRICT_EXPIRY) == (3, False)
     assert again.etcd_urls[3] == "http://etcd:3"
     assert not again.announcements.is_uniform
@@ -90,24 +84,24 @@ async def test_saved_features_are_void_after_an_older_version_has_run_here():
     ids=["founded", "used directory", "older peer", "joins an upgraded cluster"],
 )
 async def test_a_cluster_is_uniform_until_any_node_has_seen_another_version(seq, said, is_uniform):
-    shelf = Shelf(seq)
-    await heard(started(shelf), said, hello(2))
-    assert started(shelf).announcements.is_uniform == is_uniform
-    assert not started(shelf, features=NEW | {"of the next release"}).announcements.is_uniform
+    journal = FakeJournal(seq)
+    await heard(started(journal), said, hello(2))
+    assert started(journal).announcements.is_uniform == is_uniform
+    assert not started(journal, features=NEW | {"of the next release"}).announcements.is_uniform
 
 
 async def test_a_founder_that_has_never_started_holds_back_only_what_is_new():
-    one = await heard(started(Shelf(seq=1)), hello(2))
+    one = await heard(started(FakeJournal(seq=1)), hello(2))
     assert (one.who_lacks(EXPIRING), one.who_lacks(STRICT_EXPIRY)) == (None, (3, False))
 
 
 async def test_a_damaged_row_is_ignored():
-    shelf = Shelf()
-    await heard(started(shelf), hello(2), hello(3))
-    row = shelf.notes[ANNOUNCEMENTS]
+    journal = FakeJournal()
+    await heard(started(journal), hello(2), hello(3))
+    row = journal.notes[ANNOUNCEMENTS]
     for end in range(len(row)):
-        shelf.notes[ANNOUNCEMENTS] = row[:end]
-        assert started(shelf).announcements.of == {}
+        journal.notes[ANNOUNCEMENTS] = row[:end]
+        assert started(journal).announcements.of == {}
 
 
 async def test_a_change_is_saved_by_itself_once_the_disk_has_room(monkeypatch, caplog):
@@ -115,13 +109,13 @@ async def test_a_change_is_saved_by_itself_once_the_disk_has_room(monkeypatch, c
         raise DiskFull("disk full")
 
     monkeypatch.setattr(module, "RETRY_S", 0.001)
-    shelf = Shelf()
-    announcements, shelf.save_note = Announcements(shelf, NEW), full
+    journal = FakeJournal()
+    announcements, journal.save_note = Announcements(journal, NEW), full
     running = asyncio.create_task(announcements.run())
     announcements.hear(hello(2), {2, 3})
     await eventually(lambda: "cannot save the announcements" in caplog.text)
-    del shelf.save_note
-    await eventually(lambda: 2 in Announcements(shelf, NEW).of)
+    del journal.save_note
+    await eventually(lambda: 2 in Announcements(journal, NEW).of)
     running.cancel()
     with suppress(asyncio.CancelledError):
         await running

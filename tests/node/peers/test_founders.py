@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -13,6 +14,8 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot
 from paxoskv.net.peering import InitialState, Life, Refused, Roll, decode_hello
 from paxoskv.node.peers.founders import Founders
+from paxoskv.node.peers.roster import Roster
+from tests.node.lab import configured
 from tests.node.peers.test_handshake import TWO, Desk
 
 EMPTY = Founding(0, "e" * 16, is_first=True)
@@ -24,7 +27,7 @@ OLD_LOG = Founding(700, "c" * 16, is_first=False)
 
 def founders(own: Founding | None, count: int = 3, **told: Founding | None) -> Founders:
     """Node 1, after the others have introduced themselves: node2=..."""
-    one = Founders(1, lambda: own, lambda: range(1, count + 1))
+    one = Founders(configured(), SimpleNamespace(founding=own), Roster(dict.fromkeys(range(1, count + 1), "a:1")))
     for name, founding in told.items():
         try:
             one.check(int(name.removeprefix("node")), founding)

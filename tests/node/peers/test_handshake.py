@@ -10,19 +10,18 @@ import pytest
 
 from paxoskv.kv.members import FORMER, VOTER, Change, Member
 from paxoskv.net.peering import Hello, Life, Refused, Roll, decode_hello
-from paxoskv.node.peers.handshake import Handshake, PeerMemory
-from paxoskv.node.peers.roster import Roster
+from paxoskv.node.peers.handshake import PeerMemory
 from paxoskv.node.runtime.exits import QUARANTINED, NodeFailure, Quarantined
 from paxoskv.storage.errors import DiskFull, JournalFailed
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.records import PeerRecord
-from tests.node.announced import announcing
+from tests.node.announced import FakeJournal, handshake_of
 
 ME = Identity("c1", 1, "life-1")
 TWO = Hello("c1", 2, "life-2", "127.0.0.1:7302", to_node=1, known={}, seq=20)
 
 
-class Desk:
+class Desk(FakeJournal):
     """Handshake of node 1 of 1, 2 and 3, with a memory that can be looked at.
 
     saved: what became durable, in order. failures: what would have ended the node. disk_full: no more is saved.
@@ -30,22 +29,15 @@ class Desk:
     """
 
     def __init__(self, known: dict[int, str] | None = None, seq: int = 10, features: Set[str] = frozenset()) -> None:
+        super().__init__(seq)
+        self.peers = {node: PeerRecord(life, 0) for node, life in (known or {}).items()}
         self.saved: list[tuple[int, str]] = []
         self.failures: list[NodeFailure] = []
         self.disk_full = False
-        self.seq = seq
-        self.memory = PeerMemory({node: PeerRecord(life, 0) for node, life in (known or {}).items()}, self._save)
-        self.handshake = Handshake(
-            ME,
-            Roster({1: "a:1", 2: "a:2", 3: "a:3"}),
-            "127.0.0.1:7301",
-            self.memory,
-            lambda: self.seq,
-            self.failures.append,
-            announcing(features),
-        )
+        self.handshake = handshake_of(ME, self, features, self.failures.append)
+        self.memory = self.handshake.memory
 
-    async def _save(self, peers: Mapping[int, PeerRecord]) -> None:
+    async def save_peers(self, peers: Mapping[int, PeerRecord]) -> None:
         await asyncio.sleep(0)
         if self.disk_full:
             raise DiskFull("journal.db cannot grow: disk full")
@@ -247,7 +239,7 @@ async def test_what_is_remembered_counts_after_a_restart_whoever_told_it() -> No
     desk = Desk({2: "life-2"})
     await desk.handshake.admit(replace(TWO, node=3, incarnation="life-3", known={2: Life("life-2", 22)}))
     again = Desk()
-    again.handshake.memory = PeerMemory({2: PeerRecord(*desk.memory.lives()[2])}, again._save)
+    again.handshake.memory = PeerMemory({2: PeerRecord(*desk.memory.lives()[2])}, again.save_peers)
     assert (await again.refusal(TWO)).forgotten
 
 
@@ -275,14 +267,14 @@ async def test_whoever_lacks_a_feature_is_named_unless_it_stands_in_the_log() ->
     assert who_lacks("a") == (3, True)
     await desk.handshake.admit(replace(TWO, features=frozenset()))
     assert who_lacks("a") == (2, True), "it was upgraded, and went back"
-    desk.handshake.needed = lambda: {"a"}
+    desk.handshake._machine.features = {"a"}
     assert who_lacks("a") is None
 
 
 async def test_whoever_could_not_apply_the_log_is_refused_by_name() -> None:
     """P35: a newcomer of an older version, or a member that goes back after the new commands were used."""
     desk = Desk(features={"a", "b"})
-    desk.handshake.needed = lambda: {"a", "b"}
+    desk.handshake._machine.features = {"a", "b"}
     refused = await desk.refusal(replace(TWO, features=frozenset({"b"})))
     assert str(refused).startswith("node 2 runs a version that does not understand a: upgrade it")
     assert refused.forgotten is None, "nothing is wrong with its directory"

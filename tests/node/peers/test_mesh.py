@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Set
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -14,26 +14,25 @@ from paxoskv.net import codec, protocol
 from paxoskv.net.flow import MARK, MARKED, PIECE, PIECE_BYTES, cut
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, FrameReader, frame
 from paxoskv.net.peering import JOIN, PEER_MAGIC, PEER_PROTOCOL, REJOIN, Announcement, Hello, encode_refusal
+from paxoskv.node import features
 from paxoskv.node.answers import Waiter
-from paxoskv.node.members.leader_transfer import FEATURE
-from paxoskv.node.peers.handshake import FEATURES, Handshake, PeerMemory
+from paxoskv.node.features import FEATURES
+from paxoskv.node.peers import newcomers
 from paxoskv.node.peers.inbound import Inbound
-from paxoskv.node.peers.mesh import (
-    DIGESTS,
+from paxoskv.node.peers.mesh import STRANGERS_MAX, Disconnected, Gone, Mesh, Newcomer
+from paxoskv.node.peers.messages import (
     FORWARD,
     FORWARDED,
-    IDLE,
-    STRANGERS_MAX,
-    TRANSFER,
-    TRANSFER_ANSWER,
-    VIEW,
-    Mesh,
+    Forwarded,
+    Idle,
+    Marked,
+    Piece,
+    StateDigests,
+    TransferAnswer,
+    TransferRequest,
 )
-from paxoskv.node.peers.peer_events import PeerEvents, StatePart
-from paxoskv.node.peers.roster import Roster
 from paxoskv.node.runtime.exits import QUARANTINED, NodeFailure
 from paxoskv.node.runtime.supervisor import Supervisor
-from paxoskv.node.state import digests, disk_room
 from paxoskv.paxos.acceptor import HELD_VOTES_MAX
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.messages import (
@@ -54,11 +53,13 @@ from paxoskv.paxos.quorum import Quorums
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.records import PeerRecord
 from tests.cluster.wire import Wire
-from tests.node.announced import announcing
+from tests.node.announced import FakeJournal, handshake_of
+from tests.node.lab import configured
 from tests.support import LOOPBACK, eventually, stop_listening
 
 ME = Identity("c1", 1, "life-1")
 BALLOT = Ballot(4, 1)
+IDLE, TRANSFER, TRANSFER_ANSWER, DIGESTS, VIEW = 25, 28, 29, 30, 32
 TAKE_OVER = TakeOver(BALLOT, 7, 5, 2)
 
 
@@ -67,7 +68,7 @@ def told(fields: tuple[Any, ...]) -> Message:
     return codec.decode(protocol.encode(*fields))[0]
 
 
-class Node:
+class Node(FakeJournal):
     """Node 1 with a mesh and nothing behind it. Members are 1, 2 and 3; node 2 is played by the test.
 
     heard: what came from peers, in order. saving: cleared to keep handshake waiting for the disk.
@@ -75,25 +76,24 @@ class Node:
     """
 
     def __init__(self) -> None:
+        super().__init__(seq=10)
         self.heard: list[tuple[Any, ...]] = []
         self.failures: list[NodeFailure] = []
         self.wires: list[Wire] = []
-        self.seq = 10
         self.saving = asyncio.Event()
         self.saving.set()
         self.supervisor = Supervisor()
-        self.memory = PeerMemory({}, self._save)
-        handshake = Handshake(
-            ME,
-            Roster({1: "a:1", 2: "a:2", 3: "a:3"}),
-            "127.0.0.1:7301",
-            self.memory,
-            lambda: self.seq,
-            self.failures.append,
-            announcing(FEATURES),
-        )
-        self.mesh = Mesh(handshake, self.supervisor)
-        self.mesh.connect(PeerEvents(*[getattr(self, event) for event in PeerEvents._fields]))
+        self.mesh = Mesh(configured(), handshake_of(ME, self, FEATURES, self.failures.append), self.supervisor)
+        self.memory = self.mesh.handshake.memory
+        self.mesh.on_writes(self.on_forward, self.on_forward_all)
+        for kind in (*codec.TAGS, Idle, TransferRequest, TransferAnswer, StateDigests):
+            self.mesh.on(kind, self.on_message)
+        self.mesh.on(Forwarded, lambda peer, one: self.heard.append(("forwarded", peer, one.number, *one.answer)))
+        self.mesh.on(Piece, lambda peer, _: self.heard.append(("arriving",)))
+        self.mesh.on(Marked, lambda peer, _: self.heard.append(("room",)))
+        self.mesh.on(Disconnected, lambda peer, _: self.heard.append(("broken", peer)))
+        self.mesh.on(Gone, lambda peer, _: self.heard.append(("gone", peer)))
+        self.mesh.on(Newcomer, lambda _, new: newcomers.answer(*new, self.mesh.handshake, {}, self.on_lost))
         self.port = 0
 
     async def dial(self) -> Wire:
@@ -101,21 +101,18 @@ class Node:
         self.wires.append(wire := await Wire.dial(self.port))
         return wire
 
-    async def _save(self, peers: Mapping[int, PeerRecord]) -> None:
-        await self.saving.wait()
+    def start(self, peer: int, port: int) -> None:
+        """Let node 1 dial this peer, and no other."""
+        self.mesh._addresses = lambda: {peer: (LOOPBACK, port)}
+        self.mesh.start()
 
-    # PeerEvents
+    async def save_peers(self, peers: Mapping[int, PeerRecord]) -> None:
+        await self.saving.wait()
 
     def on_message(self, peer: int, message: Message) -> None:
         if isinstance(message, CatchUp):
             raise Implausible("catching up is not played here")
         self.heard.append(("message", peer, message))
-
-    def on_arriving(self) -> None:
-        self.heard.append(("arriving",))
-
-    def on_room(self) -> None:
-        self.heard.append(("room",))
 
     def on_forward(self, command: bytes, waiter: Waiter) -> None:
         self.heard.append(("forward", command))
@@ -124,42 +121,9 @@ class Node:
     def on_forward_all(self, writes, sink):
         self.heard.append(("forwards", writes))
 
-    def on_forwarded(self, peer: int, number: int, fields: tuple[Any, ...]) -> None:
-        self.heard.append(("forwarded", peer, number, *fields))
-
-    def on_digests(self, peer: int, marks: dict[int, str], needed_slot: int) -> None:
-        self.heard.append(("digests", marks, needed_slot))
-
-    def on_settled(self, peer: int, slot: int, asks: bool) -> None:
-        self.heard.append(("settled", peer, slot, asks))
-
-    def on_view(self, peer: int, seen: Set[int]) -> None:
-        self.heard.append(("view", peer, seen))
-
-    def on_idle(self, slot: int, elapsed_ms: int) -> None:
-        self.heard.append(("idle", slot, elapsed_ms))
-
-    def on_state_asked(self, peer: int, slot: int, offset: int) -> None:
-        self.heard.append(("state asked", peer, slot, offset))
-
-    def on_state_part(self, peer: int, part: StatePart) -> None:
-        self.heard.append(("state part", peer, part))
-
-    def on_transfer_asked(self, peer: int, successor: int) -> None:
-        self.heard.append(("transfer asked", peer, successor))
-
-    def on_transfer_answered(self, peer: int, successor: int, why_not: str) -> None:
-        self.heard.append(("transfer answered", peer, successor, why_not))
-
     def on_lost(self, node: int) -> tuple[str, int]:
         self.heard.append(("lost", node))
         return "not yet", 3
-
-    def on_broken(self, peer: int) -> None:
-        self.heard.append(("broken", peer))
-
-    def on_gone(self, peer: int) -> None:
-        self.heard.append(("gone", peer))
 
 
 class Peer:
@@ -225,7 +189,7 @@ async def peer(node: Node) -> AsyncIterator[Peer]:
     peer = Peer()
     server = await asyncio.start_server(peer.serve, LOOPBACK, 0)
     peer.port = server.sockets[0].getsockname()[1]
-    node.mesh.start({2: (LOOPBACK, peer.port)}, 1 << 20)
+    node.start(2, peer.port)
     await eventually(lambda: node.mesh.connected == [2])
     yield peer
     await stop_listening(server)
@@ -303,7 +267,7 @@ async def test_a_peer_that_connects_anew_replaces_its_former_connection(node: No
 
 async def test_a_copy_of_a_member_that_answers_is_turned_away(node: Node, peer: Peer, monkeypatch) -> None:
     """It knows no less than the member, whose number would be too low from then on if the copy were believed."""
-    monkeypatch.setattr("paxoskv.node.peers.liveness.WAIT_S", 60.0)
+    monkeypatch.setattr("paxoskv.node.peers.mesh.PROBE_S", 60.0)
     member = await welcomed(node)
     copy = await node.dial()
     copy.write(frame(replace(HELLO, seq=99).encode()))
@@ -350,7 +314,6 @@ async def test_who_has_another_directory_than_the_one_with_the_vote_is_heard_no_
     for life in (HELLO.incarnation, REBORN.incarnation):
         assert node.heard == []
         node.mesh.handshake.roster.follow((Change(9, 73, 0, 3, (Member(2, VOTER, "a:2", life),)),))
-        node.mesh.follow({})
     assert await wire.receive() is None
     await eventually(lambda: node.heard == [("broken", 2)])
 
@@ -410,38 +373,28 @@ async def test_a_forward_is_answered_on_our_own_link(node: Node, peer: Peer) -> 
     assert peer.got == [(FORWARDED, 12, protocol.OK, "done")]
 
 
-async def test_how_long_the_log_stood_still_is_told_and_heard(node: Node, peer: Peer) -> None:
-    node.mesh.tell_idle(7, 500)
-    await eventually(lambda: peer.got == [(IDLE, 7, 500)])
+@pytest.mark.parametrize("message", [Idle(7, 500), TransferRequest(3), TransferAnswer(3, "it is behind")])
+async def test_a_message_of_the_node_is_sent_and_reaches_its_handler(node: Node, peer: Peer, message) -> None:
+    node.mesh.send(2, message)
+    (fields,) = await eventually(lambda: peer.got)
     wire = await welcomed(node)
-    wire.send(IDLE, 8, 0)
-    await eventually(lambda: node.heard == [("idle", 8, 0)])
-
-
-async def test_words_about_transfers_are_told_and_heard(node: Node, peer: Peer) -> None:
-    node.mesh.ask_transfer(2, 3)
-    node.mesh.answer_transfer(2, 1, "")
-    await eventually(lambda: peer.got == [(TRANSFER, 3), (TRANSFER_ANSWER, 1, "")])
-    wire = await welcomed(node)
-    wire.send(TRANSFER, 1)
-    wire.send(TRANSFER_ANSWER, 3, "it is behind")
-    await eventually(lambda: len(node.heard) == 2)
-    assert node.heard == [("transfer asked", 2, 1), ("transfer answered", 2, 3, "it is behind")]
+    wire.send(*fields)
+    await eventually(lambda: node.heard == [("message", 2, message)])
 
 
 @pytest.mark.parametrize(
-    ("features", "words"),
-    [((), []), ((FEATURE,), [TAKE_OVER]), ((disk_room.FEATURE,), [Full(BALLOT)])],
+    ("supported", "words"),
+    [((), []), ((features.TRANSFER,), [TAKE_OVER]), ((features.FULL_DISKS,), [Full(BALLOT)])],
     ids=["old", "transfers", "full disks"],
 )
 async def test_who_does_not_know_a_message_is_not_sent_it(
-    node: Node, features: tuple[str, ...], words: list[Message]
+    node: Node, supported: tuple[str, ...], words: list[Message]
 ) -> None:
     """P35. It would cost the connection."""
     peer = Peer()
-    peer.answer = frame(replace(HELLO, features=frozenset(features)).encode())
+    peer.answer = frame(replace(HELLO, features=frozenset(supported)).encode())
     server = await asyncio.start_server(peer.serve, LOOPBACK, 0)
-    node.mesh.start({2: (LOOPBACK, server.sockets[0].getsockname()[1])}, 1 << 20)
+    node.start(2, server.sockets[0].getsockname()[1])
     await eventually(lambda: node.mesh.connected == [2])
     node.mesh.send(2, TAKE_OVER)
     node.mesh.send(2, Full(BALLOT))
@@ -456,15 +409,15 @@ async def test_who_does_not_know_a_message_is_not_sent_it(
 
 async def test_digests_are_told_to_those_who_know_what_they_are(node: Node, peer: Peer) -> None:
     """P35: another version would hang up."""
-    marks = {7: "a" * 16, 9: "b" * 16}
+    marks = ((7, "a" * 16), (9, "b" * 16))
     node.mesh.handshake.announcements.of[2] = Announcement(0, frozenset(), "", "")
-    node.mesh.tell_digests(marks, 0)
-    node.mesh.handshake.announcements.of[2] = Announcement(0, frozenset({digests.FEATURE}), "", "")
-    node.mesh.tell_digests({}, 5)
+    node.mesh.broadcast(StateDigests(marks, 0))
+    node.mesh.handshake.announcements.of[2] = Announcement(0, frozenset({features.DIGESTS}), "", "")
+    node.mesh.broadcast(StateDigests((), 5))
     await eventually(lambda: peer.got == [(DIGESTS, (), 5)])
     wire = await welcomed(node)
-    wire.send(DIGESTS, list(marks.items()), 0)
-    await eventually(lambda: node.heard == [("digests", marks, 0)])
+    wire.send(DIGESTS, marks, 0)
+    await eventually(lambda: node.heard == [("message", 2, StateDigests(marks, 0))])
 
 
 async def test_a_write_is_passed_on_only_where_its_answer_can_come_back(node: Node, peer: Peer) -> None:
@@ -547,10 +500,10 @@ async def test_a_large_promise_leaves_however_much_waits(node: Node, peer: Peer)
     for slot in range(1, 9):
         node.mesh.send(2, large(slot))
     assert not node.mesh.has_room(Quorums.of([1, 2]))
-    waits = node.mesh._links[2]._lane.position  # type: ignore[union-attr]
+    waits = node.mesh.links[2]._lane.position  # type: ignore[union-attr]
     votes = ((1, Vote(BALLOT, b"x" * 200_000)),)
     node.mesh.send(2, Promise(Ballot(9, 2), 0, 1, 0, 0, votes, (), 1, 0))
-    assert node.mesh._links[2]._lane.position > waits + 200_000  # type: ignore[union-attr]
+    assert node.mesh.links[2]._lane.position > waits + 200_000  # type: ignore[union-attr]
 
 
 async def test_what_is_urgent_is_never_cut(node: Node, peer: Peer) -> None:
@@ -636,6 +589,9 @@ async def test_a_malformed_mark_or_piece_costs_the_connection(node: Node, peer: 
         ((IDLE, 1, 1),) * (protocol.BUNDLE_MAX + 1),
         (99,),
         (IDLE,),
+        (IDLE, 1, 1, 1),
+        (IDLE, 1, True),
+        ((IDLE, 1, 1), (PIECE, 1, 0, 5, b"ab")),
         (IDLE, 1, -1),
         (TRANSFER, -1),
         (TRANSFER_ANSWER, 1, b"bytes"),
@@ -655,7 +611,7 @@ async def test_a_malformed_frame_of_a_node_costs_the_connection(node: Node, peer
 
 async def test_a_peer_whose_port_refuses_is_gone(node: Node, peer: Peer) -> None:
     """Its process does not exist: no need to wait for its silence."""
-    node.mesh.start({3: (LOOPBACK, 1)}, 1 << 20)
+    node.start(3, 1)
     await eventually(lambda: ("gone", 3) in node.heard)
 
 

@@ -18,6 +18,7 @@ from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.effects import Effects, Load, SaveVote, Write
 from paxoskv.paxos.messages import Accepted, Ask, Envelope, Grant, Message
 from paxoskv.paxos.replica import Replica, Role
+from tests.node.lab import FakeMesh
 
 VALUE = encode_batch(0, [])
 BALLOT = Ballot(1, 1)
@@ -81,9 +82,11 @@ def engine_of(script: Script) -> Engine:
     def load(load: Load) -> None:
         script.done.append("load")
 
-    engine = Engine(cast(Replica, script), Machine(KvLimits()), send, load, lambda: 0.0)
+    mesh = FakeMesh()
+    mesh.send = send
+    engine = Engine(cast(Replica, script), Machine(KvLimits()), mesh, lambda: 0.0)
     witness: Any = Witness(script.done)
-    engine.connect(witness, witness, lambda peer: None)
+    engine.connect(witness, witness, load, lambda peer: None)
     return engine
 
 

@@ -26,7 +26,7 @@ from paxoskv.paxos.messages import (
     Prepare,
     Promise,
 )
-from tests.node.lab import OPEN, TICK_S, Event, Lab
+from tests.node.lab import OPEN, TICK_S, Event, FakeMesh, Lab
 
 VALUE = encode_batch(0, [OPEN])
 
@@ -299,6 +299,6 @@ def test_the_core_hears_from_the_state_who_decides() -> None:
     assert lab.engine.machine.applied_slot >= change.first_slot, "no-ops carry the log there"
     assert lab.engine.leads
     assert lab.engine.replica._quorums.members == (1, 2)
-    late = Engine(Lab(3).engine.replica, lab.engine.machine, lambda to, message: None, lambda load: None, lab.clock)
-    late.connect(lab.disk, lab.seat, lab.seat.on_behind)
+    late = Engine(Lab(3).engine.replica, lab.engine.machine, FakeMesh(), lab.clock)
+    late.connect(lab.disk, lab.seat, lambda load: None, lab.seat.on_behind)
     assert late.replica._quorums.members == (1, 2)

@@ -182,7 +182,7 @@ def test_who_has_left_its_address_to_another_member_is_not_dialled() -> None:
 def test_a_roster_follows_the_log_and_what_others_have_seen_of_it() -> None:
     heard: list[dict[int, str]] = []
     roster = Roster({1: "a:1", 2: "b:1"})
-    roster.on_changed = lambda: heard.append(roster.addresses)
+    roster.on_changed.append(lambda: heard.append(roster.addresses))
     roster.hear(Roll(50, 3, (member(3),)))
     assert 3 in roster
     assert heard == [{3: "host3:7400"}]

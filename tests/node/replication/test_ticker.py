@@ -7,6 +7,7 @@ import math
 import pytest
 
 from paxoskv.kv.commands import encode_batch
+from paxoskv.node.peers.mesh import Gone
 from paxoskv.node.replication.ticker import Ticker
 from paxoskv.node.runtime.watchdog import Watchdog
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
@@ -39,7 +40,7 @@ class Ticking(Lab):
         self.services = {node: CountingService() for node in self.seats}
         self.watchdogs = {node: Watchdog(clock=self.clock) for node in self.seats}
         self.tickers = {
-            node: Ticker(seat.engine, self.services[node], self.watchdogs[node], self.call_later, TICK_S)
+            node: Ticker(seat.engine, self.services[node], self.watchdogs[node], self, TICK_S)
             for node, seat in self.seats.items()
         }
         for node in restless:
@@ -127,7 +128,7 @@ def test_a_killed_leader_is_replaced_at_once(phase_s):
     lab = Ticking(phase_s)
     lab.cut.add(1)
     for node in (2, 3):
-        lab.seats[node].engine.on_peer_gone(1)
+        lab.seats[node].mesh.receive(1, Gone())
     assert lab.time_until(lab.has_successor) <= TIMING.heartbeat_s + 2 * TICK_S
 
 

@@ -19,9 +19,10 @@ from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import REPLIES
+from paxoskv.node import features
+from paxoskv.node.peers.messages import StateRequest
 from paxoskv.node.state import checkpointer as module
 from paxoskv.node.state.checkpointer import Checkpointer, load
-from paxoskv.node.state.digests import Digests
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage import pieces
 from paxoskv.storage.checkpoints import DRAFT, NEWEST, OLDER, Checkpoints
@@ -29,7 +30,7 @@ from paxoskv.storage.errors import DiskFull, JournalCorrupt, UnknownFormat
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.pieces import Head
 from tests.kv.driver import Driver
-from tests.node.lab import OPEN
+from tests.node.lab import OPEN, FakeMesh, configured
 from tests.storage.journals import B1, opened, vote, written
 from tests.storage.test_checkpoints import Disk
 from tests.support import eventually
@@ -121,11 +122,6 @@ async def test_a_whole_journal_needs_no_state(tmp_path: Path) -> None:
         assert (await load(checkpoints, journal, new)).applied_slot == 0
 
 
-def alone(machine: Machine) -> Digests:
-    """Those of a node that has nobody to ask."""
-    return Digests(1, lambda: [1], machine, lambda: 0.0)
-
-
 class PowerCut(Exception):
     """Nothing reaches the disk from here on."""
 
@@ -211,13 +207,11 @@ async def test_a_state_that_is_the_only_one_gets_company(tmp_path: Path, monkeyp
 # Files that cannot be read
 
 
-def checkpointer_of(checkpoints: Checkpoints, journal: Any, machine: Machine, **more: Any) -> Checkpointer:
-    """One of a node that has nobody to ask; `engine.sent` has what it sends to peers."""
-    replica = SimpleNamespace(promised=HIGH, log=SimpleNamespace(chosen_ballot=B1))
-    sent: list[Any] = []
-    engine: Any = SimpleNamespace(machine=machine, replica=replica, on_trim=lambda slot: None, sent=sent)
-    engine.send_state = lambda peer, part: sent.append(part)
-    return Checkpointer(checkpoints, journal, engine, engine, lambda: 0.0, 0.0, alone(machine), **more)
+def checkpointer_of(checkpoints: Checkpoints, journal: Any, machine: Machine, mesh: Any = None) -> Checkpointer:
+    """One of a node that has nobody to ask."""
+    replica = SimpleNamespace(node=1, members=[1], promised=HIGH, log=SimpleNamespace(chosen_ballot=B1))
+    engine: Any = SimpleNamespace(machine=machine, replica=replica, on_trim=lambda slot: None)
+    return Checkpointer(configured(scrub_s=0), engine, mesh or FakeMesh(), journal, checkpoints, lambda: 0.0)
 
 
 async def test_the_journal_forgets_nothing_that_could_not_be_read_again(tmp_path: Path) -> None:
@@ -287,11 +281,11 @@ async def test_a_peer_gets_another_state_when_one_cannot_be_read(tmp_path: Path)
         checkpointer = checkpointer_of(checkpoints, journal, machine)
         serving = asyncio.create_task(checkpointer.serve())
         disk.bad, disk.bad_from = NEWEST, 100
-        checkpointer.on_asked(2, 7, 100)
+        checkpointer._mesh.receive(2, StateRequest(7, 100))
         await eventually(lambda: checkpoints.slot == 9)
         disk.bad = ""
-        checkpointer.on_asked(2, 7, 100)
-        (part,) = await eventually(lambda: checkpointer._engine.sent)  # type: ignore[attr-defined]
+        checkpointer._mesh.receive(2, StateRequest(7, 100))
+        ((_, part),) = await eventually(lambda: checkpointer._mesh.sent)
         assert (part.slot, part.offset) == (9, 0)
         serving.cancel()
 
@@ -308,7 +302,9 @@ async def test_older_versions_can_read_the_states_here(
     d.cas(b"k", b"w", commands.ABSENT, None)
     checkpoints = Checkpoints(Folder(tmp_path))
     journal = SimpleNamespace(value_bytes=0, compacted_slot=0, notes={})
-    checkpointer = checkpointer_of(checkpoints, journal, d.machine, all_understand=lambda feature: is_known)
+    mesh = FakeMesh()
+    mesh.handshake.supported = {features.REPLIES_APART} if is_known else set()
+    checkpointer = checkpointer_of(checkpoints, journal, d.machine, mesh)
     assert await checkpointer.save()
     kinds = [msgpack.unpackb(piece)[0] async for piece in checkpoints.read(NEWEST)]
     assert (REPLIES in kinds) == (is_known and is_costly)

@@ -21,8 +21,8 @@ class Desk:
     def __init__(self, members, marks):
         self.now_s = 100.0
         self.machine = SimpleNamespace(marks=marks, milestones={})
-        self.members = range(1, members + 1)
-        self.digests = Digests(1, lambda: self.members, self.machine, lambda: self.now_s)
+        self.replica = SimpleNamespace(node=1, members=range(1, members + 1))
+        self.digests = Digests(SimpleNamespace(replica=self.replica, machine=self.machine), lambda: self.now_s)
 
     def judge(self, **told):
         """node2={slot: digest}, ..."""
@@ -69,12 +69,12 @@ def test_that_all_were_equal_once_does_not_settle_what_differs_now():
 def test_who_is_no_member_is_not_counted_and_can_be_wrong():
     """It listens, or was removed: also what it said while it decided."""
     desk = Desk(3, dict(SAME))
-    desk.members = [2, 3]
+    desk.replica.members = [2, 3]
     assert desk.judge(node2=OTHER, node3=OTHER).majority == (2, 3)
     assert desk.judge(node2=SAME, node3=OTHER) == Verdict(16, ((1, 2), (3,)), ())
-    desk.members = [2]
+    desk.replica.members = [2]
     assert desk.judge(node2=OTHER) == Verdict(16, ((2,), (1,)), (2,)), "one that decides alone is a majority"
-    desk.members = [1, 2]
+    desk.replica.members = [1, 2]
     assert desk.judge(node2=SAME) is None
 
 

@@ -14,9 +14,9 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from paxoskv.net.peering import Refused
 from paxoskv.node.peers.founders import Founders
+from paxoskv.node.peers.messages import StateDigests, StatePart, StateRequest
 from paxoskv.node.state import divergence as module
 from paxoskv.node.state.checkpointer import Checkpointer
-from paxoskv.node.state.digests import Digests
 from paxoskv.node.state.divergence import DISPUTE_S, Divergence
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.messages import Accept, Grant
@@ -24,7 +24,7 @@ from paxoskv.storage.checkpoints import NEWEST, WRONG, Checkpoints
 from paxoskv.storage.directory import check_quarantine
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.folder import Folder
-from tests.node.lab import OPEN, Answers, Lab, do, serve
+from tests.node.lab import OPEN, Answers, FakeMesh, Lab, configured, do, serve
 from tests.storage.journals import opened
 from tests.support import eventually
 
@@ -32,7 +32,7 @@ SLOTS = 5
 
 
 class Patient:
-    """Node 1 of a lab, which leads; the others are played: `told` is what they hear, `asked` whose state is fetched."""
+    """Node 1 of a lab, which leads; the others are played: `asked` has those whose state is fetched."""
 
     def __init__(self, directory, journal, count=3):
         self.lab = Lab(count)
@@ -41,35 +41,22 @@ class Patient:
             self.lab.engine.propose(encode_batch(0, [OPEN]))
             self.lab.settle()
         self.engine = self.lab.engine
-        self.told, self.asked, self.sent_away = [], [], []
+        self.asked, self.sent_away = [], []
         self.checkpoints = Checkpoints(Folder(directory))
-        self.digests = Digests(1, lambda: range(1, count + 1), self.engine.machine, self.lab.clock)
-        self.connected = list(range(2, count + 1))
-        self.checkpointer = Checkpointer(
-            self.checkpoints, journal, self.engine, self, self.lab.clock, 0.0, self.digests
-        )
-        self.founders = Founders(1, lambda: self.engine.machine.founding, lambda: range(1, count + 1))
-        self.divergence = Divergence(
-            self.digests,
-            self.engine,
-            self.checkpoints,
-            self.checkpointer,
-            self,
-            lambda peer, needed_slot: self.asked.append(peer),
-            self.sent_away.append,
-            self.lab.clock,
-            self.founders,
-        )
-
-    def tell_digests(self, marks, needed_slot):
-        self.told.append((marks, needed_slot))
+        self.mesh = mesh = FakeMesh(1, self.lab.seats)
+        self.founders = mesh.handshake.founders = Founders(configured(), self.engine.machine, mesh.handshake.roster)
+        clock, config = self.lab.clock, configured(scrub_s=0)
+        self.checkpointer = Checkpointer(config, self.engine, mesh, journal, self.checkpoints, clock)
+        self.digests = self.checkpointer.digests
+        transfer = SimpleNamespace(on_behind=lambda peer, needed_slot: self.asked.append(peer))
+        self.divergence = Divergence(self.engine, mesh, self.checkpointer, transfer, clock, self.sent_away.append)
 
     def hear(self, **digests):
         """node2="a", ...: what a node says of the present slot; "" for what we would say."""
         machine = self.engine.machine
         for name, digest in digests.items():
-            marks = {machine.applied_slot: digest or machine.digest()}
-            self.divergence.hear(int(name.removeprefix("node")), marks, 0)
+            marks = ((machine.applied_slot, digest or machine.digest()),)
+            self.mesh.receive(int(name.removeprefix("node")), StateDigests(marks, 0))
 
     def answers(self):
         """What a read and a watch are told."""
@@ -101,7 +88,7 @@ async def test_a_node_against_a_majority_answers_and_leads_no_more_and_asks_them
     assert set(patient.answers().values()) == {protocol.UNAVAILABLE}
     assert "differs from that of nodes 2, 3 at slot" in patient.divergence.error()
     assert patient.sent_away == [patient.divergence.error()], "who was told of it goes"
-    assert patient.told[-1] == ({}, wrong_slot), "it tells no digests, and asks for a state from after the difference"
+    assert patient.mesh.sent[-1] == (0, StateDigests((), wrong_slot)), "it asks for a state from after the difference"
     assert (tmp_path / WRONG).read_text() == patient.divergence.error()
     for _ in range(300):
         patient.lab.now_s += 0.01
@@ -189,7 +176,7 @@ async def test_without_a_majority_nothing_is_destroyed_and_a_person_is_told(pati
     assert not await patient.checkpointer.save()
     assert (patient.asked, patient.sent_away, patient.checkpoints.wrong) == ([], [], "")
     assert set(patient.answers().values()) == {protocol.OK}
-    patient.hear(**{f"node{node}": "" for node in patient.connected})
+    patient.hear(**{f"node{node}": "" for node in patient.mesh.connected})
     await eventually(lambda: patient.divergence.error() is None)
 
 
@@ -209,22 +196,22 @@ async def test_a_wrong_state_is_wrong_after_a_restart_too(tmp_path):
 async def test_a_state_that_may_be_wrong_is_given_to_nobody(patient):
     """A majority could soon have it. One that others will confirm in a moment has to wait for them."""
     sent = []
-    patient.send_state = lambda peer, part: sent.append((peer, part.size > 0))
+    patient.mesh.send = lambda peer, part: type(part) is StatePart and sent.append((peer, part.size > 0))
     await patient.checkpointer.save()
     serving = asyncio.create_task(patient.checkpointer.serve())
     patient.hear(node3="x" * 16)
     await eventually(lambda: patient.digests.is_suspect)
-    patient.checkpointer.on_asked(2, 0, 0)
+    patient.mesh.receive(2, StateRequest(0, 0))
     await eventually(lambda: sent == [(2, False)])
     patient.digests._told.clear()
     await eventually(lambda: not patient.digests.is_suspect)
-    patient.checkpointer.on_asked(2, 0, 0)
+    patient.mesh.receive(2, StateRequest(0, 0))
     await eventually(lambda: patient.checkpointer._asked.empty())
     await asyncio.sleep(0)
     assert len(sent) == 1, "node 3 has not confirmed it"
     patient.hear(node3="")
     await eventually(lambda: patient.digests.confirmed_slot)
-    patient.checkpointer.on_asked(2, 0, 0)
+    patient.mesh.receive(2, StateRequest(0, 0))
     await eventually(lambda: sent == [(2, False), (2, True)])
     serving.cancel()
 
@@ -246,10 +233,10 @@ async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(t
         second, sent = Patient(tmp_path, journal), []
         await second.checkpoints.look()
         second.digests.is_suspect = knows_of_it
-        second.send_state = lambda peer, part: sent.append((part.slot, part.offset))
+        second.mesh.send = lambda peer, part: type(part) is StatePart and sent.append((part.slot, part.offset))
         serving = asyncio.create_task(second.checkpointer.serve())
         for slot, offset in ((0, 0), (right_slot, 10), (right_slot + 1, 10)):
-            second.checkpointer.on_asked(3, slot, offset)
+            second.mesh.receive(3, StateRequest(slot, offset))
         await eventually(lambda: len(sent) == 3)
         serving.cancel()
     assert sent == [(right_slot, 0), (right_slot, 10), (right_slot, 0)]
@@ -278,10 +265,10 @@ async def test_a_peer_in_need_gets_a_checkpoint_written(patient, monkeypatch):
     """Also in a young cluster, whose journals still have everything."""
     monkeypatch.setattr("paxoskv.node.state.checkpointer.LOOK_S", 0.001)
     running = asyncio.create_task(patient.checkpointer.run())
-    patient.divergence.hear(2, {}, 1_000)
+    patient.mesh.receive(2, StateDigests((), 1_000))
     await asyncio.sleep(0.02)
     assert not patient.checkpoints.heads, "that slot is not there yet"
-    patient.divergence.hear(2, {}, 1)
+    patient.mesh.receive(2, StateDigests((), 1))
     await eventually(lambda: patient.checkpoints.heads)
     running.cancel()
 
@@ -310,16 +297,15 @@ async def test_votes_go_up_to_what_was_confirmed_and_all_of_them_when_nobody_spe
     )
     engine = SimpleNamespace(
         machine=machine,
-        replica=SimpleNamespace(promised=1, log=SimpleNamespace(chosen_ballot=1)),
+        replica=SimpleNamespace(node=1, members=[1, 2, 3], promised=1, log=SimpleNamespace(chosen_ballot=1)),
         on_trim=lambda slot: None,
     )
     folder = SimpleNamespace(space=space)
     checkpoints = SimpleNamespace(save=save, safe_slot=40, heads=[], saving=asyncio.Lock(), folder=folder)
     journal = SimpleNamespace(trim=trim, compacted_slot=0, value_bytes=0, notes={})
-    digests = Digests(1, lambda: [1, 2, 3], machine, lambda: 0.0)
-    digests.hear(2, {20: "a"})
-    digests.judge()
-    checkpointer = Checkpointer(checkpoints, journal, engine, engine, lambda: 0.0, 0.0, digests)
+    checkpointer = Checkpointer(configured(scrub_s=0), engine, FakeMesh(), journal, checkpoints, lambda: 0.0)
+    checkpointer.digests.hear(2, {20: "a"})
+    checkpointer.digests.judge()
     for _ in range(4):
         await checkpointer.save()
     assert trimmed == [20, 20, 40, 40]

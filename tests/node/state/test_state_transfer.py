@@ -10,17 +10,17 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from msgspec.structs import replace
 
 from paxoskv.kv.commands import encode_batch
-from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
-from paxoskv.node.peers.peer_events import StatePart
+from paxoskv.node.peers.messages import StatePart, StateRequest
 from paxoskv.node.state import state_transfer
 from paxoskv.node.state.state_transfer import StateTransfer
 from paxoskv.storage.checkpoints import FETCHED, NEWEST, Checkpoints
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.pieces import Head
-from tests.node.lab import OPEN, Lab
+from tests.node.lab import OPEN, FakeMesh, Lab, configured
 from tests.node.state.test_checkpointer import HIGH, directory, state_at
 from tests.storage.journals import opened
 from tests.support import eventually
@@ -28,10 +28,11 @@ from tests.support import eventually
 PART_BYTES = 50
 
 
-class Peer:
+class Peer(FakeMesh):
     """Node 2, and the mesh between: answers what it is asked. spoil: changes the parts that arrive, or adds some."""
 
     def __init__(self, directory: Path) -> None:
+        super().__init__(1, (1, 2))
         self.checkpoints = Checkpoints(Folder(directory))
         self.spoil: Callable[[StatePart], list[StatePart]] = lambda part: [part]
         self.transfer: StateTransfer
@@ -41,14 +42,13 @@ class Peer:
     async def save(self, slot: int) -> None:
         await self.checkpoints.save(Head(slot, HIGH), state_at(slot))
 
-    def ask_state(self, peer: int, slot: int, offset: int) -> bool:
-        self.asked.append((slot, offset))
-        self._tasks.append(asyncio.ensure_future(self._answer(peer, slot, offset)))
-        return True
+    def send(self, to: int, request: StateRequest) -> None:
+        self.asked.append((request.slot, request.offset))
+        self._tasks.append(asyncio.ensure_future(self._answer(to, request.slot, request.offset)))
 
     async def _answer(self, peer: int, slot: int, offset: int) -> None:
         for part in self.spoil(StatePart(*await self.checkpoints.part(slot, offset, PART_BYTES))):
-            self.transfer.on_part(peer, part)
+            self.receive(peer, part)
 
 
 class Laggard:
@@ -72,8 +72,7 @@ async def transferring(peer: Peer, directory: Path) -> AsyncIterator[Laggard]:
     """A laggard that has been told that node 2 has trimmed what it needs."""
     one = Laggard(directory)
     async with opened(directory) as journal:
-        args = (peer, one.engine, journal, one.checkpoints, KvLimits(), one.on_taken)
-        peer.transfer = StateTransfer(*args)
+        peer.transfer = StateTransfer(configured(), one.engine, peer, journal, one.checkpoints, one.on_taken)
         task = asyncio.ensure_future(peer.transfer.run())
         peer.transfer.on_behind(2)
         try:
@@ -107,8 +106,8 @@ async def test_repeated_parts_and_those_of_others_change_nothing(peer: Peer, tmp
     await peer.save(30)
 
     def noisy(part: StatePart) -> list[StatePart]:
-        peer.transfer.on_part(3, part._replace(data=b"of node 3, which was not asked"))
-        first = part._replace(offset=0, data=b"x" * PART_BYTES)
+        peer.receive(3, replace(part, data=b"of node 3, which was not asked"))
+        first = replace(part, offset=0, data=b"x" * PART_BYTES)
         return [first, part, part] if part.offset else [part, part]
 
     peer.spoil = noisy
@@ -138,7 +137,7 @@ async def test_another_state_is_fetched_from_its_start(
 async def test_a_state_that_was_damaged_on_its_way_is_not_taken_over(peer: Peer, tmp_path: Path) -> None:
     """P5: nothing of it stays, and the next one is."""
     await peer.save(30)
-    peer.spoil = lambda part: [part._replace(data=part.data[:-1] + bytes([part.data[-1] ^ 1]))]
+    peer.spoil = lambda part: [replace(part, data=part.data[:-1] + bytes([part.data[-1] ^ 1]))]
     async with transferring(peer, tmp_path / "laggard") as one:
         await eventually(lambda: peer.transfer._peer is None and bool(peer.asked))
         assert (one.slot, one.taken, one.checkpoints.heads) == (0, [], [])
@@ -158,18 +157,6 @@ async def test_a_peer_without_a_state_is_given_up(peer: Peer, tmp_path: Path) ->
 # Who is asked
 
 
-class Peers:
-    """Peers that never answer. up: those with a connection."""
-
-    def __init__(self, *up: int) -> None:
-        self.up = up
-        self.asked: list[int] = []
-
-    def ask_state(self, peer: int, slot: int, offset: int) -> bool:
-        self.asked.append(peer)
-        return peer in self.up
-
-
 async def test_a_peer_that_is_gone_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """A quorum may need this node, and another peer has the same state."""
     monkeypatch.setattr(state_transfer, "ANSWER_S", 0.01)
@@ -178,19 +165,19 @@ async def test_a_peer_that_is_gone_is_not_waited_for(monkeypatch: pytest.MonkeyP
     async def remove(name: str) -> None:
         pass
 
-    peers, folder = Peers(3), SimpleNamespace(remove=remove)
+    mesh, folder = FakeMesh(1, (1, 3)), SimpleNamespace(remove=remove)
     parts = cast(Any, SimpleNamespace(folder=folder, distrusted=None))
-    transfer = StateTransfer(peers, parts, parts, parts, parts, lambda: None)
+    transfer = StateTransfer(configured(), parts, mesh, parts, parts, lambda: None)
     running = asyncio.create_task(transfer.run())
 
     def asks(peer: int) -> bool:
         transfer.on_behind(peer)  # as every lesson says that cannot be given any more
-        return peer in peers.asked
+        return peer in dict(mesh.sent)
 
     await eventually(lambda: asks(2))
     await eventually(lambda: asks(3))
     running.cancel()
-    assert peers.asked.count(2) == 2, "a connection may come back within one wait"
+    assert [peer for peer, _ in mesh.sent].count(2) == 2, "a connection may come back within one wait"
 
 
 async def in_pieces(machine: Machine) -> AsyncIterator[bytes]:
@@ -217,7 +204,7 @@ async def test_a_wrong_state_is_replaced_and_the_log_after_the_right_one_applied
     await checkpoints.condemn("wrong")
     lab.engine.distrust("wrong")
     async with opened(path) as journal:
-        peer.transfer = StateTransfer(peer, lab.engine, journal, checkpoints, KvLimits(), lambda: taken.append(1))
+        peer.transfer = StateTransfer(configured(), lab.engine, peer, journal, checkpoints, lambda: taken.append(1))
         running = asyncio.create_task(peer.transfer.run())
         peer.transfer.on_behind(2)
         await eventually(lambda: lab.engine.distrusted is None)
@@ -240,7 +227,7 @@ async def test_a_state_from_before_the_journal_or_the_difference_cannot_replace_
     engine = Lab(3).engine
     engine.distrust("wrong")
     async with opened(tmp_path / "laggard") as journal:
-        peer.transfer = StateTransfer(peer, engine, journal, checkpoints, KvLimits(), lambda: None)
+        peer.transfer = StateTransfer(configured(), engine, peer, journal, checkpoints, lambda: None)
         running = asyncio.create_task(peer.transfer.run())
         peer.transfer.on_behind(2, needed_slot)
         await eventually(lambda: "could not copy the state" in caplog.text)

@@ -175,7 +175,9 @@ def finish_upgrade(scene: Scene, rng: Random) -> None:
     """All nodes change their behavior at the same slot, whatever happens to the leader meanwhile."""
     leader = scene.leader()
     if leader is not None and leader.process is not None and leader.server is not None:
-        leader.process.report(leader.server.upgrade.understand((protocol.UPGRADE, 1, 0), Waiter(_Careless(), 1), None))
+        leader.process.report(
+            leader.server.service.understand_upgrade((protocol.UPGRADE, 1, 0), Waiter(_Careless(), 1), None)
+        )
 
 
 class _Careless:

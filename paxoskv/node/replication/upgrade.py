@@ -13,7 +13,6 @@ In a cluster that was upgraded, no command of the previous release closes the wa
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import partial
 from typing import Any
 
 from paxoskv.kv import gate
@@ -21,26 +20,19 @@ from paxoskv.kv.commands import CLOSE_SESSION
 from paxoskv.kv.operations import EXPIRING
 from paxoskv.kv.schema import Command, Grant
 from paxoskv.net import protocol
-from paxoskv.net.checks import items, number
-from paxoskv.net.stream import Act
 from paxoskv.node.answers import Waiter
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.service import Service
 from paxoskv.paxos.ballot import Ballot
 
 
 class Upgrade:
-    """Chooses the features in the header of each batch, and answers UPGRADE."""
+    """Chooses the features in the header of each batch."""
 
-    def __init__(self, engine: Engine, handshake: Handshake, service: Service) -> None:
+    def __init__(self, engine: Engine, handshake: Handshake) -> None:
         self._engine = engine
         self._handshake = handshake
-        self._service = service
         self._asked_in: Ballot | None = None  # a request to finish ends with the leadership that has received it
-        service.proposals.who_lacks = handshake.who_lacks
-        service.proposals.add_features = self._added_to
-        service.requests.add({protocol.UPGRADE: self.understand})
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
         """Return the status fields about versions."""
@@ -54,7 +46,7 @@ class Upgrade:
         """The features of this release that the log does not require yet."""
         return gate.FEATURES - self._engine.machine.features
 
-    def _added_to(self, batch: Iterable[Command], needed: tuple[str, ...]) -> tuple[str, ...]:
+    def features_for(self, batch: Iterable[Command], needed: tuple[str, ...]) -> tuple[str, ...]:
         """Return the features for the header of a batch, whose commands need those in `needed`."""
         if not self._missing or not self._is_due(batch, needed):
             return needed
@@ -70,13 +62,11 @@ class Upgrade:
         has_grant = any(command.op > CLOSE_SESSION and isinstance(command, Grant) for command in batch)
         return has_grant or EXPIRING in needed or machine.has_time_limits
 
-    def understand(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act:
-        """Return the action for an UPGRADE request. Raises: ProtocolError."""
-        finish = partial(self._finish, bool(number(items(request, 3)[2])))
-        return partial(self._service.reads.read, protocol.LINEARIZABLE, 0, finish, waiter)
+    def finish(self, is_rehearsal: bool, waiter: Waiter) -> bool:
+        """Put the missing features into the next batch, and return whether one is due for that.
 
-    def _finish(self, is_rehearsal: bool, waiter: Waiter) -> None:
-        """Put the missing features into the next batch. The client asks again until the log has them."""
+        The client asks again until the log has them.
+        """
         is_finished = not self._missing
         if not is_finished and not self._engine.leads:
             waiter.unavailable("this node does not lead, and only the leader finishes an upgrade")
@@ -86,7 +76,8 @@ class Upgrade:
             waiter.sink.answer(waiter.number, protocol.OK, int(is_finished))
             if not is_finished and not is_rehearsal:
                 self._asked_in = self._engine.ballot
-                self._service.proposals.advance()
+                return True
+        return False
 
     def _why_not(self) -> str | None:
         """Return which member prevents the end of the upgrade, or None."""

@@ -1,9 +1,12 @@
 """Followers learn of a commit before the next regular heartbeat, and only from the leader that proposed it (P14)."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from paxoskv.net import protocol
-from paxoskv.node.replication.commit_notices import QUIET_S, Commits
+from paxoskv.node.keys.commit_notices import QUIET_S, CommitNotices
+from paxoskv.node.peers.messages import Forwarded
 from tests.node.lab import Lab
 
 
@@ -18,10 +21,10 @@ def chosen(lab, leader):
 def test_a_leader_announces_the_last_commit_once_no_write_follows():
     lab = Lab(3)
     lab.elect(1)
-    commits = Commits(lab.engine, lambda: True, lab.call_later)
+    notices = CommitNotices(lab.engine, SimpleNamespace(is_idle=True), lab)
     for _ in range(2):
         slot = chosen(lab, 1)
-        commits.on_applied()
+        notices.on_applied()
     for expected in slot - 1, slot:
         lab.let_pass(QUIET_S)
         lab.settle()
@@ -32,8 +35,8 @@ def test_a_leader_announces_the_last_commit_once_no_write_follows():
 def test_the_answer_to_a_forwarded_write_commits_only_votes_of_its_ballot(peer, later_round, is_believed):
     lab = Lab(3)
     lab.elect(2)
-    commits, slot = Commits(lab.engine, lambda: True, lab.call_later), chosen(lab, 2)
+    notices, slot = CommitNotices(lab.engine, SimpleNamespace(is_idle=True), lab), chosen(lab, 2)
     for malformed in (protocol.OK,), (protocol.OK, lab.engine.ballot, (0, 0, "x")), (protocol.UNAVAILABLE, "", 0):
-        commits.on_forwarded(peer, malformed)
-    commits.on_forwarded(peer, (protocol.OK, (lab.engine.ballot.round + later_round, 2), (0, 0, slot)))
+        notices.on_forwarded(peer, Forwarded(1, malformed))
+    notices.on_forwarded(peer, Forwarded(1, (protocol.OK, (lab.engine.ballot.round + later_round, 2), (0, 0, slot))))
     assert (lab.engine.machine.applied_slot == slot) == is_believed

@@ -12,10 +12,9 @@ from paxoskv.kv import gate
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import STRICT_EXPIRY
 from paxoskv.net import protocol
-from paxoskv.node.members.upgrade import Upgrade
-from paxoskv.node.peers.handshake import FEATURES
+from paxoskv.node.features import FEATURES
 from paxoskv.storage.journal import Journal
-from tests.node.announced import Shelf
+from tests.node.announced import FakeJournal
 from tests.node.lab import Answers, Lab, do, serve
 from tests.node.peers.test_announcements import heard, hello, started
 from tests.nodes import config_in, running
@@ -84,9 +83,9 @@ async def test_a_new_cluster_needs_no_step(tmp_path, ports, limit):
 )
 async def test_an_upgrade_is_finished_only_if_all_members_are_upgraded(third, refusal):
     lab, answers = Lab(), Answers()
+    lab.mesh.handshake = await heard(started(FakeJournal(), features=FEATURES), hello(2, FEATURES), *third)
     service = serve(lab, KvLimits(), lambda *_: False)
     lab.elect()
-    Upgrade(lab.engine, await heard(started(Shelf(), features=FEATURES), hello(2, FEATURES), *third), service)
     do(service.requests.understand((protocol.UPGRADE, 1, 0), answers))
     lab.settle()
     assert answers.got[1][:2] == ((protocol.NOT_CHANGED, refusal) if refusal else (protocol.OK, 0))

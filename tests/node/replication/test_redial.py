@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from paxoskv.node.peers.redial import SILENCE_S, Redial
+from types import SimpleNamespace
+
+from paxoskv.node.replication.redial import SILENCE_S, Redial
+from tests.node.lab import configured
 
 
 class Links:
     """connected: the peers whose link is up. redialled: those that were dropped, in order."""
 
     def __init__(self) -> None:
-        self.peers = [2, 3]
+        self.links = [2, 3]
         self.connected = [2, 3]
         self.redialled: list[int] = []
 
@@ -24,7 +27,9 @@ class Watch:
         self.links = Links()
         self.heard = {2, 3}
         self.now = 50.0
-        self.redial = Redial(self.links, lambda peer, now: peer in self.heard, lambda: self.now, heartbeat_s)
+        replica = SimpleNamespace(hears=lambda peer, now: peer in self.heard)
+        engine = SimpleNamespace(replica=replica, clock=lambda: self.now)
+        self.redial = Redial(configured(heartbeat_s=heartbeat_s), engine, self.links)
         self.redial.look()
 
     def pass_time(self, seconds: float) -> None:

@@ -6,13 +6,14 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
 
+from paxoskv.node.state import health
+from paxoskv.node.state.health import Health
 from paxoskv.node.state.scrubber import Scrubber
-from paxoskv.node.status import report
-from paxoskv.node.status.report import Health
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, Vote
 from paxoskv.paxos.log import Log
 from paxoskv.paxos.messages import Heartbeat, Learn
@@ -45,9 +46,9 @@ class Patient:
         settings = Settings(1, Quorums.of((1, 2, 3)), Timing())
         self.replica = Replica(settings, slots, NO_BALLOT, Random(1), 100.0)
         self.rest = Rest()
-        self.state_error: str | None = None
+        checkpointer, divergence = SimpleNamespace(problem=None), SimpleNamespace(error=lambda: None)
         self.health = Health(
-            self.replica, cast(JournalWriter, self.rest), cast(Scrubber, self.rest), lambda: self.state_error
+            self.replica, cast(JournalWriter, self.rest), cast(Scrubber, self.rest), checkpointer, divergence
         )
 
     def status(self) -> dict[str, Any]:
@@ -95,7 +96,7 @@ def test_only_the_first_of_many_damaged_slots_are_listed() -> None:
 async def test_trouble_and_its_end_are_logged_once_each(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(report, "WATCH_S", 0.001)
+    monkeypatch.setattr(health, "WATCH_S", 0.001)
     caplog.set_level("INFO")
     patient = Patient(Log(3, {}, [4], 0, known_slot=4))
     watch = asyncio.create_task(patient.health.watch())

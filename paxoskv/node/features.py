@@ -1,0 +1,32 @@
+"""The optional features that a node announces in its hello (P35). A name is never reused.
+
+The features of commands are in `paxoskv.kv.gate`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from paxoskv.kv import gate
+from paxoskv.net.protocol import BUNDLES
+
+RESUME: Final = "resume"
+"""All members must announce this before the RESUME command enters the log, and before they are sent `Idle`."""
+USERS: Final = "users"
+"""Leaders of earlier versions create the first user only when all members have announced this."""
+MEMBERS: Final = "changing members"
+"""All members must announce this before a change of members enters the log, because they have to follow it."""
+TRANSFER: Final = "transfer"
+"""The node can be asked to hand over the leadership, or to take it over."""
+DIGESTS: Final = "digests"
+"""The node receives digests, and can be asked for a checkpoint."""
+REPLIES_APART: Final = "replies apart"
+"""The node reads checkpoints in the current form; see `paxoskv.kv.snapshot`. A peer may ask for the checkpoint on disk,
+so the older form is written until all members have announced this."""
+FULL_DISKS: Final = "full disks"
+"""The node, as a leader, can be told that a disk takes no votes."""
+VIEWS: Final = "views"
+"""The node receives the views of the others."""
+
+FEATURES = gate.FEATURES | {RESUME, USERS, MEMBERS, TRANSFER, DIGESTS, REPLIES_APART, FULL_DISKS, VIEWS, BUNDLES}
+"""All that this version supports."""

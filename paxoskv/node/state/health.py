@@ -1,0 +1,88 @@
+"""Whether a node is healthy: the problems of its disk, its journal and its state."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Any
+
+from paxoskv.node.state.checkpointer import Checkpointer
+from paxoskv.node.state.divergence import Divergence
+from paxoskv.node.state.scrubber import Scrubber
+from paxoskv.paxos.replica import Replica
+from paxoskv.storage.writer import JournalWriter
+
+WATCH_S = 1.0
+
+SLOTS_SHOWN = 64
+"""Damaged slots named in the log and in the status."""
+
+log = logging.getLogger(__name__)
+
+
+class Health:
+    """Collects the problems that the parts of a node know of. An unhealthy node may still vote and serve reads."""
+
+    def __init__(
+        self,
+        replica: Replica,
+        writer: JournalWriter,
+        scrubber: Scrubber,
+        checkpointer: Checkpointer,
+        divergence: Divergence,
+    ) -> None:
+        self._checkpointer = checkpointer
+        self._divergence = divergence
+        self._replica = replica
+        self._writer = writer
+        self._scrubber = scrubber
+
+    def error(self) -> str | None:
+        """Return what is wrong, None if nothing is."""
+        of_state = self._divergence.error() or self._checkpointer.problem
+        return of_state or self._writer.stalled or self._writer.held_back or self._damage()
+
+    async def watch(self) -> None:
+        """Log when the node becomes unhealthy and when it recovers, until cancelled."""
+        logged: str | None = None
+        while True:
+            error = self.error()
+            if error is not None and logged is None:
+                log.error("not healthy", extra={"reason": error})
+            elif error is None and logged is not None:
+                log.info("healthy again", extra={"repaired_rows": self._replica.log.mended})
+            logged = error
+            await asyncio.sleep(WATCH_S)
+
+    def gauges(self) -> dict[str, Callable[[], Any]]:
+        """Return the status fields about health.
+
+        quarantined: always false in a running node. `cluster status` sets it for a node that its peers refuse.
+        repairing: chosen values are missing here, so the state cannot advance until peers have sent them.
+        faulty_slots: the first slots whose record is damaged. repaired_rows: the rows rewritten since the start.
+        """
+        replica = self._replica
+        return {
+            "healthy": lambda: self.error() is None,
+            "error": self.error,
+            "quarantined": lambda: False,
+            "repairing": lambda: replica.log.is_repairing,
+            "faulty_slots": lambda: replica.damaged_slots[:SLOTS_SHOWN],
+            "repaired_rows": lambda: replica.log.mended + self._scrubber.mended,
+            **self._scrubber.gauges(),
+        }
+
+    def _damage(self) -> str | None:
+        log, damaged = self._replica.log, self._replica.damaged_slots
+        if log.is_repairing:
+            return (
+                f"repairing: the chosen value in slot {log.commit_slot + 1} is lost here or is being read back, "
+                f"damaged records: {len(damaged)}; waiting for a peer that knows it"
+            )
+        if damaged:
+            by_whom = "they are being rewritten"
+            if log.faulty and self._replica.leader is None:
+                by_whom = "the next leader will rewrite them; its election needs enough nodes with intact records"
+            return f"damaged records: {len(damaged)}, from slot {damaged[0]} on; {by_whom}"
+        return None

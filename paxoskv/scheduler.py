@@ -1,0 +1,121 @@
+"""The one time budget of the event loop, so that long work makes neither heartbeats nor writes late (P42).
+
+Whatever can take long runs in steps, and spends the time of each step from a `Budget`. A step that finds the budget
+used up waits for a later turn of the loop. Scans, watches and the web page each have a share of the budget.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Protocol
+
+TURN_S = 0.02
+"""The time for all such work in one turn."""
+SLICE_S = 0.004
+"""The time for scans in one turn. A write takes several turns, so it would feel a longer slice several times."""
+PAGE_SLICE_S = 0.001
+REST_S_MAX = 1.0
+"""The longest pause after a step. One that seems to take longer was interrupted, as by a suspended machine."""
+_CARRIED_SHARE = 0.1
+"""Less than this part of a budget is carried into the next turn, which saves a callback in most turns."""
+
+
+class Timer(Protocol):
+    """A scheduled call, such as asyncio's TimerHandle."""
+
+    def cancel(self) -> None:
+        """Cancel the call."""
+
+
+class Loop(Protocol):
+    """The part of the event loop that a node uses, so that a test can replace it."""
+
+    def call_soon(self, function: Callable[[], None], /) -> object:
+        """Run a function at the end of this turn."""
+
+    def call_later(self, delay_s: float, function: Callable[[], None], /) -> Timer:
+        """Run a function after some seconds."""
+
+
+class Budget:
+    """The time that is left in this turn, and the work that waits for a later one.
+
+    turn_s: the time in each turn. rest: the pause after a step, as a multiple of its time.
+    whole: the budget of which this one is a share. What is spent here is spent there too.
+    """
+
+    def __init__(
+        self, loop: Loop, clock: Callable[[], float], turn_s: float, rest: float = 0, whole: Budget | None = None
+    ) -> None:
+        self.loop = loop
+        self.clock = clock  # monotonic seconds
+        self.has_time = True
+        self._turn_s = turn_s
+        self._carried_s = turn_s * _CARRIED_SHARE
+        self._rest = rest
+        self._whole = whole
+        self._spent_s = self._rests_until_s = 0.0
+        self._waiting: deque[Callable[[], None]] = deque()
+        self._is_scheduled = False
+
+    def spend(self, seconds: float) -> None:
+        """Count work of this turn, measured or estimated. A negative time corrects an estimate that was too high."""
+        self._spent_s += seconds
+        self.has_time = self._spent_s < self._turn_s
+        if self._whole is not None:
+            self._whole.spend(seconds)
+            self._rests_until_s = max(self._rests_until_s, self.clock()) + min(self._rest * seconds, REST_S_MAX)
+        if self._spent_s > self._carried_s and not self._is_scheduled:
+            self._schedule()
+
+    def defer(self, step: Callable[[], None]) -> None:
+        """Call `step` when there is time, after all that was deferred before. It has to `spend` its time."""
+        self._waiting.append(step)
+        if not self._is_scheduled:
+            self._schedule()
+
+    async def reserve(self, seconds: float) -> None:
+        """Wait for a turn that has time, and spend some of it in advance."""
+        if self.has_time and (self._whole is None or self._whole.has_time):
+            self.spend(seconds)
+            return
+        granted = asyncio.Event()
+
+        def grant() -> None:
+            self.spend(seconds)
+            granted.set()
+
+        self.defer(grant)
+        await granted.wait()
+
+    def _schedule(self) -> None:
+        self._is_scheduled = True
+        if self._rest and (rest_s := self._rests_until_s - self.clock()) > 0:
+            self.loop.call_later(rest_s, self._next_turn)
+        else:
+            self.loop.call_soon(self._next_turn)
+
+    def _next_turn(self) -> None:
+        if self._whole is not None and not self._whole.has_time:
+            self._whole.defer(self._next_turn)
+            return
+        self.has_time, self._spent_s = True, 0.0
+        for _ in range(len(self._waiting)):  # what a step defers belongs to the next turn
+            self._waiting.popleft()()
+            if not self.has_time:
+                break
+        self._is_scheduled = False
+        if self._waiting or self._spent_s > self._carried_s:
+            self._schedule()
+
+
+class Scheduler(Budget):
+    """The whole budget of one event loop, and its shares."""
+
+    def __init__(self, loop: Loop, clock: Callable[[], float]) -> None:
+        super().__init__(loop, clock, TURN_S)
+        self.scans = Budget(loop, clock, SLICE_S, whole=self)
+        self.watches = Budget(loop, clock, TURN_S, rest=1, whole=self)  # half of the time is left for writes
+        self.page = Budget(loop, clock, PAGE_SLICE_S, rest=10, whole=self)  # a tenth, however many visitors it has
