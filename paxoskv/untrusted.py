@@ -18,6 +18,9 @@ DEPTH_MAX: Final = 32
 SHORT_ITEMS_MAX: Final = 256
 """Most payloads have no longer array. Nested headers of this size reserve little memory."""
 
+Fields = tuple[Any, ...]
+"""A decoded array, whose reader has to check its length and its items before it can name them."""
+
 SHOWN_CHARS_MAX = 60
 PROSE_CHARS_MAX = 1_000
 
@@ -26,7 +29,7 @@ _MALFORMED = (ValueError, msgpack.exceptions.UnpackException, RecursionError)
 _CONTROL = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160))}
 
 
-def unpack(payload: bytes, items_max: int) -> tuple[Any, ...]:
+def unpack(payload: bytes, items_max: int) -> Fields:
     """Decode the msgpack array `payload`, with all nested arrays as tuples.
 
     items_max: the limit for any array or map. The result has at most DEPTH_MAX levels, so that it can be compared,

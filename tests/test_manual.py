@@ -97,7 +97,7 @@ def test_a_page_tells_no_history(page: str) -> None:
 def test_make_run_takes_the_other_port_that_it_recommends() -> None:
     with socket.socket() as taken:
         taken.bind((HOST, 0))
-        layout = plan(ROOT / "nowhere", 1, taken.getsockname()[1] - 1, None, False, {}, False)
+        layout = plan(ROOT / "nowhere", 1, taken.getsockname()[1] - 1)
         with pytest.raises(failures.Failure, match="choose another --base-port") as refused:
             check_ports(layout, [1])
     advice = re.search(r"make run \w+=(\d+)", str(refused.value))

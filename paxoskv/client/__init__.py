@@ -22,9 +22,9 @@ Where to start reading: `client` (connecting) and `store` (the API, with `calls`
 
 - A request passes through `arguments` (validation) and `transport`, which uses `tls`. Its reply is one of `results`.
 - Transactions: `ops`, `steps`, `outcomes`, `transaction` (read-modify-write).
-- Watches: `watch`, `events`, `observing` (current state plus changes).
+- Watches: `watch` and `events`.
 - Leases: `lease`, and `caller` (the calling thread or task).
-- Built on the API: `typed` with `codecs` (Python values), `recipes` with `recipe_keys`, and `admin` (for operators).
+- Built on the API: `typed` with `codecs` (Python values), `recipes`, and `admin` (for operators).
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ from paxoskv.client.transport.keeper import LeaseKeeper, boot_s
 from paxoskv.client.transport.login import PLAIN, Security, to_login
 from paxoskv.client.transport.navigator import Navigator
 from paxoskv.client.transport.session import Writer
-from paxoskv.client.transport.wire import WatchKeepalive, Wire
+from paxoskv.client.transport.state import ClientState, WatchKeepalive
 from paxoskv.environment.access import VARIABLES, Access
 from paxoskv.environment.defaults import ENDPOINTS_VARIABLE, completed
 from paxoskv.errors import BadRequest
@@ -171,7 +171,7 @@ class LoopParts:
         self.channel.leave(reason)
 
 
-async def _until_dropped(works: LoopParts) -> AsyncGenerator[None, None]:
+async def _until_dropped(parts: LoopParts) -> AsyncGenerator[None, None]:
     """Yield once, and close the client when this generator is closed.
 
     Python closes the generator when it is garbage-collected, and asyncio does when the loop ends. A client therefore
@@ -180,7 +180,7 @@ async def _until_dropped(works: LoopParts) -> AsyncGenerator[None, None]:
     try:
         yield
     finally:
-        await works.close()
+        await parts.close()
 
 
 class Client(Store):
@@ -200,40 +200,40 @@ class Client(Store):
         *,
         wait: bool = True,
     ) -> None:
-        super().__init__(Wire(), b"", timeout_s)
+        super().__init__(ClientState(), b"", timeout_s)
         self._endpoints = parse_endpoints(endpoints)
         self._max_in_flight = max_in_flight
         self._waits = wait
-        self._wire.security = entrance
-        self._works: LoopParts | None = None
+        self._state.security = entrance
+        self._parts: LoopParts | None = None
 
     async def __aenter__(self) -> Self:
-        wire = self._wire
-        if wire.loop is not None:
+        state = self._state
+        if state.loop is not None:
             raise RuntimeError("a client can only be entered once: call connect again")
-        wire.enter(asyncio.get_running_loop())
+        state.enter(asyncio.get_running_loop())
         expect_buffers(_LARGE_ANSWER_BYTES)
-        self._works = works = LoopParts(self._endpoints, self._timeout_s, self._max_in_flight, wire.security)
-        wire.channel, wire.writer, wire.keepalive = works.channel, works.writer, works.keepalive
-        wire.keeper, wire.cleanups = works.keeper, works.cleanups
-        await works.enter(self._waits)
-        wire.life = _until_dropped(works)
-        works.keeper.client = weakref.ref(wire.life)
-        await anext(wire.life)
+        self._parts = parts = LoopParts(self._endpoints, self._timeout_s, self._max_in_flight, state.security)
+        state.channel, state.writer, state.keepalive = parts.channel, parts.writer, parts.keepalive
+        state.keeper, state.cleanups = parts.keeper, parts.cleanups
+        await parts.enter(self._waits)
+        state.life = _until_dropped(parts)
+        parts.keeper.client = weakref.ref(state.life)
+        await anext(state.life)
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        wire = self._wire
-        if self._works is None:
+        state = self._state
+        if self._parts is None:
             return
-        wire.now_s()  # refuses another event loop
+        state.now_s()  # refuses another event loop
         try:
-            await self._works.close()
+            await self._parts.close()
         finally:
-            if wire.life is not None:
-                await wire.life.aclose()  # which has nothing left to do
+            if state.life is not None:
+                await state.life.aclose()  # which has nothing left to do
 
     async def open(self) -> Self:
         """Connect and return the client. Use this where a `with` block is inconvenient.
@@ -266,14 +266,14 @@ class Client(Store):
 
         from paxoskv.client.admin.backup import Source, fetch  # few programs need it, and SQLite with it
 
-        self._wire.now_s()  # refuses another event loop, and a client that was not entered
-        works, mode = self._works, read_mode(consistency)[0]
-        assert works is not None, "a client that was entered has its works"
+        self._state.now_s()  # refuses another event loop, and a client that was not entered
+        parts, mode = self._parts, read_mode(consistency)[0]
+        assert parts is not None, "a client that was entered has its parts"
         if mode == protocol.LEASE_READ:
             raise BadRequest("the consistency of a backup must be linearizable or stale")
-        if not works.cluster:  # no node has answered yet, and the first that does decides the cluster
+        if not parts.cluster:  # no node has answered yet, and the first that does decides the cluster
             await self.status()
-        source = Source(self._endpoints, works.leader_endpoint, works.cluster, self._timeout_s, self._wire.security)
+        source = Source(self._endpoints, parts.leader_endpoint, parts.cluster, self._timeout_s, self._state.security)
         return await fetch(source, mode, Path(path), overwrite, progress or (lambda come, size: None))
 
     async def close(self) -> None:

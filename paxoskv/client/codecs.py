@@ -42,7 +42,7 @@ class _NotJson(InvalidValue, json.JSONDecodeError):
 class _NotUnicode(InvalidValue, UnicodeDecodeError):
     """Programs catch either base."""
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         """Unpickle with the constructor, which alone sets the fields of the message."""
         return type(self), (self.encoding, self.object, self.start, self.end, self.reason), self.__dict__
 

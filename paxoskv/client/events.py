@@ -15,6 +15,7 @@ from paxoskv.errors import PaxoskvError
 from paxoskv.kv.records import has_expired
 from paxoskv.net.checks import blob, items, number
 from paxoskv.net.protocol import ProtocolError
+from paxoskv.untrusted import Fields
 
 EVENT_BYTES = 512
 """The approximate memory that an event takes in addition to its key and values."""
@@ -69,8 +70,8 @@ class Batch(NamedTuple):
 
     def after(self, event: Event) -> Batch:
         """Return the events after `event`, or all of them if it is not in this batch."""
-        told = [at for at, one in enumerate(self.events, start=1) if one[:3] == event[:3]]
-        return Batch(self.revision, self.events[told[-1] :]) if told else self
+        seen = [at for at, one in enumerate(self.events, start=1) if one[:3] == event[:3]]
+        return Batch(self.revision, self.events[seen[-1] :]) if seen else self
 
 
 class WatchResponse(NamedTuple):
@@ -111,22 +112,24 @@ _new_entry: Callable[[Iterable[Any]], Entry] = partial(tuple.__new__, Entry)
 """These bypass the constructors, whose argument handling is half the cost of receiving an event."""
 
 
-def addressees(answer: tuple[Any, ...]) -> tuple[int, ...]:
+def addressees(answer: Fields) -> tuple[int, ...]:
     """Return the watches named in `[0, EVENTS, last, changes, [watch, ...]]`. Raises: ProtocolError."""
     if len(answer) < 5:
         raise ProtocolError("an event message must have a revision, the changes and their watches")
-    return tuple([number(watch) for watch in items(answer[4])])
+    _, _, _, _, watches = answer[:5]
+    return tuple([number(watch) for watch in items(watches)])
 
 
-def told(answer: tuple[Any, ...], cut: int) -> WatchResponse:
+def decode(answer: Fields, cut: int) -> WatchResponse:
     """Check and decode the `changes` of such a message: `[[revision, [[key, record, previous], ...]], ...]`.
 
     cut: the length of the view's prefix, which is removed from each key. Raises: ProtocolError.
     """
-    last, before = number(answer[2]), 0
+    _, _, last, changes = answer[:4]
+    last, before = number(last), 0
     batches: list[Batch] = []
     part: Batch | None = None
-    for raw in items(answer[3]):
+    for raw in items(changes):
         revision, events = items(raw, 2)
         if number(revision) <= before or part is not None:
             raise ProtocolError(f"a watch received revision {revision} out of order, after {before} (P29)")
@@ -145,9 +148,9 @@ def _size_bytes(batch: Batch) -> int:
     for _, key, entry, previous, _ in batch.events:
         size_bytes += len(key)
         if entry is not None:
-            size_bytes += len(entry[1])
+            size_bytes += len(entry.value)
         if previous is not None:
-            size_bytes += len(previous[1])
+            size_bytes += len(previous.value)
     return size_bytes
 
 
@@ -248,18 +251,18 @@ class WatchStream:
         """Whether the buffer is empty enough for the watch to resume."""
         return self._held_bytes <= HELD_BYTES_MAX // 2
 
-    def take(self, told: WatchResponse) -> None:
+    def take(self, response: WatchResponse) -> None:
         """Add a node's response. Raises: ProtocolError if it is out of order."""
         next_revision = self.next_revision
-        if 0 < told.first < next_revision:
-            raise ProtocolError(f"a watch received revision {told.first} but expected {next_revision} (P29)")
+        if 0 < response.first < next_revision:
+            raise ProtocolError(f"a watch received revision {response.first} but expected {next_revision} (P29)")
         if self._part is not None:
-            told = told.after(self._part)
-        self._part = told.part
-        self._batches.extend(told.batches)
-        self._sizes_bytes.extend(told.sizes_bytes)
-        self._held_bytes += sum(told.sizes_bytes)
-        self._next_revision = max(next_revision, told.last + 1)
+            response = response.after(self._part)
+        self._part = response.part
+        self._batches.extend(response.batches)
+        self._sizes_bytes.extend(response.sizes_bytes)
+        self._held_bytes += sum(response.sizes_bytes)
+        self._next_revision = max(next_revision, response.last + 1)
         self.news.set()
 
     def follow(self, progress: SharedProgress) -> None:

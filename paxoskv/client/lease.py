@@ -11,7 +11,7 @@ from paxoskv.client.arguments import to_patience_s
 from paxoskv.client.caller import BLOCKED
 from paxoskv.client.results import LeaseNumber
 from paxoskv.client.transport.keeper import KeptLease, LeaseOwner
-from paxoskv.client.transport.wire import Wire
+from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import LeaseLost, LeaseNotFound
 
 GIVE_UP_S = 1.0
@@ -30,12 +30,12 @@ class Lease:
 
     def __init__(
         self,
-        wire: Wire,
+        wire: ClientState,
         begin: Callable[[], Awaitable[tuple[int, float]]],
         renew: Callable[[int], Awaitable[float]],
         timeout_s: float,
     ) -> None:
-        self._wire = wire
+        self._state = wire
         self._begin = begin
         self._renew = renew
         self._timeout_s = timeout_s
@@ -51,8 +51,8 @@ class Lease:
     async def __aenter__(self) -> Self:
         if self._kept is not None:
             raise RuntimeError("a lease can only be entered once: create a new one")
-        self._wire.now_s()
-        keeper = self._wire.keeper
+        self._state.now_s()
+        keeper = self._state.keeper
         if keeper.is_closed:
             raise RuntimeError("the client was closed")
         sent_s = keeper.clock()
@@ -78,10 +78,10 @@ class Lease:
         wait than the client's own timeout.
         """
         kept, patience_s = self._entered(), to_patience_s(timeout_s)
-        self._wire.now_s()  # refuses another event loop
+        self._state.now_s()  # refuses another event loop
         was_lost = kept.is_lost
         self._let_go(kept)
-        keeper = self._wire.keeper
+        keeper = self._state.keeper
         try:
             if keeper.is_closed:  # closing has revoked it
                 return not was_lost
@@ -143,7 +143,7 @@ class Lease:
 
     def _let_go(self, kept: KeptLease) -> None:
         self._was_given_up = True
-        self._wire.keeper.drop(kept)
+        self._state.keeper.drop(kept)
 
     def _waits_s(self, patience_s: float | None, was_lost: bool) -> float:
         """Return the longest time to wait for the revocation."""
@@ -160,5 +160,5 @@ class Lease:
     def _entered(self) -> KeptLease:
         if self._kept is None:
             raise RuntimeError("the lease is not entered: use `async with kv.lease(...) as lease`")
-        self._wire.refuse_fork()
+        self._state.refuse_fork()
         return self._kept

@@ -49,7 +49,8 @@ Place = tuple[int, int, Ballot]
 def carried_out(operation: Operation, raw: Any, scope: bytes, place: Place) -> TxnResult:
     """Decode `[succeeded, [result, ...]]`, and remove `scope` from its keys. Raises: ProtocolError."""
     succeeded, results = items(raw, 2)
-    branch = operation[2 if number(succeeded) else 3]
+    _, _, then, otherwise = operation
+    branch = then if number(succeeded) else otherwise
     decoded = []
     for at, result in enumerate(items(results, len(branch))):
         is_plain_put = result is None and branch[at][0] == operations.PUT
@@ -58,26 +59,21 @@ def carried_out(operation: Operation, raw: Any, scope: bytes, place: Place) -> T
 
 
 def _result(operation: Operation, raw: Any, scope: bytes, place: Place) -> Any:
-    op = operation[0]
-    answers.result_of(op, raw)
-    match op:
-        case operations.PUT_WITH:
-            return Written(bool(raw[0]), _entry(operation, raw[1]))
-        case operations.GET:
-            return _entry(operation, raw)
-        case operations.DELETE:
-            return bool(raw)
-        case operations.DELETE_RANGE:
-            return Deleted(raw[0], bool(raw[1]), answers.entries(raw[2], scope))
-        case operations.RANGE:
-            return Page(raw[0], bool(raw[1]), answers.entries(raw[2], scope))
-        case operations.RANGE_WITH:
-            return SortedResult(answers.entries(raw[2], scope), raw[0], bool(raw[1]), *place)
-        case operations.TXN:
+    op, key, *_ = operation
+    match op, answers.result_of(op, raw):
+        case operations.PUT_WITH, (written, previous, *_):
+            return Written(bool(written), previous and Entry(key, *previous[:5]))
+        case operations.GET, record:
+            return record and Entry(key, *record[:5])
+        case operations.DELETE, deleted:
+            return bool(deleted)
+        case operations.DELETE_RANGE, (deleted, more, found, *_):
+            return Deleted(deleted, bool(more), answers.entries(found, scope))
+        case operations.RANGE, (keys, more, found, *_):
+            return Page(keys, bool(more), answers.entries(found, scope))
+        case operations.RANGE_WITH, (total, more, found, *_):
+            return SortedResult(answers.entries(found, scope), total, bool(more), *place)
+        case operations.TXN, _:
             return carried_out(operation, raw, scope, place)
         case _:
             return raw
-
-
-def _entry(operation: Operation, record: Any) -> Entry | None:
-    return None if record is None else Entry(operation[1], *record[:5])

@@ -8,18 +8,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from paxoskv.client import ops
 from paxoskv.client.arguments import to_key
 from paxoskv.client.calls.base import LeaseLike, Text
+from paxoskv.client.calls.keys import KeyCalls
 from paxoskv.client.results import Entry
 from paxoskv.client.steps import Operation
 from paxoskv.client.transport.request import backoff_s
 from paxoskv.errors import Compacted
-
-if TYPE_CHECKING:
-    from paxoskv.client.store import Store
 
 T = TypeVar("T")
 
@@ -33,7 +31,7 @@ class Transaction:
     It sees one revision of the store, plus its own writes. Other clients see all of these writes or none.
     """
 
-    def __init__(self, kv: Store) -> None:
+    def __init__(self, kv: KeyCalls) -> None:
         self._is_overtaken = False  # the revision was compacted, so the work must start again
         self._kv = kv
         self._revision: int | None = None
@@ -62,7 +60,7 @@ class Transaction:
     ) -> None:
         """Set `key` to `value` when the transaction commits. The arguments are those of the client's `put`."""
         operation = ops.put(key, value, lease=lease, keep_lease=keep_lease, ttl_s=ttl_s)
-        name, content = operation[1:3]
+        _, name, content, *_ = operation
         self._operations[name], self._written[name] = operation, content
 
     def delete(self, key: Text) -> None:
@@ -93,7 +91,7 @@ class Transaction:
         return (await self._kv.txn(compare=unchanged, then=[*self._operations.values()])).succeeded
 
 
-async def transacted(kv: Store, work: Callable[[Transaction], Awaitable[T]]) -> T:
+async def transacted(kv: KeyCalls, work: Callable[[Transaction], Awaitable[T]]) -> T:
     """Run `work` until it commits without a conflict. See `Store.transact`."""
     attempts = 0
     while True:

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import re
+from abc import abstractmethod
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from types import TracebackType
-from typing import TYPE_CHECKING, Generic, NamedTuple, Self, TypeVar
+from typing import Generic, NamedTuple, Self, TypeVar
 
 from paxoskv.client.arguments import to_bytes, to_patience_s
 from paxoskv.client.calls.base import Consistency, LeaseLike, Text
 from paxoskv.client.calls.ranges import RangeCalls
+from paxoskv.client.calls.watches import WatchCalls
 from paxoskv.client.codecs import JSON as JSON, Codec as Codec
 from paxoskv.client.events import Event
-from paxoskv.client.recipe_keys import is_recipe_key
 from paxoskv.client.results import CasResult, DeleteResult, Entry, PutResult
 from paxoskv.client.watch import Watch
 from paxoskv.errors import InvalidValue
@@ -21,10 +23,11 @@ from paxoskv.kv.lines import etcd_lock_name
 from paxoskv.kv.operations import Compare
 from paxoskv.untrusted import shown
 
-if TYPE_CHECKING:
-    from paxoskv.client.store import Store
-
 T = TypeVar("T")
+
+_KINDS = ("barrier", "election", "job", "job.done", "lock", "partitioner", "queue", "rate", "rwlock", "semaphore")
+_RECIPE_DIRECTORY = re.compile(rb"/\.(?:%b)/" % b"|".join(re.escape(kind.encode()) for kind in _KINDS))
+"""`NAME/.KIND/`. The layout is fixed, because all releases share these keys."""
 
 
 class TypedEntry(NamedTuple, Generic[T]):
@@ -48,10 +51,23 @@ class TypedEvent(NamedTuple, Generic[T]):
         return self.event.revision
 
 
+class View(WatchCalls):
+    """What a typed view needs of a `Store`."""
+
+    @abstractmethod
+    def scoped(self, prefix: Text) -> View: ...
+
+    @abstractmethod
+    def with_timeout(self, timeout_s: float) -> View: ...
+
+    @abstractmethod
+    def guarded(self, *guards: Compare) -> View: ...
+
+
 class TypedStore(Generic[T]):
     """A view created by `typed`. Use the store itself for other calls. Decoding may raise InvalidValue."""
 
-    def __init__(self, keys: Store, ranges: RangeCalls, codec: Codec[T]) -> None:
+    def __init__(self, keys: View, ranges: RangeCalls, codec: Codec[T]) -> None:
         self._store = keys
         self._ranges = ranges
         self._codec = codec
@@ -176,15 +192,18 @@ class TypedStore(Generic[T]):
 
     def scoped(self, prefix: Text) -> TypedStore[T]:
         """Return a view in which every key is relative to `prefix`."""
-        return self._store.scoped(prefix).typed(self._codec)
+        return self._over(self._store.scoped(prefix))
 
     def with_timeout(self, timeout_s: float) -> TypedStore[T]:
         """Return a view with a different timeout per call, including retries."""
-        return self._store.with_timeout(timeout_s).typed(self._codec)
+        return self._over(self._store.with_timeout(timeout_s))
 
     def guarded(self, *guards: Compare) -> TypedStore[T]:
         """Return a view whose writes fail with GuardFailed unless all guards are true."""
-        return self._store.guarded(*guards).typed(self._codec)
+        return self._over(self._store.guarded(*guards))
+
+    def _over(self, view: View) -> TypedStore[T]:
+        return TypedStore(view, view, self._codec)
 
     def _entry(self, entry: Entry) -> TypedEntry[T]:
         return TypedEntry(entry.key, self._decoded(entry), entry.modified)
@@ -261,9 +280,11 @@ class TypedWatch(Generic[T]):
                 return TypedEvent(event.key, None if event.entry is None else self._view._decoded(event.entry), event)
 
 
-def is_data(kv: Store, prefix: Text | None, key: bytes, entry: Entry | None) -> bool:
+def is_data(kv: View, prefix: Text | None, key: bytes, entry: Entry | None) -> bool:
     """Whether a key under `prefix` belongs to the program, and not to a recipe or a lock of etcd's clients."""
     scope = kv._prefix
     if entry is not None and not entry.value and etcd_lock_name(scope + key, entry.lease):
         return False
-    return not is_recipe_key(scope + key, scope + to_bytes("prefix", prefix or b""))
+    asked = scope + to_bytes("prefix", prefix or b"")
+    found = _RECIPE_DIRECTORY.search(scope + key)
+    return found is None or found.end() <= len(asked) + 1  # or the reader has asked for that directory by name

@@ -11,7 +11,7 @@ from typing import Self
 
 from paxoskv.client.arguments import Interval, to_patience_s
 from paxoskv.client.events import Batch, Event, WatchStream
-from paxoskv.client.transport.wire import WatchKeepalive, Wire
+from paxoskv.client.transport.state import ClientState, WatchKeepalive
 
 
 class Watch:
@@ -31,7 +31,7 @@ class Watch:
 
     def __init__(
         self,
-        wire: Wire,
+        wire: ClientState,
         interval: Interval,
         options: int,
         revision: int | None,
@@ -39,7 +39,7 @@ class Watch:
         cut: int,
         after: Event | None = None,
     ) -> None:
-        self._wire = wire
+        self._state = wire
         self._interval = interval
         self._options = options
         self._first_revision = revision if after is None else after.revision + after.is_last
@@ -52,16 +52,16 @@ class Watch:
         self._is_entered = False
         self._batch = Batch(0, ())
         self._at = 0
-        self._told = 0
+        self._revision = 0
 
     def __repr__(self) -> str:
         start, end = self._interval
-        return f"<Watch of {start!r} to {end!r}, read up to revision {self._told}>"
+        return f"<Watch of {start!r} to {end!r}, read up to revision {self._revision}>"
 
     @property
     def revision(self) -> int:
         """All changes up to this revision have been read, so a new watch can resume at the next. 0 before the start."""
-        return self._told
+        return self._revision
 
     async def __aenter__(self) -> Self:
         self._is_entered = True
@@ -112,15 +112,15 @@ class Watch:
         event = self._batch.events[self._at]
         self._at += 1
         if self._at == len(self._batch.events):
-            self._told = event.revision
+            self._revision = event.revision
         return event
 
     def close(self) -> None:
         """End the watch. It cannot be read any more, and waiting readers get a RuntimeError."""
         if self._stream is not None:
-            self._wire.now_s()  # refuses another event loop
+            self._state.now_s()  # refuses another event loop
             self._dropped.detach()
-            self._wire.keepalive.close_stream(self._stream)
+            self._state.keepalive.close_stream(self._stream)
             self._stream.news.set()
             self._stream = None
         self._is_closed = True
@@ -128,7 +128,7 @@ class Watch:
     async def _next_batch(self, progress: bool) -> Batch:
         """Return what is left of the revision being read, or the next one."""
         batch = self._pop() or await self._popped(progress)
-        self._told = batch.revision
+        self._revision = batch.revision
         return batch
 
     def _pop(self) -> Batch | None:
@@ -141,10 +141,10 @@ class Watch:
             return None
         if stream.number:
             return self._taken(stream)
-        self._wire.now_s()  # refuses another event loop, before anything is taken
+        self._state.now_s()  # refuses another event loop, before anything is taken
         batch = self._taken(stream)
         if batch is not None:
-            self._wire.keepalive.refill(stream)
+            self._state.channel.streams.refill(stream)
         return batch
 
     def _taken(self, stream: WatchStream) -> Batch | None:
@@ -164,17 +164,17 @@ class Watch:
                 return batch
             if stream.error is not None:
                 raise stream.error
-            told, self._told = self._told, max(self._told, stream.next_revision - 1)
-            if progress and self._told > told:
-                return Batch(self._told, ())
+            before, self._revision = self._revision, max(self._revision, stream.next_revision - 1)
+            if progress and self._revision > before:
+                return Batch(self._revision, ())
             stream.news.clear()
             if progress:
-                self._wire.keepalive.tell_progress(stream)
+                self._state.channel.streams.notify_of_progress(stream)
             await stream.news.wait()
 
     async def _begun(self) -> WatchStream:
         """Return the watch's stream, and start it if necessary. Raises: RuntimeError if the watch is closed."""
-        now_s = self._wire.now_s()
+        now_s = self._state.now_s()
         if self._stream is None and not self._is_closed:
             await self._begin(now_s + self._timeout_s)
         if self._stream is None:
@@ -185,12 +185,12 @@ class Watch:
         """Open the stream, unless the watch was closed or started by another task while the revision was fetched."""
         first = self._first_revision
         if first is None:
-            first = (await self._wire.keepalive.sync(deadline_s)).revision + 1
+            first = (await self._state.keepalive.sync(deadline_s)).revision + 1
         if self._stream is None and not self._is_closed:
             stream = WatchStream(self._interval, self._options, first, self._cut)
-            self._wire.keepalive.open(stream)
-            self._stream, self._told = stream, first - 1
-            self._dropped = weakref.finalize(self, _drop, asyncio.get_running_loop(), self._wire.keepalive, stream)
+            self._state.keepalive.open(stream)
+            self._stream, self._revision = stream, first - 1
+            self._dropped = weakref.finalize(self, _drop, asyncio.get_running_loop(), self._state.keepalive, stream)
             self._dropped.atexit = False
 
     def _leave(self) -> None:

@@ -77,14 +77,14 @@ class EmbeddedClient(Client):
     """A `Client` that keeps a node running while it is open. `serve` creates it."""
 
     def __init__(self, options: Options, model: Client) -> None:
-        super().__init__(DEFAULT_ADDRESS, model._timeout_s, model._max_in_flight, model._wire.security, wait=False)
+        super().__init__(DEFAULT_ADDRESS, model._timeout_s, model._max_in_flight, model._state.security, wait=False)
         self._options = options
         self._attachment: Attachment | None = None
 
     @property
     def endpoint(self) -> str:
         """The client address of this replica's node, for `connect` and `--endpoints`. Raises: RuntimeError."""
-        if self._works is None:
+        if self._parts is None:
             raise RuntimeError("the node has no address until the client is open")
         return str(self._endpoints[0])
 
@@ -100,15 +100,15 @@ class EmbeddedClient(Client):
         except BaseException:
             await _leave(attachment)
             raise
-        weakref.finalize(self._wire.life, attachment.release).atexit = False  # for a client that is never closed
+        weakref.finalize(self._state.life, attachment.release).atexit = False  # for a client that is never closed
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if self._works is None or self._attachment is None:
+        if self._parts is None or self._attachment is None:
             return
-        self._wire.now_s()  # refuses another event loop
+        self._state.now_s()  # refuses another event loop
         try:
             await super().__aexit__(kind, error, traceback)
         finally:

@@ -119,7 +119,7 @@ class Client(Store):
             SHARED.release(thread)
             raise
         self._thread = thread
-        self._aio._wire.keeper.client = weakref.ref(self)
+        self._aio._state.keeper.client = weakref.ref(self)
         self._dropped = weakref.finalize(self, SHARED.abandon, thread)
         self._dropped.atexit = False
         _OPEN.add(self)

@@ -102,7 +102,7 @@ _PARSERS: tuple[Callable[[tuple[Any, ...]], object], ...] = (
     answers.sync_answer,
     answers.lease_answer,
     answers.leases_answer,
-    lambda answer: (events.addressees(answer), events.told(answer, 1)),
+    lambda answer: (events.addressees(answer), events.decode(answer, 1)),
     answers.status_answer,
     answers.refusal,
 )

@@ -19,7 +19,7 @@ def empty_environment(tmp_path, monkeypatch):
 
 
 def login_of(kv):
-    login = kv._wire.security.login
+    login = kv._state.security.login
     return login and (login.user, *login.secrets())
 
 
@@ -32,10 +32,10 @@ async def test_the_endpoints_come_from_the_environment(node, each_client, monkey
 def test_otherwise_it_is_the_local_cluster_with_its_certificates():
     assert "127.0.0.1:7301, 127.0.0.1:7302, 127.0.0.1:7303>" in repr(sync.connect())
     os.mkdir(".paxoskv")
-    layout.found(layout.plan(Path(".paxoskv"), 2, 20000, None, tls=True))
+    layout.found(layout.plan(Path(".paxoskv"), 2, 20000, tls=True))
     kv = client.connect()
     assert "127.0.0.1:20001, 127.0.0.1:20002>" in repr(kv)
-    assert kv._wire.security.context is not None
+    assert kv._state.security.context is not None
     Path(".paxoskv/cluster.json").write_text("{")
     with pytest.raises(BadRequest, match=r"is damaged.*Pass endpoints to ignore"):
         client.connect()
@@ -63,4 +63,4 @@ def test_certificates_in_the_environment_are_checked_and_ignored_with_endpoints(
     monkeypatch.setenv("PAXOSKV_CA", "missing.pem")
     with pytest.raises(BadRequest, match=r"\.pem"):
         client.connect()
-    assert client.connect("a:1")._wire.security.context is None
+    assert client.connect("a:1")._state.security.context is None

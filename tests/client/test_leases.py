@@ -41,7 +41,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
 
 def wake(kv: client.Client) -> None:
     """Let the keeper of a client look at the clock."""
-    kv._wire.keeper._wake.set()
+    kv._state.keeper._wake.set()
 
 
 class TestByHand:
@@ -205,7 +205,7 @@ async def test_a_renewal_goes_before_all_that_waits(node: FakeNode) -> None:
         gets = [asyncio.create_task(kv.get("k")) for _ in range(10)]
         await eventually(lambda: node.held, PATIENCE_S)
         renewal = asyncio.create_task(kv.keep_alive(lease))
-        await eventually(lambda: len(kv._wire.channel._waiting) == 10, PATIENCE_S)
+        await eventually(lambda: len(kv._state.channel._waiting) == 10, PATIENCE_S)
         node.release()
         await asyncio.gather(renewal, *gets)
     names = [name for name, _ in node.payloads]

@@ -143,7 +143,7 @@ async def test_dead_navigator_fails_calls_instead_of_hanging_them(
 @pytest.mark.asyncio_client
 @pytest.mark.parametrize(
     "part",
-    ["keeper.LeaseKeeper._next_s", "keeper.LeaseKeeper._renew", "wire.WatchKeepalive._keep"],
+    ["keeper.LeaseKeeper._next_s", "keeper.LeaseKeeper._renew", "state.WatchKeepalive._keep"],
     ids=["keeper", "renewal", "keepalive"],
 )
 async def test_whatever_dies_in_the_background_ends_calls_watches_and_leases(

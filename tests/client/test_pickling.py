@@ -63,7 +63,7 @@ async def test_what_is_connected_says_that_it_cannot_be_pickled(node: FakeNode) 
 
 @in_thread
 def test_a_blocking_client_can_be_pickled_until_it_is_connected() -> None:
-    """Its views and recipes as well, which say the same afterwards: see `Wire`."""
+    """Its views and recipes as well, which say the same afterwards: see `ClientState`."""
     kv = there(sync.connect("127.0.0.1:1", timeout_s=0.01))
     with pytest.raises(errors.Unavailable):
         kv.__enter__()

@@ -9,7 +9,7 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client import events, ops
-from paxoskv.client.transport import wire
+from paxoskv.client.transport import state
 from paxoskv.errors import BadRequest, Compacted, Overloaded, Unavailable
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
@@ -462,7 +462,7 @@ async def test_a_quiet_watch_is_content_with_fresh_marks(node: FakeNode) -> None
         asked = len(node.received("sync"))
         for _ in range(10):
             node.tell(protocol.PROGRESS, 0, 0)
-            await asyncio.sleep(wire.QUIET_S / 2)
+            await asyncio.sleep(state.QUIET_S / 2)
         assert len(node.received("sync")) == asked
         assert watch.revision == 0
 
@@ -525,7 +525,7 @@ async def test_a_watch_that_is_closed_while_it_begins_leaves_nothing(node: FakeN
         async with asyncio.timeout(PATIENCE_S):
             with pytest.raises(RuntimeError, match="the watch is closed"):
                 await reading
-        assert len(kv._wire.channel.streams) == 0
+        assert len(kv._state.channel.streams) == 0
 
 
 async def test_tasks_that_begin_a_watch_together_read_the_same_one(node: FakeNode) -> None:
@@ -539,7 +539,7 @@ async def test_tasks_that_begin_a_watch_together_read_the_same_one(node: FakeNod
         await kv.put("k", "1")
         await kv.put("k", "2")
         assert {event.value for event in await asyncio.gather(*reading)} == {b"1", b"2"}
-        assert len(kv._wire.channel.streams) == 1
+        assert len(kv._state.channel.streams) == 1
         watch.close()
 
 

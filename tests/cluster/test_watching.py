@@ -122,7 +122,7 @@ async def test_a_watch_leaves_a_node_that_stands_still_or_is_cut_off(cluster: te
         await writing.put("k", "1")
         await eventually(lambda: record.revision == 1, PATIENCE_S)
         for disturb in ("pause", "partition"):
-            connection = kv._wire.channel.connection
+            connection = kv._state.channel.connection
             assert connection is not None
             fed_by = connection.node
             others = [node for node in cluster.nodes if node != fed_by]

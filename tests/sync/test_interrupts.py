@@ -98,7 +98,7 @@ def test_a_write_interrupted_before_it_left_never_leaves(node: FakeNode, fakes: 
         getting = threading.Thread(target=kv.get, args=["k"])
         getting.start()
         await_held(node, 1)
-        pressing = interrupt_when(lambda: await_true(lambda: bool(kv._aio._wire.channel._waiting)))
+        pressing = interrupt_when(lambda: await_true(lambda: bool(kv._aio._state.channel._waiting)))
         with pytest.raises(KeyboardInterrupt):
             kv.put("k", "interrupted")
         pressing.join()

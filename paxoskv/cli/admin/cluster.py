@@ -327,7 +327,7 @@ def _in_foreground(layout: Layout, started: list[Started], as_json: bool) -> int
     narrator, endpoints, directory = Narrator(as_json), layout.endpoints, str(layout.directory)
     text = f"starting {len(started)} nodes, data and logs in {directory}, clients connect to {','.join(endpoints)}"
     try:
-        narrator.tell(text, "started", endpoints=endpoints, directory=directory)
+        narrator.print(text, "started", endpoints=endpoints, directory=directory)
         return asyncio.run(follow(layout, started, narrator))
     except OutputLost:  # for example, the terminal was closed
         processes.wait_found(layout, started)

@@ -78,7 +78,9 @@ def add_command(
 
     It gets the next unused number unless you give N. Numbers are never reused.
     """
-    return _run(client, dry_run, lambda kv: _add_member(client, kv, address, 0, is_learner, patience_s, dry_run))
+    return _run(
+        client, dry_run, lambda kv: _add_member(client, kv, address, patience_s, dry_run, is_learner=is_learner)
+    )
 
 
 @member_command.command("promote", short_help="Make a learner a voter.")
@@ -87,7 +89,7 @@ def add_command(
 @client_options()
 def promote_command(client: ClientOptions, node: int, dry_run: bool) -> int:
     """Make the learner NODE a voter."""
-    return _run(client, dry_run, lambda kv: change(kv, dry_run, PROMOTE, node))
+    return _run(client, dry_run, lambda kv: change(kv, PROMOTE, node, dry_run=dry_run))
 
 
 @member_command.command("remove", short_help="Remove a node.")
@@ -96,7 +98,7 @@ def promote_command(client: ClientOptions, node: int, dry_run: bool) -> int:
 @client_options()
 def remove_command(client: ClientOptions, node: int, dry_run: bool) -> int:
     """Remove NODE permanently. It exits when the cluster no longer needs it, and you can then delete its directory."""
-    return _run(client, dry_run, lambda kv: change(kv, dry_run, REMOVE, node))
+    return _run(client, dry_run, lambda kv: change(kv, REMOVE, node, dry_run=dry_run))
 
 
 @member_command.command("replace", short_help="Replace a node with a new one.")
@@ -110,7 +112,7 @@ def replace_command(client: ClientOptions, old: int, address: tuple[int, str], p
 
     If OLD is dead or has lost its directory, the new node may use the same address.
     """
-    return _run(client, dry_run, lambda kv: _add_member(client, kv, address, old, False, patience_s, dry_run))
+    return _run(client, dry_run, lambda kv: _add_member(client, kv, address, patience_s, dry_run, old=old))
 
 
 @member_command.command("move", short_help="Change a node's peer address.")
@@ -119,7 +121,7 @@ def replace_command(client: ClientOptions, old: int, address: tuple[int, str], p
 @client_options()
 def move_command(client: ClientOptions, address: tuple[int, str], dry_run: bool) -> int:
     """Change the peer address of node N to HOST:PORT."""
-    return _run(client, dry_run, lambda kv: change(kv, dry_run, MOVE, *address))
+    return _run(client, dry_run, lambda kv: change(kv, MOVE, *address, dry_run=dry_run))
 
 
 @member_command.command("quorum", short_help="Change how many votes choose a value.")
@@ -128,7 +130,7 @@ def move_command(client: ClientOptions, address: tuple[int, str], dry_run: bool)
 @client_options()
 def quorum_command(client: ClientOptions, votes: int, dry_run: bool) -> int:
     """Set the number of votes that choose a value, or 0 for a majority. Fewer votes need a larger election quorum."""
-    return _run(client, dry_run, lambda kv: change(kv, dry_run, QUORUM, votes))
+    return _run(client, dry_run, lambda kv: change(kv, QUORUM, votes, dry_run=dry_run))
 
 
 @member_command.command("explain", short_help="Show what a node refused recently, and why.")
@@ -170,13 +172,14 @@ async def _add_member(
     client: ClientOptions,
     kv: Client,
     address: tuple[int, str],
-    old: int,
-    is_learner: bool,
     patience_s: float,
     dry_run: bool,
+    *,
+    old: int = 0,
+    is_learner: bool = False,
 ) -> Membership:
     """Add a node, and promote it when it has caught up. old: the node that it replaces, or 0."""
-    found = await members.change(kv, ADD, *address, old, dry_run)
+    found = await members.change(kv, ADD, *address, old, is_rehearsal=dry_run)
     if dry_run or is_learner:
         return found
     newcomer = found.member(found.node)

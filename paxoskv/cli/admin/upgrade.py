@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+from functools import partial
 
 import click
 
@@ -13,9 +13,10 @@ from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_result
 from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client
+from paxoskv.client.transport import answers
 from paxoskv.errors import BadRequest, OutcomeUnknown, Unavailable
+from paxoskv.kv.schema import Number
 from paxoskv.net import protocol
-from paxoskv.net.checks import items, number
 
 _POLL_S = 0.05
 
@@ -65,12 +66,11 @@ async def _finish(kv: Client, is_rehearsal: bool, timeout_s: float) -> bool:
 async def _ask(kv: Client, is_rehearsal: bool) -> bool:
     """Return whether the upgrade is finished. If it is not, the leader begins to finish it, except in a rehearsal."""
     try:
-        is_finished: bool = await kv._read(_answer, protocol.UPGRADE, int(is_rehearsal))
+        answer = await kv._read(partial(answers.checked, shape=_Upgrade), protocol.UPGRADE, int(is_rehearsal))
     except BadRequest:  # the node does not know the request
         raise Unavailable("a node runs an older version: upgrade all members first") from None
-    return is_finished
+    return bool(answer.is_finished)
 
 
-def _answer(answer: tuple[Any, ...]) -> bool:
-    """`[number, OK, finished]`."""
-    return bool(number(items(answer[:3], 3)[2]))
+class _Upgrade(answers.Answer):
+    is_finished: Number

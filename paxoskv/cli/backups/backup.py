@@ -11,7 +11,7 @@ import click
 
 from paxoskv.backup.founding import NotEmpty
 from paxoskv.backup.seal import BackupDamaged, NotABackup
-from paxoskv.cli.common.atomic_files import FileName, tell_written, written_to
+from paxoskv.cli.common.atomic_files import FileName, print_written, written_to
 from paxoskv.cli.common.failures import CORRUPT, DONE, USAGE, Failure, UsageFailure, unwritable
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_document
@@ -72,7 +72,7 @@ def backup_command(
         print_document({"file": str(path), **made._asdict()})
     else:
         keys = count_text(made.keys, "key")
-        tell_written(path, f"revision {made.revision}, {keys}, {made.size_bytes:,} bytes, from node {made.node}")
+        print_written(path, f"revision {made.revision}, {keys}, {made.size_bytes:,} bytes, from node {made.node}")
     return DONE
 
 

@@ -13,7 +13,7 @@ from paxoskv.backup.draft import Draft
 from paxoskv.backup.schema import Facts
 from paxoskv.cli.backups.backup import explained
 from paxoskv.cli.backups.inspect import check_directory, configuration_of
-from paxoskv.cli.common.atomic_files import FileName, tell_written, written_to
+from paxoskv.cli.common.atomic_files import FileName, print_written, written_to
 from paxoskv.cli.common.failures import CORRUPT, DONE, Failure
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import print_document
@@ -57,7 +57,7 @@ def recover_command(directory: Path, path: Path, as_json: bool, file: Path | Non
             *(f"damaged and skipped: {flaw}" for flaw in found.left_out),
             f"missing: {found.missing}. {_MISSING}" if found.missing else "all of this node's data was recovered",
         ]
-        tell_written(path, "\n".join(lines))
+        print_written(path, "\n".join(lines))
     return CORRUPT if found.missing else DONE
 
 

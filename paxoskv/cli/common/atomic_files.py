@@ -88,7 +88,7 @@ def written_to(path: Path, as_json: bool) -> Iterator[Path]:
         sys.stdout.flush()
 
 
-def tell_written(path: Path, text: str) -> None:
+def print_written(path: Path, text: str) -> None:
     """Print a summary of a written file. It goes to stderr if the file went to stdout."""
     is_output = path == STANDARD_STREAM
     click.echo(f"{'standard output' if is_output else path}: {text}", err=is_output)

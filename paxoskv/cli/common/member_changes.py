@@ -17,9 +17,11 @@ PATIENCE_S = 60.0
 _POLL_S = 0.2
 
 
-async def change(kv: Client, dry_run: bool, kind: int, node: int = 0, address: str = "", other: int = 0) -> Membership:
+async def change(
+    kv: Client, kind: int, node: int, address: str = "", *, other: int = 0, dry_run: bool = False
+) -> Membership:
     """Request a change, and return the members once it has taken effect."""
-    found = await members.change(kv, kind, node, address, other, dry_run)
+    found = await members.change(kv, kind, node, address, other, is_rehearsal=dry_run)
     return found if dry_run else (await members.settled(kv))._replace(node=found.node)
 
 
@@ -29,7 +31,7 @@ async def promote(kv: Client, node: int, old: int, patience_s: float) -> Members
     patience_s: how long to wait without progress. Raises: Unavailable.
     """
     await _wait_until_caught_up(kv, node, patience_s)
-    return await change(kv, False, PROMOTE, node, other=old)
+    return await change(kv, PROMOTE, node, other=old)
 
 
 async def _wait_until_caught_up(kv: Client, node: int, patience_s: float) -> None:

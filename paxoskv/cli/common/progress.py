@@ -24,7 +24,7 @@ class ProgressLine:
         """Clear the line."""
         self.show("")
 
-    def tell(self, text: str) -> None:
+    def print(self, text: str) -> None:
         """Print a permanent message, even if stderr is not a terminal."""
         self.end()
         print_message(text)

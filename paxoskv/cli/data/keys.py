@@ -161,9 +161,10 @@ async def _first(kv: Client, names: Sequence[bytes], options: Mapping[str, Any])
     """Return the first key that exists and its result, or the first key if none exists."""
     results = []
     for name in names:
-        results.append((name, await kv.get(name, **options)))
-        if results[-1][1].entry is not None:
-            return results[-1]
+        result = await kv.get(name, **options)
+        if result.entry is not None:
+            return name, result
+        results.append((name, result))
     return results[0]
 
 

@@ -14,7 +14,7 @@ from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.local import layout as files
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import with_processes
-from paxoskv.client.admin.survey import Survey, look
+from paxoskv.client.admin.survey import Survey, ask_all
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.environment import choices
 from paxoskv.environment.access import Access, BadEnvironment
@@ -39,7 +39,7 @@ class Target(NamedTuple):
 
     def survey(self, timeout_s: float) -> Survey:
         """Query the nodes at the endpoints, and the members that are not among them."""
-        found = asyncio.run(look(self.endpoints, timeout_s, **self.access.tls()))
+        found = asyncio.run(ask_all(self.endpoints, timeout_s, **self.access.tls()))
         return found if self.layout is None else with_processes(self.layout, found)
 
 

@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, tell_written, written_to
+from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, print_written, written_to
 from paxoskv.cli.common.failures import DONE, USAGE, Failure, unwritable
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_document
@@ -69,7 +69,7 @@ def sysdump_command(client: ClientOptions, path: Path, directory: Path | None, o
     if client.as_json:
         print_document({"file": str(path), "size_bytes": len(packed), "contents": [*parts]})
     else:
-        tell_written(path, f"{len(packed):,} bytes, with {', '.join(parts)}")
+        print_written(path, f"{len(packed):,} bytes, with {', '.join(parts)}")
     return DONE
 
 

@@ -85,8 +85,8 @@ def document(survey: Survey) -> dict[str, Any]:
 def lines(survey: Survey) -> list[str]:
     """Return a sample as lines of text."""
     found = advice.problems(survey)
-    told = document(survey)
-    writes, reads = told["writes_per_s"], told["reads_per_s"]
+    rates = document(survey)
+    writes, reads = rates["writes_per_s"], rates["reads_per_s"]
     keys, revision = _most(survey, "keys"), _most(survey, "revision")
     return [
         advice.heading(survey, found),
@@ -137,7 +137,7 @@ def _draw(screen: curses.window, text: list[str]) -> None:
 
 
 def _cells(row: Row) -> list[str]:
-    return [tell(row) for _, tell in _COLUMNS]
+    return [cell(row) for _, cell in _COLUMNS]
 
 
 def _figure(row: Row, name: str) -> float | None:

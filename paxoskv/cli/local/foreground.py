@@ -26,7 +26,7 @@ class Narrator:
     def __init__(self, as_json: bool) -> None:
         self._as_json = as_json
 
-    def tell(self, text: str, event: str, **fields: Any) -> None:
+    def print(self, text: str, event: str, **fields: Any) -> None:
         """Print an event at once."""
         print_result(self._as_json, {"event": event, **fields}, text)
 
@@ -50,9 +50,9 @@ class Watcher:
         """Poll the nodes until `stop` is set or no node is left."""
         while not stop.is_set():
             self._layout = files.current(self._layout)
-            self.look(await survey.ask(self._layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **self._layout.access.tls()))
+            self.update(await survey.ask(self._layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **self._layout.access.tls()))
             if not self._children and not self._answering and not processes.running(self._layout):
-                self._narrator.tell("all nodes have exited", "empty")
+                self._narrator.print("all nodes have exited", "empty")
                 return
             try:
                 async with asyncio.timeout(LOOK_INTERVAL_S):
@@ -60,32 +60,32 @@ class Watcher:
             except TimeoutError:
                 continue
 
-    def look(self, found: Survey) -> None:
+    def update(self, found: Survey) -> None:
         """Report the changes since the previous survey."""
-        self._tell_ends()
-        self._tell_progress()
+        self._print_exits()
+        self._print_progress()
         http = {row["node"]: row.get("http") for row in found.rows if row["error"] is None}
         answering = http.keys()
         for node in sorted(answering - self._answering):
             where = f", more on {http[node]}" if http[node] else ""
-            self._narrator.tell(f"node {node} answers{where}", "answers", node=node, http=http[node])
+            self._narrator.print(f"node {node} answers{where}", "answers", node=node, http=http[node])
         for node in sorted(self._answering - answering):
-            self._narrator.tell(f"node {node} does not answer", "silent", node=node)
+            self._narrator.print(f"node {node} does not answer", "silent", node=node)
         self._answering = set(answering)
         if found.leader != self._leader:
             self._leader = found.leader
             text = "no leader is known" if found.leader is None else f"node {found.leader} leads"
-            self._narrator.tell(text, "leader", leader=found.leader)
+            self._narrator.print(text, "leader", leader=found.leader)
 
-    def _tell_progress(self) -> None:
+    def _print_progress(self) -> None:
         """Report the progress of child processes that are loading their journals."""
         for node, child in self._children.items():
             progress = child.progress()
             if progress and progress != self._progress.get(node):
                 self._progress[node] = progress
-                self._narrator.tell(f"node {node} is {progress}", "loading", node=node, progress=progress)
+                self._narrator.print(f"node {node} is {progress}", "loading", node=node, progress=progress)
 
-    def _tell_ends(self) -> None:
+    def _print_exits(self) -> None:
         """Reap our children that have ended."""
         for node, child in list(self._children.items()):
             code = child.process.exit_code
@@ -96,7 +96,7 @@ class Watcher:
             self.exit_codes[node] = code
             last = child.process.tail()[-1:] if code > 0 else []
             text = f"node {node} ended: {explain_exit(code)}" + "".join(f": {line}" for line in last)
-            self._narrator.tell(text, "ended", node=node, exit_code=code, log=str(child.process.log))
+            self._narrator.print(text, "ended", node=node, exit_code=code, log=str(child.process.log))
 
 
 async def follow(layout: Layout, started: Collection[Started], narrator: Narrator) -> int:
@@ -115,11 +115,11 @@ async def follow(layout: Layout, started: Collection[Started], narrator: Narrato
     for number in STOP_SIGNALS:
         loop.add_signal_handler(number, _kill_all, layout)
     layout = files.current(layout)
-    narrator.tell("stopping; interrupt again to kill the nodes", "stopping")
+    narrator.print("stopping; interrupt again to kill the nodes", "stopping")
     await asyncio.to_thread(processes.wait_found, layout, started)
     ends = await asyncio.to_thread(processes.stop_all, layout)
     for node, how in ends.items():
-        narrator.tell(f"node {node} {how}", "ended", node=node, how=how)
+        narrator.print(f"node {node} {how}", "ended", node=node, how=how)
     for item in started:
         _ = item.process.exit_code  # reaps the child
     return DONE

@@ -48,7 +48,7 @@ def add(layout: Layout, access: Access, old: int = 0) -> tuple[Layout, int]:
 def remove(layout: Layout, access: Access, node: int) -> Layout:
     """Remove a node and its files. The other arguments and the errors are those of `add`."""
     _ask(layout, access, members.known, LEADER_PATIENCE_S)
-    _ask(layout, access, lambda kv: change(kv, False, REMOVE, node))
+    _ask(layout, access, lambda kv: change(kv, REMOVE, node))
     return _retire(layout, node)
 
 

@@ -55,7 +55,9 @@ def prepare(
                 f"--phase2-quorum {phase2_quorum} of {members} nodes can never be reached: at most {members}"
             )
         port = DEFAULT_BASE_PORT if base_port is None else base_port
-        layout = files.plan(directory, members, port, phase2_quorum, lease_reads, wanted, tls)
+        layout = files.plan(
+            directory, members, port, phase2_quorum=phase2_quorum, lease_reads=lease_reads, settings=wanted, tls=tls
+        )
         kinds = (layout.client_port, layout.peer_port, layout.http_port)
         if warning := warning_of([port_of(node) for node in layout.nodes for port_of in kinds]):
             print_message(f"warning: {warning}")

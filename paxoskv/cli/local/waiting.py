@@ -56,7 +56,7 @@ async def wait_for_leader(layout: Layout, started: Collection[Started], timeout_
     def alive() -> set[int]:
         return {item.node for item in started if item.process.runs}
 
-    async def look() -> Survey | None:
+    async def check() -> Survey | None:
         nonlocal told_s
         found = await survey.ask(layout.endpoints, _ASK_TIMEOUT_S, **layout.access.tls())
         following = {row["node"] for row in found.rows if row.get("leader") == found.leader}
@@ -68,7 +68,7 @@ async def wait_for_leader(layout: Layout, started: Collection[Started], timeout_
             raise ended(next(iter(started)))
         return None
 
-    if found := await poll(look, patience.is_over, _POLL_S):
+    if found := await poll(check, patience.is_over, _POLL_S):
         return found
     raise Failure(
         UNAVAILABLE,

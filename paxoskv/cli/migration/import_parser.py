@@ -201,9 +201,10 @@ class _Reader:
         elif writer in (CONSUL, ETCD):
             self._encoded = self._encoded or (number, writer)
         if self._doubtful and self._encoded:
+            encoded_line, source = self._encoded
             raise BadLine(
                 number,
-                f"line {self._encoded[0]} is from {self._encoded[1]}, whose values are base64, but line"
+                f"line {encoded_line} is from {source}, whose values are base64, but line"
                 f" {self._doubtful} lacks its fields and may be plain text: choose with --format, and add --overwrite",
             )
         self._remarks.entries += 1

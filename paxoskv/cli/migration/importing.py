@@ -7,7 +7,7 @@ import io
 import os
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import ExitStack
 from threading import Thread
@@ -329,12 +329,12 @@ class _Import:
         Raises: BadLine, PaxoskvError.
         """
         try:
-            results: tuple[Any, ...] = (await self._kv.txn(then=[make(line) for line in lines])).results
+            results: Sequence[TxnResult] = (await self._kv.txn(then=[make(line) for line in lines])).results
         except (TooLarge, BadRequest) as error:
             if len(lines) == 1:
                 raise BadLine(lines[0].number, f"key {shown(lines[0].key)} is refused: {error}") from None
             half = len(lines) // 2
             first, second = await self._each(lines[:half], make), await self._each(lines[half:], make)
             return {is_done: first[is_done] + second[is_done] for is_done in (True, False)}
-        told = list(zip(lines, results, strict=True))
-        return {is_done: [line for line, one in told if one.succeeded is is_done] for is_done in (True, False)}
+        outcomes = list(zip(lines, results, strict=True))
+        return {is_done: [line for line, one in outcomes if one.succeeded is is_done] for is_done in (True, False)}

@@ -121,7 +121,7 @@ class Authority:
             draft.replace(file)
         except OSError as error:
             raise unwritable(file, error) from None
-        return look(file)
+        return read_certificate(file)
 
     def _certify(
         self,
@@ -146,10 +146,10 @@ class Authority:
         if names:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         _write_pair(self._directory / file, builder.sign(self._key, hashes.SHA256()), key)
-        return look(self._directory / f"{file}.pem")
+        return read_certificate(self._directory / f"{file}.pem")
 
 
-def look(file: Path) -> Certificate:
+def read_certificate(file: Path) -> Certificate:
     """Read the certificate in a file. Raises: Failure."""
     certificate = _read(file, "give the path of a PEM certificate")
     try:
@@ -165,7 +165,7 @@ def certificates_in(directory: Path) -> list[Certificate]:
     files = sorted(directory.glob("*.pem"), key=lambda file: (file.stem != AUTHORITY, file.stem))
     if not files:
         raise UsageFailure(f"there is no certificate in {directory}: create a CA with `paxoskv certs init`")
-    return [look(file) for file in files]
+    return [read_certificate(file) for file in files]
 
 
 def _valid(

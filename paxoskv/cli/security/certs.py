@@ -79,7 +79,7 @@ def init_command(name: str, days: int, directory: Path, as_json: bool) -> int:
     """Create the CA. Its certificate ca.pem is public. Keep its key ca.key on this machine."""
     authority = load_authority()
     authority.Authority.found(directory, name, days)
-    return _print([authority.look(directory / "ca.pem")], as_json)
+    return _print([authority.read_certificate(directory / "ca.pem")], as_json)
 
 
 @certs_command.command("node", short_help="Create a node certificate.")
@@ -139,7 +139,7 @@ def renew_command(names: tuple[str, ...], days: int | None, directory: Path, as_
 def show_command(files: tuple[Path, ...], directory: Path, as_json: bool) -> int:
     """Show the names and expiry of the certificates in the FILEs, or in --dir."""
     authority = load_authority()
-    return _print([authority.look(file) for file in files] or authority.certificates_in(directory), as_json)
+    return _print([authority.read_certificate(file) for file in files] or authority.certificates_in(directory), as_json)
 
 
 def _print(certificates: Iterable[Certificate], as_json: bool) -> int:

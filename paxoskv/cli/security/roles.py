@@ -19,7 +19,7 @@ from paxoskv.cli.common.options import (
 )
 from paxoskv.cli.common.output import blob_field, print_document, print_message, table
 from paxoskv.cli.common.runner import perform
-from paxoskv.cli.security.users import change, tell
+from paxoskv.cli.security.users import change, print_done
 from paxoskv.client.admin import users
 from paxoskv.kv import rights
 from paxoskv.net.protocol import prefix_end
@@ -65,10 +65,10 @@ def forbid_command(
     if not result.has_role:
         print_message(f"warning: there is no role {role!r}: `paxoskv role list` shows all")
     if not result.was_revoked:
-        return tell(client, f"{role} has no access to these keys, so nothing has changed")
+        return print_done(client, f"{role} has no access to these keys, so nothing has changed")
     if result.has_others:
-        return tell(client, f"permission revoked, but {role} has others for some of these keys: see `role list`")
-    return tell(client, f"permission revoked from {role}")
+        return print_done(client, f"permission revoked, but {role} has others for some of these keys: see `role list`")
+    return print_done(client, f"permission revoked from {role}")
 
 
 @role_command.command("allow-backup", short_help="Let a role take backups.")

@@ -41,7 +41,9 @@ def add_command(client: ClientOptions, name: str, no_password: bool) -> int:
     """Create the user NAME, or reset the password. The password is read from a prompt or PAXOSKV_NEW_PASSWORD."""
     password = None if no_password else _new_password(name)
     is_new = perform(client, lambda kv: _set(kv, name, password))
-    return tell(client, f"user {name} set: {'new, with no roles' if is_new else 'the old password no longer works'}")
+    return print_done(
+        client, f"user {name} set: {'new, with no roles' if is_new else 'the old password no longer works'}"
+    )
 
 
 @user_command.command("password", short_help="Change a password.")
@@ -140,13 +142,15 @@ def login_command(client: ClientOptions, is_over: bool) -> int:
     """
     if is_over:
         was_kept = forget(client.endpoints)
-        return tell(client, "forgotten" if was_kept else f"there is no saved login for {client.endpoints}")
+        return print_done(client, "forgotten" if was_kept else f"there is no saved login for {client.endpoints}")
     if client.access.user is None:
         raise click.UsageError("Give a user name with --user NAME.")
     password = os.environ.get(PASSWORD_VARIABLE) or _ask(f"Password of {client.access.user}")
     access = client.access._replace(token=password)
     token = perform(client._replace(access=access), _token)
-    return tell(client, f"logged in as {access.user}, saved in {remember(client.endpoints, str(access.user), token)}")
+    return print_done(
+        client, f"logged in as {access.user}, saved in {remember(client.endpoints, str(access.user), token)}"
+    )
 
 
 async def _set(kv: Client, name: str, password: str | None) -> bool:
@@ -159,7 +163,7 @@ async def _set(kv: Client, name: str, password: str | None) -> bool:
 
 
 async def _token(kv: Client) -> str:
-    login = kv._wire.security.login
+    login = kv._state.security.login
     assert login is not None, "a client that has logged in knows how"
     return login.token
 
@@ -167,10 +171,10 @@ async def _token(kv: Client) -> str:
 def change(client: ClientOptions, text: str, *actions: Action) -> int:
     """Apply changes to users or roles, and print `text`."""
     perform(client, lambda kv: users.govern(kv, *actions))
-    return tell(client, text)
+    return print_done(client, text)
 
 
-def tell(client: ClientOptions, text: str) -> int:
+def print_done(client: ClientOptions, text: str) -> int:
     """Print the result of a change."""
     print_result(client.as_json, {"done": text}, text)
     return DONE

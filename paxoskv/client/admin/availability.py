@@ -10,14 +10,15 @@ from collections.abc import Iterator, Mapping
 from pathlib import PurePath
 from typing import Any, NamedTuple
 
-from paxoskv.client.admin.survey import MISMATCH, REFUSED, VOTER, MemberView, Survey
+from paxoskv.client.admin.members import Member
+from paxoskv.client.admin.survey import MISMATCH, REFUSED, VOTER, Survey
 
 ERROR, WARNING = "error", "warning"
 
 BEHIND_SLOTS = 1_000
 """A member that is this far behind cannot stand in for a failing one, whatever the others report."""
 
-LEVEL_SLOTS = 256
+SYNCED_SLOTS = 256
 """A member that lacks at most this many slots catches up at once, so the others count on it."""
 
 Row = Mapping[str, Any]
@@ -128,7 +129,7 @@ def _absent(survey: Survey, silent: list[Row]) -> Iterator[Problem]:
     yield from _gaps(survey, {node for problem in found for node in problem.nodes})
 
 
-def _about(survey: Survey, member: MemberView, row: Row | None) -> Problem | None:
+def _about(survey: Survey, member: Member, row: Row | None) -> Problem | None:
     """Return a member's problem, or None if it has none beyond those in its own status."""
     row = row or {"node": member.node, "endpoint": member.endpoint, "role": None, "error": "it was not queried"}
     severity = WARNING if survey.serves or member.part != VOTER else ERROR
@@ -148,7 +149,7 @@ def _about(survey: Survey, member: MemberView, row: Row | None) -> Problem | Non
     return None
 
 
-def _silent(survey: Survey, row: Row, member: MemberView | None = None) -> Problem:
+def _silent(survey: Survey, row: Row, member: Member | None = None) -> Problem:
     """Return the problem of a node that does not answer."""
     severity = WARNING if survey.serves or (member is not None and member.part != VOTER) else ERROR
     what = "is in quarantine" if row.get("quarantined") else "does not answer"
@@ -156,7 +157,7 @@ def _silent(survey: Survey, row: Row, member: MemberView | None = None) -> Probl
     return Problem(severity, f"{name_of(row)} {what}", remedy, numbers(row))
 
 
-def _rest(survey: Survey, member: MemberView | None) -> str:
+def _rest(survey: Survey, member: Member | None) -> str:
     """Return in words how many other members may fail in addition to this missing one."""
     if not survey.serves:
         return ""
@@ -212,8 +213,8 @@ def _behind(survey: Survey) -> Iterator[Problem]:
     newest_slot = max((row["commit_slot"] for row in there), default=0)
     for row in there:
         member = members.get(row["node"])
-        told = 0 if member is None or member.behind is None else member.behind
-        if (missing := max(newest_slot - row["applied_slot"], told)) > BEHIND_SLOTS or told > LEVEL_SLOTS:
+        reported = 0 if member is None or member.behind is None else member.behind
+        if (missing := max(newest_slot - row["applied_slot"], reported)) > BEHIND_SLOTS or reported > SYNCED_SLOTS:
             remedy = (
                 f"It catches up by itself. If the gap grows, its disk or its link is too slow.{_rest(survey, member)}"
             )
@@ -250,11 +251,11 @@ def _nowhere(survey: Survey, lost: list[Row]) -> Iterator[Problem]:
         yield Problem(WARNING, what, f"{remedy} ({row['error']})")
 
 
-def _gaps(survey: Survey, told: set[int]) -> Iterator[Problem]:
+def _gaps(survey: Survey, reported: set[int]) -> Iterator[Problem]:
     """Yield the pairs of otherwise healthy members that cannot reach each other."""
     assert survey.witness is not None, "somebody tells who the members are"
-    unwell = told | {row["node"] for row in survey.rows if answers(row) and not row["healthy"]}
-    unwell |= {member.node for member in survey.members if (member.behind or 0) > LEVEL_SLOTS}
+    unwell = reported | {row["node"] for row in survey.rows if answers(row) and not row["healthy"]}
+    unwell |= {member.node for member in survey.members if (member.behind or 0) > SYNCED_SLOTS}
     pairs = survey.witness.get("gaps")
     apart = [pair for pair in pairs if unwell.isdisjoint(pair)] if isinstance(pairs, (tuple, list)) else []
     for one, other in apart:

@@ -10,6 +10,7 @@ from paxoskv.kv.members import FORMER, LEARNER, VOTER
 from paxoskv.net import protocol
 from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.protocol import ProtocolError
+from paxoskv.untrusted import Fields
 
 ADD, PROMOTE, REMOVE, MOVE, QUORUM = range(1, 6)
 """The kinds of changes, as in `paxoskv.node.replication.membership`."""
@@ -55,7 +56,7 @@ async def known(kv: Store) -> Membership:
 
 
 async def change(
-    kv: Store, kind: int, node: int = 0, address: str = "", other: int = 0, is_rehearsal: bool = False
+    kv: Store, kind: int, node: int = 0, address: str = "", other: int = 0, *, is_rehearsal: bool = False
 ) -> Membership:
     """Change the members, and return the new ones. With `is_rehearsal`, only return them.
 
@@ -76,7 +77,7 @@ async def settled(kv: Store) -> Membership:
         await asyncio.sleep(_POLL_S)
 
 
-def _membership(answer: tuple[Any, ...]) -> Membership:
+def _membership(answer: Fields) -> Membership:
     """`[number, OK, ballot, revision, slot, node, phase2, settled, [member, ...]]`."""
     if len(answer) < 9:
         raise ProtocolError(f"an answer about members has 9 items, not {len(answer)}")

@@ -9,8 +9,9 @@ from dataclasses import dataclass
 from functools import cached_property
 from ssl import SSLContext
 from types import NoneType
-from typing import Any, NamedTuple
+from typing import Any
 
+from paxoskv.client.admin.members import Member
 from paxoskv.client.transport.connection import NOTHING_LISTENS
 from paxoskv.client.transport.probe import node_status
 from paxoskv.errors import PaxoskvError, ProtocolMismatch
@@ -36,19 +37,6 @@ FIELDS = (
 VOTER = "voter"
 
 
-class MemberView(NamedTuple):
-    """A member as another one sees it. part: "voter" or "learner". address: for peers. endpoint: for clients, or "".
-
-    behind: the number of slots that it lacks, or None if the other member cannot reach it.
-    """
-
-    node: int
-    part: str
-    address: str
-    endpoint: str
-    behind: int | None
-
-
 @dataclass(frozen=True)
 class Survey:
     """The rows of all queried nodes, in the order of the endpoints.
@@ -62,20 +50,20 @@ class Survey:
     @cached_property
     def witness(self) -> Mapping[str, Any] | None:
         """The row of the node that is best informed about the members. That is the leader, if it answers."""
-        telling = [row for row in self.rows if _members(row)]
-        return max(telling, key=_knowledge, default=None)
+        informed = [row for row in self.rows if _members(row)]
+        return max(informed, key=_rank, default=None)
 
     @cached_property
-    def members(self) -> tuple[MemberView, ...]:
+    def members(self) -> tuple[Member, ...]:
         """All members, or none if no node reports them."""
         return () if self.witness is None else _members(self.witness)
 
     @property
-    def voters(self) -> list[MemberView]:
+    def voters(self) -> list[Member]:
         """The members that vote."""
         return [member for member in self.members if member.part == VOTER]
 
-    def reaches(self, member: MemberView) -> bool:
+    def reaches(self, member: Member) -> bool:
         """Whether the witness is in touch with a member, or is that member."""
         return member.behind is not None
 
@@ -97,8 +85,8 @@ class Survey:
             believed = voters.get(self.witness.get("leader", 0))
             is_there = believed is not None and self.reaches(believed) and believed.node not in answering
             return believed.node if believed is not None and is_there else None
-        told: set[int] = {row["leader"] for row in self.rows if row.get("leader")} - answering
-        return told.pop() if len(told) == 1 and all(row["healthy"] for row in self.rows) else None
+        reported: set[int] = {row["leader"] for row in self.rows if row.get("leader")} - answering
+        return reported.pop() if len(reported) == 1 and all(row["healthy"] for row in self.rows) else None
 
     @property
     def serves(self) -> bool:
@@ -135,8 +123,8 @@ class Survey:
     @property
     def can_downgrade(self) -> bool | None:
         """Whether the nodes can go back to the previous release. None if no node reports it."""
-        told = [row["can_downgrade"] for row in self.rows if type(row.get("can_downgrade")) is bool]
-        return all(told) if told else None
+        reported = [row["can_downgrade"] for row in self.rows if type(row.get("can_downgrade")) is bool]
+        return all(reported) if reported else None
 
     def document(self) -> dict[str, Any]:
         """Return the document that `paxoskv status` prints."""
@@ -151,20 +139,18 @@ class Survey:
         }
 
 
-def _members(row: Mapping[str, Any]) -> tuple[MemberView, ...]:
+def _members(row: Mapping[str, Any]) -> tuple[Member, ...]:
     """Return the members that a node reports. Its status may contain anything."""
-    told = row.get("members")
-    if row["role"] is None or not isinstance(told, (tuple, list)):
+    reported = row.get("members")
+    if row["role"] is None or not isinstance(reported, (tuple, list)):
         return ()
-    members = [
-        MemberView._make(one.get(name) for name in MemberView._fields) for one in told if isinstance(one, Mapping)
-    ]
+    members = [Member._make(one.get(name) for name in Member._fields) for one in reported if isinstance(one, Mapping)]
     kinds = ((int,), (str,), (str,), (str,), (int, NoneType))
     is_sound = all(type(field) in kind for member in members for field, kind in zip(member, kinds, strict=True))
     return tuple(members) if is_sound else ()
 
 
-def _knowledge(row: Mapping[str, Any]) -> tuple[Any, ...]:
+def _rank(row: Mapping[str, Any]) -> tuple[int, bool, bool, bool, tuple[int, ...]]:
     """Return the rank of a node as a witness. Newer members, being the leader and a higher ballot count."""
     ballot = tuple(row["ballot"] or ())
     return _number(row, "members_slot") or 0, row["healthy"], row["role"] == "leader", bool(row.get("leader")), ballot
@@ -174,7 +160,7 @@ def _number(row: Mapping[str, Any], name: str) -> int | None:
     return row[name] if type(row.get(name)) is int else None
 
 
-async def look(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None) -> Survey:
+async def ask_all(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None) -> Survey:
     """Query the nodes at `endpoints`, and then all members that are not among them. The arguments are those of `ask`.
 
     A silent node gets its number if the members know its endpoint, or if only one member is unaccounted for.
@@ -188,13 +174,13 @@ async def look(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | 
         nameless[0]["node"] = homeless[0]
     seen = {row["node"] for row in rows}
     left_out = [member for member in asked.members if member.node not in seen]
-    told = await asyncio.gather(*(_ask_member(member, timeout_s, ssl) for member in left_out))
+    reported = await asyncio.gather(*(_ask_member(member, timeout_s, ssl) for member in left_out))
     parts = {member.node: member.part for member in asked.members}
-    rows += [{**row, "node": member.node} for member, row in zip(left_out, told, strict=True)]
+    rows += [{**row, "node": member.node} for member, row in zip(left_out, reported, strict=True)]
     return Survey(tuple({**row, "part": parts.get(row["node"])} for row in rows))
 
 
-async def _ask_member(member: MemberView, timeout_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
+async def _ask_member(member: Member, timeout_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
     if not member.endpoint:
         return silent(None, "no contact yet, so its client address is unknown")
     return await ask_one(member.endpoint, timeout_s, ssl)
@@ -214,19 +200,19 @@ async def ask_one(endpoint: str, timeout_s: float, ssl: SSLContext | None) -> di
     clock = asyncio.get_running_loop().time
     began_s = clock()
     try:
-        told = await node_status(endpoint, timeout_s=min(timeout_s, ASK_TIMEOUT_S_MAX), ssl=ssl)
+        reported = await node_status(endpoint, timeout_s=min(timeout_s, ASK_TIMEOUT_S_MAX), ssl=ssl)
     except PaxoskvError as error:
         return silent(endpoint, str(error), _how(error))
-    return answered(endpoint, told, clock() - began_s)
+    return answered(endpoint, reported, clock() - began_s)
 
 
-def answered(endpoint: str, told: Mapping[str, Any], took_s: float = 0.0) -> dict[str, Any]:
+def answered(endpoint: str, reported: Mapping[str, Any], took_s: float = 0.0) -> dict[str, Any]:
     """Return the row for a node's status. Fields that this version does not know are passed on.
 
     took_s: the duration of the query. Half of it bounds the error of `clock_ahead_s`, the offset of the node's clock.
     """
-    row = {"healthy": True, "error": None, **_blank(endpoint), **told, "endpoint": endpoint}
-    if type(node_s := told.get("time_s")) is float:
+    row = {"healthy": True, "error": None, **_blank(endpoint), **reported, "endpoint": endpoint}
+    if type(node_s := reported.get("time_s")) is float:
         row["clock_ahead_s"] = round(node_s - (time.time() - took_s / 2), 3)
     return row
 

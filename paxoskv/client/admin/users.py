@@ -2,28 +2,44 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from paxoskv.client.calls.base import Calls
 from paxoskv.client.transport import answers
 from paxoskv.errors import PaxoskvError, PermissionDenied, Refused
 from paxoskv.kv import commands, rights
 from paxoskv.kv.rights import Action
+from paxoskv.kv.schema import Number
 from paxoskv.net import protocol
-from paxoskv.net.checks import blob, items, number, text
-from paxoskv.untrusted import shown
+from paxoskv.untrusted import Fields, shown
+
+
+class User(NamedTuple):
+    """A user. passwords: how many it has."""
+
+    name: str
+    passwords: Number
+    roles: tuple[str, ...]
+
+
+class Grant(NamedTuple):
+    """A role's access to the keys `start <= key < end`."""
+
+    start: bytes
+    end: bytes
+    access: Number
 
 
 class Known(NamedTuple):
-    """All users and roles. users: (name, number of passwords, roles). roles: name -> (start, end, access).
+    """All users and roles.
 
     takes_hard: whether all members can check the default verifier of `make_verifier`.
     copiers: the roles that may take backups.
     """
 
     is_enforced: bool
-    users: tuple[tuple[str, int, tuple[str, ...]], ...]
-    roles: dict[str, tuple[tuple[bytes, bytes, int], ...]]
+    users: tuple[User, ...]
+    roles: dict[str, tuple[Grant, ...]]
     takes_hard: bool = False
     copiers: tuple[str, ...] = ()
 
@@ -39,11 +55,12 @@ async def govern(kv: Calls, *actions: Action) -> None:
 
 async def _why_denied(kv: Calls, action: Action) -> str | None:
     """Return why even an administrator may not do this, or None if the caller is not one."""
-    if action[0] == rights.SET_PASSWORD and action[2] and action[3]:
-        return (
-            f"no role allows that, or {action[1]} already has two passwords: run `paxoskv user password {action[1]}"
-            " --drop-old` first"
-        )
+    match action:
+        case rights.SET_PASSWORD, user, verifier, keeps_old, *_ if verifier and keeps_old:
+            return (
+                f"no role allows that, or {user} already has two passwords: run `paxoskv user password {user}"
+                " --drop-old` first"
+            )
     try:
         now = await known(kv)
     except PaxoskvError:
@@ -83,7 +100,7 @@ async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> Forbidden:
     grants = (await known(kv)).roles.get(role)
     if grants is None:
         return Forbidden(has_role=False)
-    others = [grant for grant in grants if grant[:2] != (start, end)]
+    others = [grant for grant in grants if (grant.start, grant.end) != (start, end)]
     has_others = any((not end or first < end) and (not last or start < last) for first, last, _ in others)
     has_entry = len(others) < len(grants)
     if has_entry:
@@ -102,22 +119,14 @@ async def known(kv: Calls) -> Known:
     return found
 
 
-def _parse(answer: tuple[Any, ...]) -> Known:
-    """`[number, OK, ballot, revision, slot, enforced, [user, ...], [role, ...] {, takes_hard {, [copier, ...]}}]`."""
-    answers.sync_answer(answer)
-    enforced, users, roles = items(answer[5:8], 3)
-    return Known(
-        bool(number(enforced)),
-        tuple(_user(*items(user, 3)) for user in items(users)),
-        {text(name): tuple(_grant(*items(grant, 3)) for grant in items(grants)) for name, grants in items(roles)},
-        bool(answer[8:] and number(answer[8])),
-        tuple(text(role) for role in items(answer[9])) if len(answer) > 9 else (),
-    )
+class _Rights(answers.Read):
+    is_enforced: Number
+    users: tuple[User, ...]
+    roles: tuple[tuple[str, tuple[Grant, ...]], ...]
+    takes_hard: Number = 0
+    copiers: tuple[str, ...] = ()
 
 
-def _user(name: Any, passwords: Any, roles: Any) -> tuple[str, int, tuple[str, ...]]:
-    return text(name), number(passwords), tuple(text(role) for role in items(roles))
-
-
-def _grant(start: Any, end: Any, access: Any) -> tuple[bytes, bytes, int]:
-    return blob(start), blob(end), number(access)
+def _parse(answer: Fields) -> Known:
+    read = answers.checked(answer, _Rights)
+    return Known(bool(read.is_enforced), read.users, dict(read.roles), bool(read.takes_hard), read.copiers)

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Literal, Protocol
 
-from paxoskv.client.arguments import to_key, to_revision, to_seconds
+from paxoskv.client.arguments import to_int, to_key, to_revision, to_seconds
 from paxoskv.client.results import Entry, LeaseNumber
 from paxoskv.client.transport.answers import WriteAnswer, reply_to, result_of
 from paxoskv.client.transport.request import Parse
-from paxoskv.client.transport.wire import Wire
+from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import BadRequest, GuardFailed, Unavailable
 from paxoskv.kv import commands, operations, replies
 from paxoskv.kv.operations import Compare, Operation
 from paxoskv.kv.schema import OPERATIONS
 from paxoskv.net import protocol
-from paxoskv.net.checks import items
-from paxoskv.untrusted import shown
+from paxoskv.net.checks import NUMBER_MAX, items
+from paxoskv.untrusted import Fields, shown
 
 Text = str | bytes
 Consistency = Literal["linearizable", "lease", "stale"]
@@ -43,8 +43,8 @@ class Calls:
     guards: compares on full keys that must hold for a write to be applied.
     """
 
-    def __init__(self, wire: Wire, prefix: bytes, timeout_s: float, guards: tuple[Compare, ...] = ()) -> None:
-        self._wire = wire
+    def __init__(self, wire: ClientState, prefix: bytes, timeout_s: float, guards: tuple[Compare, ...] = ()) -> None:
+        self._state = wire
         self._prefix = prefix
         self._timeout_s = timeout_s
         self._guards = guards
@@ -55,9 +55,9 @@ class Calls:
 
     def _deadline_s(self) -> float:
         """Return the deadline, in loop time, of a call that starts now."""
-        return self._wire.now_s() + self._timeout_s
+        return self._state.now_s() + self._timeout_s
 
-    def _entry(self, key: bytes, fields: tuple[Any, ...] | None) -> Entry | None:
+    def _entry(self, key: bytes, fields: Fields | None) -> Entry | None:
         """Return the entry for a full key, without the prefix of this view."""
         return None if fields is None else Entry(key[len(self._prefix) :], *fields[:5])
 
@@ -65,7 +65,7 @@ class Calls:
         deadline_s = self._deadline_s()
         if self._guards:
             raise BadRequest("a guarded view cannot make this call: use the client or view that it was created from")
-        return self._wire.writer.write(deadline_s, parse, encode, args)
+        return self._state.writer.write(deadline_s, parse, encode, args)
 
     def _write_keys(self, operation: Operation, parse: Parse | None = None) -> Awaitable[WriteAnswer]:
         """Carry out an operation on keys, if all guards hold. Raises: GuardFailed."""
@@ -73,11 +73,11 @@ class Calls:
         if self._guards:
             parse = _guarded_parse(operation[0], parse)
             operation = operations.txn(self._guards, (operation,))
-        return self._wire.writer.write(deadline_s, parse, commands.write, (operation,))
+        return self._state.writer.write(deadline_s, parse, commands.write, (operation,))
 
     def _read(self, parse: Parse, kind: int, *fields: Any) -> Awaitable[Any]:
         deadline_s = self._deadline_s()
-        channel = self._wire.channel
+        channel = self._state.channel
         return channel.perform(channel.request(parse, deadline_s, False, kind, *fields))
 
 
@@ -90,6 +90,13 @@ def read_mode(consistency: str, min_revision: int | None = None) -> tuple[int, i
     if min_revision is None:
         return mode, 0
     return protocol.AT_LEAST, to_revision("least revision", min_revision)
+
+
+def to_limit(limit: int) -> int:
+    """Check and return the most items of a read. Raises: TypeError, BadRequest."""
+    if not 1 <= to_int("limit", limit) <= NUMBER_MAX:
+        raise BadRequest(f"the limit is {shown(limit)}: it must be at least 1 and less than 2**63")
+    return limit
 
 
 def explained(error: Unavailable, least: int) -> Unavailable:
@@ -138,13 +145,14 @@ def _guarded_parse(op: int, parse: Parse) -> Parse:
     The parser returns a GuardFailed, without raising it, if a guard did not hold (P27).
     """
 
-    def parse_guarded(answer: tuple[Any, ...]) -> Any:
+    def parse_guarded(answer: Fields) -> Any:
         _, (code, revision, slot, *more) = reply_to(operations.TXN)(answer)
         if code != replies.APPLIED:
             return parse((*answer[:3], (code, revision, slot, *_places_alone(op, more))))
-        if not more[0]:
+        holds, results, *_ = more
+        if not holds:
             return GuardFailed("nothing was written: the guard does not hold any more")
-        code, *rest = OPERATIONS[op].outcome(result_of(op, items(more[1], 1)[0]))
+        code, *rest = OPERATIONS[op].outcome(result_of(op, *items(results, 1)))
         return parse((*answer[:3], (code, revision, slot, *rest)))
 
     return parse_guarded

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.client.arguments import to_bytes, to_int, to_revision
-from paxoskv.client.calls.base import Calls, Consistency, Text, read_mode
+from paxoskv.client.arguments import to_bytes, to_revision
+from paxoskv.client.calls.base import Calls, Consistency, Text, read_mode, to_limit
 from paxoskv.client.results import Change, Child, HistoryResult, LsResult
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX
-from paxoskv.untrusted import shown
 
 
 class BrowsingCalls(Calls):
@@ -34,7 +33,7 @@ class BrowsingCalls(Calls):
         """
         whole, cut = self._prefix + to_bytes("prefix", prefix), len(self._prefix)
         start: bytes | None = b"" if after is None else _after(self.whole_key(after), whole)
-        mode, most = read_mode(consistency)[0], _to_limit(limit)
+        mode, most = read_mode(consistency)[0], NUMBER_MAX if limit is None else to_limit(limit)
         found: list[Child] = []
         while True:
             page: answers.LsAnswer = await self._browse(
@@ -58,7 +57,11 @@ class BrowsingCalls(Calls):
         The last one is the version that the key had where the history begins, if it existed then.
         before: only changes before this revision. limit: the maximum number of changes.
         """
-        whole, mode, most = self.whole_key(key), read_mode(consistency)[0], _to_limit(limit)
+        whole, mode, most = (
+            self.whole_key(key),
+            read_mode(consistency)[0],
+            NUMBER_MAX if limit is None else to_limit(limit),
+        )
         bound = 0 if before is None else to_revision("revision", before)
         found: list[Change] = []
         while True:
@@ -86,9 +89,3 @@ class BrowsingCalls(Calls):
 def _after(name: bytes, prefix: bytes) -> bytes:
     """Return the first key after a child of `prefix`, which may be a folder."""
     return protocol.prefix_end(name) if name.endswith(b"/") and len(name) > len(prefix) else name + b"\0"
-
-
-def _to_limit(limit: int | None) -> int:
-    if limit is not None and not 1 <= to_int("limit", limit) <= NUMBER_MAX:
-        raise BadRequest(f"the limit is {shown(limit)}: it must be at least 1 and less than 2**63")
-    return NUMBER_MAX if limit is None else limit

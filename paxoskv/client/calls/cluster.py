@@ -20,13 +20,13 @@ class ClusterCalls(Calls):
     async def sync(self) -> WriteResult:
         """Return the current revision, which includes every write that finished before this call."""
         deadline_s = self._deadline_s()
-        answer = await self._wire.keepalive.sync(deadline_s)
+        answer = await self._state.keepalive.sync(deadline_s)
         return WriteResult(answer.revision, answer.slot, answer.ballot)
 
     async def status(self, endpoint: str | None = None) -> dict[str, Any]:
         """Return the status of the node at `endpoint`, or by default of the node that this client is connected to."""
         if endpoint is not None:
-            return await node_status(endpoint, timeout_s=self._timeout_s, ssl=self._wire.security.context)
+            return await node_status(endpoint, timeout_s=self._timeout_s, ssl=self._state.security.context)
         fields: dict[str, Any] = await self._read(answers.status_answer, protocol.STATUS)
         return fields
 
@@ -40,4 +40,5 @@ class ClusterCalls(Calls):
         if not 1 <= to_int("node", node) <= NUMBER_MAX:
             raise BadRequest(f"the node is {node}: nodes count from 1")
         ballot = await self._read(answers.transfer_answer, protocol.TRANSFER, node)
-        return TransferResult(ballot[1], ballot)
+        _, leader = ballot
+        return TransferResult(leader, ballot)

@@ -1,12 +1,13 @@
-"""Calls on one key, or on a list of keys."""
+"""Calls on one key or on a list of keys, and transactions."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
+from typing import Any
 
-from paxoskv.client import ops
+from paxoskv.client import ops, outcomes
 from paxoskv.client.arguments import to_bytes, to_items, to_key, to_revision
 from paxoskv.client.calls.base import Calls, Consistency, LeaseLike, Text, attachment, explained, lease_id, read_mode
 from paxoskv.client.calls.bulk import write_all
@@ -21,15 +22,16 @@ from paxoskv.client.results import (
     GetManyResult,
     GetResult,
     PutResult,
+    TxnResult,
 )
 from paxoskv.client.steps import put_options, scoped
 from paxoskv.client.transport import answers
-from paxoskv.client.transport.answers import GetAnswer
+from paxoskv.client.transport.answers import GetAnswer, WriteAnswer
 from paxoskv.errors import BadRequest, NotANumber, NumberOverflow, TooLarge, Unavailable
 from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX, items as array
-from paxoskv.untrusted import shown
+from paxoskv.untrusted import Fields, shown
 
 _LARGE_BYTES = 64 << 10
 """A smaller expected value cannot be the reason that a request is too large."""
@@ -46,7 +48,7 @@ Items = Mapping[str, Text] | Mapping[bytes, Text] | Iterable[tuple[Text, Text]]
 
 
 class KeyCalls(Calls):
-    """Reading and writing single keys."""
+    """Reading and writing single keys, and transactions."""
 
     async def put(
         self,
@@ -72,7 +74,7 @@ class KeyCalls(Calls):
         name, content = self._prefix + to_key(key), value if type(value) is bytes else to_bytes("value", value)
         attached, expiry = (0, 0) if lease is None and ttl_s is None else attachment(lease, ttl_s)
         if not (keep_lease or if_absent or if_present or previous or self._guards or attached > NUMBER_MAX):
-            deadline_s, writer = self._wire.now_s() + self._timeout_s, self._wire.writer
+            deadline_s, writer = self._state.now_s() + self._timeout_s, self._state.writer
             parse, encode = _EXPIRING_PUT if expiry else _PLAIN_PUT
             ballot, reply = await writer.write(deadline_s, parse, encode, (name, content, attached))
             return _new(PutResult, (reply[1], reply[2], ballot, reply[0] == replies.APPLIED, None))
@@ -99,8 +101,7 @@ class KeyCalls(Calls):
 
     async def _put_with(self, name: bytes, content: bytes, attached: int, options: int) -> PutResult:
         operation = operations.put_with(name, content, attached, options)
-        ballot, reply = await self._write_keys(operation)
-        code, revision, slot, found = reply[:4]
+        ballot, (code, revision, slot, found, *_) = await self._write_keys(operation)
         return PutResult(revision, slot, ballot, code == replies.APPLIED, self._entry(name, found))
 
     async def attach(self, key: Text, lease: LeaseLike | None) -> PutResult:
@@ -108,7 +109,16 @@ class KeyCalls(Calls):
 
         The result is false if the key does not exist. Raises: LeaseNotFound, TooManyLeaseKeys.
         """
-        return await self._attach(to_key(key), 0 if lease is None else lease_id(lease))
+        name, number = self.whole_key(key), 0 if lease is None else lease_id(lease)
+        while True:  # the value is written again, unless the key has changed since it was read
+            found = await self.get(key)
+            if found.entry is None or found.entry.lease == number:
+                return PutResult(found.revision, found.slot, found.ballot, found.entry is not None, found.entry)
+            unchanged = operations.compare(operations.MODIFIED, operations.EQUAL, name, found.entry.modified)
+            put = operations.put(name, found.entry.value, number)
+            ballot, (_, revision, slot, succeeded, *_) = await self._write_keys(operations.txn([unchanged], [put]))
+            if succeeded:
+                return PutResult(revision, slot, ballot)
 
     async def put_many(self, items: Items, *, lease: LeaseLike | None = None, ttl_s: float | None = None) -> PutResult:
         """Set several keys atomically, at one revision.
@@ -121,8 +131,8 @@ class KeyCalls(Calls):
         puts = [operations.put(self.whole_key(key), to_bytes("value", value), attached) for key, value in pairs]
         if expiry:
             puts = [(operations.PUT_WITH, *put[1:], expiry) for put in puts]
-        ballot, reply = await self._write_keys(operations.txn((), puts))
-        return PutResult(reply[1], reply[2], ballot)
+        ballot, (_, revision, slot, *_) = await self._write_keys(operations.txn((), puts))
+        return PutResult(revision, slot, ballot)
 
     async def put_all(self, items: Items, *, lease: LeaseLike | None = None, ttl_s: float | None = None) -> int:
         """Set any number of keys in concurrent transactions, and return their number. This is not atomic.
@@ -137,9 +147,10 @@ class KeyCalls(Calls):
         """Remove `key`, if it exists. previous: return the old entry."""
         name = self.whole_key(key)
         if previous:
-            return await self._take(name)
-        ballot, reply = await self._write_keys(operations.delete(name))
-        _, revision, slot, deleted = reply[:4]
+            operation = operations.delete_range(name, name + b"\0", 0, operations.PREVIOUS)
+            ballot, (_, revision, slot, deleted, _, records, *_) = await self._write_keys(operation)
+            return DeleteResult(bool(deleted), revision, slot, ballot, *answers.entries(records[:1], self._prefix))
+        ballot, (_, revision, slot, deleted, *_) = await self._write_keys(operations.delete(name))
         return DeleteResult(bool(deleted), revision, slot, ballot)
 
     async def cas(
@@ -228,14 +239,17 @@ class KeyCalls(Calls):
         """
         name = to_key(key)
         if consistency == "linearizable" and revision is None and min_revision is None:
-            deadline_s, channel = self._wire.now_s() + self._timeout_s, self._wire.channel
+            deadline_s, channel = self._state.now_s() + self._timeout_s, self._state.channel
             whole = self._prefix + name
             request = channel.request(answers.get_answer, deadline_s, False, protocol.GET, protocol.LINEARIZABLE, whole)
             answer = await channel.perform(request)
         else:
             answer = await self._get_with(self._prefix + name, consistency, revision, min_revision)
-        entry = answer[3] and _new(Entry, (name,) + answer[3])
-        return _new(GetResult, (entry, answer[1], answer[2], answer[0], answer[4] if len(answer) > 4 else None))
+        if len(answer) == 4:
+            (ballot, at, slot, record), age_s = answer, None
+        else:
+            ballot, at, slot, record, age_s = answer
+        return _new(GetResult, (record and _new(Entry, (name,) + record), at, slot, ballot, age_s))  # noqa: RUF005
 
     async def _get_with(
         self, name: bytes, consistency: str, revision: int | None, min_revision: int | None
@@ -253,56 +267,58 @@ class KeyCalls(Calls):
         names = [self.whole_key(key) for key in to_items("keys", "a list of str or bytes", keys, _is_text)]
         mode, _ = read_mode(consistency)
         now: answers.SyncAnswer = await self._read(answers.sync_answer, protocol.SYNC, mode)
-        reads = [self._read_at(name, now.revision) for name in names]
-        found = zip(names, await asyncio.gather(*reads), strict=True)
-        entries = [entry for name, answer in found if (entry := self._entry(name, answer[3])) is not None]
-        return GetManyResult(Entries((entry.key, entry) for entry in entries), now.revision, now.slot, now.ballot)
+        found = await asyncio.gather(*(self._entry_at(name, now.revision) for name in names))
+        entries = Entries((entry.key, entry) for entry in found if entry is not None)
+        return GetManyResult(entries, now.revision, now.slot, now.ballot)
+
+    async def txn(
+        self,
+        *,
+        compare: Sequence[ops.Compare] = (),
+        then: Sequence[ops.Operation[Any]] = (),
+        otherwise: Sequence[ops.Operation[Any]] = (),
+    ) -> TxnResult:
+        """Run `then` if all comparisons are true, else `otherwise`, at one revision. See `paxoskv.ops`.
+
+        Raises: Refused, with the index of the refused operation. Nothing is applied in that case.
+        """
+        operation, scope = ops.txn(compare, then, otherwise), self._prefix
+
+        def parse(answer: Fields) -> WriteAnswer:
+            ballot, reply = answers.write_answer(answer)
+            code, revision, slot = reply[:3]
+            if code == replies.APPLIED:
+                result = outcomes.carried_out(operation, reply[3:5], scope, (revision, slot, ballot))
+                return ballot, (code, revision, slot, result)
+            return ballot, reply
+
+        result: TxnResult
+        _, (_, _, _, result) = await self._write_keys(scoped(operation, scope), parse)
+        return result
 
     async def _number(self, operation: ops.Operation[int]) -> tuple[int, int, int, Ballot]:
         """Run an operation whose result is a number. Return the number, revision, slot and ballot."""
-        ballot, reply = await self._write_keys(scoped(operation, self._prefix))
-        _, revision, slot, number = reply[:4]
+        ballot, (_, revision, slot, number, *_) = await self._write_keys(scoped(operation, self._prefix))
         return number, revision, slot, ballot
 
     async def _cas_by_txn(self, put: operations.Operation, condition: int, operand: bytes | int | None) -> CasResult:
         """Compare and set in a transaction, which guards and put options require."""
-        name = put[1]
+        _, name, *_ = put
         holds = operations.compare(_TARGETS[condition], operations.EQUAL, name, operand)
         exists = operations.compare(operations.ABSENT, operations.NOT_EQUAL, name, None)
         compares = (holds,) if condition == commands.ABSENT else (holds, exists)
         write = operations.txn(compares, (put,), (operations.get(name),))
-        ballot, reply = await self._write_keys(write)
-        _, revision, slot, succeeded, results = reply[:5]
+        ballot, (_, revision, slot, succeeded, results, *_) = await self._write_keys(write)
         found = None if succeeded else answers.result_of(operations.GET, array(results, 1)[0])
         return CasResult(bool(succeeded), revision, slot, ballot, self._entry(name, found))
 
-    async def _read_at(self, name: bytes, revision: int) -> GetAnswer:
+    async def _entry_at(self, name: bytes, revision: int) -> Entry | None:
         """Read a key at a revision that some node has applied."""
         if not revision:
-            return (0, 0), 0, 0, None
+            return None
         fields = (protocol.GET, protocol.AT_LEAST, name, revision, revision)
-        answer: GetAnswer = await self._read(answers.get_answer, *fields)
-        return answer
-
-    async def _attach(self, key: bytes, lease: int) -> PutResult:
-        """Rewrite the current value under a lease. Try again if the key changes in between."""
-        name = self.whole_key(key)
-        while True:
-            found = await self.get(key)
-            if found.entry is None or found.entry.lease == lease:
-                return PutResult(found.revision, found.slot, found.ballot, found.entry is not None, found.entry)
-            unchanged = operations.compare(operations.MODIFIED, operations.EQUAL, name, found.entry.modified)
-            put = operations.put(name, found.entry.value, lease)
-            ballot, reply = await self._write_keys(operations.txn([unchanged], [put]))
-            if reply[3]:
-                return PutResult(reply[1], reply[2], ballot)
-
-    async def _take(self, name: bytes) -> DeleteResult:
-        operation = operations.delete_range(name, name + b"\0", 0, operations.PREVIOUS)
-        ballot, reply = await self._write_keys(operation)
-        _, revision, slot, deleted, _, records = reply[:6]
-        found = self._entry(name, records[0][1]) if records else None
-        return DeleteResult(bool(deleted), revision, slot, ballot, found)
+        _, _, _, record, *_ = await self._read(answers.get_answer, *fields)
+        return self._entry(name, record)
 
 
 _TARGETS = {

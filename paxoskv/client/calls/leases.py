@@ -30,7 +30,7 @@ class LeaseCalls(Calls):
         """
         to_ttl_ms(ttl_s)
         begin = partial(self._granted, ttl_s) if existing is None else partial(self._found, lease_id(existing))
-        return Lease(self._wire, begin, self.keep_alive, self._timeout_s)
+        return Lease(self._state, begin, self.keep_alive, self._timeout_s)
 
     async def _granted(self, ttl_s: float) -> tuple[int, float]:
         """Grant a lease. Revoke it if the caller is cancelled in the meantime."""
@@ -38,7 +38,7 @@ class LeaseCalls(Calls):
         try:
             await asyncio.wait((granting,))
         except asyncio.CancelledError:
-            self._wire.cleanups.begin(partial(self._ungranted, granting))
+            self._state.cleanups.begin(partial(self._ungranted, granting))
             raise
         granted = granting.result()
         return int(granted.lease), granted.ttl_s
@@ -46,7 +46,7 @@ class LeaseCalls(Calls):
     async def _ungranted(self, granting: asyncio.Future[GrantResult]) -> None:
         await asyncio.wait((granting,))
         with suppress(PaxoskvError, RuntimeError):  # nothing was granted, or the client was closed
-            await self._wire.keeper.revoke(int(granting.result().lease))
+            await self._state.keeper.revoke(int(granting.result().lease))
 
     async def _found(self, lease: int) -> tuple[int, float]:
         return lease, await self.keep_alive(lease)
@@ -59,8 +59,9 @@ class LeaseCalls(Calls):
         Raises: LeaseExists, TooManyLeases, BadRequest if the TTL is too short or too long.
         """
         arguments = to_ttl_ms(ttl_s), lease_id(id), bool(shared) * commands.SHARED
-        ballot, reply = await self._write(answers.reply_to(commands.GRANT), commands.grant, *arguments)
-        _, revision, slot, lease, ttl_ms = reply[:5]
+        ballot, (_, revision, slot, lease, ttl_ms, *_) = await self._write(
+            answers.reply_to(commands.GRANT), commands.grant, *arguments
+        )
         return GrantResult(LeaseNumber(lease), ttl_ms / 1000, revision, slot, ballot)
 
     async def keep_alive(self, lease: LeaseLike) -> float:
@@ -68,16 +69,19 @@ class LeaseCalls(Calls):
         number = lease_id(lease)
         deadline_s = self._deadline_s()
         command = commands.keep_alive([number])
-        _, reply = await self._wire.writer.write_freely(deadline_s, answers.reply_to(commands.KEEP_ALIVE), command)
-        ttl_ms: int = reply[3][0] if reply[3] else 0
+        _, (_, _, _, ttls_ms, *_) = await self._state.writer.write_freely(
+            deadline_s, answers.reply_to(commands.KEEP_ALIVE), command
+        )
+        ttl_ms: int = next(iter(ttls_ms), 0)
         if not ttl_ms:
             raise _not_found(number)
         return ttl_ms / 1000
 
     async def revoke(self, lease: LeaseLike) -> RevokeResult:
         """End a lease, and delete its keys. Raises: LeaseNotFound."""
-        ballot, reply = await self._write(answers.reply_to(commands.REVOKE), commands.revoke, lease_id(lease))
-        _, revision, slot, deleted = reply[:4]
+        ballot, (_, revision, slot, deleted, *_) = await self._write(
+            answers.reply_to(commands.REVOKE), commands.revoke, lease_id(lease)
+        )
         return RevokeResult(deleted, revision, slot, ballot)
 
     async def time_to_live(self, lease: LeaseLike) -> LeaseInfo:

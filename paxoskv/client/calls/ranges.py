@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from paxoskv.client import ops
 from paxoskv.client.arguments import Interval, Revisions, interval, to_bounds, to_int, to_revision
-from paxoskv.client.calls.base import Calls, Consistency, Text, explained, read_mode
+from paxoskv.client.calls.base import Calls, Consistency, Text, explained, read_mode, to_limit
 from paxoskv.client.results import (
     Continuation,
     CountOfKeys,
@@ -61,8 +61,7 @@ class RangeCalls(Calls):
         created, modified: filters, each the first and the last revision. consistency, min_revision: as in `get`.
         Raises: Compacted, FutureRevision.
         """
-        if not 1 <= to_int("limit", limit) <= NUMBER_MAX:
-            raise BadRequest(f"the limit is {shown(limit)}: it must be at least 1 and less than 2**63")
+        to_limit(limit)
         where = interval(prefix, start, end, self._prefix)
         mode, least = read_mode(consistency, min_revision)
         at = 0 if revision is None else to_revision("revision", revision)
@@ -199,13 +198,12 @@ class RangeCalls(Calls):
         mode, least = read_mode(consistency)
         at = 0 if revision is None else to_revision("revision", revision)
         first = await self._ask(mode, where, 0, operations.COUNT_ONLY, at, least, modified, created)
-        ballot, at, slot, _, count, resume = first[:6]
+        at, count, resume = first.revision, first.matches, first.resume
         while resume is not None:
             where = Interval(resume, where.end)
             answer = await self._ask(protocol.AT_LEAST, where, 0, operations.COUNT_ONLY, at, at, modified, created)
-            matches, resume = answer[4:6]
-            count += matches
-        return CountOfKeys(count, at, slot, ballot)
+            count, resume = count + answer.matches, answer.resume
+        return CountOfKeys(count, at, first.slot, first.ballot)
 
     async def delete_range(
         self,
@@ -223,8 +221,9 @@ class RangeCalls(Calls):
         Raises: TooLarge, with nothing removed, if there are too many keys for one write. Set a limit and repeat.
         """
         operation = ops.delete_range(prefix, start=start, end=end, limit=limit, previous=previous)
-        ballot, reply = await self._write_keys(scoped(operation, self._prefix))
-        _, revision, slot, deleted, more, records = reply[:6]
+        ballot, (_, revision, slot, deleted, more, records, *_) = await self._write_keys(
+            scoped(operation, self._prefix)
+        )
         gone = answers.entries(records, self._prefix)
         return DeleteRangeResult(deleted, bool(more), gone, revision, slot, ballot)
 
@@ -233,8 +232,9 @@ class RangeCalls(Calls):
 
         Raises: FutureRevision.
         """
-        ballot, reply = await self._write(answers.write_answer, commands.compact, to_revision("revision", revision))
-        return WriteResult(reply[1], reply[2], ballot)
+        oldest = to_revision("revision", revision)
+        ballot, (_, at, slot, *_) = await self._write(answers.write_answer, commands.compact, oldest)
+        return WriteResult(at, slot, ballot)
 
     async def _ask(
         self,

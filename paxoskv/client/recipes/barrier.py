@@ -136,7 +136,7 @@ class Barrier:
                 " continued"
             )
         while True:
-            line, now = await self._look()
+            line, now = await self._read()
             place.find(line.entries)
             seen.key, seen.revision = place.key, line.revision
             if now is not None and place.key in _members(now, self._directory):
@@ -158,7 +158,7 @@ class Barrier:
     async def _is_over(self, key: bytes, until_s: float | None) -> bool:
         """Wait until the round of a party that has left is over, or until the deadline."""
         while True:
-            line, now = await self._look()
+            line, now = await self._read()
             if now is None or key not in _members(now, self._directory):
                 return True
             if not await self._has_ended(line, now) and not await self._has_changed(line, until_s):
@@ -179,7 +179,7 @@ class Barrier:
                         return False
         return True
 
-    async def _look(self) -> tuple[Line, Entry | None]:
+    async def _read(self) -> tuple[Line, Entry | None]:
         """Return the present parties in order of arrival, and the current round."""
         line = await line_now(self._kv, self._directory, keys_only=False)
         now = [entry for entry in line.entries if entry.key == self._directory + _ROUND]

@@ -74,7 +74,7 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
     ) -> None: ...
     def __init__(self, kv: Store | TypedStore[Any], prefix: Text = b"", *, begin_empty: bool = False) -> None:
         self._typed = kv if isinstance(kv, TypedStore) else None
-        self._kv = kv._store if isinstance(kv, TypedStore) else to_store(kv)
+        self._kv = to_store(kv._store if isinstance(kv, TypedStore) else kv)
         self._prefix = to_bytes("prefix", prefix)
         self._may_begin_empty = begin_empty
         self._mirror = Mirror(self._kv, self._prefix, "cache")

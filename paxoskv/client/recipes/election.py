@@ -12,7 +12,7 @@ from paxoskv.client import ops
 from paxoskv.client.arguments import to_bytes
 from paxoskv.client.caller import noting_caller
 from paxoskv.client.calls.base import Text
-from paxoskv.client.observing import retried
+from paxoskv.client.calls.watches import retried
 from paxoskv.client.recipes.line import directory, unless_lost
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.terms import Terms, Work, check_work
@@ -98,8 +98,8 @@ class Election(Holding):
                         seen, is_first = leader, False
 
     def _terms(self, clock: Callable[[], float]) -> Terms:
-        wire = self._kv._wire
-        return Terms(self._what, lambda: wire.loop is not None and wire.keeper.is_closed, clock)
+        state = self._kv._state
+        return Terms(self._what, lambda: state.loop is not None and state.keeper.is_closed, clock)
 
     async def _leaders(self, line: Waiters) -> AsyncGenerator[Entry | None, None]:
         """Yield the leader of a line, and again after each change. End if the line has to be read again.

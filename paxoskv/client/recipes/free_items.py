@@ -116,9 +116,9 @@ class ItemFinder:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self.look_again()
+        self.invalidate()
 
-    def look_again(self) -> None:
+    def invalidate(self) -> None:
         """Discard what is known, so that the next call reads the store again."""
         watch, self._watch = self._watch, None
         self._free.clear()
@@ -136,7 +136,7 @@ class ItemFinder:
                     with suppress(TimeoutError):  # then read for the last time
                         async with asyncio.timeout_at(until_s):
                             return await self._coming(rank)
-                    self.look_again()
+                    self.invalidate()
                 asked_s = asyncio.get_running_loop().time()
                 number, revision = await self._keys.free(rank)
                 self._answer_s = asyncio.get_running_loop().time() - asked_s
@@ -144,7 +144,7 @@ class ItemFinder:
                     return number
                 await self._follow(revision)
             except Compacted:
-                self.look_again()
+                self.invalidate()
 
     async def _follow(self, revision: int) -> None:
         """Watch all changes after a revision at which nothing was free."""
@@ -173,7 +173,7 @@ class ItemFinder:
 
     async def _hear(self, timeout_s: float | None) -> None:
         """Apply the changes of the next revision. Raises: TimeoutError."""
-        assert self._watch is not None, "followed from the first look on"
+        assert self._watch is not None, "the watch begins with the first read"
         keys = self._keys
         while True:
             event = await self._watch.next(timeout_s)

@@ -41,18 +41,18 @@ class HeldKeys:
 
     def _begin(self) -> None:
         if not self._kept.lost.is_set():
-            self._pending = self._kv._wire.keeper.background.begin(self._run(), "held keys")
+            self._pending = self._kv._state.keeper.background.begin(self._run(), "held keys")
 
     async def _run(self) -> None:
         await self._until_deleted()
-        self._kv._wire.keeper.lose_key(self._kept)
+        self._kv._state.keeper.lose_key(self._kept)
 
     async def _until_deleted(self) -> None:
         """Watch the keys. Where that is not possible, check them as often as the lease is renewed."""
         may_read = True
         while True:
             pause_s = self._kept.ttl_s / RENEWALS_PER_TTL
-            if may_read and len(self._kv._wire.channel.streams) < WATCHES_MAX:
+            if may_read and len(self._kv._state.channel.streams) < WATCHES_MAX:
                 try:
                     return await self._watch()
                 except Compacted:

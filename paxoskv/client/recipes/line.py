@@ -10,8 +10,8 @@ from typing import Any, NamedTuple, TypeVar
 from paxoskv.client.arguments import interval, to_key
 from paxoskv.client.caller import BLOCKED, Holder
 from paxoskv.client.calls.base import Text
+from paxoskv.client.calls.watches import read_all
 from paxoskv.client.lease import GIVE_UP_S, Lease
-from paxoskv.client.observing import read_all
 from paxoskv.client.ops import Compare, guard
 from paxoskv.client.recipes.held_keys import HeldKeys
 from paxoskv.client.recipes.waiters import Rule, split, waiters_now
@@ -34,7 +34,7 @@ from paxoskv.errors import (
 from paxoskv.untrusted import shown
 
 
-def to_store(given: Store) -> Store:
+def to_store(given: object) -> Store:
     """Check and return the client for a recipe. Raises: TypeError, also for a blocking client."""
     if not isinstance(given, Store):
         raise TypeError(
@@ -166,7 +166,7 @@ class Place:
             if entry.key == self.key:
                 return at
         self._is_in_line = False
-        self._kv._wire.keeper.lose_key(self.lease._entered())
+        self._kv._state.keeper.lose_key(self.lease._entered())
         raise LeaseLost(f"{self._what}: lease {self.lease.id} expired while waiting")
 
     def _new_lease(self, existing: Lease | None = None) -> Lease:
@@ -244,8 +244,8 @@ async def through_outages(
         try:
             return await work()
         except TEMPORARY as error:
-            if kv._wire.keeper.is_closed:
-                raise Unavailable(kv._wire.channel.closed_because or "the client was closed") from None
+            if kv._state.keeper.is_closed:
+                raise Unavailable(kv._state.channel.closed_because or "the client was closed") from None
             is_over = until_s is not None and loop.time() >= until_s
             if has_left() or (is_over and not isinstance(error, LeaseLost)):
                 raise

@@ -217,7 +217,7 @@ class Holding:
     def _held_now(self) -> Place | None:
         held = [place for place in self._holders.places if place.has_turn]
         if held:
-            self._kv._wire.refuse_fork()
+            self._kv._state.refuse_fork()
         return self._holders.ours(held)
 
     def _not_held(self) -> NotHeld:

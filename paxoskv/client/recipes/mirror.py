@@ -7,8 +7,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from paxoskv.client.arguments import interval
+from paxoskv.client.calls.watches import read_all, retried
 from paxoskv.client.events import Batch
-from paxoskv.client.observing import read_all, retried
 from paxoskv.client.recipes.line import ended
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
@@ -78,7 +78,7 @@ class Mirror:
             if not self._task.cancelled():
                 self._task.result()
             raise RuntimeError(f"the {self._what} is closed")
-        self._kv._wire.refuse_fork()
+        self._kv._state.refuse_fork()
 
     async def refresh(self) -> None:
         """Wait until it includes every write that completed before this call. Raises: Unavailable."""

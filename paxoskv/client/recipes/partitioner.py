@@ -102,7 +102,7 @@ class Partitioner(Generic[NameT]):
         place, until_s = self._entered(), until(to_limit_s(timeout_s))
         while not place.lease.is_lost:
             try:
-                division = await self._look(place)
+                division = await self._read(place)
             except LeaseLost:
                 break
             if division.surplus or division.free or division.ours != self._ours:
@@ -117,7 +117,7 @@ class Partitioner(Generic[NameT]):
     def guard(self, part: NameT) -> ops.Compare:
         """Return a comparison like a lock's `guard`. It is true while this member owns the part. Raises: NotHeld."""
         name = to_key(part)
-        self._kv._wire.refuse_fork()
+        self._kv._state.refuse_fork()
         if name not in self._ours:
             raise NotHeld(f"{part!r:.80} is not in our share of {self._what}")
         return ops.guard(self._kv.whole_key(self._parts + name), self._ours[name])
@@ -130,7 +130,7 @@ class Partitioner(Generic[NameT]):
     async def _settled(self, place: Place) -> dict[bytes, int]:
         """Release the parts meant for others, take the free ones meant for this member, and return its parts."""
         while True:
-            division = await self._look(place)
+            division = await self._read(place)
             self._watch(place, division)
             if not division.surplus and not division.free:
                 return division.ours
@@ -150,7 +150,7 @@ class Partitioner(Generic[NameT]):
             self._watched = place.lease, kept
             place.hold(kept, division.revision)
 
-    async def _look(self, place: Place) -> _Division:
+    async def _read(self, place: Place) -> _Division:
         """Read the members and the owner of each part. Raises: LeaseLost if this member is not among them."""
         entries, revision = await line_now(self._kv, self._directory)
         line = [entry for entry in entries if entry.key.startswith(self._members)]
@@ -169,7 +169,7 @@ class Partitioner(Generic[NameT]):
     def _entered(self) -> Place:
         if self._place is None:
             raise RuntimeError(f"{self._what} is not entered: use it in a block")
-        self._kv._wire.refuse_fork()
+        self._kv._state.refuse_fork()
         return self._place
 
 

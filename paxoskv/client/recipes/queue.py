@@ -134,7 +134,7 @@ class Queue:
 
         restore: returns its error, if any, which this method raises.
         """
-        restoring = self._kv._wire.cleanups.begin(restore)
+        restoring = self._kv._state.cleanups.begin(restore)
         done, _ = await asyncio.wait((restoring,), timeout=self._kv._timeout_s)
         error = (
             restoring.result()
@@ -339,7 +339,7 @@ class Claim:
                     taken = await self._queue._take(number, self._lease)
                 except LeaseNotFound:  # the program paused for too long, so start again
                     await self._give_back()
-                    finder.look_again()
+                    finder.invalidate()
                     continue
                 if isinstance(taken, Taken):
                     return taken

@@ -18,7 +18,7 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.recipes.line import ANSWER_S, described, directory, to_store
 from paxoskv.client.recipes.periods import period_now, to_period_s
 from paxoskv.client.store import Store
-from paxoskv.client.transport.wire import Wire
+from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import BadRequest, LeaseNotFound, Overloaded, TooManyLeaseKeys, Unavailable
 from paxoskv.kv.operations import EXPIRING
 
@@ -78,7 +78,7 @@ class Window:
             self._lease = 0
 
 
-_WINDOWS: WeakKeyDictionary[Wire, defaultdict[float, Window]] = WeakKeyDictionary()
+_WINDOWS: WeakKeyDictionary[ClientState, defaultdict[float, Window]] = WeakKeyDictionary()
 
 
 class RateLimiter:
@@ -96,7 +96,7 @@ class RateLimiter:
         self._directory = directory(name, "rate")
         self._limit = limit
         self._period_s = to_period_s(period_s)
-        self._window = _WINDOWS.setdefault(kv._wire, defaultdict(Window))[period_s]
+        self._window = _WINDOWS.setdefault(kv._state, defaultdict(Window))[period_s]
 
     def __repr__(self) -> str:
         return f"<RateLimiter: {self._limit} in {self._period_s:g} s, {described(self._directory)}>"
@@ -139,7 +139,7 @@ class RateLimiter:
 
     def _clock(self) -> float:
         self._kv._deadline_s()  # refuses another event loop, and a client that was not entered
-        return self._kv._wire.keeper.clock()
+        return self._kv._state.keeper.clock()
 
     def _counter(self, period: int, key: Text) -> bytes:
         return self._directory + b"%d/" % period + to_bytes("key", key)

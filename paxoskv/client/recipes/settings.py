@@ -11,7 +11,7 @@ from typing import Generic, Self, TypeVar
 
 from paxoskv.client.arguments import to_bytes, to_limit_s
 from paxoskv.client.calls.base import Text
-from paxoskv.client.observing import retried
+from paxoskv.client.calls.watches import retried
 from paxoskv.client.recipes.fields import BadField, Fields, fields_of
 from paxoskv.client.recipes.line import to_store
 from paxoskv.client.recipes.mirror import Mirror

@@ -14,12 +14,12 @@ from typing import NamedTuple
 from weakref import WeakSet
 
 from paxoskv.client.arguments import Interval, interval
-from paxoskv.client.observing import read_all
+from paxoskv.client.calls.watches import read_all
 from paxoskv.client.results import Entry
 from paxoskv.client.steps import range_options
 from paxoskv.client.store import Store
 from paxoskv.client.transport.connection import Connection
-from paxoskv.client.transport.wire import Wire
+from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import BadRequest, Compacted, PermissionDenied
 from paxoskv.kv import lines
 from paxoskv.net import protocol
@@ -34,7 +34,7 @@ No blockers means that it is this waiter's turn. No waiter gets its turn before 
 
 _CANNOT_SKIP: WeakSet[Connection] = WeakSet()
 """The connections to nodes that cannot skip the data around a line."""
-_WARNED: WeakSet[Wire] = WeakSet()
+_WARNED: WeakSet[ClientState] = WeakSet()
 
 
 class Waiters(NamedTuple):
@@ -71,8 +71,8 @@ async def waiters_now(kv: Store, directory: bytes, *, keys_only: bool = True) ->
     except PermissionDenied:
         where = interval(directory, None, None)
         entries, revision = await read_all(kv, where, keys_only)
-        if kv._wire not in _WARNED:
-            _WARNED.add(kv._wire)
+        if kv._state not in _WARNED:
+            _WARNED.add(kv._state)
             prefix = kv.whole_key(split(directory)[0] + b"/").decode(errors="backslashreplace")
             log.warning("locks do not wait for etcd's clients unless the user may read all keys under %.80r", prefix)
     return Waiters(sorted(entries, key=lambda entry: entry.created), revision, where)
@@ -80,7 +80,7 @@ async def waiters_now(kv: Store, directory: bytes, *, keys_only: bool = True) ->
 
 async def _of_both_kinds(kv: Store, directory: bytes, where: Interval, keys_only: bool) -> tuple[list[Entry], int]:
     """Let the node skip the data in the interval. If it is too old for that, skip the data here."""
-    channel = kv._wire.channel
+    channel = kv._state.channel
     while True:
         with suppress(Compacted):  # between two pages
             if channel.connection in _CANNOT_SKIP:

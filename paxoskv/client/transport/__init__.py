@@ -1,8 +1,8 @@
 """Carries requests to a node and answers back, through every failure.
 
-Where to start reading: `wire` (the parts of an open client). A request passes through `session` (exactly once) with
-`places` (the limit on concurrent writes), `channel` (sending and deadlines), `request` (retries), `navigator` (choosing
-a node) and `connection` with `login`. Its reply passes through `answers`.
+Where to start reading: `state` (the parts of an open client). A request passes through `session` (exactly once),
+`channel` (sending and deadlines), `request` (retries), `navigator` (choosing a node) and `connection` with `login`.
+Its reply passes through `answers`.
 
 - In the background: `background` (tasks and cleanups), `keeper` (renews leases), `watch_streams` (resumes watches).
 - `probe` is a separate connection to one given node.

@@ -38,16 +38,16 @@ from paxoskv.net import protocol
 from paxoskv.net.checks import number, words
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Columns
-from paxoskv.untrusted import prose, shown
+from paxoskv.untrusted import Fields, prose, shown
 
 WriteAnswer = tuple[Ballot, replies.Reply]
 """The reply is the state machine's (code, revision, slot, ...). The first three fields are checked."""
 
-GetAnswer = tuple[Any, ...]
-"""(ballot, revision, slot, record), and age_s if the node sent it. The record is None if the key does not exist."""
+GetAnswer = Fields
+"""(ballot, revision, slot, record), and age_s if the node sent it. The record is None if the key does not exist.
 
-RangeAnswer = tuple[Any, ...]
-"""(ballot, revision, slot, found, count, resume, age_s). `entries` reads `found`."""
+Both stay the tuples that the decoder made. A named copy takes 0.17 µs, which is 2 % of what a get costs its client.
+"""
 
 T = TypeVar("T")
 
@@ -63,6 +63,18 @@ class SyncAnswer(NamedTuple):
     slot: int
 
 
+class RangeAnswer(NamedTuple):
+    """A page of a range. found: for `entries`. matches: its number of keys. resume: the bound of the next page."""
+
+    ballot: Ballot
+    revision: int
+    slot: int
+    found: Fields | Columns
+    matches: int
+    resume: bytes | None
+    age_s: float | None
+
+
 class Refusal(NamedTuple):
     """An error status and the node's message. detail: the number that some statuses come with."""
 
@@ -72,20 +84,22 @@ class Refusal(NamedTuple):
     detail: int = 0
 
 
-class _Array(Struct, array_like=True):
+class Array(Struct, array_like=True):
     """Named fields at the start of an array."""
 
 
-class _Answer(_Array):
+class Answer(Array):
+    """The start of every answer."""
+
     request: Any
     status: Number
 
 
-class _Led(_Answer):
+class _Led(Answer):
     ballot: tuple[Number, Number]
 
 
-class _Reply(_Array):
+class _Reply(Array):
     code: Number
     revision: Number
     slot: Number
@@ -99,24 +113,26 @@ class _Failed(_Reply):
     record: Record | None
 
 
-class _Read(_Led):
+class Read(_Led):
+    """The start of the answer to a read."""
+
     revision: Number
     slot: Number
 
 
-class _Get(_Read):
+class _Get(Read):
     record: Record | None
     age_ms: Number | None = None
 
 
-class _Range(_Read):
+class _Range(Read):
     found: tuple[Found, ...] | Columns
     count: Number
     resume: bytes | None
     age_ms: Number | None = None
 
 
-class _View(_Array):
+class _View(Array):
     lease: Unsigned
     ttl_ms: Number
     remaining_ms: Number
@@ -126,38 +142,38 @@ class _View(_Array):
         return LeaseInfo(LeaseNumber(self.lease), self.ttl_ms / 1000, self.remaining_ms / 1000, self.key_count, keys)
 
 
-class _Lease(_Read):
+class _Lease(Read):
     view: _View | None
     keys: tuple[bytes, ...]
     more: Any
 
 
-class _Leases(_Read):
+class _Leases(Read):
     views: tuple[_View, ...]
     more: Any
 
 
-class _Child(_Array):
+class _Child(Array):
     name: bytes
     keys: Number
     is_folder: bool
 
 
-class LsAnswer(_Read):
+class LsAnswer(Read):
     """A page of children. resume: where the next page starts, or None."""
 
     rows: tuple[_Child, ...]
     resume: bytes | None
 
 
-class _Change(_Array):
+class _Change(Array):
     revision: Number
     record: Any
     has_expired: bool
     time_ms: Annotated[int, Meta(ge=0, le=_TIME_MS_MAX)] | None
 
 
-class HistoryAnswer(_Read):
+class HistoryAnswer(Read):
     """A page of changes. compacted: the revision after which the history begins."""
 
     rows: tuple[_Change, ...]
@@ -165,16 +181,16 @@ class HistoryAnswer(_Read):
     compacted: Number
 
 
-class _Backup(_Answer):
+class _Backup(Answer):
     backup: Number
     size_bytes: Number
 
 
-class _Part(_Answer):
+class _Part(Answer):
     data: Annotated[bytes, Meta(min_length=1)]
 
 
-class _Refusal(_Answer):
+class _Refusal(Answer):
     message: str
     retry_after_ms: Number
     detail: Any = None
@@ -191,7 +207,8 @@ class _Status(Struct):
     phase2_quorum: Number = 0
 
 
-def _checked(raw: Any, shape: type[T]) -> T:
+def checked(raw: Any, shape: type[T]) -> T:
+    """Return a decoded value as a `shape`. Raises: ProtocolError."""
     try:
         return convert(raw, shape, builtin_types=(bytes,))  # without this, text would be read as base64
     except ValidationError as error:  # it may quote the name of a field that the node sent
@@ -199,24 +216,25 @@ def _checked(raw: Any, shape: type[T]) -> T:
 
 
 def _array_of(*types: Any) -> type[Struct]:
-    return defstruct("Array", [(f"item{place}", one) for place, one in enumerate(types)], bases=(_Array,))
+    return defstruct("Array", [(f"item{place}", one) for place, one in enumerate(types)], bases=(Array,))
 
 
 @cache
-def reply_to(op: int) -> Callable[[tuple[Any, ...]], WriteAnswer]:
+def reply_to(op: int) -> Callable[[Fields], WriteAnswer]:
     """Return the function that checks the answer to a command."""
     kind = KINDS[op]
     applied = _array_of(Any, Any, Any, *kind.reply)
 
-    def parse(answer: tuple[Any, ...]) -> WriteAnswer:
-        code = _checked(answer, _Write).reply.code
+    def parse(answer: Fields) -> WriteAnswer:
+        code = checked(answer, _Write).reply.code
+        _, _, ballot, reply = answer[:4]
         if code == replies.COMPARE_FAILED:
             if not kind.is_conditional:
                 raise ProtocolError("the condition of a write that has none cannot fail")
-            _checked(answer[3], _Failed)
+            checked(reply, _Failed)
         elif code == replies.APPLIED and kind.reply:
-            _checked(answer[3], applied)
-        return answer[2], answer[3]
+            checked(reply, applied)
+        return ballot, reply
 
     return parse
 
@@ -228,7 +246,7 @@ put_with_answer = reply_to(PUT_WITH)
 
 def result_of(op: int, raw: Any) -> Any:
     """Check and return the result of an operation inside a transaction."""
-    _checked((raw,), _result_shape(op))
+    checked((raw,), _result_shape(op))
     return raw
 
 
@@ -239,50 +257,53 @@ def _result_shape(op: int) -> type[Struct]:
     return _array_of(types[0] if len(types) == 1 else GenericAlias(tuple, types))
 
 
-def get_answer(answer: tuple[Any, ...]) -> GetAnswer:
+def get_answer(answer: Fields) -> GetAnswer:
     """Check the answer to a GET."""
-    age_ms = _checked(answer, _Get).age_ms
-    return *answer[2:5], answer[5] and answer[5][:5], None if age_ms is None else age_ms / 1000
+    age_ms = checked(answer, _Get).age_ms
+    ballot, revision, slot, record = answer[2:6]
+    return ballot, revision, slot, record and record[:5], None if age_ms is None else age_ms / 1000
 
 
-def range_answer(answer: tuple[Any, ...]) -> RangeAnswer:
+def range_answer(answer: Fields) -> RangeAnswer:
     """Check the answer to a RANGE."""
-    page = _checked(answer, _Range)
-    found = page.found if isinstance(page.found, Columns) else answer[5]
-    return *answer[2:5], found, page.count, page.resume, None if page.age_ms is None else page.age_ms / 1000
+    page = checked(answer, _Range)
+    ballot, revision, slot, rows = answer[2:6]
+    found = page.found if isinstance(page.found, Columns) else rows
+    age_s = None if page.age_ms is None else page.age_ms / 1000
+    return RangeAnswer(ballot, revision, slot, found, page.count, page.resume, age_s)
 
 
-def sync_answer(answer: tuple[Any, ...]) -> SyncAnswer:
+def sync_answer(answer: Fields) -> SyncAnswer:
     """Check the start of the answer to any read."""
-    read = _checked(answer, _Read)
+    read = checked(answer, Read)
     return SyncAnswer(read.ballot, read.revision, read.slot)
 
 
-def lease_answer(answer: tuple[Any, ...]) -> tuple[LeaseInfo | None, bool]:
+def lease_answer(answer: Fields) -> tuple[LeaseInfo | None, bool]:
     """Return the lease, and whether it has more keys."""
-    read = _checked(answer, _Lease)
+    read = checked(answer, _Lease)
     return (None, False) if read.view is None else (read.view.info(read.keys), bool(read.more))
 
 
-def leases_answer(answer: tuple[Any, ...]) -> tuple[tuple[LeaseInfo, ...], bool]:
+def leases_answer(answer: Fields) -> tuple[tuple[LeaseInfo, ...], bool]:
     """Return the leases, and whether there are more."""
-    read = _checked(answer, _Leases)
+    read = checked(answer, _Leases)
     if read.more and not read.views:
         raise ProtocolError("an empty page of leases says that more follow")
     return tuple(view.info() for view in read.views), bool(read.more)
 
 
-def ls_answer(answer: tuple[Any, ...]) -> LsAnswer:
+def ls_answer(answer: Fields) -> LsAnswer:
     """Check the answer to an LS."""
-    page = _checked(answer, LsAnswer)
+    page = checked(answer, LsAnswer)
     if page.resume is not None and not (page.rows and page.rows[-1].name < page.resume):
         raise ProtocolError("a page of children does not lead to the next one")
     return page
 
 
-def history_answer(answer: tuple[Any, ...]) -> HistoryAnswer:
+def history_answer(answer: Fields) -> HistoryAnswer:
     """Check the answer to a HISTORY."""
-    page = _checked(answer, HistoryAnswer)
+    page = checked(answer, HistoryAnswer)
     if page.more and not page.rows:
         raise ProtocolError("an empty page of changes says that more follow")
     for row in page.rows:
@@ -290,43 +311,43 @@ def history_answer(answer: tuple[Any, ...]) -> HistoryAnswer:
     return page
 
 
-def backup_answer(answer: tuple[Any, ...]) -> tuple[int, int]:
+def backup_answer(answer: Fields) -> tuple[int, int]:
     """Return the number of a backup, and its size."""
-    begun = _checked(answer, _Backup)
+    begun = checked(answer, _Backup)
     return begun.backup, begun.size_bytes
 
 
-def part_answer(answer: tuple[Any, ...]) -> bytes:
+def part_answer(answer: Fields) -> bytes:
     """Return a part of a backup."""
-    return _checked(answer, _Part).data
+    return checked(answer, _Part).data
 
 
-def transfer_answer(answer: tuple[Any, ...]) -> Ballot:
+def transfer_answer(answer: Fields) -> Ballot:
     """Return the ballot of the new leader."""
-    return _checked(answer, _Led).ballot
+    return checked(answer, _Led).ballot
 
 
-def status_answer(answer: tuple[Any, ...]) -> dict[str, Any]:
+def status_answer(answer: Fields) -> dict[str, Any]:
     """Check `[number, OK, {field: value}]`. Known fields must have their types, and all must be JSON values."""
     fields = answer[2] if len(answer) > 2 else None
     if type(fields) is not dict or not _is_plain(fields):
         raise ProtocolError(f"a status is a map of names and what JSON knows, not {shown(fields)}")
-    _checked(fields, _Status)
+    checked(fields, _Status)
     return fields
 
 
 _DETAILED = (protocol.COMPACTED, protocol.FUTURE_REVISION)
 
 
-def refusal(answer: tuple[Any, ...]) -> Refusal:
+def refusal(answer: Fields) -> Refusal:
     """Check an answer with an error status."""
-    told = _checked(answer, _Refusal)
-    is_over_quota = told.status == protocol.NOT_CHANGED and told.detail == protocol.OVER_QUOTA
-    detail = number(told.detail) if told.status in _DETAILED or is_over_quota else 0
-    return Refusal(told.status, words(told.message), told.retry_after_ms / 1000, detail)
+    error = checked(answer, _Refusal)
+    is_over_quota = error.status == protocol.NOT_CHANGED and error.detail == protocol.OVER_QUOTA
+    detail = number(error.detail) if error.status in _DETAILED or is_over_quota else 0
+    return Refusal(error.status, words(error.message), error.retry_after_ms / 1000, detail)
 
 
-def entries(found: tuple[Any, ...] | Columns, scope: bytes) -> tuple[Entry, ...]:
+def entries(found: Fields | Columns, scope: bytes) -> tuple[Entry, ...]:
     """Return the entries for keys and records that are already checked, with `scope` removed from each key."""
     cut, new = len(scope), tuple.__new__  # the constructor of a named tuple takes twice as long
     if isinstance(found, Columns):
@@ -342,12 +363,12 @@ def entries(found: tuple[Any, ...] | Columns, scope: bytes) -> tuple[Entry, ...]
             ]
         )
     except ValueError:  # a later version has appended fields
-        return tuple([Entry(one[0][cut:], *one[1][:5]) for one in found])
+        return tuple([Entry(key[cut:], *record[:5]) for key, record, *_ in found])
 
 
-def record_fields(record: Any) -> tuple[Any, ...]:
+def record_fields(record: Any) -> Fields:
     """Check a record; return the fields of an entry after its key."""
-    _checked(record, Record)
+    checked(record, Record)
     return tuple(record[:5])
 
 
@@ -406,10 +427,10 @@ CROWDED = {
 """Reply code -> why a write has to wait, although the store would allow it."""
 
 
-def refused(reply: tuple[Any, ...]) -> PaxoskvError:
+def refused(reply: Fields) -> PaxoskvError:
     """Return the error for `(code, revision, slot)`, or for a transaction's `(code, revision, slot, operation)`."""
-    kind, message = REFUSALS[reply[0]]
-    operation = reply[3] if len(reply) > 3 else None
+    code, _, _, operation, *_ = *reply, None
+    kind, message = REFUSALS[code]
     if issubclass(kind, Refused):
         return kind(message, operation)
     return kind(message if operation is None else f"{message} (operation {operation} of the transaction)")

@@ -13,7 +13,7 @@ from random import Random
 from typing import Any
 
 from paxoskv.client.transport import answers
-from paxoskv.client.transport.connection import Connection
+from paxoskv.client.transport.connection import Connection, Listener
 from paxoskv.client.transport.request import Parse, Request, backoff_s
 from paxoskv.client.transport.watch_streams import WatchStreams
 from paxoskv.errors import PaxoskvError, TooLarge, Unavailable
@@ -22,6 +22,7 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 from paxoskv.net.shapes import Messages
 from paxoskv.packing import pack
+from paxoskv.untrusted import Fields
 
 _REFUSALS_BEFORE_LEAVING = 3
 """The client leaves a node that has answered this many attempts of one request with "unavailable"."""
@@ -41,7 +42,7 @@ _FRESH_S = 1.0
 """A node whose progress is no older counts as in touch with the others."""
 
 
-class Channel:
+class Channel(Listener):
     """The requests of a client, and the connection they use now.
 
     silence_s: a connection that owes answers and is silent for this long is closed (a paused node, R22). If the
@@ -162,7 +163,7 @@ class Channel:
 
     # Listener of connections
 
-    def on_answer(self, connection: Connection, number: int, status: int, answer: tuple[Any, ...]) -> None:
+    def on_answer(self, connection: Connection, number: int, status: int, answer: Fields) -> None:
         """Handle an answer. A late one is ignored (P31)."""
         request = self._open.get(number)
         if request is None and connection is self.connection:
@@ -205,7 +206,7 @@ class Channel:
         if connection is self.connection:
             self.attention.set()
 
-    def on_events(self, connection: Connection, answer: tuple[Any, ...]) -> None:
+    def on_events(self, connection: Connection, answer: Fields) -> None:
         """Pass events to the watches. Events on an old connection are ignored: the new one repeats them."""
         if connection is self.connection:
             self.streams.on_events(answer)
@@ -360,7 +361,7 @@ class Channel:
         connection = self.connection
         since_s = connection.heard_s if connection is not None and self._is_owed(connection) else self._loop.time()
         nearest_s = min(request.deadline_s for request in self._open.values())
-        half_s = since_s + self._silence_s / 2  # for a look, which the one at the end is compared with
+        half_s = since_s + self._silence_s / 2  # `check_upload` compares two readings
         self._timer_s = min(nearest_s, half_s if half_s > self._loop.time() else since_s + self._silence_s)
         self._timer = self._loop.call_at(self._timer_s, self._on_timer)
 
@@ -369,7 +370,7 @@ class Channel:
         now_s = self._loop.time() + _TIMER_RESOLUTION_S
         connection = self.connection
         if connection is not None and self._is_owed(connection):
-            connection.look_whether_it_takes()
+            connection.check_upload()
             if now_s - connection.heard_s >= self._silence_s:
                 self.leave(f"silent for {self._silence_s:g} s while requests waited")
         for request in [one for one in self._open.values() if one.deadline_s <= now_s]:

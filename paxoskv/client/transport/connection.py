@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from typing import Any, Protocol
+from typing import Any
 
 from paxoskv.client.arguments import Endpoint, parse_endpoint
 from paxoskv.client.tls import to_tls_error
@@ -22,7 +22,7 @@ from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, CLIENT_FRAME_BYTES_MAX
 from paxoskv.net.patience import Patience
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import FLUSH_BYTES, FrameStream
-from paxoskv.untrusted import shown
+from paxoskv.untrusted import Fields, shown
 
 WRITE_BYTES_MAX = 1 << 20
 """Above this many buffered bytes the connection asks for a pause (P41), so it never reaches its hard limit."""
@@ -35,19 +35,21 @@ LOGIN_NUMBER = NUMBER_MAX
 LOGIN_TIMEOUT_S = 10.0
 
 
-class Listener(Protocol):
-    """Receives the events of a connection after its welcome."""
+class Listener:
+    """Receives the events of a connection after its welcome. By default it ignores them."""
 
-    def on_answer(self, connection: Connection, request: int, status: int, answer: tuple[Any, ...]) -> None:
+    def on_answer(self, connection: Connection, number: int, status: int, answer: Fields) -> None:
         """An answer arrived. Raises: ProtocolError, which closes the connection."""
 
     def on_checked(self, connection: Connection, parse: Parse, checked: shapes.Messages) -> None:
         """OK answers arrived, of which `parse` would return the fields after the status. Raises: ProtocolError."""
+        for answer in checked:
+            self.on_answer(connection, answer[0], protocol.OK, answer)
 
     def on_news(self, connection: Connection) -> None:
         """`leader` and `leader_endpoint` were updated."""
 
-    def on_events(self, connection: Connection, answer: tuple[Any, ...]) -> None:
+    def on_events(self, connection: Connection, answer: Fields) -> None:
         """Events for watches arrived. Raises: ProtocolError, which closes the connection."""
 
     def on_progress(self, connection: Connection, revision: int, age_s: float | None) -> None:
@@ -88,14 +90,14 @@ class Connection(FrameStream):
         self.proven = False
         self.owing_s = 0.0
         self.greeting_s = 0.0
-        self._look = (0.0, 0)
+        self._checked_heard_s, self._checked_bytes = 0.0, 0
         self._listener = listener
         self.is_writable = True
         self._mismatch: ProtocolMismatch | None = None
         self._decided = self._loop.create_future()
         self.gone = self._loop.create_future()
         self._welcomed = False
-        self._login_answer: asyncio.Future[tuple[Any, ...] | None] | None = None
+        self._login_answer: asyncio.Future[Fields | None] | None = None
 
     async def welcome(self) -> None:
         """Wait for the node's welcome. Raises: Unavailable if it refused or closed, ProtocolMismatch."""
@@ -107,7 +109,6 @@ class Connection(FrameStream):
 
     async def log_in(self, login: Login) -> None:
         """Log in, trying each secret in turn. Raises: LoginFailed; LoginDoubted; Unavailable."""
-        refusal: tuple[Any, ...] = ()
         for secret in login.secrets():
             self._login_answer = self._loop.create_future()
             self.send(protocol.encode(protocol.LOGIN, LOGIN_NUMBER, login.user, secret))
@@ -118,15 +119,14 @@ class Connection(FrameStream):
                 raise Unavailable(f"{self.endpoint}: no answer to a login within {LOGIN_TIMEOUT_S:g} s") from None
             if answer is None:
                 raise Unavailable(f"{self.endpoint}: {self.closed_because}")
-            if answer[1] == protocol.OK:
-                login.token = text(answer[2])
+            _, status, said, *more = answer
+            if status == protocol.OK:
+                login.token = text(said)
                 return
-            if answer[1] != protocol.DENIED:
-                raise Unavailable(f"{self.endpoint}: no login: {words(answer[2])}")
-            refusal = answer
-        is_final = len(refusal) > 4 and bool(refusal[4])
-        message = f"{self.endpoint} refuses {login.user}: {words(refusal[2])}"
-        raise LoginFailed(message) if is_final else LoginDoubted(message)
+            if status != protocol.DENIED:
+                raise Unavailable(f"{self.endpoint}: no login: {words(said)}")
+        is_final = any(more[1:2])  # it follows retry_after_ms
+        raise (LoginFailed if is_final else LoginDoubted)(f"{self.endpoint} refuses {login.user}: {words(said)}")
 
     @property
     def is_gone(self) -> bool:
@@ -154,7 +154,7 @@ class Connection(FrameStream):
         else:
             self._on_messages(protocol.decode(payload))
 
-    def _on_messages(self, fields: tuple[Any, ...]) -> None:
+    def _on_messages(self, fields: Fields) -> None:
         for message in fields if type(fields[0]) is tuple else (fields,):
             if self.closed_because is not None:
                 return
@@ -170,16 +170,16 @@ class Connection(FrameStream):
             else:
                 self._on_news(message)
 
-    def look_whether_it_takes(self) -> None:
+    def check_upload(self) -> None:
         """Count it as a sign of life if the node has accepted more of the pending data since the last call.
 
         A large value takes a long time on a slow link, and the node sends nothing meanwhile.
         """
         untaken_bytes = self.untaken_bytes
         taken_bytes = self.traffic.sent_bytes - untaken_bytes
-        if self._look[0] == self.heard_s and taken_bytes > self._look[1]:
+        if self._checked_heard_s == self.heard_s and taken_bytes > self._checked_bytes:
             self.heard_s = self._loop.time()
-        self._look = (self.heard_s if untaken_bytes else 0.0, taken_bytes)
+        self._checked_heard_s, self._checked_bytes = self.heard_s if untaken_bytes else 0.0, taken_bytes
 
     def on_closed(self, reason: str) -> None:
         self.gone.set_result(None)
@@ -225,42 +225,41 @@ class Connection(FrameStream):
         self.is_writable = True
         self._listener.on_writable(self)
 
-    def _on_welcome(self, fields: tuple[Any, ...]) -> None:
-        if fields[0] != protocol.MAGIC:
-            raise ProtocolError(f"a welcome begins with {protocol.MAGIC!r}, not {shown(fields[0])}")
-        if len(fields) >= 4 and fields[1] == 0 and fields[3] == protocol.WANTS_TLS:
-            self._mismatch = TlsRequired(f"{self.endpoint} speaks TLS only: connect with ssl=, or --ca FILE")
-            self.abort("it speaks TLS only")
-            return
-        if len(fields) >= 3 and fields[1] == 0:
-            self.abort(f"refused: {words(fields[2])}")
-            return
-        if len(fields) < 6 or fields[1] != protocol.PROTOCOL:
-            raise ProtocolError(f"a welcome of protocol {protocol.PROTOCOL} was expected")
-        self.cluster, self.node = words(fields[2]), number(fields[3])
-        self._take_leader(*fields[4:7])
-        if len(fields) > 7 and type(fields[7]) is tuple and protocol.BUNDLES in fields[7]:
-            self.start_bundling()
-        self._welcomed = True
-        self.hello_done(ANSWER_FRAME_BYTES_MAX)
-        self._decide()
+    def _on_welcome(self, fields: Fields) -> None:
+        match fields:
+            case protocol.MAGIC, 0, _, protocol.WANTS_TLS, *_:
+                self._mismatch = TlsRequired(f"{self.endpoint} speaks TLS only: connect with ssl=, or --ca FILE")
+                self.abort("it speaks TLS only")
+            case protocol.MAGIC, 0, reason, *_:
+                self.abort(f"refused: {words(reason)}")
+            case protocol.MAGIC, protocol.PROTOCOL, cluster, node, leader, endpoint, *newer:
+                endpoints, features, *_ = *newer, (), ()
+                self.cluster, self.node = words(cluster), number(node)
+                self._take_leader(leader, endpoint, endpoints)
+                if type(features) is tuple and protocol.BUNDLES in features:
+                    self.start_bundling()
+                self._welcomed = True
+                self.hello_done(ANSWER_FRAME_BYTES_MAX)
+                self._decide()
+            case protocol.MAGIC, *_:
+                raise ProtocolError(f"a welcome of protocol {protocol.PROTOCOL} was expected")
+            case magic, *_:
+                raise ProtocolError(f"a welcome begins with {protocol.MAGIC!r}, not {shown(magic)}")
 
-    def _on_news(self, fields: tuple[Any, ...]) -> None:
+    def _on_news(self, fields: Fields) -> None:
         """Handle a notification. Unknown kinds, from a newer node, are ignored."""
-        if fields[1] == protocol.EVENTS:
-            self._listener.on_events(self, fields)
-        elif fields[1] == protocol.GOODBYE:
-            self.abort(f"the node closed the connection: {words(fields[2]) if len(fields) > 2 else ''}")
-        elif fields[1] == protocol.LEADER:
-            if len(fields) < 4:
-                raise ProtocolError("a leader notice must have a node and an endpoint")
-            self._take_leader(*fields[2:5])
-            self._listener.on_news(self)
-        elif fields[1] == protocol.PROGRESS:
-            if len(fields) < 4:
-                raise ProtocolError("a progress notice must have a revision and an age")
-            age_s = None if fields[3] is None else number(fields[3]) / 1000
-            self._listener.on_progress(self, number(fields[2]), age_s)
+        match fields:
+            case _, protocol.EVENTS, *_:
+                self._listener.on_events(self, fields)
+            case _, protocol.GOODBYE, *reason:
+                self.abort(f"the node closed the connection: {words(reason[0]) if reason else ''}")
+            case _, protocol.LEADER, leader, endpoint, *newer:
+                self._take_leader(leader, endpoint, *newer[:1])
+                self._listener.on_news(self)
+            case _, protocol.PROGRESS, revision, age_ms, *_:
+                self._listener.on_progress(self, number(revision), None if age_ms is None else number(age_ms) / 1000)
+            case _, protocol.LEADER | protocol.PROGRESS, *_:
+                raise ProtocolError("a notice of a leader or of progress lacks its fields")
 
     def _take_leader(self, leader: Any, endpoint: Any, endpoints: Any = ()) -> None:
         try:

@@ -39,13 +39,13 @@ class LeaseOwner:
     what: its name in the log. thread: the thread that acquired it through the blocking client, if any.
     """
 
-    __slots__ = ("_owner", "_thread", "_told", "_what")
+    __slots__ = ("_owner", "_thread", "_warned", "_what")
 
     def __init__(self, owner: object, what: str, thread: threading.Thread | None) -> None:
         self._owner = weakref.ref(owner)
         self._what = what
         self._thread = thread
-        self._told = ""
+        self._warned = ""
 
     def is_gone(self) -> bool:
         """Whether the lease can never be released: the owner is garbage-collected and the acquiring thread has ended.
@@ -55,17 +55,17 @@ class LeaseOwner:
         is_forgotten = self._owner() is None
         has_ended = self._thread is not None and not self._thread.is_alive()
         if is_forgotten and has_ended:
-            self._tell("is no longer renewed: the thread that acquired it exited without releasing it")
+            self._warn_once("is no longer renewed: the thread that acquired it exited without releasing it")
         elif is_forgotten:
-            self._tell("is kept until the client is closed, although nothing refers to it any more")
+            self._warn_once("is kept until the client is closed, although nothing refers to it any more")
         elif has_ended:
-            self._tell("is kept until it is released, although the thread that acquired it has exited")
+            self._warn_once("is kept until it is released, although the thread that acquired it has exited")
         return is_forgotten and has_ended
 
-    def _tell(self, news: str) -> None:
-        if news != self._told:
-            log.warning("%s %s", self._what, news)
-            self._told = news
+    def _warn_once(self, warning: str) -> None:
+        if warning != self._warned:
+            log.warning("%s %s", self._what, warning)
+            self._warned = warning
 
 
 class KeptLease:
@@ -199,7 +199,7 @@ class LeaseKeeper:
         while not self._writer.is_closed:
             try:
                 deadline_s = self._loop.time() + FOREVER_S
-                _, reply = await self._writer.write(
+                _, (_, _, _, deleted, *_) = await self._writer.write(
                     deadline_s, answers.reply_to(commands.REVOKE), commands.revoke, (lease,)
                 )
             except LeaseNotFound:
@@ -210,7 +210,6 @@ class LeaseKeeper:
             except PaxoskvError:  # not permitted, so the lease has to expire
                 break
             else:
-                _, _, _, deleted = reply[:4]
                 if kept is not None and kept.needs_key and not deleted:
                     kept.has_lost_key = True
                 break
@@ -246,7 +245,7 @@ class LeaseKeeper:
         left_s = min(kept.expires_s for kept in batch) - sent_s
         try:
             command = commands.keep_alive(kept.id for kept in batch)
-            _, reply = await self._writer.write_freely(
+            _, (_, _, _, ttls_ms, *_) = await self._writer.write_freely(
                 self._loop.time() + left_s, answers.reply_to(commands.KEEP_ALIVE), command
             )
         except PaxoskvError as error:
@@ -254,7 +253,7 @@ class LeaseKeeper:
                 kept.problem = str(error)
                 kept.renew_s = self.clock() + _RETRY * kept.ttl_s
         else:
-            for kept, ttl_ms in zip(batch, reply[3], strict=True):
+            for kept, ttl_ms in zip(batch, ttls_ms, strict=True):
                 if ttl_ms:
                     kept.renew(sent_s)
                 else:

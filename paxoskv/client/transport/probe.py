@@ -11,13 +11,13 @@ from typing import Any
 from paxoskv.client.arguments import Endpoint, parse_endpoint, to_timeout_s
 from paxoskv.client.tls import to_context
 from paxoskv.client.transport import answers
-from paxoskv.client.transport.connection import Connection, dial
+from paxoskv.client.transport.connection import Connection, Listener, dial
 from paxoskv.client.transport.login import Security
 from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, DiskFull, Overloaded, PaxoskvError, PermissionDenied, Unavailable
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
-from paxoskv.net.shapes import Messages
+from paxoskv.untrusted import Fields
 
 _ERRORS: dict[int, Callable[[str], PaxoskvError]] = {
     protocol.BAD_REQUEST: BadRequest,
@@ -26,7 +26,7 @@ _ERRORS: dict[int, Callable[[str], PaxoskvError]] = {
 }
 
 
-class Probe:
+class Probe(Listener):
     """Sends one request at a time. `probing` creates it and connects it to a node."""
 
     connection: Connection
@@ -59,27 +59,10 @@ class Probe:
             raise outcome
         return outcome
 
-    def on_answer(self, connection: Connection, request: int, status: int, answer: tuple[Any, ...]) -> None:
+    def on_answer(self, connection: Connection, number: int, status: int, answer: Fields) -> None:
         """Take the answer to the last request, and ignore late ones. Raises: ProtocolError."""
-        if request == self._number:
+        if number == self._number:
             self._settle(self._parse(answer) if status == protocol.OK else _error(connection, answer))
-
-    def on_checked(self, connection: Connection, parse: Parse, checked: Messages) -> None:
-        """Take answers like any others."""
-        for answer in checked:
-            self.on_answer(connection, answer[0], protocol.OK, answer)
-
-    def on_news(self, connection: Connection) -> None:
-        """A probe does not follow the leader."""
-
-    def on_events(self, connection: Connection, answer: tuple[Any, ...]) -> None:
-        """There is no watch."""
-
-    def on_progress(self, connection: Connection, revision: int, age_s: float | None) -> None:
-        """There is no watch."""
-
-    def on_writable(self, connection: Connection) -> None:
-        """One small request never fills a transport."""
 
     def on_lost(self, connection: Connection, reason: str) -> None:
         """No answer will come."""
@@ -90,7 +73,7 @@ class Probe:
             self._answered.set_result(outcome)
 
 
-def _error(connection: Connection, answer: tuple[Any, ...]) -> PaxoskvError:
+def _error(connection: Connection, answer: Fields) -> PaxoskvError:
     refusal = answers.refusal(answer)
     message = f"{connection.endpoint}: {refusal.message}"
     if refusal.status == protocol.OVERLOADED:

@@ -25,6 +25,7 @@ from paxoskv.errors import (
     Unavailable,
 )
 from paxoskv.net import protocol
+from paxoskv.untrusted import Fields
 
 FIRST_S = 0.01
 LONGEST_S = 0.1
@@ -38,7 +39,7 @@ def backoff_s(attempts: int, random: Random) -> float:
     return longest_s * (0.5 + random.random() / 2)
 
 
-Parse = Callable[[tuple[Any, ...]], Any]
+Parse = Callable[[Fields], Any]
 
 _SURELY_NOT_APPLIED = {
     protocol.BAD_REQUEST,

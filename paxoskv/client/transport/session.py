@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from random import Random
@@ -12,7 +13,6 @@ from paxoskv.client.transport import answers
 from paxoskv.client.transport.answers import CROWDED, REFUSALS, Refusal, WriteAnswer, refused
 from paxoskv.client.transport.background import BackgroundTasks
 from paxoskv.client.transport.channel import Channel
-from paxoskv.client.transport.places import Places
 from paxoskv.client.transport.request import Parse, Request, backoff_s
 from paxoskv.errors import InternalError, PaxoskvError, SessionExpired, Unavailable
 from paxoskv.kv import commands, operations, replies
@@ -67,6 +67,45 @@ class Session:
             self._finished.remove(self.acked)
 
 
+class WriteLimit:
+    """Limits the concurrent writes. An `asyncio.Semaphore` would add a twentieth to what a put costs its client."""
+
+    def __init__(self, count: int) -> None:
+        self._count = self._free = count
+        self._waiting: deque[asyncio.Future[None]] = deque()
+
+    def try_acquire(self) -> bool:
+        """Count a write if there is room for it. No other write is waiting in that case."""
+        if not self._free:
+            return False
+        self._free -= 1
+        return True
+
+    async def acquire(self, deadline_s: float) -> None:
+        """Wait for room, in order of arrival. deadline_s: loop time. Raises: Unavailable, at the deadline."""
+        turn = asyncio.get_running_loop().create_future()
+        self._waiting.append(turn)
+        try:
+            async with asyncio.timeout_at(deadline_s):
+                await turn
+        except BaseException as error:
+            if not turn.cancelled():  # its turn came too late
+                self.release()
+            if isinstance(error, TimeoutError):
+                why = f"not sent in time: {self._count} earlier writes of this client are not done"
+                raise Unavailable(why) from None
+            raise
+
+    def release(self) -> None:
+        """End a write, and pass its room to the first that still waits."""
+        while self._waiting:
+            turn = self._waiting.popleft()
+            if not turn.done():
+                turn.set_result(None)
+                return
+        self._free += 1
+
+
 class Writer:
     """Sends the writes of a client, under a session that it opens before the first one.
 
@@ -86,7 +125,7 @@ class Writer:
         self._loop = asyncio.get_running_loop()
         self._session: Session | None = None
         self._opening = asyncio.Lock()
-        self._places = Places(UNFINISHED_MAX)
+        self._limit = WriteLimit(UNFINISHED_MAX)
 
     @property
     def is_closed(self) -> bool:
@@ -103,8 +142,8 @@ class Writer:
         connection is tested first (P25).
         deadline_s: loop time. Raises: PaxoskvError.
         """
-        if not self._places.try_take():
-            await self._wait_for_turn(deadline_s)
+        if not self._limit.try_acquire():
+            await self._limit.acquire(deadline_s)
         try:
             if self._session is not None and self._clock() - self._heard_s > SILENT_S_MAX:
                 await self._prove_connection(deadline_s)
@@ -128,7 +167,7 @@ class Writer:
                     return ballot, reply
                 self._on_rejected(reply, session, request)
         finally:
-            self._places.leave()
+            self._limit.release()
 
     async def write_freely(self, deadline_s: float, parse: Parse, command: bytes) -> WriteAnswer:
         """Send a command without a session, which is harmless to execute twice. Return its answer, applied.
@@ -167,14 +206,6 @@ class Writer:
             with contextlib.suppress(PaxoskvError):  # the replies then end with the session
                 await self.write(deadline_s, answers.write_answer, commands.write, (nothing,))
 
-    async def _wait_for_turn(self, deadline_s: float) -> None:
-        """Wait until fewer than UNFINISHED_MAX writes are open. Raises: Unavailable, at the deadline."""
-        try:
-            await self._places.take(deadline_s)
-        except TimeoutError:
-            why = f"not sent in time: {UNFINISHED_MAX} earlier writes of this client are not done"
-            raise Unavailable(why) from None
-
     async def _prove_connection(self, deadline_s: float) -> None:
         """Test the connection with an empty read, which is safe to retry. Raises: PaxoskvError."""
         request = self._channel.request(answers.sync_answer, deadline_s, False, protocol.SYNC, protocol.STALE)
@@ -192,10 +223,10 @@ class Writer:
             raise Unavailable("not sent in time: the session of this client is still being opened") from None
         try:
             if self._session is None:
-                _, reply = await self.write_freely(
+                _, (_, _, _, id, *_) = await self.write_freely(
                     deadline_s, answers.reply_to(commands.OPEN_SESSION), commands.open_session()
                 )
-                self._session = Session(reply[3])
+                self._session = Session(id)
             return self._session
         finally:
             self._opening.release()

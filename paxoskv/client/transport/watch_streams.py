@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Callable
 from copy import copy
 from random import Random
-from typing import Any
 
 from paxoskv.client import events
 from paxoskv.client.events import SharedProgress, WatchResponse, WatchStream
@@ -17,6 +16,7 @@ from paxoskv.client.transport.request import backoff_s
 from paxoskv.errors import BadRequest, Compacted, Overloaded, PaxoskvError, PermissionDenied
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
+from paxoskv.untrusted import Fields
 
 _REFUSALS_BEFORE_LEAVING = 3
 
@@ -77,7 +77,7 @@ class WatchStreams:
         if not stream.number and stream.timer is None and stream.has_room and stream in self._open:
             self._ask(stream)
 
-    def tell_progress(self, stream: WatchStream) -> None:
+    def notify_of_progress(self, stream: WatchStream) -> None:
         """Set a watch's `news` once, as soon as it has received everything up to a later revision."""
         self._awaiting_progress[stream] = None
 
@@ -118,7 +118,7 @@ class WatchStreams:
             if stream in self._open and not stream.number and stream.error is None:
                 self._request(stream, connection)
 
-    def on_answer(self, connection: Connection, request: int, status: int, answer: tuple[Any, ...]) -> None:
+    def on_answer(self, connection: Connection, request: int, status: int, answer: Fields) -> None:
         """Handle the answer to a watch request. Ignore it if the watch has ended. Raises: ProtocolError."""
         self.unanswered.discard(request)
         stream = self._by_number.get(request)
@@ -132,15 +132,15 @@ class WatchStreams:
         else:
             self._on_ended(stream, answers.refusal(answer))
 
-    def on_events(self, answer: tuple[Any, ...]) -> None:
+    def on_events(self, answer: Fields) -> None:
         """Pass a message with events to the watches that it names. Raises: ProtocolError."""
-        told: dict[int, WatchResponse] = {}
+        decoded: dict[int, WatchResponse] = {}
         for watch in events.addressees(answer):
             stream = self._by_number.get(watch)
             if stream is not None:
-                if stream.cut not in told:
-                    told[stream.cut] = events.told(answer, stream.cut)
-                stream.take(told[stream.cut])
+                if stream.cut not in decoded:
+                    decoded[stream.cut] = events.decode(answer, stream.cut)
+                stream.take(decoded[stream.cut])
                 if stream.is_partial:
                     self._unsynced[stream] = None
                 if stream.is_full:
@@ -154,7 +154,7 @@ class WatchStreams:
         unsynced, self._unsynced = self._unsynced, {}
         for stream in unsynced:
             if stream.is_confirmed:
-                self._tell_one(stream, revision)
+                self._advance(stream, revision)
         if revision > self._progress.revision:
             self._progress.revision = revision
             if self._awaiting_progress:
@@ -162,7 +162,7 @@ class WatchStreams:
 
     # Inside
 
-    def _tell_one(self, stream: WatchStream, revision: int) -> None:
+    def _advance(self, stream: WatchStream, revision: int) -> None:
         """Record that a confirmed but unsynced watch has received everything up to a revision."""
         if revision >= stream.next_revision:
             stream.take(WatchResponse(revision))

@@ -70,5 +70,5 @@ class Onlooker:
 
     def _node(self, client: Client) -> int:
         """Return the node that the client talks to, 0 if to none."""
-        connection = client._wire.channel.connection
+        connection = client._state.channel.connection
         return 0 if connection is None else connection.node

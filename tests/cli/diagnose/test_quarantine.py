@@ -12,7 +12,7 @@ from paxoskv.storage.directory import quarantine
 
 
 def test_the_status_of_a_local_cluster_names_quarantine_and_reason(tmp_path: Path) -> None:
-    layout = plan(tmp_path, 2, 7300, None)
+    layout = plan(tmp_path, 2, 7300)
     for node in layout.nodes:
         layout.data(node).mkdir()
     quarantine(layout.data(2), "node 1 remembers more")

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from paxoskv.client.admin.survey import MemberView, Survey
+from paxoskv.client.admin.members import Member
+from paxoskv.client.admin.survey import Survey
 from paxoskv.net import protocol
 from tests.cli.conftest import Shell
 from tests.client.fake import Action, FakeConnection, FakeNode, Request, hold
@@ -166,9 +167,7 @@ async def test_a_single_endpoint_shows_all_members_with_their_part(shell: Shell)
     first, second, _ = shell.nodes
     seats = [(1, "voter", "h:1", first.endpoint, 0), (2, "learner", "h:2", second.endpoint, 0)]
     seats.append((4, "voter", "h:4", "", None))
-    first.always["status"] = tells(
-        role="leader", leader=1, members=[MemberView._make(seat)._asdict() for seat in seats]
-    )
+    first.always["status"] = tells(role="leader", leader=1, members=[Member._make(seat)._asdict() for seat in seats])
     outcome = await shell("status", "--endpoints", first.endpoint, "-o", "json")
     shown = [(row["node"], row["part"], row["healthy"]) for row in outcome.document["nodes"]]
     assert shown == [(1, "voter", True), (2, "learner", True), (4, "voter", False)]

@@ -158,7 +158,7 @@ async def test_nodes_that_load_their_journals_are_waited_for(
 ) -> None:
     nodes = Nodes(tmp_path / "log", [line("loading the journal", slot) for slot in range(100, 600, 100)])
     monkeypatch.setattr(survey, "ask", nodes.ask)
-    await wait(plan(tmp_path, 1, 7300, None), nodes.started)
+    await wait(plan(tmp_path, 1, 7300), nodes.started)
     assert "node 1 is loading the journal replayed=300 of=600" in capsys.readouterr().err
 
 
@@ -169,7 +169,7 @@ async def test_nodes_that_make_no_progress_are_not_waited_for(
     nodes = Nodes(tmp_path / "log", [line("something else", slot) for slot in range(100)])
     monkeypatch.setattr(survey, "ask", nodes.ask)
     with pytest.raises(Failure, match=r"no leader within|does not answer") as raised:
-        await wait(plan(tmp_path, 1, 7300, None), nodes.started)
+        await wait(plan(tmp_path, 1, 7300), nodes.started)
     assert raised.value.code == UNAVAILABLE
 
 

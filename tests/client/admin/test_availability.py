@@ -115,7 +115,7 @@ def ask(world: World, endpoints: Iterable[str], monkeypatch: pytest.MonkeyPatch)
         return world.answer(where)
 
     monkeypatch.setattr(survey, "ask_one", ask_one)
-    picture = asyncio.run(survey.look(list(endpoints), 1.0))
+    picture = asyncio.run(survey.ask_all(list(endpoints), 1.0))
     return picture, problems(picture)
 
 

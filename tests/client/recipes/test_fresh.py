@@ -200,7 +200,7 @@ async def test_a_service_that_lost_its_lease_is_listed_again(
         assert await Registration.members(other, "web") == []
         clock.now_s += 10.001
         node.plan["grant"].append(wrong)
-        stopped._wire.keeper._wake.set()
+        stopped._state.keeper._wake.set()
 
         async def is_listed() -> bool:
             return [entry.key for entry in await Registration.members(other, "web")] == [registration.key]

@@ -122,7 +122,7 @@ async def test_a_client_without_a_connection_finds_one_to_give_back(node: FakeNo
     async with client.connect(node.endpoint) as kv:
         await Lock(kv, "name", ttl_s=600).acquire()
         node.cut()
-        await eventually(lambda: kv._wire.channel.connection is None, PATIENCE_S)
+        await eventually(lambda: kv._state.channel.connection is None, PATIENCE_S)
     assert node.store.machine.leases == 0
     assert not node.store.machine.sessions
 

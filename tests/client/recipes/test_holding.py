@@ -203,7 +203,7 @@ async def test_whoever_waits_through_an_outage_longer_than_its_lease_stands_in_l
     await eventually(lambda: watches(node) == 1, PATIENCE_S)
     node.store.pass_time(TTL_S + 0.001)
     clock.now_s += TTL_S + 0.001
-    stopped._wire.keeper._wake.set()
+    stopped._state.keeper._wake.set()
     await eventually(lambda: node.store.machine.leases == 2, PATIENCE_S)
     assert not waiting.done()
     await holder.release()
@@ -237,7 +237,7 @@ async def test_a_lost_lock_is_told_at_the_end_of_the_block(node: FakeNode, froze
     async def story() -> None:
         async with Lock(stopped, "name", ttl_s=TTL_S) as lock:
             clock.now_s += TTL_S
-            stopped._wire.keeper._wake.set()
+            stopped._state.keeper._wake.set()
             await asyncio.wait_for(lock.lost.wait(), PATIENCE_S)
 
     with pytest.raises(LeaseLost):

@@ -217,7 +217,7 @@ async def test_a_waiter_stands_in_line_again_through_whatever_goes_wrong(
         node.plan[name].extend([wrong] * 2)
     node.store.pass_time(TTL_S + 0.001)
     clock.now_s += TTL_S
-    stopped._wire.keeper._wake.set()
+    stopped._state.keeper._wake.set()
     await eventually(lambda: len(node.received("grant")) >= 3, PATIENCE_S)
     assert not waiting.done()
     await holder.release()
@@ -236,7 +236,7 @@ async def test_a_waiter_keeps_its_place_if_no_time_has_passed_for_the_store(
     waiting = await waiter_of(node, first)
     following = await waiter_of(node, Lock(other, "name"))
     clock.now_s += TTL_S
-    stopped._wire.keeper._wake.set()
+    stopped._state.keeper._wake.set()
     await eventually(lambda: node.received("keep_alive"), PATIENCE_S)
     await holder.release()
     assert await asyncio.wait_for(waiting, PATIENCE_S)
@@ -252,7 +252,7 @@ async def test_a_party_that_was_cut_off_before_the_round_is_in_it_all_the_same(
     await eventually(lambda: watches(node) == 1, PATIENCE_S)
     node.store.pass_time(TTL_S + 0.001)
     clock.now_s += TTL_S
-    stopped._wire.keeper._wake.set()
+    stopped._state.keeper._wake.set()
     await eventually(lambda: node.store.machine.leases == 1, PATIENCE_S)
     await asyncio.wait_for(Barrier(other, "name", 2).enter(), PATIENCE_S)
     await asyncio.wait_for(entering, PATIENCE_S)
@@ -273,7 +273,7 @@ async def test_a_party_without_which_the_others_went_on_is_told(
     clock.now_s += TTL_S
     node.told_revision = None
     del node.always["watch"]
-    stopped._wire.keeper._wake.set()
+    stopped._state.keeper._wake.set()
     with pytest.raises(LeaseLost, match="the others continued"):
         await asyncio.wait_for(entering, PATIENCE_S)
 
@@ -341,7 +341,7 @@ async def test_a_waiter_cancelled_on_its_way_back_leaves_nothing(
         if is_gone:
             node.store.pass_time(TTL_S + 0.001)
         clock.now_s += TTL_S
-        stopped._wire.keeper._wake.set()
+        stopped._state.keeper._wake.set()
         await asyncio.sleep(pause_s)
         for _ in range(turns):
             await asyncio.sleep(0)

@@ -137,17 +137,17 @@ async def test_node_that_takes_a_large_value_slowly_is_not_silent(
     node: FakeNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It was left after a second, and given the value anew from the beginning, until the time was up."""
-    looks = []
+    checks = []
 
-    def look(connection: Connection) -> None:
-        looks.append(connection)
+    def check(connection: Connection) -> None:
+        checks.append(connection)
         connection.heard_s = asyncio.get_running_loop().time()
 
-    monkeypatch.setattr(Connection, "look_whether_it_takes", look)
+    monkeypatch.setattr(Connection, "check_upload", check)
     async with client.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
         node.plan["get"].append(hold)
         get = asyncio.create_task(kv.get("k"))
-        await eventually(lambda: len(looks) > 5)
+        await eventually(lambda: len(checks) > 5)
         node.release()
         await get
     assert node.accepted == 1
@@ -164,13 +164,13 @@ async def test_what_a_node_takes_of_a_large_value_is_a_sign_of_life(node: FakeNo
     heard_s = -1.0
     while connection.heard_s != heard_s:  # the system takes some of it at first
         heard_s = connection.heard_s
-        connection.look_whether_it_takes()
+        connection.check_upload()
         await asyncio.sleep(0.05)
-        connection.look_whether_it_takes()
+        connection.check_upload()
     untaken_bytes = connection.untaken_bytes
     reading.resume_reading()
     await eventually(lambda: connection.untaken_bytes < untaken_bytes, PATIENCE_S)
-    connection.look_whether_it_takes()
+    connection.check_upload()
     assert connection.heard_s > heard_s
     connection.abort("done")
     await connection.wait_gone()
@@ -219,10 +219,10 @@ async def test_node_without_a_quorum_is_left_even_for_nodes_that_were_down_befor
 def never_silent(monkeypatch: pytest.MonkeyPatch) -> None:
     """The client never leaves a node for its silence."""
 
-    def look(connection: Connection) -> None:
+    def check(connection: Connection) -> None:
         connection.heard_s = asyncio.get_running_loop().time()
 
-    monkeypatch.setattr(Connection, "look_whether_it_takes", look)
+    monkeypatch.setattr(Connection, "check_upload", check)
 
 
 FAILURES = {

@@ -89,7 +89,7 @@ async def test_a_password_is_changed_without_an_outage(place: Place) -> None:
     """With the old one valid beside it, nobody notices; then whoever has the new one goes on."""
     own = partial(users.govern, place.ana)
     size, verifier = passwords.VERIFIER_BYTES, passwords.make_verifier("another one")
-    connection = place.ana._wire.channel.connection
+    connection = place.ana._state.channel.connection
     async with place.ana.watch("a/") as events:
         await own((rights.SET_PASSWORD, "ana", verifier, size))
         with pytest.raises(errors.PermissionDenied, match="already has two passwords"):  # as when a command is repeated
@@ -97,7 +97,7 @@ async def test_a_password_is_changed_without_an_outage(place: Place) -> None:
         newer, older = await place.client("ana", "another one"), await place.client("ana", "password")
         await older.put("a/1", "still there")
         assert (await events.next(timeout_s=20)).value == b"still there"
-        assert place.ana._wire.channel.connection is connection
+        assert place.ana._state.channel.connection is connection
         await users.govern(newer, (rights.SET_PASSWORD, "ana", b"", size))
         with pytest.raises(errors.LoginFailed):
             await events.next(timeout_s=20)

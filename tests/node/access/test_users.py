@@ -249,7 +249,7 @@ async def test_a_client_learns_which_verifiers_all_members_check(place: Place) -
 
 
 async def test_a_client_comes_back_with_its_token_and_another_password_ends_it(place: Place) -> None:
-    login = place.ana._wire.security.login
+    login = place.ana._state.security.login
     token = login.token
     assert (await (await place.client("ana", token)).get("a/1")).value == b"1"
     with pytest.raises(errors.LoginFailed):

@@ -46,7 +46,7 @@ def import_from_etcd(client: ClientOptions, options: EtcdOptions, prefix: bytes,
     """Run the import, and print its result. Raises: Failure, PaxoskvError, UsageError."""
     progress = ProgressLine()
     endpoints = parse_endpoints(re.sub(r"https?://|/(?=,|$)", "", options.from_etcd))
-    source = Source(endpoints, _tls(options), _login(options.etcd_user), client.timeout_s, progress.tell)
+    source = Source(endpoints, _tls(options), _login(options.etcd_user), client.timeout_s, progress.print)
 
     async def run(kv: Client) -> Mirror:
         target = (kv.scoped(prefix) if prefix else kv).with_timeout(max(client.timeout_s, OUTAGE_S))
@@ -79,12 +79,12 @@ def _on_following(mirror: Mirror, progress: ProgressLine) -> None:
 
     def stop() -> None:
         loop.remove_signal_handler(signal.SIGINT)
-        progress.tell("catching up; Ctrl-C aborts")
+        progress.print("catching up; Ctrl-C aborts")
         mirror.stop()
 
     for number in (signal.SIGINT, *stop_signals()):
         loop.add_signal_handler(number, stop)
-    progress.tell(f"copied {_state(mirror)}; following its changes until Ctrl-C")
+    progress.print(f"copied {_state(mirror)}; following its changes until Ctrl-C")
 
 
 def _tls(options: EtcdOptions) -> ssl.SSLContext | None:

@@ -85,7 +85,7 @@ class Mirror:
                     on_following()
                 return await self._follow()
             except OutOfStep as reason:
-                self._progress.tell(f"{reason}; comparing all keys again")
+                self._progress.print(f"{reason}; comparing all keys again")
                 await self._source.disconnect()
 
     async def _refuse_itself(self) -> None:
@@ -119,7 +119,7 @@ class Mirror:
         await self._write(differences(theirs.values(), ours))
         self.revision, self.keys, self.foreign = revision, set(theirs), len(surplus) - len(gone)
         if self.foreign:
-            self._progress.tell(f"{count_text(self.foreign, 'key')} that etcd lacks left in place; see --delete")
+            self._progress.print(f"{count_text(self.foreign, 'key')} that etcd lacks left in place; see --delete")
 
     def _refuse_conflicts(self, theirs: Mapping[bytes, Entry], ours: Mapping[bytes, Entry]) -> None:
         """After the switch our keys are the newer ones, so running the import again must not replace them."""

@@ -39,7 +39,7 @@ class Revision:
                 return
             if not is_told and theirs - ours > _WINDOW * _WINDOWS_PER_LOOK:
                 is_told = True
-                self._progress.tell(
+                self._progress.print(
                     f"raising the revision from {ours:,} to {theirs + 1:,} with one write each. It takes one step for"
                     " an administrator after `paxoskv upgrade finish`. --keep-revision skips it"
                 )
@@ -71,7 +71,7 @@ class Revision:
         try:
             await self._target.compact(revision)
         except PermissionDenied:
-            self._progress.tell(
+            self._progress.print(
                 f"only an administrator can compact the history: run `paxoskv compact {revision}`, so that watches"
                 " from etcd's revisions start over"
             )

@@ -39,7 +39,7 @@ class OutOfStep(Exception):
 class Source:
     """An etcd cluster. Every read may raise Failure or OutOfStep.
 
-    login: a user and the password. timeout_s: for one request. tell: prints a line of progress.
+    login: a user and the password. timeout_s: for one request. report: prints a line of progress.
     is_patient: whether to keep trying after all members have failed for twice that time.
     """
 
@@ -49,14 +49,14 @@ class Source:
         ssl: SSLContext | None,
         login: tuple[str, str] | None,
         timeout_s: float,
-        tell: Callable[[str], None],
+        report: Callable[[str], None],
     ) -> None:
         self.is_patient = False
         self._endpoints = list(endpoints)
         self._ssl = ssl
         self._login = login
         self._timeout_s = timeout_s
-        self._tell = tell
+        self._report = report
         self._cluster: int | None = None
         self._connection = AsyncExitStack()
         self._channel: Channel | None = None
@@ -141,7 +141,7 @@ class Source:
                 _raise_if_final(error)
                 problem = f"{endpoint}: {str(error) or f'no answer within {self._timeout_s:g} s'}"
             if self._cluster is not None and endpoint not in problems:
-                self._tell(f"cannot read from etcd at {problem}; trying again")
+                self._report(f"cannot read from etcd at {problem}; trying again")
             problems[endpoint] = problem
             await self.disconnect()
             self._endpoints.append(self._endpoints.pop(0))

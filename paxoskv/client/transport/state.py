@@ -18,6 +18,7 @@ from paxoskv.client.transport.login import PLAIN
 from paxoskv.client.transport.session import Writer
 from paxoskv.errors import PaxoskvError, WrongLoop
 from paxoskv.net import protocol
+from paxoskv.untrusted import Fields
 
 QUIET_S = 1.0
 """After watches have received nothing for this long, their node is probed."""
@@ -67,14 +68,6 @@ class WatchKeepalive:
             self._keeping.cancel()
             self._keeping = None
 
-    def refill(self, stream: WatchStream) -> None:
-        """The application has consumed some events of a watch."""
-        self._channel.streams.refill(stream)
-
-    def tell_progress(self, stream: WatchStream) -> None:
-        """Set a watch's `news` once, as soon as it has all events up to a later revision."""
-        self._channel.streams.tell_progress(stream)
-
     async def _keep(self) -> None:
         streams = self._channel.streams
         while True:
@@ -86,13 +79,13 @@ class WatchKeepalive:
                 await self.sync(self._loop.time() + _PROOF_TIMEOUT_S)
             streams.confirmed_s = self._loop.time()
 
-    def _synced(self, answer: tuple[Any, ...]) -> SyncAnswer:
+    def _synced(self, answer: Fields) -> SyncAnswer:
         checked = answers.sync_answer(answer)
         self._channel.streams.on_progress(checked.revision, True)
         return checked
 
 
-class Wire:
+class ClientState:
     """The parts of a client that work in its event loop, once it is entered.
 
     channel: sends and retries. writer: exactly once. keepalive: opens and closes watches. keeper: keeps leases alive.
@@ -126,7 +119,7 @@ class Wire:
         self.life: AsyncGenerator[None, None] | None = None
         self._pid = 0
 
-    def __reduce_ex__(self, protocol: Any) -> str | tuple[Any, ...]:
+    def __reduce_ex__(self, protocol: Any) -> str | tuple[object, ...]:
         """Allow pickling a client that was not entered yet. Raises: TypeError for any other."""
         if self.loop is not None:
             raise TypeError(
