@@ -157,14 +157,16 @@ def _merge(message: Message, data: bytes, budget: int, depth: int) -> int:
             at += _fixed_bytes(tag)
             continue
         value, at = data[at], at + 1
-        if value > 127:
+        if value > 127 and data[at] < 128:  # the length of most values has two bytes
+            value, at = value - 128 | data[at] << 7, at + 1
+        elif value > 127:
             value, at = _read_varint(data, at - 1)
         if wire:
             value, at = data[at : at + value], at + value
         if (field := by_tag.get(tag)) is None:
             continue
         name, _, kind, is_repeated, is_message = field
-        if kind is bytes:
+        if kind is bytes or (not wire and kind is not bool and value <= 0xFFFFFFFF):
             pass
         elif not wire:
             value = _number(kind, value)

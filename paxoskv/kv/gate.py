@@ -180,23 +180,28 @@ def _count(txn: Txn, limits: KvLimits, depth: int) -> tuple[int, int]:
 
 def _check_lengths(command: Command, limits: KvLimits) -> None:
     """Check every key and value of a command, and of what is nested in it."""
+    short = min(limits.key_bytes_max, limits.value_bytes_max)
     for name in command.__struct_fields__:
-        _check_length(name, getattr(command, name), limits)
+        field = getattr(command, name)
+        if type(field) is bytes and len(field) > short:
+            _check_length(name, field, limits)
     if isinstance(command, Txn):
         for _, _, start, end, operand in command.compares:
-            _check_length("key" if end is None else "start", start, limits)
-            _check_length("end", end, limits)
-            _check_length("value", operand, limits)
+            if len(start) > short:
+                _check_length("key" if end is None else "start", start, limits)
+            if end is not None:
+                _check_length("end", end, limits)
+            if type(operand) is bytes:
+                _check_length("value", operand, limits)
         for one in command.then + command.otherwise:
             _check_lengths(one, limits)
 
 
-def _check_length(name: str, field: object, limits: KvLimits) -> None:
-    if type(field) is bytes:
-        is_bound = name in ("start", "end")  # the bound right after the longest key has one byte more
-        most = limits.key_bytes_max + is_bound if is_bound or name == "key" else limits.value_bytes_max
-        if len(field) > most:
-            raise CommandTooLarge(f"the {name} has {len(field)} bytes: at most {most} are allowed")
+def _check_length(name: str, field: bytes, limits: KvLimits) -> None:
+    is_bound = name in ("start", "end")  # the bound right after the longest key has one byte more
+    most = limits.key_bytes_max + is_bound if is_bound or name == "key" else limits.value_bytes_max
+    if len(field) > most:
+        raise CommandTooLarge(f"the {name} has {len(field)} bytes: at most {most} are allowed")
 
 
 # Out of the log
