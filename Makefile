@@ -84,6 +84,7 @@ prove: $(INSTALLED)  ## the long forms of all proofs, hours: simulations, real c
 	PAXOSKV_LONG_TESTS=1 $(BIN)/python -m pytest -n $(JOBS) -m long
 	$(BIN)/paxoskv simulate --seeds $(PROVE_SEEDS)
 	for nodes in 3 5; do $(BIN)/paxoskv verify --nodes $$nodes --seconds $(PROVE_SECONDS); done
+	$(BIN)/paxoskv verify --recipes --seconds $(PROVE_SECONDS)
 	$(BIN)/paxoskv verify --exhaustive syncs
 	$(BIN)/paxoskv verify --exhaustive bytes
 	$(MAKE) mutants MUTANT_SEEDS=300

@@ -46,7 +46,7 @@ MAY_IMPORT = {
     "embedded": {"client", "errors", "interpreter", "launcher", "net", "node", "storage", "untrusted", "web"},
     "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "storage", "kv"},
     "verifier": JUDGING
-    | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "testbed"}
+    | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "sync", "testbed"}
     | {"etcd", "grpc"},
     "proof": set(),
     "testing": {"", "client", "errors", "node", "sync", "launcher", "testbed"},

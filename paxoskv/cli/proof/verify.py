@@ -47,6 +47,7 @@ _file = FileName(dir_okay=False)
     "--clients", type=click.IntRange(1, 64), default=8, help="Clients (default: 8). More slow down the check."
 )
 @click.option("--etcd-clients", type=click.IntRange(0, 64), help="Clients that use etcd's API (default: a quarter).")
+@click.option("--recipes", is_flag=True, help="Add processes that use locks, an election and queues.")
 @click.option("--faults", default="all", metavar="all|A,B,...|list", help="Faults to inject. `list` shows their names.")
 @click.option("--seed", type=click.IntRange(0, SEED_MAX), help="Seed for the plan (default: random).")
 @click.option("--dir", "directory", type=click.Path(file_okay=False, path_type=Path), help="Keep all files here.")
@@ -68,6 +69,7 @@ def verify_command(
     seconds: float,
     clients: int,
     etcd_clients: int | None,
+    recipes: bool,
     faults: str,
     seed: int | None,
     directory: Path | None,
@@ -101,7 +103,7 @@ def verify_command(
     history_file = history or page_file.with_name(HISTORY_NAME)
     planned = random.randrange(SEED_MAX) if seed is None else seed
     build = THIS if other_build is None else installed_for(other_build)
-    options = Options(root, int(nodes), seconds, clients, planned, chosen, tuning(planned), build, share)
+    options = Options(root, int(nodes), seconds, clients, planned, chosen, tuning(planned), build, share, recipes)
     repeat = _command_line(options, faults, other_build)
     try:
         evidence = _run(options, history_file, page_file)
@@ -134,6 +136,7 @@ def _command_line(options: Options, faults: str, other_build: str | None) -> str
     return (
         f"paxoskv verify --nodes {options.nodes} --seconds {options.seconds:g} --clients {options.clients} "
         f"--etcd-clients {options.etcd_clients} --faults {faults} --seed {options.seed}"
+        + " --recipes" * options.has_recipes
         + ("" if other_build is None else f" --other-build {shlex.quote(other_build)}")
     )
 

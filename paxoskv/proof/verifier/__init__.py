@@ -14,6 +14,7 @@ Where to start reading: `run` (the steps of a run).
 - Faults: `faults` (the kinds), `schedule` and `nemesis` (timing), `stage` (their targets).
 - Recording: `workload` and `recorder` (clients), `watch_recorder` (watches), `observer` (node status).
 - Through etcd's API: `etcd_workload`, `etcd_watch`.
+- Locks, elections and queues: `recipes`, `recipe_worker`.
 - Results: `evidence`, `verdict`, `report`.
 - `exhaustive` tests every sync and every byte.
 """

@@ -38,6 +38,7 @@ class Evidence:
     disagreements, surprises: messages. Any of them fails the run.
     not_run: kind of fault -> why it was not injected. links: the proxies' counts, by direction and kind.
     etcd_operations: how many were answered through etcd's API. etcd_unseen: the errors of its watches.
+    recipe_writes: how many the workers of recipes had acknowledged. None without them. recipe_flaws: their errors.
     """
 
     nodes: int
@@ -60,3 +61,5 @@ class Evidence:
     unbalanced: Sequence[str]
     etcd_operations: int = 0
     etcd_unseen: Sequence[str] = ()
+    recipe_writes: int | None = None
+    recipe_flaws: Sequence[str] = ()

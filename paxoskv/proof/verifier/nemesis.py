@@ -29,10 +29,12 @@ class Injection:
     ended_ns: int
 
 
-def unavailable(fault: Fault, nodes: int, shim_trouble: str | None) -> str | None:
+def unavailable(fault: Fault, nodes: int, shim_trouble: str | None, has_workers: bool = False) -> str | None:
     """Return why a fault cannot be injected here, None if it can."""
     if Need.FIVE_NODES in fault.needs and nodes < 5:
         return f"needs {Need.FIVE_NODES.value}"
+    if fault.lane is Lane.WORKERS and not has_workers:
+        return "needs --recipes"
     if Need.SHIM in fault.needs and shim_trouble is not None:
         return f"needs {Need.SHIM.value}: {shim_trouble}"
     return None

@@ -21,6 +21,7 @@ from paxoskv.proof.verifier.evidence import Counter, Evidence, Final
 from paxoskv.proof.verifier.faults import Fault
 from paxoskv.proof.verifier.nemesis import Nemesis, mend, unavailable
 from paxoskv.proof.verifier.observer import Observer
+from paxoskv.proof.verifier.recipes import RecipeWorkers
 from paxoskv.proof.verifier.stage import Stage
 from paxoskv.proof.verifier.watch_recorder import WatchRecorder, last_changes
 from paxoskv.proof.verifier.workload import CONNECT_TIMEOUT_S, Workload
@@ -43,7 +44,8 @@ class Options:
     """The options of a run.
 
     root: an empty directory for all files. settings: those of every node, apart from its addresses. build: the version
-    that the nodes start with. etcd_clients: how many of the clients use etcd's API.
+    that the nodes start with. etcd_clients: how many of the clients use etcd's API. has_recipes: workers use
+    locks, an election and queues meanwhile.
     """
 
     root: Path
@@ -55,6 +57,7 @@ class Options:
     settings: Mapping[str, object]
     build: Build = THIS
     etcd_clients: int = 0
+    has_recipes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,12 +100,17 @@ class Run:
             options.build,
             has_http=options.etcd_clients > 0,
         )
-        not_run = {fault.name: unavailable(fault, options.nodes, shim.trouble) for fault in options.faults}
+        not_run = {
+            one.name: unavailable(one, options.nodes, shim.trouble, options.has_recipes) for one in options.faults
+        }
+        workers = RecipeWorkers(cluster, options.root, options.seed) if options.has_recipes else None
         try:
             faults = [fault for fault in options.faults if not_run[fault.name] is None]
             reasons = {name: reason for name, reason in not_run.items() if reason is not None}
-            return await self._run_on(cluster, faults, reasons)
+            return await self._run_on(cluster, workers, faults, reasons)
         finally:
+            if workers is not None:
+                workers.kill(*workers.processes)
             await cluster.close()
 
     def progress(self) -> Progress:
@@ -113,10 +121,12 @@ class Run:
         elapsed_s = time.monotonic() - self._began_s if self._began_s else 0.0
         return Progress(elapsed_s, tallies.operations, tallies.unknown, leader, faults)
 
-    async def _run_on(self, cluster: Cluster, faults: list[Fault], reasons: dict[str, str]) -> Evidence:
+    async def _run_on(
+        self, cluster: Cluster, workers: RecipeWorkers | None, faults: list[Fault], reasons: dict[str, str]
+    ) -> Evidence:
         await _start(cluster)
         self._observer = observer = Observer(cluster)
-        stage = Stage(cluster, observer)
+        stage = Stage(cluster, observer, workers)
         self._nemesis = nemesis = Nemesis(stage, faults, self._options.seed)
         watching = [
             asyncio.create_task(observer.run(), name="observer"),
@@ -127,6 +137,8 @@ class Run:
         ]
         try:
             began_ns, ended_ns = await self._load(cluster, stage, nemesis)
+            if workers is not None:
+                await workers.finish()
             finals = await self._read_back(cluster, stage)
             modified = {key: final.modified for key, final in finals.items()}
             await self._watch_recorder.settled(last_changes(self._history.operations(), modified))
@@ -166,6 +178,8 @@ class Run:
             unbalanced=self._workload.unbalanced,
             etcd_operations=self._etcd.answered,
             etcd_unseen=etcd_unseen,
+            recipe_writes=workers.writes if workers else None,
+            recipe_flaws=workers.flaws if workers else (),
         )
 
     async def _etcd_unseen(self, cluster: Cluster) -> list[str]:
@@ -176,6 +190,8 @@ class Run:
     async def _load(self, cluster: Cluster, stage: Stage, nemesis: Nemesis) -> tuple[int, int]:
         """Run the clients while faults are injected. Return when the faults began and ended."""
         stop = asyncio.Event()
+        if stage.workers is not None:
+            await stage.workers.start()
         async with asyncio.TaskGroup() as group:
             for number in range(self._options.clients):
                 if number < self._options.clients - self._options.etcd_clients:

@@ -11,6 +11,7 @@ from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.links.disturbance import CLIENTS
 from paxoskv.proof.testbed.links.network import Direction
 from paxoskv.proof.verifier.observer import Observer
+from paxoskv.proof.verifier.recipes import RecipeWorkers
 
 ANSWER_TIMEOUT_S = 120.0
 """A node must answer within this time after its start, however busy the machine is."""
@@ -23,9 +24,10 @@ END_TIMEOUT_S = 60.0
 class Stage:
     """A running cluster. surprises: messages about unexpected behaviour. Any of them fails the run."""
 
-    def __init__(self, cluster: Cluster, observer: Observer) -> None:
+    def __init__(self, cluster: Cluster, observer: Observer, workers: RecipeWorkers | None = None) -> None:
         self.cluster = cluster
         self.observer = observer
+        self.workers = workers
         self.surprises: list[str] = []
         cluster.on_end = self._on_end
 

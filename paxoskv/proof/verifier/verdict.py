@@ -23,7 +23,7 @@ class Verdict:
 
     faults: how many were injected. A run without any proves nothing. history: the checker's verdict.
     lost_writes, phantoms, wrong_counters: one message for each. unseen: the same for writes that a watch missed or
-    changed. unbalanced: the same for torn transactions.
+    changed. unbalanced: the same for torn transactions. recipe_flaws: the same for locks, elections and queues.
     agreed: whether all nodes reached the same slot. digests_equal: whether nodes at the same slot always had the same
     state.
     """
@@ -35,6 +35,7 @@ class Verdict:
     wrong_counters: tuple[str, ...]
     unseen: tuple[str, ...]
     unbalanced: tuple[str, ...]
+    recipe_flaws: tuple[str, ...]
     agreed: bool
     digests_equal: bool
     surprises: tuple[str, ...]
@@ -60,6 +61,7 @@ class Verdict:
         found += [f"counter: {line}" for line in self.wrong_counters]
         found += [f"watch: {line}" for line in self.unseen]
         found += [f"torn: {line}" for line in self.unbalanced]
+        found += [f"recipe: {line}" for line in self.recipe_flaws]
         if not self.digests_equal:
             found.append("nodes at the same slot have different states")
         if not self.agreed:
@@ -84,6 +86,7 @@ def judge_run(evidence: Evidence) -> Verdict:
         wrong_counters=tuple(_wrong_counters(evidence.counters, evidence.finals)),
         unseen=(*unseen(evidence.operations, evidence.news), *evidence.etcd_unseen),
         unbalanced=tuple(evidence.unbalanced),
+        recipe_flaws=tuple(evidence.recipe_flaws),
         agreed=states is not None,
         digests_equal=len(set((states or {}).values())) <= 1 and not evidence.disagreements,
         surprises=(*evidence.surprises, *evidence.disagreements),

@@ -92,14 +92,15 @@ def test_without_faults_there_is_no_plan() -> None:
     assert list(plan(1, [])) == []
 
 
-def test_both_lanes_have_work() -> None:
+def test_every_lane_has_faults() -> None:
     assert {fault.lane for fault in ALL} == set(Lane)
 
 
 def test_what_cannot_be_injected_says_why() -> None:
+    assert unavailable(FAULTS["kill-worker"], 3, None) == "needs --recipes"
     assert "needs 5 nodes" in str(unavailable(FAULTS["quorum-loss"], 3, None))
     assert unavailable(FAULTS["quorum-loss"], 5, None) is None
     assert "no compiler" in str(unavailable(FAULTS["disk-full"], 5, "no compiler"))
     assert unavailable(FAULTS["disk-full"], 3, None) is None
     without_shim = [fault for fault in ALL if Need.SHIM not in fault.needs and Need.FIVE_NODES not in fault.needs]
-    assert all(unavailable(fault, 3, "no compiler") is None for fault in without_shim)
+    assert all(unavailable(fault, 3, "no compiler", has_workers=True) is None for fault in without_shim)

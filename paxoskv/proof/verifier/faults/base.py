@@ -22,6 +22,7 @@ class Lane(Enum):
 
     NODES = "nodes"
     LINKS = "links"
+    WORKERS = "workers"
 
 
 class Need(Enum):

@@ -146,6 +146,24 @@ async def _blocked_log_pipe(stage: Stage, random: Random) -> AsyncIterator[str]:
     process.read_output()
 
 
+@fault("kill-worker", "SIGKILL a client that uses recipes, start another", "P27", Lane.WORKERS, hold_s=(1, 4))
+async def _kill_worker(stage: Stage, random: Random) -> AsyncIterator[str]:
+    assert stage.workers is not None, "this lane runs only with workers"
+    name = random.choice(list(stage.workers.processes))
+    stage.workers.kill(name)
+    await stage.workers.start()
+    yield f"worker {name}"
+
+
+@fault("pause-worker", "SIGSTOP a client that uses recipes, often beyond its TTL", "P27", Lane.WORKERS, hold_s=(1, 5))
+async def _pause_worker(stage: Stage, random: Random) -> AsyncIterator[str]:
+    assert stage.workers is not None, "this lane runs only with workers"
+    name, process = random.choice(list(stage.workers.processes.items()))
+    process.send_signal(signal.SIGSTOP)
+    yield f"worker {name}"
+    process.send_signal(signal.SIGCONT)
+
+
 async def stop_in_order(stage: Stage, node: int, *codes: int) -> None:
     """SIGTERM a node, which has to end with exit code 0, or one of `codes`."""
     process = stage.cluster.member(node).process

@@ -34,6 +34,8 @@ def document_of(evidence: Evidence, verdict: Verdict, figures: Figures, history:
         "counters_exact": not verdict.wrong_counters,
         "unseen_writes": len(verdict.unseen),
         "unbalanced": len(verdict.unbalanced),
+        "recipe_writes": evidence.recipe_writes,
+        "recipe_flaws": list(verdict.recipe_flaws),
         "agreed": verdict.agreed,
         "digests_equal": verdict.digests_equal,
         "surprises": list(verdict.surprises),

@@ -13,7 +13,7 @@ from paxoskv.proof.verifier.report.figures import Figures
 from paxoskv.proof.verifier.report.text import by_reason, faults_text, settings_text, verdict_lines
 from paxoskv.proof.verifier.verdict import Verdict
 
-_LANES = {"nodes": ("node faults", "amber"), "links": ("link faults", "violet")}
+_LANES = {"nodes": ("node faults", "amber"), "links": ("link faults", "violet"), "workers": ("worker faults", "amber")}
 _STATES = {
     "leader": "blue solid",
     "follower": "blue wash",
@@ -22,7 +22,7 @@ _STATES = {
     "silent": "grey dashed pale",
 }
 _LEGEND = {
-    "amber": "fault of a node",
+    "amber": "fault of a process",
     "violet": "fault of links",
     "violet wash": "injecting or healing",
     **{style: state for state, style in _STATES.items()},

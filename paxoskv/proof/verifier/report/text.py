@@ -65,6 +65,9 @@ def verdict_lines(evidence: Evidence, verdict: Verdict) -> Iterator[tuple[bool, 
     yield not verdict.wrong_counters, f"{len(verdict.wrong_counters)} of {len(evidence.counters)} counters wrong"
     yield not verdict.unseen, f"{len(verdict.unseen)} writes that the watches of {len(evidence.news)} keys missed"
     yield not verdict.unbalanced, f"{len(verdict.unbalanced)} reads of a torn transaction"
+    if evidence.recipe_writes is not None:
+        flaws = len(verdict.recipe_flaws)
+        yield not flaws, f"{flaws} flaws in {evidence.recipe_writes:,} writes with locks, elections and queues"
     yield verdict.agreed, f"all {evidence.nodes} nodes reached the same slot after everything was healed"
     yield verdict.digests_equal, "nodes at the same slot always had the same digest"
     yield not verdict.surprises, f"{len(verdict.surprises)} cases of unexpected behaviour"
