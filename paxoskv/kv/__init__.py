@@ -22,5 +22,5 @@ Where to start reading: `schema` (one class per command), `commands` and `operat
 - Saving and comparing states: `snapshot`, `walk`, `digest`, `founding` (the initial state), `milestones` (earlier
   digests).
 - Also: `queries` (range reads), `lines` (the keys of locks), `limits`, `quota` (the estimated memory of the state),
-  `weights` (the estimated cost of a command).
+  `weights` and `growth` (the estimated time and memory of a command).
 """

@@ -13,6 +13,7 @@ from typing import Any, Final
 from msgpack import unpackb
 from msgspec.msgpack import Ext
 
+from paxoskv.kv.quota import REPLY_BYTES
 from paxoskv.kv.replies import Reply
 from paxoskv.packing import pack
 
@@ -42,6 +43,32 @@ class KeptReply:
     def reply(self) -> Reply:
         """Return the original reply."""
         return opened(self.packed, self.shared)
+
+
+class Tally:
+    """The totals of the replies that all sessions keep.
+
+    bare: the number of plain tuples. size_bytes: the memory of the others, where a value that many share counts once.
+    """
+
+    __slots__ = ("_uses", "bare", "size_bytes")
+
+    def __init__(self) -> None:
+        self.bare = 0
+        self.size_bytes = 0
+        self._uses: dict[int, int] = {}
+
+    def count(self, kept: KeptReply, sign: int) -> None:
+        """Add the size of a reply, or subtract it if `sign` is -1."""
+        size_bytes = len(kept.packed) + REPLY_BYTES * (1 + 2 * len(kept.shared))
+        for part in kept.shared:
+            address = id(identity(part)[1])
+            before = self._uses.pop(address, 0)
+            if after := before + sign:
+                self._uses[address] = after
+            if not (before and after):
+                size_bytes += len(part)
+        self.size_bytes += sign * size_bytes
 
 
 def opened(packed: bytes, shared: tuple[bytes, ...]) -> Reply:

@@ -79,6 +79,8 @@ class KvLimits:
     history_events_max, history_bytes_max: changes kept for watches and past reads, their keys and former values. Those
                               of the last slot are kept for a while even if they alone are more.
 
+    quota_bytes:              of the whole state, on this node: see `paxoskv.kv.quota`.
+
     Raises: ValueError if a limit is less than 1, or a transaction could be larger than any version can read.
     """
 
@@ -104,6 +106,7 @@ class KvLimits:
     grown_value_bytes_max: int = 1 << 20
     history_events_max: int = 100_000
     history_bytes_max: int = 64 << 20
+    quota_bytes: int = 1 << 40
 
     def __post_init__(self) -> None:
         for name, limit in asdict(self).items():

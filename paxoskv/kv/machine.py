@@ -19,6 +19,7 @@ from paxoskv.kv.leases import Leases, LeaseView
 from paxoskv.kv.limits import Caps, KvLimits
 from paxoskv.kv.members import Change as MembersChange, Members
 from paxoskv.kv.operations import LARGE_STORE, PUT_WITH, STRICT_EXPIRY
+from paxoskv.kv.quota import LEASE_BYTES, Usage
 from paxoskv.kv.records import Record, unpack
 from paxoskv.kv.replies import (
     APPLIED,
@@ -65,6 +66,7 @@ class Machine:
     milestones: the digests of much older slots (see `paxoskv.kv.milestones`). They are saved with the state.
     founding: the state that the log continues. features: those that the log has used, which all members support.
     rights: users and permissions. Every command is checked against them when it is applied. caps: see `Caps`.
+    quota_bytes: the cluster's quota, as this node knows it. It is not part of the state.
     """
 
     __slots__ = (
@@ -84,6 +86,7 @@ class Machine:
         "marks",
         "milestones",
         "now_ms",
+        "quota_bytes",
         "rights",
     )
 
@@ -97,6 +100,7 @@ class Machine:
         self.marks: dict[int, str] = {}
         self.milestones: dict[int, str] = {}
         self._limits = limits
+        self.quota_bytes = limits.quota_bytes
         self.caps = Caps(limits.leases_max, limits.sessions_max)
         self.rights = Rights()
         self._store = Store(limits)
@@ -152,6 +156,11 @@ class Machine:
         return self._sessions.reply_bytes
 
     @property
+    def session_table(self) -> Sessions:
+        """The sessions, for callers that only read them."""
+        return self._sessions
+
+    @property
     def leases(self) -> int:
         """How many leases are alive."""
         return len(self._leases)
@@ -175,6 +184,16 @@ class Machine:
     def members(self) -> tuple[MembersChange, ...]:
         """The membership changes that still matter (see `Members`). The object is the same until the next change."""
         return self._members.changes
+
+    def usage(self) -> Usage:
+        """Return the estimated memory of the state."""
+        return Usage(
+            quota_bytes=self.quota_bytes,
+            keys_bytes=self._store.memory_bytes,
+            leases_bytes=LEASE_BYTES * len(self._leases),
+            sessions_bytes=self._sessions.memory_bytes,
+            history_bytes=self._store.history.memory_bytes,
+        )
 
     # The whole state
 

@@ -11,6 +11,17 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+# The memory of each object besides its key and record, as measured in CPython. A test compares them with allocations.
+KEY_BYTES = 130
+INDEX_BYTES = 60
+"""For a key with a lease or a TTL. The index may also hold a copy of the key."""
+GROUP_BYTES = 280
+"""For each lease that has keys, and each name of a lock."""
+LEASE_BYTES = 280
+SESSION_BYTES = 380
+REPLY_BYTES = 160
+"""Each reference to a long key or value takes twice as much again."""
+
 WARNING_SHARE = 0.8
 """From this use on, operators are warned."""
 
@@ -60,6 +71,6 @@ class Usage(NamedTuple):
         return self._share(self.keys_bytes + self.leases_bytes + self.sessions_bytes)
 
     def _share(self, others_bytes: int) -> int:
-        """Return a sixteenth to a quarter of the quota. A part that can give way never causes a warning by itself."""
+        """Return a sixteenth to a quarter of the quota. It gives way before it would cause a warning."""
         quota = self.quota_bytes
         return max(quota // 16, min(quota // 4, quota * 3 // 4 - others_bytes))

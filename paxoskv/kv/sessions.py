@@ -6,9 +6,10 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from paxoskv.kv.kept_replies import KeptReply, identity, opened
+from paxoskv.kv.kept_replies import KeptReply, Tally, identity, opened
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import EXPIRES, PUT, PUT_WITH
+from paxoskv.kv.quota import REPLY_BYTES, SESSION_BYTES
 from paxoskv.kv.replies import APPLIED, BARE_ITEMS, Reply
 
 SESSION_BYTES_MAX = 60 << 20
@@ -21,11 +22,13 @@ class Session:
     acked: the client has received, or will not ask for, every reply up to this sequence number. It only grows.
     active_ms: the log time of the last command. replies: by sequence number, all above `acked`; see `reply`.
     reply_bytes: the size of the keys and values in `replies`, from failed compares and from writes that return data.
+    tally: the totals of all sessions.
     """
 
-    __slots__ = ("acked", "active_ms", "replies", "reply_bytes")
+    __slots__ = ("acked", "active_ms", "replies", "reply_bytes", "tally")
 
-    def __init__(self, active_ms: int) -> None:
+    def __init__(self, active_ms: int, tally: Tally) -> None:
+        self.tally = tally
         self.acked = 0
         self.active_ms = active_ms
         self.replies: dict[int, Reply | KeptReply] = {}
@@ -35,8 +38,8 @@ class Session:
         """Forget the replies up to the sequence number `acked`, which is usually the next one."""
         if acked <= self.acked:
             return
-        if acked == self.acked + 1 and not self.reply_bytes:
-            self.replies.pop(acked, None)
+        if acked == self.acked + 1:
+            self._forget(acked)
         elif acked - self.acked <= len(self.replies):
             for seq in range(self.acked + 1, acked + 1):
                 self._forget(seq)
@@ -47,16 +50,21 @@ class Session:
 
     def _forget(self, seq: int) -> None:
         kept = self.replies.pop(seq, None)
-        if isinstance(kept, KeptReply):
+        if type(kept) is tuple:
+            self.tally.bare -= 1
+        elif isinstance(kept, KeptReply):
             self.reply_bytes -= kept.held_bytes
+            self.tally.count(kept, -1)
 
     def keep(self, seq: int, reply: Reply) -> None:
         """Remember the reply of the write `seq` until it is acknowledged."""
         if len(reply) > BARE_ITEMS and type(reply[-1]) is tuple and any(reply[-1]):  # only that can hold records
             self.replies[seq] = kept = KeptReply(reply)
             self.reply_bytes += kept.held_bytes
+            self.tally.count(kept, 1)
         else:
             self.replies[seq] = reply
+            self.tally.bare += 1
 
     def reply(self, seq: int) -> Reply:
         """Return a reply that is kept."""
@@ -72,13 +80,14 @@ class Sessions:
     on_end: called for every session that ends.
     """
 
-    __slots__ = ("_by_activity", "_known", "_limits", "_on_end", "_values", "opened")
+    __slots__ = ("_by_activity", "_known", "_limits", "_on_end", "_tally", "_values", "opened")
 
     def __init__(self, limits: KvLimits, on_end: Callable[[int], None]) -> None:
         self.opened = 0
         self._limits = limits
         self._on_end = on_end
         self._by_activity: OrderedDict[int, Session] = OrderedDict()
+        self._tally = Tally()
         self._values: list[bytes] = []
         self._known: dict[bytes, bytes] = {}
         """Used while a snapshot is loaded: its shared reply values by number, and every long part seen so far."""
@@ -102,10 +111,30 @@ class Sessions:
         """The size of the keys and values in all replies."""
         return sum([session.reply_bytes for session in self._by_activity.values()])
 
+    @property
+    def memory_bytes(self) -> int:
+        """The estimated memory of the sessions and their replies."""
+        return SESSION_BYTES * len(self._by_activity) + REPLY_BYTES * self._tally.bare + self._tally.size_bytes
+
+    def largest_idle(self) -> Iterator[tuple[int, int]]:
+        """Yield id and size of each session that has at least half of the average size, the idlest first."""
+        least_bytes = self.memory_bytes // (2 * len(self._by_activity) or 1)
+        for session_id, session in self._by_activity.items():
+            size_bytes = SESSION_BYTES + REPLY_BYTES * len(session.replies)
+            if session.reply_bytes:
+                size_bytes += _size_bytes(session.replies)
+            if size_bytes >= least_bytes:
+                yield session_id, size_bytes
+
+    def has_executed(self, session_id: int, seq: int) -> bool:
+        """Whether a write with these numbers would only be answered: it has run, or its session has ended."""
+        session = self._by_activity.get(session_id)
+        return session is None or seq <= session.acked or seq in session.replies
+
     def open(self, now_ms: int) -> int:
         """Return the id of a new session."""
         self.opened += 1
-        self._by_activity[self.opened] = Session(now_ms)
+        self._by_activity[self.opened] = Session(now_ms, self._tally)
         return self.opened
 
     def touch(self, session_id: int, now_ms: int) -> Session | None:
@@ -134,7 +163,7 @@ class Sessions:
         first other command may have been touched and acknowledged, which its execution does anyway.
         """
         replies: list[Reply] = []
-        session_id, replies_max = 0, self._limits.session_replies_max
+        session_id, forgotten, replies_max = 0, 0, self._limits.session_replies_max
         for put in commands:
             is_plain = put.op == PUT and not put.lease
             if not is_plain and (put.op != PUT_WITH or put.options != EXPIRES):
@@ -147,7 +176,10 @@ class Sessions:
                 session, kept = found, found.replies
             seq, acked = put.seq, put.acked
             if acked - session.acked == 1:
-                kept.pop(acked, None)
+                if type(gone := kept.pop(acked, None)) is tuple:
+                    forgotten += 1
+                elif isinstance(gone, KeptReply):  # it holds no keys or values
+                    self._tally.count(gone, -1)
                 session.acked = acked
             else:
                 session.acknowledge(acked)
@@ -156,6 +188,7 @@ class Sessions:
             revision += 1
             kept[seq] = reply = (APPLIED, revision, slot) if is_plain else (APPLIED, revision, slot, None)
             replies.append(reply)
+        self._tally.bare += len(replies) - forgotten
         return replies
 
     def held(self, is_old: bool) -> HeldSessions:
@@ -165,7 +198,7 @@ class Sessions:
     def take(self, held: Iterable[tuple[Any, ...]]) -> None:
         """Load these sessions after the existing ones. Call `taken` at the end."""
         for session_id, acked, active_ms, *replies in held:
-            self._by_activity[session_id] = session = Session(active_ms)
+            self._by_activity[session_id] = session = Session(active_ms, self._tally)
             session.acked = acked
             for seq, reply in replies:
                 self._take_reply(session, seq, reply)
@@ -185,7 +218,9 @@ class Sessions:
         session.keep(seq, reply)
         kept = session.replies[seq]
         if isinstance(kept, KeptReply):
+            self._tally.count(kept, -1)
             kept.shared = tuple([self._known.setdefault(part, part) for part in kept.shared])
+            self._tally.count(kept, 1)
 
     def taken(self) -> None:
         """Finish loading."""
@@ -193,7 +228,9 @@ class Sessions:
 
     def close(self, session_id: int) -> None:
         """Forget an open session and its replies."""
-        del self._by_activity[session_id]
+        session = self._by_activity.pop(session_id)
+        session.acknowledge(max(session.replies, default=0))
+        session.tally = Tally()  # the reply to its last command is still to come, and must not count
         self._on_end(session_id)
 
     def expire(self, now_ms: int) -> None:

@@ -13,6 +13,7 @@ from paxoskv.kv.digest import MASK, of_record
 from paxoskv.kv.history import History
 from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
 from paxoskv.kv.lines import etcd_lock_name
+from paxoskv.kv.quota import GROUP_BYTES, INDEX_BYTES, KEY_BYTES
 from paxoskv.kv.records import (
     DEADLINE,
     HEADER_BYTES,
@@ -73,6 +74,7 @@ class Store:
 
     __slots__ = (
         "_deadlines",
+        "_index_bytes",
         "_leased",
         "_leased_order",
         "_named",
@@ -99,6 +101,7 @@ class Store:
         self.packed: Callable[[bytes], bytes | None] = self._packed.get
         self.pulse: Callable[[], None] | None = None
         self._order: SortedList = SortedList()
+        self._index_bytes = 0
         self._leased: dict[int, dict[bytes, None]] = {}
         self._leased_order: dict[int, SortedList] = {}
         self._named: dict[bytes, dict[bytes, None]] = {}
@@ -108,6 +111,12 @@ class Store:
 
     def __len__(self) -> int:
         return len(self._packed)
+
+    @property
+    def memory_bytes(self) -> int:
+        """The estimated memory of the keys, their records and their indexes."""
+        groups = len(self._leased) + len(self._named)
+        return self.size_bytes + self._index_bytes + KEY_BYTES * len(self._packed) + GROUP_BYTES * groups
 
     def paced(self, items: Iterable[T]) -> Iterator[T]:
         """Yield the items of a loop that may be long, and call `pulse` now and then."""
@@ -177,7 +186,7 @@ class Store:
         """
         records, walk, revision, deadlines = self._packed, self._walk, self.revision, self._deadlines
         events: list[bytes | None] = []
-        digests, grown_bytes, now = 0, 0, DEADLINE + now_ms
+        digests, grown_bytes, index_bytes, now = 0, 0, 0, DEADLINE + now_ms
         for put in puts:
             key, value, deadline = put.key, put.value, put.lease
             revision += step
@@ -194,11 +203,13 @@ class Store:
                 grown_bytes += HEADER_BYTES + len(value) - len(prior)
                 if lease and is_deadline(lease):
                     deadlines.remove(_due(lease) + key)
+                    index_bytes -= INDEX_BYTES + len(key)
                 elif lease:
                     self._move(key, lease, 0)
             if deadline:
                 deadline += now
                 deadlines.add(_due(deadline) + key)
+                index_bytes += INDEX_BYTES + len(key)
             digest = of_record(key, value, created, revision, version, deadline)
             digests += digest - replaced
             records[key] = packed = pack(digest, created, revision, version, deadline, value)
@@ -206,6 +217,7 @@ class Store:
         self.revision = revision
         self.contents = (self.contents + digests) & MASK
         self.size_bytes += grown_bytes
+        self._index_bytes += index_bytes
         return events
 
     def delete(self, key: bytes) -> bool:
@@ -315,6 +327,7 @@ class Store:
         """Update the indexes when the lease field of `key` changes from `prior` to `lease`. 0 means none."""
         if prior == lease:
             return
+        self._index_bytes += (bool(lease) - bool(prior)) * (INDEX_BYTES + len(key))
         if is_deadline(prior):
             self._deadlines.remove(_due(prior) + key)
         elif prior:
@@ -425,6 +438,7 @@ class Store:
             self.contents += digest
             if is_deadline(lease):
                 self._taken.append(_due(lease) + key)
+                self._index_bytes += INDEX_BYTES + len(key)
             else:
                 self._move(key, 0, lease)
 

@@ -1,0 +1,105 @@
+"""Estimates how much a command adds to the keys and leases, before it is applied."""
+
+from __future__ import annotations
+
+from collections import ChainMap
+from itertools import islice
+
+from paxoskv.kv import schema
+from paxoskv.kv.operations import IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, MUST_EXIST
+from paxoskv.kv.quota import INDEX_BYTES, KEY_BYTES, LEASE_BYTES
+from paxoskv.kv.records import HEADER_BYTES, LEASE, header
+from paxoskv.kv.store import Store
+
+GROWTH_MAX = 64
+"""No command adds more than this many times its own size."""
+
+_CREDITED_KEYS_MAX = 1000
+"""The delete of an interval in a transaction makes up for its puts with at most this many keys."""
+
+_Sizes = ChainMap[bytes, int]
+
+
+class Growth:
+    """The estimates for a sequence of commands that will be applied to a store.
+
+    It is not known yet which conditions will hold. So a command counts with the branch that adds most, and every key
+    with the least size that earlier commands may leave. Two transactions cannot both offset a put by the same delete.
+    """
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._sizes: _Sizes = ChainMap()
+
+    def of(self, command: schema.Command) -> int:
+        """Return the most that the next command adds, in bytes. It is 0 for one that cannot grow the state."""
+        if isinstance(command, schema.Grant):
+            return LEASE_BYTES
+        if isinstance(command, schema.DeleteRange):  # it frees all that a later put of the same keys takes
+            return 0
+        return max(0, self._change(command, self._sizes))
+
+    def _change(self, operation: schema.Command, sizes: _Sizes) -> int:
+        """Return the most that an operation adds. It is negative if the operation is sure to free memory."""
+        match operation:
+            case schema.Put():
+                return self._resize(operation.key, _size(operation.key, len(operation.value), operation.lease), sizes)
+            case schema.PutWith():
+                return self._put_with(operation, sizes)
+            case schema.Cas():
+                return self._resize(operation.key, _size(operation.key, len(operation.value), 0), sizes)
+            case schema.Append():
+                return len(operation.value) + self._create(operation.key, 0, sizes)
+            case schema.Incr():  # a counter has at most twenty digits, so only a new one counts
+                return self._create(operation.key, isinstance(operation, schema.IncrWith), sizes)
+            case schema.Delete():
+                return self._resize(operation.key, 0, sizes)
+            case schema.DeleteRange() if not operation.limit:
+                keys = islice(self._store.stored_keys(operation.start, operation.end), _CREDITED_KEYS_MAX)
+                return sum(self._resize(key, 0, sizes) for key in keys)
+            case schema.Txn():
+                return self._transaction(operation, sizes)
+            case _:
+                return 0
+
+    def _put_with(self, put: schema.PutWith, sizes: _Sizes) -> int:
+        packed, value_bytes, lease = self._store.packed(put.key), len(put.value), put.lease
+        if packed is not None and put.options & KEEP_VALUE:
+            value_bytes = len(packed) - HEADER_BYTES
+        if packed is not None and put.options & KEEP_LEASE:
+            lease = header(packed)[LEASE]
+        change = self._resize(put.key, _size(put.key, value_bytes, lease), sizes)
+        return max(0, change) if put.options & (IF_ABSENT | IF_PRESENT | MUST_EXIST) else change
+
+    def _transaction(self, txn: schema.Txn, sizes: _Sizes) -> int:
+        branches = [(txn.then, sizes.new_child())]
+        if txn.compares:
+            branches.append((txn.otherwise, sizes.new_child()))
+        most = max(sum(self._change(one, own) for one in branch) for branch, own in branches)
+        for _, own in branches:
+            for key, size in own.maps[0].items():
+                self._resize(key, size, sizes)
+        return most
+
+    def _create(self, key: bytes, lease: int, sizes: _Sizes) -> int:
+        """Return what an empty key takes, or 0 if the key is sure to exist."""
+        return 0 if self._least(key, sizes) else _size(key, 0, lease)
+
+    def _resize(self, key: bytes, size: int, sizes: _Sizes) -> int:
+        """Note that a key may get this size, and return the most that this adds."""
+        change = size - self._least(key, sizes)
+        if change < 0:
+            sizes[key] = size
+        return change
+
+    def _least(self, key: bytes, sizes: _Sizes) -> int:
+        """Return the least size that a key can have by now, 0 if it may be absent."""
+        if key in sizes:
+            return sizes[key]
+        packed = self._store.packed(key)
+        return 0 if packed is None else _size(key, len(packed) - HEADER_BYTES, header(packed)[LEASE])
+
+
+def _size(key: bytes, value_bytes: int, lease: int) -> int:
+    """Return the memory of a key. lease: its lease or TTL, or 0."""
+    return KEY_BYTES + len(key) + HEADER_BYTES + value_bytes + (INDEX_BYTES + len(key) if lease else 0)
