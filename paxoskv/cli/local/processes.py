@@ -123,6 +123,7 @@ def explain_exit(code: int) -> str:
         exits.USAGE: "wrong configuration",
         exits.QUARANTINED: "corrupt or quarantined",
         exits.JOURNAL_FAILED: "disk failed",
+        exits.OUT_OF_MEMORY: "out of memory",
         exits.NOT_YET: "something it needs is in use or not there yet",
     }.get(code)
     return f"exit code {code}" + (f" ({meaning})" if meaning else "")

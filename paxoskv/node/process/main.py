@@ -14,7 +14,8 @@ from typing import Any, NoReturn
 from paxoskv.garbage import collect_seldom
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.process.service_manager import ServiceManager
-from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, OK, USAGE, NodeFailure
+from paxoskv.node.runtime import memory
+from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, OK, OUT_OF_MEMORY, USAGE, NodeFailure
 from paxoskv.node.runtime.logs import LogPipe, structured_logs
 from paxoskv.node.server import Door, serve
 
@@ -60,12 +61,22 @@ async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> Non
 
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, on_signal)
+    guard = asyncio.create_task(_guard_memory(logs), name="memory")
     try:
         await serve(config, stop, on_loaded, doors)
+    except MemoryError:
+        _exit_now(memory.out_of_memory("an allocation has failed"), logs)
     except NodeFailure as failure:
-        if failure.code == JOURNAL_FAILED:
+        if failure.code in (JOURNAL_FAILED, OUT_OF_MEMORY):
             _exit_now(failure, logs)
         raise
+    finally:
+        guard.cancel()
+
+
+async def _guard_memory(logs: LogPipe) -> None:
+    """Exit just before the memory runs out, also while the state is loaded. An orderly stop would need more of it."""
+    _exit_now(await memory.exhaustion(memory.limits()), logs)
 
 
 def _freeze() -> None:

@@ -25,6 +25,8 @@ NOT_YET = 75
 """Something that the node needs is missing or in use: an address, a port, a host name, the data directory, a
 certificate, the correct time or disk space. The same start may succeed later, so a service manager should retry
 (EX_TEMPFAIL of sysexits)."""
+OUT_OF_MEMORY = 71
+"""The node has reached a limit on its memory (EX_OSERR of sysexits)."""
 BUG = 70
 """A task failed with an unexpected error (P38). The node stops instead of running with a part missing."""
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from paxoskv.kv.commands import BadBatch
 from paxoskv.node.runtime.exits import BUG, NodeFailure, as_failure
+from paxoskv.node.runtime.memory import out_of_memory
 from paxoskv.storage.errors import StorageError
 
 log = logging.getLogger(__name__)
@@ -105,6 +106,8 @@ def _reason(error: BaseException) -> NodeFailure:
         return error
     if isinstance(error, StorageError | BadBatch):
         return as_failure(error)
+    if isinstance(error, MemoryError):
+        return out_of_memory("an allocation has failed")
     failure = NodeFailure(BUG, f"{type(error).__name__}: {error}")
     failure.__cause__ = error
     return failure

@@ -1,0 +1,108 @@
+"""How much memory this process may use, the default quota that follows from it, and the exit when it runs out."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import resource
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+from typing import NamedTuple
+
+from paxoskv.kv.quota import megabytes
+from paxoskv.node.runtime.exits import OUT_OF_MEMORY, NodeFailure
+
+BASE_BYTES = 128 << 20
+"""What a node needs besides its state: the interpreter, and the buffers of writes in flight."""
+RESERVED_ADDRESS_BYTES = 640 << 20
+"""The address space that libraries and the allocators of threads reserve, and never use."""
+
+MARGIN_BYTES = 12 << 20
+"""A node exits this close to its limit. Later it could not say why: C libraries crash, and the kernel just kills."""
+GROWTH_BYTES_PER_S = 2e9
+"""Memory is checked often enough for this rate, but at least every second."""
+
+_RESIDENT, _DATA, _ADDRESSES = "RssAnon", "VmData", "VmSize"
+
+
+class Limit(NamedTuple):
+    """A limit on memory. field: the line of /proc/self/status that it limits, or None if the process can exceed it."""
+
+    size_bytes: int
+    name: str
+    field: str | None
+
+    @property
+    def usable_bytes(self) -> int:
+        """How much of it can hold data."""
+        size = self.size_bytes
+        return max(size // 4, size - RESERVED_ADDRESS_BYTES) if self.field == _ADDRESSES else size
+
+
+def limits(root: Path = Path("/")) -> list[Limit]:
+    """Return all limits on the memory of this process. root: the directory that contains proc and sys."""
+    resident = None if _sizes(root / "proc/meminfo").get("SwapTotal") else _RESIDENT
+    found = [Limit(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), "the memory of the machine", resident)]
+    for kind, name, field in ((resource.RLIMIT_DATA, "-d", _DATA), (resource.RLIMIT_AS, "-v", _ADDRESSES)):
+        if (size := resource.getrlimit(kind)[0]) != resource.RLIM_INFINITY:
+            found.append(Limit(size, f"the resource limit (ulimit {name})", field))
+    for file in _cgroup_files(root):
+        with suppress(OSError, ValueError):  # no such file, or "max"
+            fatal = None if file.name == "memory.high" else resident
+            found.append(Limit(int(file.read_text()), f"the limit of the cgroup ({file.name})", fatal))
+    return found
+
+
+def _cgroup_files(root: Path) -> Iterator[Path]:
+    """Yield the files that may limit this process's cgroup and those above it. A container sees only some of them."""
+    try:
+        lines = (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines()
+    except OSError:
+        return
+    for line in lines:
+        controllers, _, path = line.partition(":")[2].partition(":")
+        group = PurePosixPath(path.lstrip("/"))
+        for folder in (group, *group.parents):
+            if not controllers:
+                yield from (root / "sys/fs/cgroup" / folder / name for name in ("memory.max", "memory.high"))
+            elif "memory" in controllers.split(","):
+                yield root / "sys/fs/cgroup/memory" / folder / "memory.limit_in_bytes"
+
+
+def usable_bytes() -> int:
+    """Return the memory that the tightest limit leaves to this process."""
+    return min(limit.usable_bytes for limit in limits())
+
+
+def default_quota(memory_bytes: int) -> int:
+    """Return the quota for a node that may use this much memory.
+
+    The state may be in memory twice: a checkpoint keeps the old values of the keys that change while it is written.
+    """
+    return max(memory_bytes // 8, (memory_bytes - BASE_BYTES) // 2)
+
+
+async def exhaustion(found: list[Limit]) -> NodeFailure:
+    """Wait until the process is about to reach one of these limits, and return the reason to exit."""
+    while True:
+        used, room = _sizes(Path("/proc/self/status")), GROWTH_BYTES_PER_S
+        for size, name, field in found:
+            if field in used and (room := min(room, size - used[field])) < MARGIN_BYTES:
+                return out_of_memory(f"it uses {megabytes(used[field])}, and {name} is {megabytes(size)}")
+        await asyncio.sleep(room / GROWTH_BYTES_PER_S)
+
+
+def out_of_memory(detail: str) -> NodeFailure:
+    """Return the failure of a node that has no memory left."""
+    remedy = "Give the node more memory. If quota_bytes is set, lower it or remove it"
+    return NodeFailure(OUT_OF_MEMORY, f"this node is out of memory: {detail}. {remedy}")
+
+
+def _sizes(file: Path) -> dict[str, int]:
+    """Return the sizes in a file of /proc in bytes, or none on a system without it."""
+    try:
+        rows = [line.split() for line in file.read_bytes().splitlines() if line.endswith(b" kB")]
+    except OSError:
+        return {}
+    return {row[0].decode().rstrip(":"): int(row[1]) << 10 for row in rows if len(row) == 3 and row[1].isdigit()}
