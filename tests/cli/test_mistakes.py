@@ -15,7 +15,7 @@ from paxoskv.cli.common import failures
 from paxoskv.net import passwords
 from paxoskv.node.runtime import exits
 from tests.cli.conftest import Call, Outcome, feed
-from tests.cli.local.test_local import born
+from tests.cli.directories import born
 from tests.support import LOOPBACK, PortLease
 
 ARGUMENTS = {

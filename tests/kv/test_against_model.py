@@ -11,12 +11,12 @@ import pytest
 from paxoskv.kv import commands, digest, operations as ops, replies
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.leases import LeaseView
-from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query, Shape, select
 from paxoskv.kv.records import DEADLINE, is_deadline
 from paxoskv.proof.simulator.model import Model
 from tests.kv.logs import LIMITS, command, governed_log, key, random_log
+from tests.kv.snapshots import reloaded
 
 SEEDS = 20
 
@@ -109,18 +109,6 @@ def test_both_agree_while_expired_keys_wait_to_be_removed(seed: int) -> None:
             assert counted == sum(start <= one < (end or b"z") for one, _ in model.range_at(slot))
     assert model.beside_overdue > 10
     assert_same_past(machine, model)
-
-
-def reloaded(machine: Machine, limits: KvLimits) -> Machine:
-    """Return a machine made from a snapshot; its digest says that nothing is missing."""
-    other = Machine(limits)
-    loading = other.loading()
-    for piece in machine.snapshot():
-        loading.take(piece)
-    other.loaded(loading)
-    assert other.digest() == machine.digest()
-    assert list(other.rights.held()) == list(machine.rights.held())
-    return other
 
 
 def test_the_random_logs_reach_every_reply() -> None:

@@ -13,26 +13,14 @@ import pytest
 
 from paxoskv.kv import commands
 from paxoskv.kv.commands import EXPECT_VALUE, REVISION
-from paxoskv.kv.history import Change
-from paxoskv.kv.limits import RULES, KvLimits
+from paxoskv.kv.limits import RULES
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query
-from paxoskv.kv.replies import Reply
 from tests.kv.driver import Driver
 from tests.kv.logs import LIMITS, random_log
+from tests.kv.replays import history, replay
 
 REPOSITORY = Path(__file__).parents[2]
-
-
-def replay(log: list[bytes], limits: KvLimits = LIMITS) -> tuple[Machine, list[list[Reply]]]:
-    """Return a new machine that applied the log, and its replies."""
-    machine = Machine(limits)
-    return machine, [machine.apply(slot, value) for slot, value in enumerate(log, 1)]
-
-
-def history(machine: Machine) -> list[Change]:
-    """Return all that a watch could be told."""
-    return list(machine.events(machine.compacted_revision + 1, machine.revision))
 
 
 def test_two_replicas_agree_in_every_slot() -> None:
@@ -51,7 +39,9 @@ def test_two_replicas_agree_in_every_slot() -> None:
 
 
 SCRIPT = """
-from tests.kv.test_determinism import Query, history, random_log, replay
+from paxoskv.kv.queries import Query
+from tests.kv.logs import random_log
+from tests.kv.replays import history, replay
 for seed in range(5):
     machine, replies = replay(random_log(seed))
     print(machine.digest(), machine.query(Query(b"", b"")).records, replies, machine.list_leases(0, 99),

@@ -12,7 +12,7 @@ from paxoskv.kv.queries import Query, Shape, select
 from paxoskv.kv.records import DEADLINE, HAS_EXPIRED
 from tests.backup.making import sent, write
 from tests.kv.driver import Driver
-from tests.kv.test_against_model import reloaded
+from tests.kv.snapshots import reloaded
 
 LARGE = (1 << 64) - 2
 

@@ -9,7 +9,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.replies import COMPARE_FAILED, Reply
 from paxoskv.kv.snapshot import Form
 from tests.kv.driver import Driver
-from tests.kv.test_snapshot import restored
+from tests.kv.snapshots import restored
 
 LONG = b"v" * SHARED_BYTES_MIN
 

@@ -32,7 +32,7 @@ from paxoskv.kv.operations import (
 from paxoskv.kv.schema import OPERATIONS, Step
 from paxoskv.proof.simulator import model_operations
 from tests.kv.driver import Driver
-from tests.kv.test_commands import anything, assert_refused_or_applied, headers, keys, packed, values
+from tests.kv.strategies import anything, assert_refused_or_applied, headers, keys, packed, values
 
 bounds = st.binary(max_size=8)
 numbers = st.integers(0, NUMBER_MAX)

@@ -14,6 +14,7 @@ from paxoskv.storage.checkpoints import DRAFT, FETCHED, NEWEST, OLDER, WRONG, Ch
 from paxoskv.storage.errors import JournalFailed
 from paxoskv.storage.folder import Folder, Unreadable
 from paxoskv.storage.pieces import Head
+from tests.storage.bad_reads import Disk
 
 B1 = Ballot(3, 1)
 
@@ -160,17 +161,6 @@ async def test_what_a_crash_left_under_way_is_removed_at_the_start(tmp_path: Pat
 
 
 # A checkpoint is read back before it is used
-
-
-class Disk(Folder):
-    """bad: a file of which the disk can read nothing from `bad_from` on. changed: what is read as something else."""
-
-    bad, bad_from, changed = "", 0, b""
-
-    async def read(self, name: str, offset: int, size: int) -> bytes:
-        if name == self.bad and offset + size > self.bad_from:
-            raise Unreadable(f"{name} cannot be read")
-        return (await super().read(name, offset, size)).replace(self.changed or b"no such bytes", b"*")
 
 
 async def test_a_state_that_cannot_be_read_again_does_not_count(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from paxoskv.client.admin.members import Member, Membership
 from paxoskv.kv.members import VOTER
 from paxoskv.net import protocol
 from tests.cli.conftest import Shell
-from tests.cli.diagnose.test_status import tells
+from tests.cli.statuses import reports
 from tests.client.fake import raw
 
 
@@ -21,14 +21,14 @@ def test_a_new_node_is_to_ask_a_member_that_is_there() -> None:
 
 async def test_a_node_says_why_it_has_refused_something(shell: Shell) -> None:
     case = {"reason": "Accept refused", "about": "node 1 proposes slot 5", "ago_s": 3.2, "count": 7}
-    shell.nodes[1].always["status"] = tells(role="follower", leader=1, reasons=[case])
+    shell.nodes[1].always["status"] = reports(role="follower", leader=1, reasons=[case])
     assert (await shell("member", "explain", "2", "-o", "json")).document == {"node": 2, "reasons": [case]}
     text = (await shell("member", "explain", "2")).out.decode()
     assert text.splitlines()[1].split(maxsplit=3) == ["3", "s", "7", "Accept refused  node 1 proposes slot 5"]
 
 
 async def test_a_node_that_tells_no_reasons_is_named(shell: Shell) -> None:
-    shell.nodes[0].always["status"] = tells(role="leader", leader=1)
+    shell.nodes[0].always["status"] = reports(role="leader", leader=1)
     older, unknown = await shell("member", "explain", "1"), await shell("member", "explain", "9")
     await shell.nodes[2].stop()
     dead = await shell("member", "explain", "3")

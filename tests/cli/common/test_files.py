@@ -15,7 +15,7 @@ import pytest
 from paxoskv.backup.reader import open_backup
 from tests.backup.making import machine_of, sent, write
 from tests.cli.conftest import Call, Shell, Spawn, ending, feed
-from tests.client.admin.test_backup import give
+from tests.client.admin.backups import give
 from tests.client.fake import hold
 from tests.support import eventually, processes_with
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.cli.conftest import Shell
-from tests.cli.diagnose.test_status import play, tells
+from tests.cli.statuses import play, reports
 
 
 async def test_all_is_well_in_one_line(shell: Shell) -> None:
@@ -14,7 +14,7 @@ async def test_all_is_well_in_one_line(shell: Shell) -> None:
 
 async def test_an_open_way_back_is_a_note_and_no_problem(shell: Shell) -> None:
     for node, role in zip(shell.nodes, ("leader", "follower", "follower"), strict=True):
-        node.always["status"] = tells(role=role, leader=1, can_downgrade=True, was_upgraded=True)
+        node.always["status"] = reports(role=role, leader=1, can_downgrade=True, was_upgraded=True)
     outcome = await shell("doctor", "-o", "json")
     assert (outcome.code, outcome.document["problems"], outcome.document["can_downgrade"]) == (0, [], True)
     assert "paxoskv upgrade finish" in outcome.document["notes"][0]
@@ -23,7 +23,7 @@ async def test_an_open_way_back_is_a_note_and_no_problem(shell: Shell) -> None:
 async def test_a_node_of_the_previous_release_is_named(shell: Shell) -> None:
     play(shell.nodes, "leader", "follower", "follower")
     for can_downgrade, code, words in ((True, 0, "Not upgraded yet: nodes 2, 3"), (False, 1, "Upgrade nodes 2, 3.")):
-        shell.nodes[0].always["status"] = tells(role="leader", leader=1, cluster="c1", can_downgrade=can_downgrade)
+        shell.nodes[0].always["status"] = reports(role="leader", leader=1, cluster="c1", can_downgrade=can_downgrade)
         outcome = await shell("doctor")
         assert (outcome.code, words in outcome.out.decode()) == (code, True)
 

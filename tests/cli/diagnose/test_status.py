@@ -8,9 +8,9 @@ import pytest
 
 from paxoskv.client.admin.members import Member
 from paxoskv.client.admin.survey import Survey
-from paxoskv.net import protocol
 from tests.cli.conftest import Shell
-from tests.client.fake import Action, FakeConnection, FakeNode, Request, hold
+from tests.cli.statuses import play, reports
+from tests.client.fake import hold
 
 FIELDS = {
     "node",
@@ -26,21 +26,6 @@ FIELDS = {
     "healthy",
     "error",
 }
-
-
-def tells(**fields: Any) -> Action:
-    """Answer a status request with these fields."""
-
-    def act(connection: FakeConnection, request: Request) -> None:
-        connection.send(request[1], protocol.OK, {"node": connection.node.number, "ballot": [4, 1], **fields})
-
-    return act
-
-
-def play(nodes: list[FakeNode], *roles: str, leader: int = 1) -> None:
-    """Make each node report its role."""
-    for node, role in zip(nodes, roles, strict=True):
-        node.always["status"] = tells(role=role, leader=leader, cluster="c1", spare=7)
 
 
 async def test_a_healthy_cluster(shell: Shell) -> None:
@@ -82,7 +67,7 @@ async def test_without_a_majority_the_exit_code_is_3(shell: Shell) -> None:
 
 
 async def test_a_small_quorum_that_is_healthy_is_enough(shell: Shell) -> None:
-    shell.nodes[0].always["status"] = tells(role="leader", leader=1, phase2_quorum=1)
+    shell.nodes[0].always["status"] = reports(role="leader", leader=1, phase2_quorum=1)
     await shell.nodes[1].stop()
     await shell.nodes[2].stop()
     assert (await shell("status")).code == 0
@@ -97,7 +82,7 @@ async def test_without_a_leader_the_exit_code_is_3(shell: Shell) -> None:
 async def test_a_node_may_call_itself_unhealthy(shell: Shell) -> None:
     play(shell.nodes, "leader", "follower", "follower")
     for node in shell.nodes[1:]:
-        node.always["status"] = tells(role="follower", leader=1, healthy=False, error="disk full")
+        node.always["status"] = reports(role="follower", leader=1, healthy=False, error="disk full")
     outcome = await shell("status")
     assert outcome.code == 3
     assert b"disk full" in outcome.out
@@ -118,8 +103,8 @@ async def test_the_text_fits_80_columns_unless_it_is_asked_to_be_wide(
     monkeypatch.setenv("COLUMNS", "80")
     error = "the disk is full, " * 8 + "so free some space"
     large = {"commit_slot": 10**10, "applied_slot": 10**10, "revision": 10**10, "version": "0.2.0"}
-    shell.nodes[0].always["status"] = tells(role="leader", leader=1, **large)
-    shell.nodes[1].always["status"] = tells(role="follower", leader=1, healthy=False, error=error)
+    shell.nodes[0].always["status"] = reports(role="leader", leader=1, **large)
+    shell.nodes[1].always["status"] = reports(role="follower", leader=1, healthy=False, error=error)
     await shell.nodes[2].stop()
     text = (await shell("status")).out.decode()
     assert max(map(len, text.splitlines())) <= 80
@@ -167,7 +152,7 @@ async def test_a_single_endpoint_shows_all_members_with_their_part(shell: Shell)
     first, second, _ = shell.nodes
     seats = [(1, "voter", "h:1", first.endpoint, 0), (2, "learner", "h:2", second.endpoint, 0)]
     seats.append((4, "voter", "h:4", "", None))
-    first.always["status"] = tells(role="leader", leader=1, members=[Member._make(seat)._asdict() for seat in seats])
+    first.always["status"] = reports(role="leader", leader=1, members=[Member._make(seat)._asdict() for seat in seats])
     outcome = await shell("status", "--endpoints", first.endpoint, "-o", "json")
     shown = [(row["node"], row["part"], row["healthy"]) for row in outcome.document["nodes"]]
     assert shown == [(1, "voter", True), (2, "learner", True), (4, "voter", False)]

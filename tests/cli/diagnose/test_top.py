@@ -7,13 +7,15 @@ import json
 from paxoskv.cli.diagnose.top import lines
 from paxoskv.client.admin.survey import Survey
 from tests.cli.conftest import Shell
-from tests.cli.diagnose.test_status import play
-from tests.client.admin.test_advice import gone, told
+from tests.cli.statuses import play
+from tests.client.admin.rows import answering, gone
 
 
 def test_a_sample_tells_rates_times_and_what_is_wrong() -> None:
     busy = {"writes_per_s": 1234.5, "write_p50_ms": 0.512, "write_p99_ms": 3.0, "disk_bytes": 12_300_000, "keys": 7}
-    heading, rates, _, names, leader, old, silent, _, problem = lines(Survey((told(1, **busy), told(2), gone(3))))
+    heading, rates, _, names, leader, old, silent, _, problem = lines(
+        Survey((answering(1, **busy), answering(2), gone(3)))
+    )
     assert heading == "It works, with one thing to look at: node 1 leads, 2 of 3 nodes answer"
     assert rates == "1,234 writes/s, 0 reads/s, 7 keys, revision 0"
     assert names.split()[:2] == ["NODE", "ROLE"]

@@ -25,16 +25,10 @@ from paxoskv.node.runtime import ports
 from paxoskv.node.runtime.logs import render_text
 from paxoskv.storage.lockfile import DirectoryLock
 from tests.cli.conftest import Call
+from tests.cli.directories import born
 from tests.support import PortLease
 
 PATIENCE_S = 0.1
-
-
-def born(directory: Path, environ: dict[str, str], **given: Any) -> Layout:
-    """Make a cluster of one node; nothing runs."""
-    directory.mkdir(exist_ok=True)
-    flags = {"nodes": 1, "base_port": None, "phase2_quorum": None, "lease_reads": False, **given}
-    return create(prepare(directory, **flags, environ=environ))
 
 
 def test_ports_that_outgoing_connections_may_hold_are_told_at_birth(

@@ -12,7 +12,7 @@ import pytest
 
 from paxoskv.cli.migration.import_parser import BadLine, WrongFile, read_entries
 from paxoskv.cli.migration.import_remarks import Remarks
-from tests.cli.migration.test_import_parser import TWO, pairs, read
+from tests.cli.migration.parsing import TWO, pairs, read
 
 CONSUL = [
     {"key": "a", "flags": 0, "value": "NQ=="},

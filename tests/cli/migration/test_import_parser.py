@@ -17,17 +17,9 @@ from paxoskv.cli.migration.import_formats import MARKS
 from paxoskv.cli.migration.import_parser import BadLine, Line, WrongFile, read_entries
 from paxoskv.client import Entry
 from paxoskv.textfiles import NotText
+from tests.cli.migration.parsing import TWO, pairs, read
 
-TWO = '{"key": "ä", "value": "1"}\n{"key": "b", "value": "zwei\\n"}\n'
 READ = [Line(1, "ä".encode(), b"1", has_lease=False), Line(2, b"b", b"zwei\n", has_lease=False)]
-
-
-def read(text: str | bytes) -> list[Line]:
-    return list(read_entries(io.BytesIO(text.encode() if isinstance(text, str) else text)))
-
-
-def pairs(text: str | bytes) -> list[tuple[bytes, bytes]]:
-    return [(line.key, line.value) for line in read(text)]
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from paxoskv.environment.access import Access
 from paxoskv.environment.saved_logins import forget, remember, remembered
 from paxoskv.net import passwords
 from tests.cli.conftest import Call, Outcome
-from tests.cli.local.test_local import born
+from tests.cli.directories import born
 
 HERE = "127.0.0.1:1"
 

@@ -8,21 +8,8 @@ from typing import Any
 import pytest
 
 from paxoskv.client.admin.advice import BEHIND_SLOTS, ERROR, WARNING, Problem, problems, verdict
-from paxoskv.client.admin.survey import MISMATCH, REFUSED, Survey, answered, silent
-
-LEADER = 1
-
-
-def told(node: int, **fields: Any) -> dict[str, Any]:
-    """Return the row of a node that answers and is well, but for `fields`."""
-    status = {"node": node, "role": "leader" if node == LEADER else "follower", "leader": LEADER, "ballot": (1, 1)}
-    state = {"cluster": "c1", "commit_slot": 5000, "applied_slot": 5000, "digest": "same", "clock_ahead_s": 0.2}
-    return answered(f"127.0.0.1:730{node}", {**status, **state, **fields})
-
-
-def gone(port: int, unreachable: str = REFUSED, **fields: Any) -> dict[str, Any]:
-    """Return the row of a node that tells nothing, for a reason."""
-    return {**silent(f"127.0.0.1:730{port}", "the reason", unreachable), **fields}
+from paxoskv.client.admin.survey import MISMATCH, Survey, answered
+from tests.client.admin.rows import answering, gone
 
 
 def found(*rows: dict[str, Any]) -> list[Problem]:
@@ -30,7 +17,7 @@ def found(*rows: dict[str, Any]) -> list[Problem]:
 
 
 def test_nothing_is_wrong() -> None:
-    picture = Survey((told(1), told(2), told(3)))
+    picture = Survey((answering(1), answering(2), answering(3)))
     assert problems(picture) == []
     assert verdict(picture, []) == "All is well"
 
@@ -46,30 +33,34 @@ def test_nothing_is_wrong() -> None:
         (gone(3, node=3, process="paused", log="d/n.log"), "Node 3 does not answer", "cluster resume 3 --dir d`"),
         (gone(3, node=3, process="down", log="a b/n.log"), "Node 3 does not answer", "cluster start 3 --dir 'a b'`"),
         (gone(3, node=3, process="down", quarantined=True), "Node 3 is in quarantine", "original files"),
-        (told(3, healthy=False, error="disk full"), "Node 3: disk full", "free some space"),
+        (answering(3, healthy=False, error="disk full"), "Node 3: disk full", "free some space"),
         (
-            told(3, healthy=False, error="node 3 began with no data", founded_otherwise=(1, 2)),
+            answering(3, healthy=False, error="node 3 began with no data", founded_otherwise=(1, 2)),
             "Node 3: node 3 began",
             "Mismatched initial states",
         ),
-        (told(3, certificate_days_left=12), "The certificate of node 3 expires in 12 days", "certs renew"),
-        (told(3, certificate_days_left=0), "The certificate of node 3 expires today or has expired", "certs renew"),
+        (answering(3, certificate_days_left=12), "The certificate of node 3 expires in 12 days", "certs renew"),
         (
-            told(3, authority_days_left=40),
+            answering(3, certificate_days_left=0),
+            "The certificate of node 3 expires today or has expired",
+            "certs renew",
+        ),
+        (
+            answering(3, authority_days_left=40),
             "A CA expires in 40 days, which invalidates all its certificates",
             "Replacing the CA",
         ),
         (
-            told(3, fsync_p99_ms=140.2),
+            answering(3, fsync_p99_ms=140.2),
             "The disk of node 3 is slow: one sync in a hundred takes 140 ms",
             "dedicated disk",
         ),
-        (told(3, clock_ahead_s=-62.0), "The clock of node 3 is 62 s behind the others", "NTP"),
-        (told(3, applied_slot=4999 - BEHIND_SLOTS), "Node 3 is 1,001 slots behind", "catches up by itself"),
+        (answering(3, clock_ahead_s=-62.0), "The clock of node 3 is 62 s behind the others", "NTP"),
+        (answering(3, applied_slot=4999 - BEHIND_SLOTS), "Node 3 is 1,001 slots behind", "catches up by itself"),
     ],
 )
 def test_one_node_has_a_problem(row: dict[str, Any], what: str, remedy: str) -> None:
-    [problem] = found(told(1), told(2), row)
+    [problem] = found(answering(1), answering(2), row)
     assert problem.severity == WARNING
     assert problem.what.startswith(what)
     assert remedy in problem.remedy
@@ -77,27 +68,27 @@ def test_one_node_has_a_problem(row: dict[str, Any], what: str, remedy: str) -> 
 
 
 def test_different_versions_are_named() -> None:
-    [problem] = found(told(1, version="1.0"), told(2, version="1.1"), told(3))
+    [problem] = found(answering(1, version="1.0"), answering(2, version="1.1"), answering(3))
     assert problem.what == "The nodes run different versions: 1.0 on node 1; 1.1 on node 2; an older one on node 3"
     assert (problem.nodes, problem.remedy[:21]) == ((1, 3), "Upgrade nodes 1, 3, o")
 
 
 def test_the_node_that_was_left_out_of_an_upgrade_is_named() -> None:
-    [problem] = found(told(1, version="0.10.0"), told(2, version="0.9.1"), told(3, version="0.10.0"))
+    [problem] = found(answering(1, version="0.10.0"), answering(2, version="0.9.1"), answering(3, version="0.10.0"))
     assert (problem.nodes, problem.remedy[:14]) == ((2,), "Upgrade node 2")
-    builds = [told(node, version="0.2.0", commit="b" if node == 3 else "a") for node in (1, 2, 3)]
+    builds = [answering(node, version="0.2.0", commit="b" if node == 3 else "a") for node in (1, 2, 3)]
     [problem] = found(*builds)
     assert problem.what == "The nodes run different versions: 0.2.0+a on nodes 1, 2; 0.2.0+b on node 3"
     assert problem.nodes == (3,)
 
 
 def test_of_two_clocks_nobody_knows_which_is_wrong() -> None:
-    [problem] = found(told(1, clock_ahead_s=-1.0), told(2, clock_ahead_s=4.0), gone(3))[1:]
+    [problem] = found(answering(1, clock_ahead_s=-1.0), answering(2, clock_ahead_s=4.0), gone(3))[1:]
     assert (problem.what, problem.nodes) == ("The clocks of nodes 1 and 2 are 5 s apart", (1, 2))
 
 
 def test_whoever_asks_may_have_the_wrong_clock() -> None:
-    assert found(*(told(node, clock_ahead_s=3600.0 + node / 10) for node in (1, 2, 3))) == []
+    assert found(*(answering(node, clock_ahead_s=3600.0 + node / 10) for node in (1, 2, 3))) == []
 
 
 def test_the_clock_of_a_node_is_set_beside_ours() -> None:
@@ -108,7 +99,7 @@ def test_the_clock_of_a_node_is_set_beside_ours() -> None:
 
 
 def test_a_lost_quorum_comes_first_then_who_is_missing() -> None:
-    seen = found(gone(1), told(2), gone(3))
+    seen = found(gone(1), answering(2), gone(3))
     assert [(one.severity, one.what) for one in seen] == [
         (ERROR, "Only 1 of 3 members answer, but a quorum needs 2"),
         (ERROR, "The node at 127.0.0.1:7301 does not answer"),
@@ -125,13 +116,13 @@ def test_who_is_shut_out_does_not_call_the_cluster_dead() -> None:
 
 
 def test_nobody_leads() -> None:
-    [problem] = found(*(told(node, role="follower", leader=0) for node in (1, 2, 3)))
+    [problem] = found(*(answering(node, role="follower", leader=0) for node in (1, 2, 3)))
     assert (problem.severity, problem.what) == (ERROR, "Enough members are running, but there is no leader")
 
 
 def test_full_disks_keep_a_leader_from_choosing() -> None:
     full = {"healthy": False, "error": "disk full"}
-    seen = found(told(1), told(2, **full), told(3, **full))
+    seen = found(answering(1), answering(2, **full), answering(3, **full))
     assert [one.what for one in seen] == [
         "Node 1 leads, but too few members are healthy: a quorum needs 2",
         "Node 2: disk full",
@@ -140,7 +131,7 @@ def test_full_disks_keep_a_leader_from_choosing() -> None:
 
 
 def test_states_differ() -> None:
-    [problem] = found(told(1), told(2), told(3, digest="other"))
+    [problem] = found(answering(1), answering(2), answering(3, digest="other"))
     assert (problem.severity, problem.what, problem.nodes) == (ERROR, "Nodes 1 and 3 hold different states", (1, 3))
 
 
@@ -148,14 +139,16 @@ def test_states_differ() -> None:
 def test_founders_that_began_with_different_states_are_told_that_alone(who_knows: int) -> None:
     """Each of the two may be the only one that has heard of it."""
     apart = {1: (3,), 3: (1,)}
-    rows = [told(node, digest=f"of {node}", founded_otherwise=apart[node] * (node == who_knows)) for node in (1, 3)]
+    rows = [
+        answering(node, digest=f"of {node}", founded_otherwise=apart[node] * (node == who_knows)) for node in (1, 3)
+    ]
     assert found(*rows) == []
 
 
 def test_nodes_of_two_clusters_are_not_compared() -> None:
-    [problem] = found(told(1), told(2), told(3, cluster="c2", digest="other"))
+    [problem] = found(answering(1), answering(2), answering(3, cluster="c2", digest="other"))
     assert problem.what == "The nodes belong to 2 clusters: c1, c2"
 
 
 def test_a_node_that_tells_nonsense_ends_nothing() -> None:
-    assert found(told(1), told(2), told(3, commit_slot="many", applied_slot=None)) == []
+    assert found(answering(1), answering(2), answering(3, commit_slot="many", applied_slot=None)) == []

@@ -12,20 +12,10 @@ import paxoskv
 from paxoskv import client
 from paxoskv.backup.reader import open_backup
 from paxoskv.net import protocol
-from tests.backup.making import machine_of, sent
-from tests.client.fake import FakeConnection, FakeNode, Request, drop, fake_cluster, hold, raw, refuse
+from tests.backup.making import machine_of
+from tests.client.admin.backups import STATE, give
+from tests.client.fake import FakeNode, drop, fake_cluster, hold, raw, refuse
 from tests.support import eventually
-
-STATE = sent(machine_of(1))
-
-
-def give(node: FakeNode, state: bytes = STATE) -> None:
-    """Let a node have a backup."""
-
-    def send_part(connection: FakeConnection, request: Request) -> None:
-        connection.send(request[1], protocol.OK, state[request[3] : request[3] + 1000])
-
-    node.always |= {"backup": raw(protocol.OK, 1, len(state)), "part": send_part}
 
 
 async def test_the_leader_is_spared(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from paxoskv.kv.rights import SET_USER
 from paxoskv.net import protocol
 from paxoskv.node.access import audit
 from paxoskv.node.runtime.logs import fields_of, render_json, render_text
-from tests.kv.test_rights import LIMITS, Client as Admin
+from tests.kv.users import LIMITS, Client as Admin
 from tests.node.lab import Answers
 
 DONE = (protocol.OK, (1, 1), (0, 1, 1))

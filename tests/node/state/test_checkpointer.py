@@ -31,8 +31,8 @@ from paxoskv.storage.folder import Folder
 from paxoskv.storage.pieces import Head
 from tests.kv.driver import Driver
 from tests.node.lab import OPEN, FakeMesh, configured
+from tests.storage.bad_reads import Disk
 from tests.storage.journals import B1, opened, vote, written
-from tests.storage.test_checkpoints import Disk
 from tests.support import eventually
 
 new = partial(Machine, KvLimits())

@@ -29,7 +29,7 @@ from paxoskv.storage.folder import Folder
 from paxoskv.storage.pieces import Framer, Head
 from tests.backup.making import write
 from tests.kv.driver import Driver
-from tests.kv.test_snapshot import history, look, normal
+from tests.kv.snapshots import history, look, normal
 
 KEY_BYTES, VALUE_BYTES = 150, 250
 LIMITS = KvLimits(

@@ -8,8 +8,8 @@ from paxoskv.proof.checker import Operation, judge, verdict_page
 from paxoskv.proof.checker.page import SAMPLE_MAX
 from paxoskv.proof.checker.timeline import label_text
 from paxoskv.proof.checker.words import answers_text, elapsed_text, operation_text, value_text
+from tests.proof.checker.bad_histories import BAD, Bad
 from tests.proof.checker.pictures import drawn
-from tests.proof.checker.test_bad_histories import BAD, Bad
 from tests.proof.checker.worlds import EVERYTHING, Mix, random_calls, record, with_stale_read
 from tests.reports import body, text_in
 

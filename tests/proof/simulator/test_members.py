@@ -13,7 +13,7 @@ from paxoskv.paxos.quorum import Quorums
 from paxoskv.proof.simulator import draw, ending, run_plan, swarm
 from paxoskv.proof.simulator.changing_members import MADE, MEMBERS, REJOIN, REPLACEMENT, RIVALS
 from paxoskv.proof.simulator.electorate import Electorate
-from tests.proof.simulator.test_oracle import Bench
+from tests.proof.simulator.scripted import Bench
 
 FOUNDING = Quorums.of([1, 2, 3])
 

@@ -1,0 +1,20 @@
+"""Applies a log to a new machine."""
+
+from __future__ import annotations
+
+from paxoskv.kv.history import Change
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.replies import Reply
+from tests.kv.logs import LIMITS
+
+
+def replay(log: list[bytes], limits: KvLimits = LIMITS) -> tuple[Machine, list[list[Reply]]]:
+    """Return a new machine that applied the log, and its replies."""
+    machine = Machine(limits)
+    return machine, [machine.apply(slot, value) for slot, value in enumerate(log, 1)]
+
+
+def history(machine: Machine) -> list[Change]:
+    """Return all that a watch could be told."""
+    return list(machine.events(machine.compacted_revision + 1, machine.revision))
