@@ -6,6 +6,7 @@ from paxoskv.kv import commands
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
+from paxoskv.proof.simulator.model import Model
 from tests.kv.driver import Driver
 
 
@@ -27,3 +28,19 @@ def test_the_history_starts_again_at_the_new_revision():
         assert machine.get_at(b"k", 1000)[0] == b"1"
         with pytest.raises(Compacted):
             list(machine.events(1000, 1001))
+
+
+def test_the_model_of_the_simulator_jumps_alike():
+    machine, model = Machine(KvLimits()), Model(KvLimits())
+    log = [
+        commands.open_session(),
+        commands.put(1, 1, 0, b"k", b"1"),
+        commands.raise_revision(1, 2, 0, 50),
+        commands.put(1, 3, 0, b"k", b"2"),
+        commands.raise_revision(1, 4, 0, 51),
+    ]
+    for slot, command in enumerate(log, start=1):
+        value = commands.encode_batch(0, [command])
+        assert machine.apply(slot, value) == model.apply(slot, value)
+    assert machine.compacted_revision == model.compacted_at(len(log)) == 50
+    assert machine.get_at(b"k", 50) == model.past.record_in(b"k", 50)

@@ -57,6 +57,7 @@ class Model:
     beside_overdue: writes that ran while expired keys waited to be removed.
     resumed: leases that have kept their remaining time under a new leader.
     compactions: (slot, revision) of each. forgotten: the oldest readable revisions that any node has had.
+    jumps: 0, and each revision to which the store was raised.
     electorate: the members of each slot. limits: those of the machines.
     """
 
@@ -70,6 +71,7 @@ class Model:
         self.twice: list[bytes] = []
         self.compactions: list[tuple[int, int]] = [(0, 0)]
         self.forgotten: set[int] = {0}
+        self.jumps = [0]
         self.lapsed = self.beside_overdue = 0
         self.repeats = self.txn_repeats = self.expired = self.late = self.refused = self.extended = self.resumed = 0
         self.electorate = Electorate()
@@ -335,6 +337,14 @@ class Model:
         self._most[limit] = value
         return (replies.APPLIED,)
 
+    def _raise_revision(self, revision: int) -> tuple[Any, ...]:
+        if revision <= self.revision:
+            return (replies.APPLIED,)
+        while self.revision < revision:
+            self._keep(self._keys)
+        self.jumps.append(revision)
+        return self._compact(revision)
+
     def _renew(self, leases: Any) -> tuple[int, ...]:
         return tuple([self.leases.renew(lease, self.now_ms, self.applied_slot) for lease in leases])
 
@@ -362,6 +372,7 @@ _SPECIAL: dict[int, Callable[..., tuple[Any, ...]]] = {
     commands.GRANT_WITH: Model._grant,
     commands.REVOKE: Model._revoke,
     commands.COMPACT: Model._compact,
+    commands.RAISE_REVISION: Model._raise_revision,
     commands.SET_LIMIT: Model._set_limit,
 }
 

@@ -19,6 +19,7 @@ Touch = tuple[int, bytes, bytes | None]
 """READ or WRITE, with an interval, or with a key and None."""
 
 _SECRETIVE = ops.PREVIOUS | ops.IF_ABSENT | ops.IF_PRESENT
+_FOR_ADMINS = (commands.COMPACT, commands.RAISE_REVISION, commands.GOVERN, commands.SET_LIMIT)
 _OWN = (commands.CLOSE_SESSION, commands.GRANT, commands.GRANT_WITH, commands.REVOKE)
 
 
@@ -56,7 +57,7 @@ class Permissions:
         """Whether a user may do a deed."""
         if not self.counts or self.is_admin(user):
             return True
-        if user not in self.users or deed[0] in (commands.COMPACT, commands.GOVERN, commands.SET_LIMIT):
+        if user not in self.users or deed[0] in _FOR_ADMINS:
             return False
         if deed[0] == commands.REVOKE and self._keys_of_shared(deed[1]) is not None:
             return self.may_end(user, deed[1])

@@ -281,6 +281,7 @@ class Run(Watcher):
             "lease keeps its remainder under a new leader": model.resumed,
             "members changed": len(model.electorate.terms),
             "key expired by itself": model.lapsed,
+            "revision raised": len(model.jumps) - 1,
             "write beside overdue keys": model.beside_overdue,
             "lease expired": len(model.leases.expiries),
             "session expired": model.expired,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
+from paxoskv.client.transport.answers import write_answer
 from paxoskv.kv import commands, operations as raw, replies
 from paxoskv.proof.simulator.calls.desk import ACCOUNTS, ANY, COUNTERS, TEXTS, Call, Desk
 from paxoskv.proof.simulator.calls.translate import as_client_txn, as_raw_results, put_options, record_of, records_of
@@ -65,6 +66,15 @@ async def compact(desk: Desk) -> None:
     result = await desk.settle(op, desk.client.compact(revision))
     if result is not None:
         desk.judge.wrote(op, (replies.APPLIED, result.revision, result.slot))
+
+
+async def raise_revision(desk: Desk) -> None:
+    """Let the revision jump, as an import does. Often the store is already there."""
+    revision = max(0, desk.judge.model.revision + desk.rng.choice((-20, -1, 0, 1, 40)))
+    op = desk.open(desk.judge.attempt("write", b"", b"", (commands.RAISE_REVISION, revision)))
+    answer = await desk.settle(op, desk.client._write(write_answer, commands.raise_revision, revision))
+    if answer is not None:
+        desk.judge.wrote(op, answer[1])
 
 
 async def _transact(desk: Desk, deed: raw.Operation) -> tuple[int, tuple[Any, ...]] | None:
@@ -161,5 +171,5 @@ def _time(text: bytes, options: int) -> tuple[int, int]:
     return (50 + 7 * text[-1], options | raw.EXPIRES) if is_short else (0, options)
 
 
-WRITES: dict[Call, int] = {incr: 8, append: 6, transfer: 6, txn: 8, single: 5, compact: 2}
+WRITES: dict[Call, int] = {incr: 8, append: 6, transfer: 6, txn: 8, single: 5, compact: 2, raise_revision: 1}
 """Kinds of calls, and how often each comes among those of a program."""
