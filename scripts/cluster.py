@@ -95,7 +95,9 @@ class Cluster:
             child.send(signal.SIGKILL)
             child.join()
         if layout.exists(self.directory):
-            self.stop(*processes.running(layout.read(self.directory)))
+            for node in self.nodes():
+                detached.send(self.data(node), signal.SIGKILL)
+            processes.wait_gone(layout.read(self.directory), self.nodes(), PATIENCE_S)
 
 
 @contextmanager
