@@ -345,10 +345,10 @@ class NodeConfig:
         host, port = parse_address(address)
         if not is_loopback(host):
             # A port that was opened for metrics alone must not begin to accept writes with an upgrade.
-            if self.etcd_api == "auto" and is_loopback(parse_address(self.listen_client)[0]):
+            if self.etcd_api == "auto" and is_loopback(parse_address(self.listen_client).host):
                 return ""
             named = (self.advertise_client, address, self.cluster.get(self.node, self.listen_peer))
-            public = (one for one in named if not is_loopback(its := parse_address(one)[0]) and its not in _ANY_HOST)
+            public = (one for one in named if not is_loopback(its := parse_address(one).host) and its not in _ANY_HOST)
             address = f"{next(public, self.advertise_client).rpartition(':')[0]}:{port}"
         return f"{'http' if self.tls is None else 'https'}://{self.advertise_http or address}"
 
@@ -384,7 +384,7 @@ class NodeConfig:
             files=Files(self.tls_ca, self.tls_cert, self.tls_key),
             clients_ca=Files(self.tls_client_ca or self.tls_ca, self.tls_cert, self.tls_key),
             clients=ssl.CERT_REQUIRED if self.tls_client_auth == "required" else ssl.CERT_OPTIONAL,
-            host=parse_address(self.advertise_client)[0],
+            host=parse_address(self.advertise_client).host,
         )
 
     @property
@@ -439,7 +439,7 @@ class NodeConfig:
         for name, address in ports.items():
             if twin := next((other for other in ports if other < name and ports[other] == address), None):
                 raise ConfigError(f"{twin} and {name} are both {address}: give each its own port")
-            if self.insecure or is_loopback(parse_address(address)[0]):
+            if self.insecure or is_loopback(parse_address(address).host):
                 continue
             if self.tls is None:
                 raise ConfigError(
@@ -453,7 +453,7 @@ class NodeConfig:
                     " connect: make it required, listen on 127.0.0.1, or accept the risk with insecure (--insecure)"
                 )
         for name, address in (("advertise_client", self.advertise_client), ("advertise_http", self.advertise_http)):
-            if address and parse_address(address)[0] in _ANY_HOST:
+            if address and parse_address(address).host in _ANY_HOST:
                 raise ConfigError(f"{name} {address} means every address: name one that clients can reach")
 
     def _check_timing(self) -> None:

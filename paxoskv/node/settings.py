@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from paxoskv.errors import PaxoskvError
 from paxoskv.net.addresses import split_address
@@ -141,12 +141,19 @@ def read_toml(file: Path, settings: Iterable[Setting]) -> dict[str, Any]:
     return values
 
 
-def parse_address(text: str) -> tuple[str, int]:
-    """Return (host, port) of `host:port` or `[ipv6]:port`. Raises: ConfigError, quoting `text`."""
+class Address(NamedTuple):
+    """Where a port is."""
+
+    host: str
+    port: int
+
+
+def parse_address(text: str) -> Address:
+    """Parse `host:port` or `[ipv6]:port`. Raises: ConfigError, quoting `text`."""
     found = split_address(text)
     if found is None:
         raise ConfigError(f"address {shown(text)} is not HOST:PORT: write it like 127.0.0.1:7401 or [::1]:7401")
-    return found
+    return Address(*found)
 
 
 def parse_members(text: str, key: str = "cluster") -> dict[int, str]:

@@ -34,7 +34,7 @@ class Founders:
         self._has_joined = config.has_joined
         self._machine = machine
         self._roster = roster
-        self._told: dict[NodeId, Founding] = {}
+        self._of_peers: dict[NodeId, Founding] = {}
 
     def own(self) -> Founding | None:
         """Return the state that this node's log starts from, or None if the node has just joined and has no state."""
@@ -50,12 +50,12 @@ class Founders:
         """
         mine, known = self.own(), self.others
         if theirs is None:
-            self._told.pop(peer, None)
+            self._of_peers.pop(peer, None)
             if mine is not None and self.is_alone:
                 raise Refused(f"node {self._node} began with {mine}, and most others with another state. {REMEDY}")
             return
         if peer in self._voters():
-            self._told[peer] = theirs
+            self._of_peers[peer] = theirs
         if mine is not None and mine.contradicts(theirs):
             if self.others != known:
                 log.error("a member began with another state", extra={"peer": peer, "theirs": theirs, "ours": mine})
@@ -68,7 +68,7 @@ class Founders:
         agreed_slot: returns the last slot at which a peer had the same state as this node.
         """
         best = self.own()
-        for peer, theirs in self._told.items():
+        for peer, theirs in self._of_peers.items():
             if best is None or best.is_first or agreed_slot(peer) < max(best.slot, theirs.slot):
                 continue
             if theirs.is_first or theirs.slot < best.slot:
@@ -84,7 +84,7 @@ class Founders:
     @property
     def is_alone(self) -> bool:
         """Whether a majority shares one founding state, and this node has a different one."""
-        return any(self._is_majority(self._told[node]) for node in self.others)
+        return any(self._is_majority(self._of_peers[node]) for node in self.others)
 
     def error(self) -> str | None:
         """Return the problem, or None if there is none or if a majority has this node's founding state."""
@@ -93,7 +93,7 @@ class Founders:
             return None
         groups: dict[Founding, list[NodeId]] = {}
         for node in others:
-            groups.setdefault(self._told[node], []).append(node)
+            groups.setdefault(self._of_peers[node], []).append(node)
         theirs = ", ".join(f"{named(nodes)} with {founding}" for founding, nodes in groups.items())
         verdict = "it is not participating" if self.is_alone else "no matching majority is known"
         return f"node {self._node} began with {mine}, {theirs}: {verdict}. {REMEDY}"
@@ -105,5 +105,5 @@ class Founders:
     def _voters_with(self, holds: Callable[[Founding], bool]) -> list[NodeId]:
         """Return the voters, including this node, whose founding state satisfies `holds`."""
         mine = self.own()
-        told = self._told if mine is None else {**self._told, self._node: mine}
-        return [node for node in self._voters() if node in told and holds(told[node])]
+        known = self._of_peers if mine is None else {**self._of_peers, self._node: mine}
+        return [node for node in self._voters() if node in known and holds(known[node])]

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Set
+from typing import NamedTuple
 
 from paxoskv.kv import gate
 from paxoskv.kv.founding import Founding
 from paxoskv.kv.machine import Machine
+from paxoskv.net.dialling import retrieve_error
 from paxoskv.net.peering import Hello, InitialState, Life, Refused, Roll
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.features import FEATURES
@@ -40,6 +42,13 @@ SAVE_S = 5.0
 """The interval at which peers' sequence numbers are saved. A few seconds of them are lost if all nodes die at once."""
 
 Save = Callable[[Mapping[int, PeerRecord]], Awaitable[None]]
+
+
+class Lacking(NamedTuple):
+    """A member that has not announced a feature."""
+
+    node: int
+    has_spoken: bool  # whether this process has had a hello from it
 
 
 class Handshake:
@@ -119,8 +128,8 @@ class Handshake:
         """
         return all(self.understands(member.node, feature) for member in self.roster.members)
 
-    def who_lacks(self, feature: str) -> tuple[int, bool] | None:
-        """Return a member that has not announced `feature` and whether this process has heard it. None if all have.
+    def who_lacks(self, feature: str) -> Lacking | None:
+        """Return a member that has not announced `feature`, by preference one that has spoken. None if all have.
 
         A feature that the log already uses needs no check. A member that is down has supported it, and a node without
         it is refused. In a cluster that has only run this release, a member that has never started is taken to run at
@@ -131,7 +140,8 @@ class Handshake:
         lacking = [member.node for member in self.roster.members if not self.understands(member.node, feature)]
         if self.announcements.is_uniform and feature in gate.PREVIOUS_FEATURES:
             lacking = [node for node in lacking if self.incarnation(node) is not None]
-        return min(((node, self.has_spoken(node)) for node in lacking), key=lambda one: not one[1], default=None)
+        node = max(lacking, key=self.has_spoken, default=None)
+        return None if node is None else Lacking(node, self.has_spoken(node))
 
     def has_spoken(self, node: int) -> bool:
         """Return whether a member has sent a hello to this process."""
@@ -290,7 +300,7 @@ class PeerMemory:
     An incarnation is saved before it is accepted. Sequence numbers are saved periodically.
     known: the saved records at startup. save: writes records durably.
     A number is *seen* if the peer itself announced it on its own connection, where messages arrive in order. It is
-    *told* if a third node passed it on. A told number can overtake the peer's own messages, so it is only passed on,
+    *relayed* if a third node passed it on. Such a number can overtake the peer's own messages, so it is only passed on,
     and never checked.
     """
 
@@ -299,7 +309,7 @@ class PeerMemory:
         self._save = save
         self._incarnations = {node: peer.incarnation for node, peer in known.items()}
         self._seen = {node: peer.seq for node, peer in known.items()}
-        self._told: dict[int, int] = {}
+        self._relayed: dict[int, int] = {}
         self._meeting: dict[int, asyncio.Task[None]] = {}
 
     def incarnation(self, node: int) -> str | None:
@@ -321,8 +331,8 @@ class PeerMemory:
 
     def hear(self, node: int, life: Life) -> None:
         """Record a number that another node has passed on, if it belongs to the accepted incarnation."""
-        if self._incarnations.get(node) == life.incarnation and life.seq > self._told.get(node, 0):
-            self._told[node] = life.seq
+        if self._incarnations.get(node) == life.incarnation and life.seq > self._relayed.get(node, 0):
+            self._relayed[node] = life.seq
 
     def lives(self) -> dict[int, Life]:
         """Return all known incarnations and numbers, for a hello."""
@@ -339,7 +349,7 @@ class PeerMemory:
         if node not in self._meeting:
             self._incarnations[node] = incarnation
             self._meeting[node] = task = asyncio.create_task(self._keep(node, incarnation), name=f"meeting node {node}")
-            task.add_done_callback(_look_at)
+            task.add_done_callback(retrieve_error)  # a full disk is noticed again, and a broken one stops the writer
         meeting = self._meeting[node]
         await asyncio.wait([meeting])
         meeting.result()
@@ -371,14 +381,8 @@ class PeerMemory:
             del self._meeting[node]
 
     def _highest(self, node: int) -> int:
-        return max(self._seen.get(node, 0), self._told.get(node, 0))
+        return max(self._seen.get(node, 0), self._relayed.get(node, 0))
 
     async def _write(self, records: Mapping[int, PeerRecord]) -> None:
         await self._save(records)
         self._saved.update(records)
-
-
-def _look_at(meeting: asyncio.Task[None]) -> None:
-    """Retrieve an error that has no waiter left. A full disk is noticed again, and a broken one stops the writer."""
-    if not meeting.cancelled():
-        meeting.exception()

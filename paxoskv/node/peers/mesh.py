@@ -106,7 +106,9 @@ class Mesh:
         self._strangers: dict[Inbound, None] = {}
         self._sinks: dict[NodeId, Sink] = {}
         self._probes: dict[NodeId, asyncio.Event] = {}
-        self._last: tuple[Message | None, int, tuple[bytes, ...]] = (None, 0, ())
+        self._encoded: Message | None = None  # the last message, whose frames are kept for the next peer
+        self._piece_bytes = 0
+        self._frames: tuple[bytes, ...] = ()
         self._is_started = False
         handshake.roster.on_changed.append(self._follow)
         self.on(Mark, self._on_mark)
@@ -237,10 +239,11 @@ class Mesh:
 
     def _parcel(self, message: Message, piece_bytes: int = 0) -> tuple[bytes, ...]:
         """Return a message's frames. An urgent one is not cut, since its pieces would mix with those of a value."""
-        if self._last[0] is not message or self._last[1] != piece_bytes:
+        if self._encoded is not message or self._piece_bytes != piece_bytes:
             payload = codec.encode(message)
-            self._last = (message, piece_bytes, cut(payload, piece_bytes) if piece_bytes else (frame(payload),))
-        return self._last[2]
+            self._encoded, self._piece_bytes = message, piece_bytes
+            self._frames = cut(payload, piece_bytes) if piece_bytes else (frame(payload),)
+        return self._frames
 
     def has_room(self, quorums: Quorums, share: float = 1.0) -> bool:
         """Whether values sent now would reach a phase 2 quorum soon. share: see `Lane.has_room`."""
