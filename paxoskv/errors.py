@@ -26,13 +26,11 @@ All of them can be pickled, and so raised in the worker of a process pool.
 
 from __future__ import annotations
 
-from typing import Any
-
 
 class PaxoskvError(Exception):
     """Base of all errors below."""
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         """Pickle the error without calling its constructor.
 
         By default, unpickling calls the constructor with only the message. If that fails, a process pool hangs.

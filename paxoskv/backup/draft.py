@@ -10,7 +10,6 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from errno import EEXIST, EINTR, EIO, EISDIR, ENOSPC
 from pathlib import Path
-from typing import Any
 
 from paxoskv.backup import rights, schema
 from paxoskv.backup.reader import Backup, open_backup
@@ -189,7 +188,7 @@ class Draft:
         if self._path.exists() and not (self._overwrite and self._path.is_file()):
             raise FileExistsError(EEXIST, "the file already exists", str(self._path))
 
-    def _add(self, table: str, rows: Sequence[tuple[Any, ...]]) -> None:
+    def _add(self, table: str, rows: Sequence[Sequence[object]]) -> None:
         with self._writing() as connection:
             if rows:
                 connection.executemany(f"INSERT INTO {table} VALUES ({', '.join('?' * len(rows[0]))})", rows)
@@ -235,7 +234,7 @@ class Draft:
         )
 
 
-def _row(key: bytes, packed: bytes) -> tuple[Any, ...]:
+def _row(key: bytes, packed: bytes) -> tuple[bytes, bytes, int, int, int, int, bool, bool]:
     value, created, modified, version, lease = unpack(packed)
     return key, value, created, modified, version, schema.signed(lease), is_text(key), is_text(value)
 

@@ -48,6 +48,7 @@ from paxoskv.kv.replies import (
     TOO_MANY_KEYS,
     VALUE_TOO_LARGE,
     Refused,
+    Result,
 )
 from paxoskv.kv.store import Store
 
@@ -61,7 +62,7 @@ _PLACES = (0, 3, 1, 2, 4, 0)
 _RELATIONS: tuple[Callable[[Any, Any], bool], ...] = (operator.eq, operator.ne, operator.lt, operator.gt)
 
 
-def execute(change: Change, operation: schema.Operation) -> tuple[Any, ...]:
+def execute(change: Change, operation: schema.Operation) -> Result:
     """Carry out an operation or a transaction atomically. A refused one changes nothing.
 
     Returns the reply's code, and its fields after revision and slot.
@@ -75,7 +76,7 @@ def execute(change: Change, operation: schema.Operation) -> tuple[Any, ...]:
     return operation.outcome(result)
 
 
-def cas(store: Store, command: schema.Cas) -> tuple[Any, ...]:
+def cas(store: Store, command: schema.Cas) -> Result:
     """Carry out a cas. Returns the reply's code, and its fields after revision and slot."""
     packed, condition, operand = store.packed(command.key), command.condition, command.operand
     if packed is None or condition == commands.ABSENT:
@@ -93,7 +94,7 @@ def cas(store: Store, command: schema.Cas) -> tuple[Any, ...]:
 # Transactions
 
 
-def plain_transaction(store: Store, txn: schema.Txn) -> tuple[Any, ...] | None:
+def plain_transaction(store: Store, txn: schema.Txn) -> Result | None:
     """Carry out the commonest transaction: compares of single keys, then puts without a lease.
 
     It cannot be refused, so it needs no `Change`. Return None for any other, and change nothing.
@@ -120,7 +121,7 @@ _Decided = tuple[int, list[Any]]
 """Whether the compares held, and the chosen branch. Its nested transactions are also decided."""
 
 
-def _transaction(change: Change, operation: schema.Txn) -> tuple[int, tuple[Any, ...]]:
+def _transaction(change: Change, operation: schema.Txn) -> tuple[int, Result]:
     """Evaluate every compare on the state before the transaction, as etcd does. Then run the chosen branch."""
     return _carry_out(change, _decide(change, operation))
 
@@ -141,7 +142,7 @@ def _decide(change: Change, operation: schema.Txn) -> _Decided:
     return succeeded, [_decide(change, one) if type(one) is schema.Txn else one for one in branch]
 
 
-def _carry_out(change: Change, decided: _Decided) -> tuple[int, tuple[Any, ...]]:
+def _carry_out(change: Change, decided: _Decided) -> tuple[int, Result]:
     """Carry out the branch of a decided transaction; return whether it is `then`, and its results."""
     succeeded, branch = decided
     results = []
@@ -263,7 +264,7 @@ def _put_with(change: Change, operation: schema.PutWith) -> tuple[int, Record | 
     return 1, change.give(key, record) if options & PREVIOUS else None
 
 
-def _delete_range(change: Change, operation: schema.DeleteRange) -> tuple[Any, ...]:
+def _delete_range(change: Change, operation: schema.DeleteRange) -> Result:
     start, end, limit, options = operation.start, operation.end, operation.limit, operation.options
     total = change.store.count(start, end)
     is_page = limit and options == PREVIOUS  # it stops early, so that its records fit in the reply
@@ -289,7 +290,7 @@ def _range(change: Change, operation: schema.Range) -> tuple[int, int, tuple[Fou
     return len(records), int(following is not None or len(records) < len(found)), records
 
 
-def _range_with(change: Change, operation: schema.RangeWith) -> tuple[Any, ...]:
+def _range_with(change: Change, operation: schema.RangeWith) -> Result:
     total = change.store.count(operation.start, operation.end)
     query = Query.of(operation, scan_max=total)
     if query.shape is Shape.COUNT:

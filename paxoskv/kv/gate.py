@@ -45,7 +45,7 @@ from paxoskv.kv.schema import (
     Txn,
 )
 from paxoskv.packing import pack
-from paxoskv.untrusted import shown, unpack
+from paxoskv.untrusted import Fields, shown, unpack
 
 FEATURES: Final = frozenset(
     {
@@ -254,7 +254,7 @@ def decode_command(encoded: bytes, is_within: bool = False) -> Command:
     return command
 
 
-def as_tuple(command: Command) -> tuple[Any, ...]:
+def as_tuple(command: Command) -> Fields:
     """Return a decoded command as the array that its client sent."""
     return unpack(pack(command), ITEMS_MAX)
 

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 Operation = tuple[Any, ...]
+"""`(op, argument, ...)`, as a client encodes it. A node decodes it into a struct of `schema`."""
 Compare = tuple[int, int, bytes, bytes | None, Any]
 
 PUT: Final = 1

@@ -19,6 +19,9 @@ from msgspec import Meta, Struct
 from paxoskv.kv import operations
 
 Reply = tuple[Any, ...]
+"""Each command has its own fields, which `schema` lists. Sessions and snapshots keep replies as these arrays."""
+Result = Reply
+"""A part of a reply: the result of one operation, or the code and the fields after the slot."""
 Number = Annotated[int, Meta(ge=0, le=operations.NUMBER_MAX)]
 Unsigned = Annotated[int, Meta(ge=0)]
 """A number of 64 bits, such as a lease or 0; msgpack has no larger ones."""

@@ -37,7 +37,7 @@ from paxoskv.kv.digest import mix
 from paxoskv.kv.operations import ETCD, BadCommand
 from paxoskv.kv.replies import ALREADY_EXISTS, APPLIED, DENIED, NO_SUCH_USER
 from paxoskv.packing import pack
-from paxoskv.untrusted import shown
+from paxoskv.untrusted import Fields, shown
 
 SET_USER, DROP_USER, GIVE, TAKE, ALLOW, DROP_ROLE, ENFORCE, COPY, SET_PASSWORD, ADD_USER, ADD_ROLE = range(1, 12)
 WITH_VERIFIER: Final = (SET_USER, ADD_USER, SET_PASSWORD)
@@ -84,7 +84,7 @@ BACKUP_ROLES: Final = "roles that back up"
 NEWER_ACTIONS: Final = {COPY: BACKUP_ROLES, SET_PASSWORD: "passwords", ADD_USER: ETCD, ADD_ROLE: ETCD}
 """The kinds of actions that later versions added, and the feature that every member needs for each (P35)."""
 
-Action = tuple[Any, ...]
+Action = Fields
 Interval = tuple[bytes, bytes]
 Need = tuple[int, bytes, bytes]
 """A permission that a command needs: READ or WRITE, start, end."""
@@ -361,14 +361,14 @@ class Rights:
 
     # Snapshots and digests
 
-    def held(self, by: bytes = b"") -> Iterator[tuple[Any, ...]]:
+    def held(self, by: bytes = b"") -> Iterator[Fields]:
         """Yield the current items, unaffected by later changes. There are none without users. by: see `inherited`."""
         owners, rules = list(self.owners.items()), self._rules()
         if rules and by:
             rules[0] = (*rules[0][:-1], self._secret_for(by))
         return chain(rules, ((_OWNER, *key, owner) for key, owner in owners))
 
-    def _rules(self) -> list[tuple[Any, ...]]:
+    def _rules(self) -> list[Fields]:
         """Return the users, roles and permissions in a canonical order."""
         if not self.changes:
             return []
@@ -385,18 +385,20 @@ class Rights:
             for (start, end), access in sorted(intervals.items()):
                 yield name, start, end, access
 
-    def take(self, held: Iterable[tuple[Any, ...]]) -> None:
+    def take(self, held: Iterable[Fields]) -> None:
         """Load a portion of what `held` returned. Call `taken` after the last one."""
         for kind, *item in held:
             if kind == _HEAD:
                 is_enforced, self.changes, self.secret = item
                 self.is_enforced = bool(is_enforced)
             elif kind == _USER:
-                self.users[item[0]] = User(*item[1:])
+                name, *user = item
+                self.users[name] = User(*user)
             elif kind == _GRANT:
-                intervals = self.roles.setdefault(item[0], {})
-                if item[3]:
-                    intervals[item[1], item[2]] = item[3]
+                role, start, end, access = item[:4]
+                intervals = self.roles.setdefault(role, {})
+                if access:
+                    intervals[start, end] = access
             elif kind == _COPIER:
                 self.copiers |= {item[0]}
             else:

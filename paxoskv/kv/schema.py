@@ -23,6 +23,7 @@ from paxoskv.kv.replies import (
     Found as Found,
     Number as Number,
     Record as Record,
+    Result,
     Unsigned as Unsigned,
 )
 from paxoskv.untrusted import shown, unpack
@@ -49,7 +50,7 @@ class Command(Struct, array_like=True, forbid_unknown_fields=True):
     """
 
     name: ClassVar[str]
-    reply: ClassVar[tuple[Any, ...]] = ()
+    reply: ClassVar[tuple[object, ...]] = ()
     is_conditional: ClassVar[bool] = False
     feature: ClassVar[str] = ""
     has_session: ClassVar[bool] = True
@@ -105,7 +106,7 @@ class Operation(Command):
             yield rights.READ, start, end
 
     @classmethod
-    def outcome(cls, result: Any) -> tuple[Any, ...]:
+    def outcome(cls, result: Any) -> Result:
         """Turn its result inside a transaction into the code and the rest of the reply that it gets alone.
 
         A result is None, the only item of `reply`, or a tuple of them. A conditional one is (written, record).

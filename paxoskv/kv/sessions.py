@@ -11,6 +11,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import EXPIRES, PUT, PUT_WITH
 from paxoskv.kv.quota import REPLY_BYTES, SESSION_BYTES
 from paxoskv.kv.replies import APPLIED, BARE_ITEMS, Reply
+from paxoskv.untrusted import Fields
 
 SESSION_BYTES_MAX = 60 << 20
 """The limit on the replies inside one session of a snapshot. Versions that expect them there read at most 64 MiB."""
@@ -195,7 +196,7 @@ class Sessions:
         """Return all sessions as they are now, the idlest first. is_old: see `HeldSessions`."""
         return HeldSessions(self._by_activity, is_old)
 
-    def take(self, held: Iterable[tuple[Any, ...]]) -> None:
+    def take(self, held: Iterable[Fields]) -> None:
         """Load these sessions after the existing ones. Call `taken` at the end."""
         for session_id, acked, active_ms, *replies in held:
             self._by_activity[session_id] = session = Session(active_ms, self._tally)
@@ -258,7 +259,7 @@ class HeldSessions:
             for session_id, session in by_activity.items()
         ]
 
-    def sessions(self) -> Iterator[tuple[Any, ...]]:
+    def sessions(self) -> Iterator[Fields]:
         """Yield id, acked, active_ms, and then (seq, reply) for each reply stored inside the session."""
         for session_id, acked, active_ms, replies in self._held:
             if self._is_old and _size_bytes(replies) <= SESSION_BYTES_MAX:

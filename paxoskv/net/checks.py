@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.untrusted import prose, shown
+from paxoskv.untrusted import Fields, prose, shown
 
 NUMBER_MAX = (1 << 63) - 1
 
@@ -43,7 +43,7 @@ def words(raw: Any) -> str:
     return prose(text(raw))
 
 
-def items(raw: Any, count: int | None = None) -> tuple[Any, ...]:
+def items(raw: Any, count: int | None = None) -> Fields:
     """Return `raw` if it is an array, of `count` items where given. Raises: ProtocolError."""
     if type(raw) is not tuple or (count is not None and len(raw) != count):
         raise ProtocolError(f"expected an array of {'any length' if count is None else count}, got {shown(raw)}")

@@ -42,6 +42,7 @@ from paxoskv.paxos.messages import (
     Standing,
     TakeOver,
 )
+from paxoskv.untrusted import Fields
 
 Number = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
 """A natural number of at most 63 bits (H14)."""
@@ -66,7 +67,7 @@ class Vote(ballot.Vote):
 
 Votes = tuple[tuple[Slot, Vote], ...]
 
-_FORMS: dict[type[Message], tuple[int, tuple[Any, ...]]] = {
+_FORMS: dict[type[Message], tuple[int, tuple[object, ...]]] = {
     Heartbeat: (1, (Ballot, Number, Number, bool)),
     HeartbeatAck: (2, (Ballot, Number, Ballot)),
     Ask: (3, (Number,)),
@@ -103,7 +104,7 @@ def _fields_of(cls: type[Message]) -> Callable[[Message], Any]:
     return get if len(names) > 1 else lambda message: (get(message),)
 
 
-def _reader_of(cls: type[Message]) -> Callable[[bytes], tuple[Any, ...]]:
+def _reader_of(cls: type[Message]) -> Callable[[bytes], Fields]:
     announced = (Number,) if cls in ANNOUNCING else ()
     return Decoder(GenericAlias(tuple, (int, *_FORMS[cls][1], *announced))).decode
 

@@ -37,7 +37,7 @@ class Target(NamedTuple):
     """One address of a host, as sockets take it."""
 
     family: int
-    address: tuple[Any, ...]
+    address: tuple[str, int] | tuple[str, int, int, int]
 
 
 class Dialler:

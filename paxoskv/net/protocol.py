@@ -126,7 +126,7 @@ from __future__ import annotations
 from typing import Any
 
 from paxoskv.packing import pack
-from paxoskv.untrusted import unpack
+from paxoskv.untrusted import Fields, unpack
 
 MAGIC = "paxoskv"
 PROTOCOL = 1
@@ -305,7 +305,7 @@ def prefix_end(prefix: bytes) -> bytes:
     return stem[:-1] + bytes((stem[-1] + 1,)) if stem else b""
 
 
-def decode(payload: bytes, items_max: int = _ARRAY_ITEMS_MAX) -> tuple[Any, ...]:
+def decode(payload: bytes, items_max: int = _ARRAY_ITEMS_MAX) -> Fields:
     """Return the array in `payload` as a tuple. Only the length and depth of its contents are validated.
 
     items_max: the limit for every array and map in it. Raises: ProtocolError.

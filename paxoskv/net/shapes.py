@@ -15,8 +15,9 @@ from msgspec.msgpack import Decoder
 from paxoskv.net import protocol
 from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.packing import pack
+from paxoskv.untrusted import Fields
 
-Messages = tuple[tuple[Any, ...], ...]
+Messages = tuple[Fields, ...]
 
 _Number = Annotated[int, Meta(ge=0, le=NUMBER_MAX)]
 _Request = Annotated[int, Meta(ge=1, lt=NUMBER_MAX)]

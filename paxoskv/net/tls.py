@@ -295,7 +295,7 @@ class LiveClient(ssl.SSLContext):
             context.set_alpn_protocols(self._protocols)
         return context
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         """Support pickling, so that an unconnected client can be passed to another process."""
         return type(self), (self._present, self._host)
 
@@ -316,7 +316,7 @@ class ReloadingContext:
         self._stamp = files.stamp()
         self._present = client_side(files)
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         return type(self), (self._files,)
 
     def __call__(self) -> ssl.SSLContext:

@@ -33,7 +33,7 @@ class Handle:
 
     __slots__ = ("args", "callback", "is_cancelled")
 
-    def __init__(self, callback: Callable[..., object], args: tuple[Any, ...]) -> None:
+    def __init__(self, callback: Callable[..., object], args: tuple[object, ...]) -> None:
         self.callback = callback
         self.args = args
         self.is_cancelled = False

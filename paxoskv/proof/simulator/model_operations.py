@@ -9,6 +9,8 @@ from typing import Any
 
 from paxoskv.kv import commands, operations as ops, replies
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.operations import Operation
+from paxoskv.kv.replies import Result
 from paxoskv.proof.simulator.model_history import Interval, Record
 
 EXPIRES_BY_ITSELF = 1 << 62
@@ -62,7 +64,7 @@ class Trial:
         self._keys_left = limits.command_keys_max
         self._bytes_left = limits.reply_bytes_max
 
-    def run(self, command: tuple[Any, ...]) -> tuple[Any, ...]:
+    def run(self, command: Operation) -> Result:
         """Carry out a command, `(op, argument, ...)`; return code and rest of its reply. Raises: Refusal."""
         op, *arguments = command
         if op == commands.CAS:
@@ -78,7 +80,7 @@ class Trial:
 
     # Transactions
 
-    def _whole_txn(self, compares: Any, then: Any, otherwise: Any) -> tuple[Any, ...]:
+    def _whole_txn(self, compares: Any, then: Any, otherwise: Any) -> Result:
         try:
             plan = self._choose(compares, then, otherwise)
             return (replies.APPLIED, *self._follow(*plan))
@@ -95,7 +97,7 @@ class Trial:
         branch = then if succeeded else otherwise
         return succeeded, [(ops.TXN, *self._choose(*one[1:])) if one[0] == ops.TXN else one for one in branch]
 
-    def _follow(self, succeeded: int, branch: list[Any]) -> tuple[int, tuple[Any, ...]]:
+    def _follow(self, succeeded: int, branch: list[Any]) -> tuple[int, Result]:
         results = []
         for one in branch:
             if one[0] == ops.TXN:
@@ -117,11 +119,11 @@ class Trial:
 
     # Single operations
 
-    def _operate(self, operation: tuple[Any, ...]) -> Any:
+    def _operate(self, operation: Operation) -> Any:
         self.index += 1
         return _OPERATIONS[operation[0]](self, *operation[1:])
 
-    def _cas(self, key: bytes, value: bytes, condition: int, operand: Any) -> tuple[Any, ...]:
+    def _cas(self, key: bytes, value: bytes, condition: int, operand: Any) -> Result:
         record = self.keys.get(key)
         if condition == commands.ABSENT:
             is_met = record is None
@@ -181,7 +183,7 @@ class Trial:
             self._put(key, value, lease)
         return 1, self._tell(key, record) if options & ops.PREVIOUS else None
 
-    def _delete_range(self, start: bytes, end: bytes, limit: int, options: int) -> tuple[Any, ...]:
+    def _delete_range(self, start: bytes, end: bytes, limit: int, options: int) -> Result:
         found = self._found(start, end)
         is_bulk = options & ops.BULK or (self._is_large and not (limit and options & ops.PREVIOUS))
         if not limit and len(found) > self._keys_left and not is_bulk:
@@ -192,7 +194,7 @@ class Trial:
             self._delete(key)
         return len(chosen), int(len(chosen) < len(found)), tuple(told)
 
-    def _range(self, start: bytes, end: bytes, limit: int, options: int) -> tuple[Any, ...]:
+    def _range(self, start: bytes, end: bytes, limit: int, options: int) -> Result:
         found = self._found(start, end)
         if options & ops.COUNT_ONLY:
             return len(found), 0, ()

@@ -8,6 +8,7 @@ from typing import Any
 from paxoskv.client import ops as client_ops
 from paxoskv.client.results import Entry, TxnResult
 from paxoskv.kv import operations as raw
+from paxoskv.kv.replies import Result
 from paxoskv.kv.schema import OPERATIONS
 from paxoskv.proof.simulator.model_history import Record
 
@@ -69,7 +70,7 @@ def put_options(lease: int, options: int) -> dict[str, Any]:
     return {**attached, **{name: bool(options & bit) for name, bit in names.items()}}
 
 
-def as_raw_results(operation: raw.Operation, outcome: TxnResult) -> tuple[int, tuple[Any, ...]]:
+def as_raw_results(operation: raw.Operation, outcome: TxnResult) -> tuple[int, Result]:
     """Return what the reply of a transaction holds, given what the client made of it."""
     branch = operation[2] if outcome.succeeded else operation[3]
     pairs = zip(branch, outcome.results, strict=True)
