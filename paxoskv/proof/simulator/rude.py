@@ -6,6 +6,7 @@ An ordinary client does the same when connections break and messages are late, b
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from random import Random
 from typing import Any
 
@@ -18,7 +19,6 @@ from paxoskv.proof.simulator.judge import Judge, Open
 from paxoskv.proof.simulator.network import Network
 from paxoskv.proof.simulator.process import Process
 from paxoskv.proof.simulator.world import World
-from paxoskv.untrusted import Fields
 
 _HOST = 190
 _LIFE_S = 6.0
@@ -66,7 +66,7 @@ class RudeClient:
         self.process.start(self._main())
         world.after(_LIFE_S, self._end)
 
-    def on_answer(self, fields: Fields) -> None:
+    def on_answer(self, fields: Sequence[Any]) -> None:
         """Compare the answers to the copies of a write (I6)."""
         seq, status = fields[0], fields[1]
         if status != protocol.OK:
