@@ -79,7 +79,7 @@ PURE_STDLIB = {
 }
 """No clock, no randomness, no input or output, no state of the process."""
 PURE_PACKAGES = {
-    "paxos": PURE_STDLIB,
+    "paxos": PURE_STDLIB | {"msgspec"},
     "kv": PURE_STDLIB | {"msgpack", "msgspec", "sortedcontainers", "zlib_ng"},
     "packing": PURE_STDLIB | {"msgspec"},
     "untrusted": PURE_STDLIB | {"gc", "msgpack"},  # of gc only what tells the items of a tuple

@@ -7,13 +7,12 @@ message object is created (P43, H1). Tags and fields are append-only.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import fields
-from operator import attrgetter
 from types import GenericAlias
-from typing import Annotated, Any
+from typing import Annotated
 
 from msgspec import Meta
 from msgspec.msgpack import Decoder
+from msgspec.structs import astuple
 
 from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.net.protocol import ProtocolError
@@ -97,26 +96,18 @@ ANNOUNCING: tuple[type[Message], ...] = (HeartbeatAck, Promise, Accepted)
 """Messages that end with the sequence number of their sender's journal, which the core does not see (P4)."""
 
 
-def _fields_of(cls: type[Message]) -> Callable[[Message], Any]:
-    names = [field.name for field in fields(cls)]
-    assert len(names) == len(_FORMS[cls][1]), f"{cls.__name__}: a field has no form"
-    get = attrgetter(*names)
-    return get if len(names) > 1 else lambda message: (get(message),)
-
-
 def _reader_of(cls: type[Message]) -> Callable[[bytes], Fields]:
+    assert len(cls.__struct_fields__) == len(_FORMS[cls][1]), f"{cls.__name__}: a field has no form"
     announced = (Number,) if cls in ANNOUNCING else ()
     return Decoder(GenericAlias(tuple, (int, *_FORMS[cls][1], *announced))).decode
 
 
-_FIELDS = {cls: _fields_of(cls) for cls in _FORMS}
 _BY_TAG = {bytes((tag,)): (cls, _reader_of(cls), cls in ANNOUNCING) for cls, tag in TAGS.items()}
 
 
 def encode(message: Message, *more: int) -> bytes:
     """Return the payload of `message`, with `more` appended to its fields."""
-    cls = type(message)
-    return pack((TAGS[cls], *_FIELDS[cls](message), *more))
+    return pack((TAGS[type(message)], *astuple(message), *more))
 
 
 def is_message(payload: bytes) -> bool:

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import astuple
 
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot, Value, Vote
 from paxoskv.paxos.messages import Envelope
 
 
-@dataclass(slots=True)
-class SavePromise:
+class SavePromise(Struct, frozen=True):
     """Make the promise of `ballot` durable."""
 
     ballot: Ballot
 
 
-@dataclass(slots=True)
-class SaveVote:
+class SaveVote(Struct, frozen=True):
     """Make a vote durable, replacing an older one of the slot.
 
     The next start finds a promise that is not lower than the ballot of any such vote, even if the vote is damaged by
@@ -30,8 +30,7 @@ class SaveVote:
     commit_slot: Slot
 
 
-@dataclass(slots=True)
-class SaveCompaction:
+class SaveCompaction(Struct, frozen=True):
     """Record durably that a checkpoint covers every slot up to `slot`, so that votes there must be ignored.
 
     Those votes may differ from the chosen values, while later records say that all these slots are chosen (P14).
@@ -43,8 +42,7 @@ class SaveCompaction:
 Write = SavePromise | SaveVote | SaveCompaction
 
 
-@dataclass(frozen=True, slots=True)
-class Load:
+class Load(Struct, frozen=True):
     """Read chosen slots that left memory from the journal, and send them to `to` as a Learn."""
 
     to: NodeId
@@ -62,8 +60,7 @@ class Note(NamedTuple):
     about: str
 
 
-@dataclass(slots=True, init=False)
-class Effects:
+class Effects(Struct):
     """What one step asks of the runtime. The field order is the execution order.
 
     send_now:     needs nothing of ours on disk (Accept, Heartbeat, Rejected, Learn).
@@ -78,34 +75,21 @@ class Effects:
     notes:        reasons, for people: nothing depends on them.
     """
 
-    send_now: list[Envelope]
-    persist: list[Write]
-    ticket: int
-    send_synced: list[Envelope]
-    load: list[Load]
-    chosen: list[tuple[Slot, Value]]
-    reads_ready: list[int]
-    reads_failed: list[int]
-    behind: NodeId | None
-    role_changed: bool
-    notes: tuple[Note, ...] = field(compare=False)
+    send_now: list[Envelope] = []
+    persist: list[Write] = []
+    ticket: int = 0
+    send_synced: list[Envelope] = []
+    load: list[Load] = []
+    chosen: list[tuple[Slot, Value]] = []
+    reads_ready: list[int] = []
+    reads_failed: list[int] = []
+    behind: NodeId | None = None
+    role_changed: bool = False
+    notes: tuple[Note, ...] = ()
 
-    def __init__(self, **asked: Any) -> None:
-        """Set the given fields. Every step creates an empty one; the `__init__` of `dataclass` is 3 times as slow."""
-        self.send_now = []
-        self.persist = []
-        self.ticket = 0
-        self.send_synced = []
-        self.load = []
-        self.chosen = []
-        self.reads_ready = []
-        self.reads_failed = []
-        self.behind = None
-        self.role_changed = False
-        self.notes = ()
-        if asked:
-            for name, value in asked.items():
-                setattr(self, name, value)
+    def __eq__(self, other: object) -> bool:
+        """Compare everything but the notes."""
+        return isinstance(other, Effects) and astuple(self)[:-1] == astuple(other)[:-1]
 
     def note(self, reason: str, about: str = "") -> None:
         """Record why this step does not do what might be expected."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, NodeId, Slot, Value, Vote
@@ -17,8 +18,7 @@ FILLED_SLOTS = 4
 """No-ops that one tick adds to reach the first slot of new members. Adding all at once would delay writes."""
 
 
-@dataclass(slots=True)
-class InFlight:
+class InFlight(Struct):
     """A slot that was proposed and has not been handed out as chosen. voters: the nodes whose vote is durable.
 
     of: the ballot under which other nodes may have voted for this value before.
@@ -27,7 +27,7 @@ class InFlight:
     value: Value
     of: Ballot
     sent_s: float
-    voters: set[NodeId] = field(default_factory=set)
+    voters: set[NodeId] = set()
 
 
 class Leader:
@@ -96,7 +96,8 @@ class Leader:
         self._in_flight[slot] = flight = InFlight(value, of, now)
         accept = Accept(self.ballot, slot, value, self._log.commit_slot)
         offer = accept if of == NO_BALLOT else self._offer_again(slot, flight)
-        out.send_now += [Envelope(peer, offer) for peer in self._peers]
+        for peer in self._peers:
+            out.send_now.append(Envelope(peer, offer))
         return accept
 
     def fill(self, last_slot: Slot) -> None:

@@ -1,27 +1,17 @@
 """The messages between the nodes of a cluster.
 
-Each message is a frozen class, named after its part in the protocol. The sender is passed separately. Fields are
+Each message is a frozen struct, named after its part in the protocol. The sender is passed separately. Fields are
 append-only, because they are encoded in this order (`paxoskv.net.codec`).
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import TypeVar, dataclass_transform
+from msgspec import Struct
 
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot, Value, Vote
 
-T = TypeVar("T")
 
-
-@dataclass_transform(frozen_default=True)
-def message(cls: type[T]) -> type[T]:
-    """Make a dataclass that is frozen only for the type checker. A real one would triple the cost of a message."""
-    return dataclass(slots=True, unsafe_hash=True)(cls)
-
-
-@message
-class Heartbeat:
+class Heartbeat(Struct, frozen=True):
     """Sent by every node to every other, every heartbeat interval and for every read round.
 
     ballot:      the leadership of the sender, NO_BALLOT if it does not lead (a follower gossips none: P20c).
@@ -36,8 +26,7 @@ class Heartbeat:
     connected: bool
 
 
-@message
-class HeartbeatAck:
+class HeartbeatAck(Struct, frozen=True):
     """Echo of a heartbeat. `promised` is the acceptor's promise at the time of the answer."""
 
     ballot: Ballot
@@ -45,22 +34,19 @@ class HeartbeatAck:
     promised: Ballot
 
 
-@message
-class Ask:
+class Ask(Struct, frozen=True):
     """Asks for consent to campaign. It writes nothing and uses up no ballot. `attempt`: random, new for each try."""
 
     attempt: int
 
 
-@message
-class Grant:
+class Grant(Struct, frozen=True):
     """Consent to an Ask: the sender hears no quorum-connected leader."""
 
     attempt: int
 
 
-@message
-class Prepare:
+class Prepare(Struct, frozen=True):
     """Phase 1a for every slot from `from_slot` on.
 
     held: the large votes of the candidate itself, as (slot, ballot). An acceptor leaves its own votes in these slots
@@ -73,15 +59,13 @@ class Prepare:
     held: tuple[tuple[Slot, Ballot], ...] = ()
 
 
-@message
-class Standing:
+class Standing(Struct, frozen=True):
     """Phase 1 under `ballot` is slow but makes progress. A node that has promised it does not campaign meanwhile."""
 
     ballot: Ballot
 
 
-@message
-class Promise:
+class Promise(Struct, frozen=True):
     """Phase 1b, in `parts` messages numbered from 0; a part does not count until all have arrived (P12).
 
     commit_slot:    every slot up to it is chosen, and is learned from the sender, not taken for empty (P15).
@@ -105,8 +89,7 @@ class Promise:
     known_slot: Slot
 
 
-@message
-class Accept:
+class Accept(Struct, frozen=True):
     """Phase 2a: vote for `value` in `slot`. `commit_slot` as in Heartbeat."""
 
     ballot: Ballot
@@ -115,8 +98,7 @@ class Accept:
     commit_slot: Slot
 
 
-@message
-class AcceptAgain:
+class AcceptAgain(Struct, frozen=True):
     """Phase 2a without the value, for an acceptor that probably has it. A large value is not sent twice (P46).
 
     It proposes under `ballot` the value that was proposed in `slot` under the ballot `of`. An acceptor that has voted
@@ -129,40 +111,35 @@ class AcceptAgain:
     commit_slot: Slot
 
 
-@message
-class Lacks:
+class Lacks(Struct, frozen=True):
     """Answer to AcceptAgain: the sender has no such vote in `slot` and needs the value."""
 
     ballot: Ballot
     slot: Slot
 
 
-@message
-class Accepted:
+class Accepted(Struct, frozen=True):
     """Phase 2b: the sender's vote in `slot` under `ballot` is durable."""
 
     ballot: Ballot
     slot: Slot
 
 
-@message
-class Rejected:
+class Rejected(Struct, frozen=True):
     """Refusal of a Prepare or Accept of `ballot`: `promised` is higher. A hint only (P19)."""
 
     ballot: Ballot
     promised: Ballot
 
 
-@message
-class CatchUp:
+class CatchUp(Struct, frozen=True):
     """Ask for the chosen values of the slots from..to, both included; any node that knows may answer."""
 
     from_slot: Slot
     to_slot: Slot
 
 
-@message
-class Learn:
+class Learn(Struct, frozen=True):
     """Chosen values, contiguous and ascending. `commit_slot` of the sender: how much more there is.
 
     Each vote carries a ballot not lower than the one under which its value was chosen.
@@ -173,30 +150,26 @@ class Learn:
     votes: tuple[tuple[Slot, Vote], ...]
 
 
-@message
-class Recall:
+class Recall(Struct, frozen=True):
     """Asks for the vote in `slot`. The sender knows that it is chosen, but cannot read it or learn it from a peer."""
 
     slot: Slot
 
 
-@message
-class Recalled:
+class Recalled(Struct, frozen=True):
     """The sender's vote in `slot`, or none, at a time when the slot was chosen; its record is not damaged (P5)."""
 
     slot: Slot
     votes: tuple[tuple[Slot, Vote], ...]
 
 
-@message
-class ReadAsk:
+class ReadAsk(Struct, frozen=True):
     """A follower asks which slot a linearizable read has to wait for. `ask` is the follower's own number."""
 
     ask: int
 
 
-@message
-class ReadAnswer:
+class ReadAnswer(Struct, frozen=True):
     """Leadership of `ballot` was confirmed by a quorum after the ask arrived: wait for `read_slot`.
 
     `commit_slot` as in Heartbeat, so that an idle follower need not wait for the next one.
@@ -208,8 +181,7 @@ class ReadAnswer:
     commit_slot: Slot
 
 
-@message
-class TakeOver:
+class TakeOver(Struct, frozen=True):
     """The leader of `ballot` tells `successor` to campaign at once, without asking for consent.
 
     The sender gives up its lease, which ends all holds for its rounds up to `round` (P24). `commit_slot` as in
@@ -222,8 +194,7 @@ class TakeOver:
     successor: NodeId
 
 
-@message
-class Full:
+class Full(Struct, frozen=True):
     """The sender's disk is full, so it does not vote for `ballot` (P9). Repeated with every heartbeat while that lasts.
 
     A node that does not send it is assumed to have room.
@@ -256,12 +227,8 @@ Message = (
 )
 
 
-@dataclass(slots=True)
-class Envelope:
-    """A message and its destination. A node may address itself: its own vote travels like any other.
-
-    It is not frozen, because a step creates several and freezing would double their cost.
-    """
+class Envelope(Struct, frozen=True):
+    """A message and its destination. A node may address itself: its own vote travels like any other."""
 
     to: NodeId
     message: Message

@@ -7,10 +7,11 @@ import logging
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Mapping
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from itertools import takewhile
 from typing import Any, NamedTuple, TypeVar
+
+from msgspec.structs import replace
 
 from paxoskv.net import checks, codec, protocol, shapes
 from paxoskv.net.dialling import Dialler

@@ -7,9 +7,8 @@ there.
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms

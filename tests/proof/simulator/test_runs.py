@@ -122,5 +122,7 @@ def test_every_note_of_the_core_is_a_mark():
 
 def test_every_log_line_that_is_a_mark_exists():
     """Otherwise a reworded message would be noticed only by a run of a thousand seeds."""
-    sources = "".join(path.read_text() for path in Path(paxos.__file__).parents[1].glob("*/*.py"))
+    sources = "".join(
+        path.read_text() for path in Path(paxos.__file__).parents[1].rglob("*.py") if "proof" not in path.parts
+    )
     assert [mark for mark in logbook._MARKS if f'"{mark[0]}"' not in sources or mark[1] not in sources] == []
