@@ -9,7 +9,8 @@ import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast, overload
 
 from paxoskv.sync.thread import Acquisition, LoopThread, left
 
@@ -81,6 +82,27 @@ def _named_after(method: Callable[..., Any]) -> Callable[[CallableT], CallableT]
         return blocking
 
     return decorate
+
+
+class Attribute(property, Generic[T]):
+    """A property of the wrapped object that any thread may read, with its docstring."""
+
+    def __init__(self, original: Any) -> None:
+        super().__init__(attrgetter(f"_aio.{original.fget.__name__}"))
+        self.__doc__ = without_asyncio(original.__doc__ or "")
+
+    if TYPE_CHECKING:
+
+        @overload  # type: ignore[override]  # a plain property has no type
+        def __get__(self, facade: None, owner: type, /) -> Self: ...
+        @overload
+        def __get__(self, facade: object, owner: type, /) -> T: ...
+        def __get__(self, facade: object, owner: type, /) -> Any: ...
+
+
+def direct(method: Callable[Concatenate[A, P], T]) -> Callable[Concatenate[Facade[A], P], T]:
+    """Wrap `method`, which does no I/O and may run on any thread."""
+    return making(method, lambda result, _: result)
 
 
 def making(

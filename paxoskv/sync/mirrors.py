@@ -10,7 +10,7 @@ from paxoskv.client.calls.base import Text
 from paxoskv.client.codecs import Codec
 from paxoskv.client.recipes.cache import EntriesByKey, EntryT, EventT
 from paxoskv.errors import PaxoskvError
-from paxoskv.sync.facade import Part, blocking, entering, items_of
+from paxoskv.sync.facade import Attribute, Part, blocking, entering, items_of
 from paxoskv.sync.store import Store, TypedStore, asyncio_store
 
 T = TypeVar("T")
@@ -37,6 +37,7 @@ class Cache(Part[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[Entry
 
     __enter__ = entering(aio.Cache.__aenter__)
     __exit__ = blocking(aio.Cache[Any, Any].__aexit__)
+    revision = Attribute[int](aio.Cache.revision)
 
     def changes(self) -> Iterator[EventT]:
         """Return an iterator over all changes after this call. See `paxoskv.Cache.changes`."""
@@ -54,11 +55,6 @@ class Cache(Part[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[Entry
     def scoped(self, prefix: Text) -> Cache[EntryT, EventT]:
         """Return a view of the same copy in which every key is relative to `prefix`, like the client's `scoped`."""
         return self._view(self._aio.scoped(prefix))
-
-    @property
-    def revision(self) -> int:
-        """The revision that the cache shows."""
-        return self._aio.revision
 
     def __getitem__(self, key: Text) -> EntryT:
         return self._aio[key]
@@ -98,25 +94,13 @@ class Settings(Part[aio.Settings[T]], Generic[T]):
     __enter__ = entering(aio.Settings.__aenter__)
     __exit__ = blocking(aio.Settings.__aexit__)
     close = blocking(aio.Settings.close)
+    current = Attribute[T](aio.Settings.current)
+    error = Attribute[PaxoskvError | None](aio.Settings.error)
+    revision = Attribute[int](aio.Settings.revision)
 
     def open(self) -> Self:
         """Load the settings, and keep them current until `close` or the client's end. An alternative to `with`."""
         return self.__enter__()
-
-    @property
-    def current(self) -> T:
-        """The last good settings. This costs no request. A change replaces the object, so its fields fit together."""
-        return self._aio.current
-
-    @property
-    def error(self) -> PaxoskvError | None:
-        """Why `current` differs from what is stored: InvalidValue, or a refusal such as PermissionDenied. Else None."""
-        return self._aio.error
-
-    @property
-    def revision(self) -> int:
-        """The revision up to which changes have arrived."""
-        return self._aio.revision
 
     def refreshed(self) -> T:
         """Wait until every write that completed before this call has arrived. Return `current`. Raises: Unavailable."""

@@ -13,7 +13,7 @@ from paxoskv.client.recipes.locks import Holding as AioHolding
 from paxoskv.client.recipes.partitioner import NameT
 from paxoskv.client.recipes.terms import check_work
 from paxoskv.errors import LeaseLost
-from paxoskv.sync.facade import Part, acquiring, blocking, entering, iterating, making
+from paxoskv.sync.facade import Attribute, Part, acquiring, blocking, direct, entering, iterating, making
 from paxoskv.sync.mirrors import Cache as Cache  # a released import path
 from paxoskv.sync.store import Lost, Store, asyncio_store
 from paxoskv.sync.thread import left
@@ -38,45 +38,18 @@ class Holding(Part[H_co], Generic[H_co]):
     acquire = acquiring(AioHolding.acquire, _given_back)
     release = blocking(AioHolding.release)
     contenders = blocking(AioHolding.contenders)
-
-    def check(self) -> None:
-        """Raises: LeaseLost if it may have been lost; its subclass NotHeld if it has not been acquired."""
-        self._aio.check()
-
-    @property
-    def token(self) -> int:
-        """The fencing token. It increases with each holder, so other systems can reject a stale one (P27)."""
-        return self._aio.token
-
-    @property
-    def key(self) -> bytes:
-        """The holder's key. It exists, with the creation revision `token`, for as long as this is held."""
-        return self._aio.key
-
-    @property
-    def guard(self) -> Compare:
-        """A comparison for transactions and `guarded`. It is true while the store considers this held."""
-        return self._aio.guard
+    check = direct(AioHolding.check)
+    token = Attribute[int](AioHolding.token)
+    key = Attribute[bytes](AioHolding.key)
+    guard = Attribute[Compare](AioHolding.guard)
+    is_held = Attribute[bool](AioHolding.is_held)
+    is_lost = Attribute[bool](AioHolding.is_lost)
+    left_s = Attribute[float](AioHolding.left_s)
 
     @property
     def lost(self) -> Lost:
         """Set once it is lost, or may be. Stop any work that relies on it."""
         return Lost(self._aio.lost, self)
-
-    @property
-    def is_held(self) -> bool:
-        """Whether it is held. This is False while waiting, and once it may have been lost."""
-        return self._aio.is_held
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether it may have been lost, or is still being waited for. This is accurate even right after a pause."""
-        return self._aio.is_lost
-
-    @property
-    def left_s(self) -> float:
-        """Seconds until it can expire, even if no node is reachable. 0 once it is lost."""
-        return self._aio.left_s
 
 
 class Lock(Holding[aio.Lock]):
@@ -171,11 +144,7 @@ class PeriodicJob(Holding[aio.PeriodicJob]):
 
     is_done = blocking(aio.PeriodicJob.is_done)
     finish = blocking(aio.PeriodicJob.finish)
-
-    @property
-    def period(self) -> int:
-        """The number of the current period."""
-        return self._aio.period
+    period = Attribute[int](aio.PeriodicJob.period)
 
     def run(self, work: Work) -> bool:
         """Run `work` unless it has run in this period. Return whether this call ran it.
@@ -235,15 +204,8 @@ class Partitioner(Part[aio.Partitioner[NameT]], Generic[NameT]):
     __exit__ = blocking(aio.Partitioner.__aexit__)
     share = blocking(aio.Partitioner[NameT].share)
     changed = blocking(aio.Partitioner[NameT].changed)
-
-    def guard(self, part: NameT) -> Compare:
-        """Return a comparison like a lock's `guard`. It is true while this member owns the part. Raises: NotHeld."""
-        return self._aio.guard(part)
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether the share, or a part of it, may have been lost to other members. `share` then returns a new one."""
-        return self._aio.is_lost
+    guard = direct(aio.Partitioner[NameT].guard)
+    is_lost = Attribute[bool](aio.Partitioner.is_lost)
 
 
 class Queue(Part[aio.Queue]):
@@ -268,21 +230,13 @@ class Claim(Part[aio.Claim]):
     __enter__ = acquiring(aio.Claim.__aenter__, left)
     __exit__ = blocking(aio.Claim.__aexit__)
     finish = blocking(aio.Claim.finish)
-
-    @property
-    def guard(self) -> Compare:
-        """A comparison for transactions and `guarded`. It is true until the claim is lost (P27)."""
-        return self._aio.guard
+    guard = Attribute[Compare](aio.Claim.guard)
+    is_lost = Attribute[bool](aio.Claim.is_lost)
 
     @property
     def lost(self) -> Lost:
         """Set once the claim is lost, or may be, and when its block ends. Another consumer may then have the item."""
         return Lost(self._aio.lost, self)
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether the claim may have been lost. This is accurate even right after a pause."""
-        return self._aio.is_lost
 
 
 class Counter(Part[aio.Counter]):
@@ -304,11 +258,7 @@ class Registration(Part[aio.Registration]):
 
     __enter__ = entering(aio.Registration.__aenter__)
     __exit__ = blocking(aio.Registration.__aexit__)
-
-    @property
-    def key(self) -> bytes:
-        """The key under which it is listed."""
-        return self._aio.key
+    key = Attribute[bytes](aio.Registration.key)
 
     @staticmethod
     def members(kv: Store, name: Text) -> list[aio.Entry]:

@@ -16,7 +16,7 @@ from paxoskv.client.calls.keys import Items
 from paxoskv.client.ops import Compare
 from paxoskv.client.transaction import pause_s
 from paxoskv.errors import Compacted
-from paxoskv.sync.facade import Facade, Part, blocking, entering, iterating, iterating_pages, making
+from paxoskv.sync.facade import Attribute, Facade, Part, blocking, direct, entering, iterating, iterating_pages, making
 
 T = TypeVar("T")
 
@@ -44,40 +44,17 @@ class Lease(Part[aio.Lease]):
     __exit__ = blocking(aio.Lease.__aexit__)
     end = blocking(aio.Lease.end)
     detach = blocking(aio.Lease.detach)
-
-    def check(self) -> None:
-        """Raises: LeaseLost if the lease has ended, or may have."""
-        self._aio.check()
-
-    @property
-    def is_entered(self) -> bool:
-        """Whether it was granted."""
-        return self._aio.is_entered
-
-    @property
-    def id(self) -> int:
-        """The number of the lease."""
-        return self._aio.id
-
-    @property
-    def ttl_s(self) -> float:
-        """How long it lives without a renewal."""
-        return self._aio.ttl_s
+    check = direct(aio.Lease.check)
+    is_entered = Attribute[bool](aio.Lease.is_entered)
+    id = Attribute[int](aio.Lease.id)
+    ttl_s = Attribute[float](aio.Lease.ttl_s)
+    is_lost = Attribute[bool](aio.Lease.is_lost)
+    left_s = Attribute[float](aio.Lease.left_s)
 
     @property
     def lost(self) -> Lost:
         """Set once the lease has ended, or may have."""
         return Lost(self._aio.lost, self)
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether the lease has ended, or may have. This is accurate even right after a pause."""
-        return self._aio.is_lost
-
-    @property
-    def left_s(self) -> float:
-        """Seconds for which the lease is guaranteed to live, even if all renewals fail. 0 once it is lost."""
-        return self._aio.left_s
 
 
 class Watch(Part[aio.Watch]):
@@ -91,6 +68,7 @@ class Watch(Part[aio.Watch]):
     _events = iterating(aio.Watch.__aiter__)
     _batches = iterating(aio.Watch.batches)
     next = blocking(aio.Watch.next)
+    revision = Attribute[int](aio.Watch.revision)
 
     def __iter__(self) -> Iterator[aio.Event]:
         """Yield every change."""
@@ -106,17 +84,13 @@ class Watch(Part[aio.Watch]):
         """End the watch. It cannot be read any more, and waiting threads get a RuntimeError."""
         self._running().call(_close(self._aio))
 
-    @property
-    def revision(self) -> int:
-        """All changes up to this revision have been read, so a new watch can resume at the next. 0 before the start."""
-        return self._aio.revision
-
 
 class TypedWatch(Part[aio.TypedWatch[T]], Generic[T]):
     """A watch whose values are decoded: `paxoskv.TypedWatch`, blocking."""
 
     __enter__ = entering(aio.TypedWatch.__aenter__)
     __exit__ = blocking(aio.TypedWatch.__aexit__)
+    next = blocking(aio.TypedWatch[T].next)
 
     def __iter__(self) -> Self:
         return self
@@ -127,21 +101,13 @@ class TypedWatch(Part[aio.TypedWatch[T]], Generic[T]):
         except StopAsyncIteration:
             raise StopIteration from None
 
-    def next(self, timeout_s: float | None = None) -> aio.TypedEvent[T]:
-        """Return the next change. Raises: TimeoutError if none arrives in time."""
-        return self._running().call(self._aio.next(timeout_s))
-
     def close(self) -> None:
         """End the watch. It cannot be read any more."""
         with suppress(RuntimeError):  # the client is closed, and the watch with it
             self._running().call(self._aio.aclose())
 
     aclose = close
-
-    @property
-    def revision(self) -> int:
-        """All changes up to this revision have been read, so a new watch can resume at the next. 0 before the start."""
-        return self._aio.revision
+    revision = Attribute[int](aio.TypedWatch.revision)
 
 
 class TypedStore(Part[aio.TypedStore[T]], Generic[T]):
@@ -178,22 +144,8 @@ class Transaction(Part[aio.Transaction]):
 
     get = blocking(aio.Transaction.get)
     _commit = blocking(aio.Transaction._commit)
-
-    def put(
-        self,
-        key: Text,
-        value: Text,
-        *,
-        lease: LeaseLike | None = None,
-        keep_lease: bool = False,
-        ttl_s: float | None = None,
-    ) -> None:
-        """Set `key` to `value` when the transaction commits. The arguments are those of the client's `put`."""
-        self._aio.put(key, value, lease=lease, keep_lease=keep_lease, ttl_s=ttl_s)
-
-    def delete(self, key: Text) -> None:
-        """Remove `key` when the transaction commits."""
-        self._aio.delete(key)
+    put = direct(aio.Transaction.put)
+    delete = direct(aio.Transaction.delete)
 
 
 Work = Callable[[Transaction], T]
@@ -240,6 +192,7 @@ class Store(Facade[aio.Store]):
     with_timeout = making(aio.Store.with_timeout, lambda view, whole: View(view, whole))
     guarded = making(aio.Store.guarded, lambda view, whole: View(view, whole))
     typed = making(aio.Store.typed, TypedStore)
+    whole_key = direct(aio.Store.whole_key)
 
     def transact(self, work: Work[T]) -> T:
         """Run an atomic read-modify-write over several keys, and return the result of `work`.
@@ -272,10 +225,6 @@ class Store(Facade[aio.Store]):
         while part := list(islice(pairs, _PART_KEYS)):  # a slow generator must not block the loop's thread
             count += self._running().call(self._aio.put_all(part, lease=lease, ttl_s=ttl_s))
         return count
-
-    def whole_key(self, key: Text) -> bytes:
-        """Return the full key, including the prefix of this view."""
-        return self._aio.whole_key(key)
 
 
 class View(Part[aio.Store], Store):

@@ -235,7 +235,7 @@ class Navigator:
         endpoint = self._leader_elsewhere()
         if endpoint is None:
             return True
-        return await self._connect(endpoint) and self._leader_elsewhere() is None
+        return self._take(await self._dial(endpoint, self._dial_timeout_s)) and self._leader_elsewhere() is None
 
     def _leader_elsewhere(self) -> Endpoint | None:
         """Return where the leader is, as the present node says, None if this is it or nothing is known."""
@@ -243,10 +243,6 @@ class Navigator:
         if connection is None or connection.leader == connection.node:
             return None
         return connection.leader_endpoint
-
-    async def _connect(self, endpoint: Endpoint) -> bool:
-        """Dial one node and switch to it; return whether that worked."""
-        return self._take(await self._dial(endpoint, self._dial_timeout_s))
 
     async def _dial(self, endpoint: Endpoint, timeout_s: float) -> Connection | None:
         """Make a connection; note what was wrong if that fails."""
