@@ -18,7 +18,7 @@ from paxoskv.paxos.learner import Learner
 from paxoskv.paxos.lease import Hold, LeaderLease
 from paxoskv.paxos.log import Log
 from paxoskv.paxos.mender import Mender
-from paxoskv.paxos.messages import Accept, Ask, Envelope, Full, Prepare, Standing, TakeOver
+from paxoskv.paxos.messages import Accept, Ask, Envelope, Full, Heartbeat, Prepare, Standing, TakeOver
 from paxoskv.paxos.plausibility import Plausibility
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.reads import FollowerReads, Group, LeaderReads
@@ -289,6 +289,19 @@ class Roles:
             out.reads_failed += reads.tokens
 
     # A leader
+
+    def on_applying(self, began_s: float, now: float) -> list[Envelope]:
+        """Applying has taken since `began_s`, and goes on. Return the heartbeats to send at once (P57).
+
+        They are copies of the last round, which is harmless (P31). The followers learn from them what is chosen, and
+        apply it at the same time.
+        """
+        self._stalls.add_work(now - began_s, now)
+        if self._leader is None or (self._transfer and self._transfer.is_told):
+            return []
+        is_connected = self.is_in_touch(now - self._stalls.allowance_s)
+        beat = Heartbeat(self._leader.ballot, self.log.commit_slot, self._connectivity.round, is_connected)
+        return [Envelope(peer, beat) for peer in self._peers]
 
     def _lead(self, leader: Leader, now: float, out: Effects) -> None:
         """Step down if there is no quorum or our disk holds up the cluster. Repeat proposals that may be lost."""

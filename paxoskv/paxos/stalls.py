@@ -4,6 +4,8 @@ An overloaded machine stops its processes now and then. A stopped node hears not
 its peers or its disk. Peers on the same host also stall at about the same time. The node therefore adds its own recent
 stalls to the timeouts that end a leadership. A node that runs on time adds nothing.
 
+A very large slot stalls every node, because all have to apply it. A node that has applied one allows for all of it.
+
 Only the decision to give up is delayed. Leases, the age of a state and the consent to an election use the plain times.
 """
 
@@ -24,6 +26,7 @@ class Stalls:
     def __init__(self, election_timeout_s: float) -> None:
         self._timeout_s = election_timeout_s
         self._recent: deque[tuple[float, float]] = deque()
+        self._work_s = self._work_ended_s = 0.0
         self.allowance_s = 0.0
 
     def add(self, stall_s: float, now: float) -> None:
@@ -31,11 +34,21 @@ class Stalls:
         self._recent.append((now, stall_s))
         self._add_up()
 
+    def add_work(self, work_s: float, now: float) -> None:
+        """Record that this node has been applying for `work_s`. Its peers may need twice as long."""
+        if work_s >= self._work_s:
+            self._work_s, self._work_ended_s = work_s, now
+            self._add_up()
+
     def expire(self, now: float) -> None:
         """Forget the stalls that are too old."""
+        if self._work_s and now - self._work_ended_s > self._work_s + self._timeout_s:
+            self._work_s = 0.0
+            self._add_up()
         while self._recent and now - self._recent[0][0] > REMEMBERED_TIMEOUTS * self._timeout_s:
             self._recent.popleft()
             self._add_up()
 
     def _add_up(self) -> None:
         self.allowance_s = min(sum(stall_s for _, stall_s in self._recent), ALLOWED_TIMEOUTS_MAX * self._timeout_s)
+        self.allowance_s += 2 * self._work_s

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.lease import LeaseTerms
 from paxoskv.paxos.messages import Heartbeat
 from paxoskv.paxos.stalls import ALLOWED_TIMEOUTS_MAX, REMEMBERED_TIMEOUTS
@@ -79,3 +80,28 @@ def test_old_stalls_delay_no_failover(c):
 def test_the_allowance_has_a_limit(c):
     stall_all(c, (ALLOWED_TIMEOUTS_MAX + 1) * TIMEOUT_S + TICK_S)
     assert c.leaders() == []
+
+
+def apply_for(c, seconds, busy):
+    """The busy nodes apply a slot and read nothing. The others run as usual."""
+    began_s = c.now
+    for node in busy:
+        c.pause(node)
+    while c.now < began_s + seconds:
+        for node in busy:
+            c.carry_out(c.nodes[node], Effects(send_now=c.replica(node).on_applying(began_s, c.now)))
+        c.tick(0.05)
+    for node in busy:
+        c.resume(node)
+
+
+@pytest.mark.parametrize("busy", [[1], [1, 2], [1, 2, 3]])
+def test_a_slot_that_takes_long_to_apply_causes_no_election(c, busy):
+    ballot = c.replica(1).ballot
+    apply_for(c, 10 * TIMEOUT_S, busy)
+    c.run_timers()
+    assert [c.replica(node).ballot for node in c.nodes] == [ballot] * 3
+    c.tick(30 * TIMEOUT_S)
+    assert [c.replica(node).ballot for node in c.nodes] == [ballot] * 3
+    c.pause(1)
+    c.tick_until("the long slot is forgotten", within_s=FAILOVER_S, leader_in=[2, 3])
