@@ -47,6 +47,7 @@ COMMANDS = {
     "import": Verb("paxoskv.cli.migration.importing", "Import keys from an export."),
     "inspect": Verb("paxoskv.cli.backups.inspect", "Describe and verify a data directory or a backup."),
     "lease": Verb("paxoskv.cli.data.leases", "Manage leases, which make keys expire."),
+    "limit": Verb("paxoskv.cli.admin.limit", "Show and raise the limits on leases and sessions."),
     "lock": Verb("paxoskv.cli.data.locks", "Run a command while holding a lock."),
     "login": Verb("paxoskv.cli.security.users", "Log in, and save a token for later commands."),
     "ls": Verb("paxoskv.cli.data.browsing", "Print one level of keys, with the number of keys in each folder."),

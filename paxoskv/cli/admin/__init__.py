@@ -1,1 +1,1 @@
-"""Commands on nodes and members: `node`, `cluster`, `member`, `transfer` and `upgrade`."""
+"""Commands on nodes and members: `node`, `cluster`, `member`, `transfer`, `limit` and `upgrade`."""

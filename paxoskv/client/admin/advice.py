@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from statistics import median
+
+from msgspec import Struct, ValidationError, convert
+from msgspec.structs import astuple
 
 from paxoskv.client.admin.availability import (
     BEHIND_SLOTS,
@@ -44,12 +48,22 @@ __all__ = [
     "answers",
     "build_of",
     "heading",
+    "limits",
     "problems",
     "quota_use",
     "tolerated",
     "versions",
     "way_back",
 ]
+
+
+class Limit(Struct, frozen=True):
+    """A limit on a count, as a node's status reports it."""
+
+    name: str
+    used: int
+    limit: int
+    node: int = 0  # 0 for a limit of the whole cluster
 
 
 def problems(survey: Survey) -> list[Problem]:
@@ -61,6 +75,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_different(survey),
         *_shut_out(survey),
         *_quota(survey),
+        *_limits(survey),
         *_versions(survey),
         *_certificates(survey),
         *_slow_disks(survey),
@@ -151,6 +166,29 @@ def _quota(survey: Survey) -> Iterator[Problem]:
         yield Problem(ERROR if row.get("quota_exceeded") is True else WARNING, str(quota_use(survey)), remedy)
 
 
+def limits(survey: Survey) -> list[Limit]:
+    """Return each limit on a count. It is that of the leader, or of the node that is nearest to its own."""
+    found: dict[str, Limit] = {}
+    for row in sorted(survey.rows, key=lambda row: row["node"] != survey.leader):
+        with suppress(ValidationError):  # an older node reports none
+            for limit in convert(row.get("limits"), list[Limit]):
+                known = found.setdefault(limit.name, limit)
+                if limit.node and limit.used * known.limit > known.used * limit.limit:
+                    found[limit.name] = limit
+    return list(found.values())
+
+
+def _limits(survey: Survey) -> Iterator[Problem]:
+    for name, used, limit, node in map(astuple, limits(survey)):
+        if used >= WARNING_SHARE * limit:
+            what = f"The limit {name} is {'reached' if used >= limit else 'nearly reached'}: {used:,} of {limit:,}"
+            if node:
+                yield Problem(WARNING, f"{what} on node {node}", "Raise the setting, one node at a time.", (node,))
+            else:
+                finish = " Or lift the default with `paxoskv upgrade finish`." if survey.can_downgrade else ""
+                yield Problem(WARNING, what, f"Raise it with `paxoskv limit set {name} NUMBER`.{finish}")
+
+
 def versions(survey: Survey) -> str | None:
     """Return which nodes run which version, None if it is the same on all that answer."""
     running = _running(survey)
@@ -173,7 +211,7 @@ def way_back(survey: Survey) -> str | None:
         return f"{way} open. Not upgraded yet: {_named(older)}"
     if not any(row.get("was_upgraded") is True for row in survey.rows):
         return f"{way} open until the first lease or TTL"
-    return f"{way} open. To close it and turn on strict expiry, run `paxoskv upgrade finish`"
+    return f"{way} open. To close it and turn on strict expiry and the larger limits, run `paxoskv upgrade finish`"
 
 
 def _older(survey: Survey) -> list[int]:

@@ -31,9 +31,10 @@ from paxoskv.errors import (
     TooManyLeases,
 )
 from paxoskv.kv import replies
-from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.limits import LIFT, KvLimits
 from paxoskv.kv.operations import PUT, PUT_WITH
-from paxoskv.kv.schema import KINDS, Found, Number, Record, Unsigned
+from paxoskv.kv.replies import Found, Number, Record, Unsigned
+from paxoskv.kv.schema import KINDS
 from paxoskv.net import protocol
 from paxoskv.net.checks import number, words
 from paxoskv.net.protocol import ProtocolError
@@ -388,11 +389,11 @@ REFUSALS: dict[int, tuple[type[Refused | TooLarge], str]] = {
     replies.LEASE_NOT_FOUND: (LeaseNotFound, "the lease does not exist: it expired, was revoked, or never existed"),
     replies.TOO_MANY_LEASES: (
         TooManyLeases,
-        f"the number of leases has reached leases_max ({_LIMITS.leases_max:,} by default): revoke some",
+        "the number of leases has reached leases_max: revoke some, or raise it with `paxoskv limit set`." + LIFT,
     ),
     replies.TOO_MANY_LEASE_KEYS: (
         TooManyLeaseKeys,
-        f"the lease has the maximum of {_LIMITS.lease_keys_max:,} keys: use another lease",
+        f"the lease has the maximum of {_LIMITS.lease_keys_max:,} keys: use another lease." + LIFT,
     ),
     replies.NOT_A_NUMBER: (NotANumber, "the value is not a signed 64-bit integer in decimal"),
     replies.NUMBER_OVERFLOW: (NumberOverflow, "the sum does not fit in a signed 64-bit integer"),
@@ -402,7 +403,7 @@ REFUSALS: dict[int, tuple[type[Refused | TooLarge], str]] = {
     ),
     replies.TOO_MANY_KEYS: (
         TooLarge,
-        f"the write would examine more than {_LIMITS.command_keys_max:,} keys: use a limit to split it",
+        "the write would examine too many keys: use a limit to split it." + LIFT,
     ),
     replies.REPLY_TOO_LARGE: (
         TooLarge,
@@ -420,9 +421,8 @@ REFUSALS: dict[int, tuple[type[Refused | TooLarge], str]] = {
 
 CROWDED = {
     replies.TOO_MANY_REPLIES: f"{_LIMITS.session_replies_max:,} writes of this client are unacknowledged",
-    replies.TOO_MANY_SESSIONS: f"the number of sessions has reached sessions_max ({_LIMITS.sessions_max:,} by default);"
-    " idle sessions expire"
-    " after session_idle_s",
+    replies.TOO_MANY_SESSIONS: "the number of sessions has reached sessions_max: close clients, or raise it with"
+    " `paxoskv limit set`. Idle sessions expire after session_idle_s." + LIFT,
 }
 """Reply code -> why a write has to wait, although the store would allow it."""
 
