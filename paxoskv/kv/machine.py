@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -216,25 +216,46 @@ class Machine:
         assert not self.applied_slot, f"a machine at slot {self.applied_slot} has a state already"
         return Loading(self._store, self._leases, self._sessions, self._members, self.rights)
 
+    def check_head(self, head: Mapping[str, Any]) -> None:
+        """Check that this machine can continue a snapshot. Either may name no cluster. Raises: BadSnapshot."""
+        with translated():
+            if head["rules"] != digest_of_rules(self._limits):
+                raise BadSnapshot("it was taken under other limits, which affect the results of commands")
+            if unknown := sorted(frozenset(head.get("features", ())) - FEATURES):
+                raise NewerSnapshot(f"it requires a newer version, which understands {', '.join(map(shown, unknown))}")
+            if self.cluster and head.get("cluster", "") not in ("", self.cluster):
+                raise BadSnapshot(f"it is the state of cluster {shown(head['cluster'])}, and this is {self.cluster}")
+
     def loaded(self, loading: Loading) -> None:
         """Finish loading and verify the state. Raises: BadSnapshot, after which the machine is unusable."""
         with translated():
             head = loading.end()
+            self.check_head(head)
             for name in _COUNTED:
                 setattr(self, name, head[name])
-            if head["rules"] != self._history:
-                raise BadSnapshot("it was taken under other limits, which affect the results of commands")
             self._history = head["history"]
             self.features = frozenset(head.get("features", ()))
-            if unknown := sorted(self.features - FEATURES):
-                raise NewerSnapshot(f"it requires a newer version, which understands {', '.join(map(shown, unknown))}")
             if self.digest() != head["digest"]:
                 raise BadSnapshot(f"its digest is {shown(head['digest'])}, that of its contents {self.digest()}")
             self.caps = Caps(*head.get("caps", self.caps))
             self.founding = founding_of(head)
-            self.cluster = head.get("cluster", "")
+            self.cluster = self.cluster or head.get("cluster", "")
             self.milestones = milestones.of(head)
             self._store.take_cutoffs(head.get("cutoffs", ()))
+
+    def drop_contents(self) -> None:
+        """Free the keys, history, leases and sessions. Only `adopt` may follow; the machine must not be read.
+
+        The counters, the digest, the members and the users stay, so the node can report them and check logins.
+        """
+        store, leases, sessions = self._store, self._leases, self._sessions
+        self._store = Store(self._limits)
+        self._store.revision, self._store.contents = store.revision, store.contents
+        self._store.history.restart(store.revision)
+        self._leases = Leases(self._store, partial(self.rights.end, LEASE))
+        self._leases.granted, self._leases.contents = leases.granted, leases.contents
+        self._sessions = Sessions(self._limits, partial(self.rights.end, SESSION))
+        self._sessions.opened = sessions.opened
 
     def adopt(self, other: Machine) -> None:
         """Take over the state of another machine, which must not be used afterwards."""

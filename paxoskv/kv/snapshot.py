@@ -268,8 +268,8 @@ class Verification:
                 raise BadSnapshot("a reply has a part that is not there")
             opened(packed, (b"",) * len(numbers))
 
-    def end(self) -> None:
-        """Finish after the last piece. Raises: BadSnapshot if this is not the state that was to be written."""
+    def end(self) -> Mapping[str, Any]:
+        """Finish after the last piece, and return the head. Raises: BadSnapshot if the contents do not match it."""
         self._reading.end()
         with translated():
             head, mask = self._reading.head, digest.MASK
@@ -279,6 +279,7 @@ class Verification:
             found = digest.of_state(self._rights.mixed_into(head["history"]), *numbers)
         if found != head["digest"]:
             raise BadSnapshot(f"its digest is {shown(head['digest'])}, that of its contents {found}")
+        return head
 
 
 def _in_pieces(kind: int, items: Iterable[Any]) -> Iterator[bytes]:

@@ -27,6 +27,19 @@ FULL_DISKS: Final = "full disks"
 """The node, as a leader, can be told that a disk takes no votes."""
 VIEWS: Final = "views"
 """The node receives the views of the others."""
+COPY_PROGRESS: Final = "copy progress"
+"""The node receives the progress of members that copy a state."""
 
-FEATURES = gate.FEATURES | {RESUME, USERS, MEMBERS, TRANSFER, DIGESTS, REPLIES_APART, FULL_DISKS, VIEWS, BUNDLES}
+FEATURES = gate.FEATURES | {
+    COPY_PROGRESS,
+    RESUME,
+    USERS,
+    MEMBERS,
+    TRANSFER,
+    DIGESTS,
+    REPLIES_APART,
+    FULL_DISKS,
+    VIEWS,
+    BUNDLES,
+}
 """All that this version supports."""

@@ -108,14 +108,15 @@ class Checkpoints:
             return state_bytes * (3 - len(self.heads))
         return max(0, 2 * state_bytes - sum(self.sizes) - self._sizes.get(DRAFT, 0))
 
-    async def make_room(self) -> None:
+    async def make_room(self) -> bool:
         """Remove the older file before a large state is written, if the disk still returns the newest one intact.
 
         Until the next file is complete, the node then depends on one checkpoint and its journal. A damaged newest file
-        is distrusted instead, so that the next one replaces it. The caller holds `saving`. Raises: StorageError.
+        is distrusted instead, so that the next one replaces it. The caller holds `saving`.
+        Returns whether a file was removed. Raises: StorageError.
         """
         if not self.is_large or len(self.heads) < 2:
-            return
+            return False
         try:
             await self.folder.flush(NEWEST)
             await self._compare(NEWEST, NEWEST)
@@ -124,6 +125,7 @@ class Checkpoints:
             await self._discard(NEWEST)
         else:
             await self._discard(OLDER)
+        return True
 
     async def duplicate(self) -> None:
         """Replace the older file by a copy of the newest one, at a third of the cost of `save`.
@@ -183,13 +185,11 @@ class Checkpoints:
             head = await self.head(name)
             if head.slot < self.slot:
                 return
-            counting = dict(self.heads)
-            if NEWEST in counting:
+            if NEWEST in dict(self.heads):
                 await self._publish(NEWEST, OLDER)
-                counting[OLDER] = counting[NEWEST]
+                self.heads = [(OLDER, self.heads[0][1])]
             await self._publish(name, NEWEST)
-            counting[NEWEST] = head
-            self.heads = [(one, counting[one]) for one in (NEWEST, OLDER) if one in counting]
+            self.heads = [(NEWEST, head), *self.heads]
 
     async def condemn(self, reason: str) -> None:
         """Record that the files are intact but the state in all of them is wrong. Raises: StorageError."""

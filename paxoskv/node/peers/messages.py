@@ -125,6 +125,15 @@ class View(PeerMessage, tag=32):
     seen: Annotated[tuple[Number, ...], Meta(max_length=MEMBERS_MAX)]
 
 
+class CopyProgress(PeerMessage, tag=37):
+    """How far the sender is with copying a peer's state. All is 0 when it has finished or given up."""
+
+    feature = features.COPY_PROGRESS
+    size_bytes: Number
+    received_bytes: Number
+    read_bytes: Number  # back from its disk, in all passes
+
+
 _BY_TAG = {kind.__struct_config__.tag: kind for kind in PeerMessage.__subclasses__()}
 
 
