@@ -33,7 +33,7 @@ class Backup:
     all records, see `paxoskv.kv.digest`. has_expiring: whether any key has a TTL.
     """
 
-    def __init__(self, path: Path, look: Callable[[], None]) -> None:
+    def __init__(self, path: Path, check_abort: Callable[[], None]) -> None:
         self.path = path
         self.size_bytes = path.stat().st_size
         with self._query("SELECT name, value FROM facts") as rows:
@@ -45,7 +45,7 @@ class Backup:
         self.contents = keys = 0
         self.has_expiring = False
         for portion in self.records():
-            look()
+            check_abort()
             keys += len(portion) // 2
             headers = [header(packed) for packed in portion[1::2]]
             self.contents += sum([one[0] for one in headers])
@@ -108,14 +108,14 @@ class Backup:
             raise damaged(self.path, str(error)) from error
 
 
-def open_backup(path: Path, look: Callable[[], None] = lambda: None) -> Backup:
+def open_backup(path: Path, check_abort: Callable[[], None] = lambda: None) -> Backup:
     """Verify every byte and every number of a backup file, and return the backup.
 
-    look: called periodically, and may raise to abort.
+    check_abort: called periodically, and may raise to abort.
     Raises: NotABackup, BackupDamaged, OSError.
     """
-    check_seal(path, look)
-    backup = Backup(path, look)
+    check_seal(path, check_abort)
+    backup = Backup(path, check_abort)
     found = _digest(backup)
     if found != backup.facts.digest:
         raise damaged(path, f"its recorded digest is {backup.facts.digest}, but its contents have the digest {found}")

@@ -31,20 +31,20 @@ class BackupDamaged(Exception):
     """A backup is damaged. The message says what to do."""
 
 
-def seal(path: Path, look: Callable[[], None]) -> None:
+def seal(path: Path, check_abort: Callable[[], None]) -> None:
     """Append the checksum line to a finished file. Raises: OSError.
 
-    look: called periodically, and may raise to abort.
+    check_abort: called periodically, and may raise to abort.
     """
-    checksum = _checksum(path, path.stat().st_size, look)
+    checksum = _checksum(path, path.stat().st_size, check_abort)
     with path.open("ab") as file:
         file.write(b"paxoskv backup %d sha256 %s\n" % (FORMAT, checksum))
         file.flush()
         os.fsync(file.fileno())
 
 
-def check_seal(path: Path, look: Callable[[], None]) -> None:
-    """Verify the checksum of a file. look: as in `seal`.
+def check_seal(path: Path, check_abort: Callable[[], None]) -> None:
+    """Verify the checksum of a file. check_abort: as in `seal`.
 
     Raises: NotABackup, BackupDamaged, OSError.
     """
@@ -63,7 +63,7 @@ def check_seal(path: Path, look: Callable[[], None]) -> None:
         raise NotABackup(f"{path} is not a paxoskv backup: use a file written by `paxoskv backup`")
     if line is None:
         raise damaged(path, "it was truncated or modified")
-    if int(line[1]) != FORMAT or _checksum(path, size - SEAL_BYTES, look) != line[2]:
+    if int(line[1]) != FORMAT or _checksum(path, size - SEAL_BYTES, check_abort) != line[2]:
         raise damaged(path, "its checksum does not match its contents")
 
 
@@ -72,12 +72,12 @@ def damaged(path: Path, what: str) -> BackupDamaged:
     return BackupDamaged(f"{path} is damaged: {what}. Use another backup")
 
 
-def _checksum(path: Path, size: int, look: Callable[[], None]) -> bytes:
+def _checksum(path: Path, size: int, check_abort: Callable[[], None]) -> bytes:
     """Return the checksum of the first `size` bytes, in hex."""
     checksum = sha256()
     with path.open("rb") as file:
         while size > 0 and (data := file.read(min(size, _READ_BYTES))):
-            look()
+            check_abort()
             checksum.update(data)
             size -= len(data)
     return checksum.hexdigest().encode()

@@ -231,7 +231,12 @@ def test_a_nested_transaction_belongs_to_the_same_revision(d: Driver) -> None:
     """Its result stands in its place."""
     inner = ops.txn([cmp(VALUE, EQUAL, b"b", b"x")], [ops.put(b"b", b"in"), ops.get(b"b")], [NO])
     reply = d.do(ops.txn([], [ops.put(b"c", b"out"), inner, ops.delete(b"a")]))
-    assert reply == (APPLIED, 4, 5, 1, (None, (1, (None, (b"in", 2, 4, 2, 0))), 1))
+    code, revision, slot, succeeded, (put, (inner_succeeded, (inner_put, record)), deleted) = reply
+    assert (code, revision, slot) == (APPLIED, 4, 5)
+    assert succeeded == inner_succeeded == deleted == 1
+    assert put is inner_put is None
+    value, created, modified, version, lease = record
+    assert (value, created, modified, version, lease) == (b"in", 2, revision, 2, 0)
 
 
 def test_nested_compares_are_decided_on_the_state_before_the_transaction(d: Driver) -> None:

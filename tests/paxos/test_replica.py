@@ -539,7 +539,7 @@ def test_without_a_leader_anybody_who_knows_more_is_asked() -> None:
     assert sent(out, CatchUp) == [Envelope(3, CatchUp(1, 4))]
 
 
-def test_answers_of_two_lives_have_different_numbers() -> None:
+def test_promise_ids_differ_after_a_restart() -> None:
     """P12, P31: else parts of a promise of before a restart would be put together with parts of one after it."""
     answers = set()
     for life in (1, 2):

@@ -25,7 +25,7 @@ class Ledger:
             self._perhaps_added[key].append(delta)
 
     def append(self, key: bytes, text: bytes, revision: int | None) -> None:
-        """A text was appended at a revision, or may have been: None."""
+        """Record an append. revision: None if its outcome is unknown."""
         if revision is None:
             self._perhaps_appended[key].append(text)
         else:

@@ -23,8 +23,8 @@ from paxoskv.proof.simulator.permissions import Permissions, written_keys
 _EXPIRY_KEYS_MAX = 1024
 _EXPIRY_BYTES_MAX = 16 << 20
 
-Reply = tuple[Any, ...]
-Deed = tuple[Any, ...]
+Reply = replies.Reply
+Deed = ops.Operation
 """What a command does: its number and arguments, without the session header."""
 
 
@@ -285,7 +285,7 @@ class Model:
         self.done.setdefault(deed, []).append(Done(deed, self.applied_slot, reply))
         return reply
 
-    def _try(self, deed: Deed) -> tuple[Any, ...]:
+    def _try(self, deed: Deed) -> replies.Result:
         """Carry out an operation or a transaction, or nothing of it; return code and rest of the reply."""
         room = {one: 50_000 if self._shared[one] else self.limits.lease_keys_max for one in self.leases.alive}
         overdue = {key: record for key, record in self._keys.items() if record[4] in self._overdue}
@@ -307,7 +307,7 @@ class Model:
             self.written[value] = (self.applied_slot, self.revision)
         return outcome
 
-    def _grant(self, ttl_ms: int, chosen: int = 0, options: int = 0) -> tuple[Any, ...]:
+    def _grant(self, ttl_ms: int, chosen: int = 0, options: int = 0) -> replies.Result:
         if chosen in self.leases.alive:
             return (replies.LEASE_EXISTS,)
         if len(self.leases.alive) >= self._most["leases_max"]:
@@ -321,23 +321,23 @@ class Model:
             return [key for key, record in self._keys.items() if record[4] == lease]
         return None
 
-    def _revoke(self, lease: int) -> tuple[Any, ...]:
+    def _revoke(self, lease: int) -> replies.Result:
         if lease not in self.leases.alive:
             return (replies.LEASE_NOT_FOUND,)
         self.leases.end(lease, self.applied_slot)
         return (replies.APPLIED, self._delete_held(lease))
 
-    def _compact(self, revision: int) -> tuple[Any, ...]:
+    def _compact(self, revision: int) -> replies.Result:
         if revision > self.revision:
             return (replies.FUTURE_REVISION,)
         self.compactions.append((self.applied_slot, max(revision, self.compactions[-1][1])))
         return (replies.APPLIED,)
 
-    def _set_limit(self, limit: str, value: int) -> tuple[Any, ...]:
+    def _set_limit(self, limit: str, value: int) -> replies.Result:
         self._most[limit] = value
         return (replies.APPLIED,)
 
-    def _raise_revision(self, revision: int) -> tuple[Any, ...]:
+    def _raise_revision(self, revision: int) -> replies.Result:
         if revision <= self.revision:
             return (replies.APPLIED,)
         while self.revision < revision:
@@ -367,7 +367,7 @@ class Model:
         return (code, self.revision, self.applied_slot, *extra)
 
 
-_SPECIAL: dict[int, Callable[..., tuple[Any, ...]]] = {
+_SPECIAL: dict[int, Callable[..., replies.Result]] = {
     commands.GRANT: Model._grant,
     commands.GRANT_WITH: Model._grant,
     commands.REVOKE: Model._revoke,

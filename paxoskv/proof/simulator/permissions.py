@@ -11,10 +11,11 @@ from copy import deepcopy
 from typing import Any
 
 from paxoskv.kv import commands, operations as ops, replies, rights
+from paxoskv.kv.operations import Operation
 from paxoskv.kv.rights import READ, WRITE
 from paxoskv.proof.simulator.model_operations import SILENT
 
-Deed = tuple[Any, ...]
+Deed = Operation
 Touch = tuple[int, bytes, bytes | None]
 """READ or WRITE, with an interval, or with a key and None."""
 

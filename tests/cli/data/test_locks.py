@@ -241,7 +241,7 @@ async def test_in_a_terminal_a_command_does_not_outlive_its_keeper_either(
         await asyncio.to_thread(keeper.wait, PATIENCE_S)
 
 
-async def test_who_waits_leaves_the_line_when_told_to_end(shell: Shell, spawn: Spawn) -> None:
+async def test_a_waiter_leaves_the_line_on_a_signal(shell: Shell, spawn: Spawn) -> None:
     holder = await spawn("lock", "jobs", *python(WAITING))
     await started(holder)
     waiting = await spawn("lock", "jobs", *python(WAITING))
@@ -272,7 +272,7 @@ async def test_a_command_runs_once_in_a_period(shell: Shell, spawn: Spawn) -> No
     assert sorted([await ending(other) for other in others]) == [(0, b"", ""), (0, b"done\n", "")]
 
 
-async def test_who_holds_and_who_waits_is_shown(shell: Shell, spawn: Spawn) -> None:
+async def test_holders_and_waiters_are_shown(shell: Shell, spawn: Spawn) -> None:
     for command in ("lock", "elect"):
         assert (await shell(command, "--who", "jobs")).code == failures.NOT_MET
     holder = await spawn("lock", "jobs", *python(WAITING))
@@ -296,7 +296,7 @@ async def test_waiting_has_an_end(spawn: Spawn) -> None:
     assert "'jobs' is held by somebody else" in err
 
 
-async def test_whoever_does_not_wait_gets_what_is_free_and_nothing_else(spawn: Spawn) -> None:
+async def test_a_lock_without_waiting_is_acquired_only_if_it_is_free(spawn: Spawn) -> None:
     assert (await ending(await spawn("lock", "--wait", "0", "jobs", "true")))[0] == 0
     holder = await spawn("lock", "jobs", *python(WAITING))
     await started(holder)

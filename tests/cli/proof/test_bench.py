@@ -129,7 +129,7 @@ async def test_failures_are_counted_and_nothing_but_failures_is_exit_code_3(shel
 
 
 @pytest.mark.parametrize("op", ["get", "put"])
-async def test_who_may_not_write_is_told_so(shell: Shell, op: str) -> None:
+async def test_a_missing_write_permission_is_reported(shell: Shell, op: str) -> None:
     for node in shell.nodes:
         node.always["put"] = refuse(protocol.DENIED)
     assert (await shell("bench", "--op", op, "--clients", "1", *SHORT[:-2])).code == 77

@@ -132,9 +132,7 @@ def test_a_password_that_no_node_would_take_is_none(
         paxoskv.connect(endpoints, user="root", password="correct-\udcff")
 
 
-def test_who_is_refused_as_an_administrator_hears_why(
-    call: Call, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_a_refused_administrator_gets_the_reason(call: Call, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """`no role of the user allows that` is not true of a user whose role allows everything."""
     monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", "correct-horse")
     with paxoskv.testing.node() as node:

@@ -87,7 +87,7 @@ def test_of_two_clocks_nobody_knows_which_is_wrong() -> None:
     assert (problem.what, problem.nodes) == ("The clocks of nodes 1 and 2 are 5 s apart", (1, 2))
 
 
-def test_whoever_asks_may_have_the_wrong_clock() -> None:
+def test_the_clock_of_the_asking_host_may_be_the_wrong_one() -> None:
     assert found(*(answering(node, clock_ahead_s=3600.0 + node / 10) for node in (1, 2, 3))) == []
 
 
@@ -107,7 +107,7 @@ def test_a_lost_quorum_comes_first_then_who_is_missing() -> None:
     ]
 
 
-def test_who_is_shut_out_does_not_call_the_cluster_dead() -> None:
+def test_a_refused_client_does_not_report_the_cluster_as_down() -> None:
     """Without the right certificate we know only that the nodes run."""
     picture = Survey((gone(1), gone(2, MISMATCH), gone(3, MISMATCH)))
     seen = problems(picture)

@@ -46,13 +46,13 @@ async def test_all_are_in_before_anybody_goes_on_and_all_are_out_after_it(
     assert [entry async for entry in kv.scan("")] == []
 
 
-async def test_nobody_goes_on_alone(node: FakeNode, kv: client.Client) -> None:
+async def test_a_party_waits_for_all_others(node: FakeNode, kv: client.Client) -> None:
     with pytest.raises(TimeoutError):
         await Barrier(kv, "name", 2).enter(timeout_s=LIMIT_S)
     assert node.store.machine.leases == 0
 
 
-async def test_whoever_gives_up_is_in_if_a_round_has_begun_with_it(node: FakeNode, kv: client.Client) -> None:
+async def test_a_party_that_gives_up_stays_in_a_round_that_has_begun(node: FakeNode, kv: client.Client) -> None:
     """The last party comes after the last look of the first one, and before that one has left the line."""
     first, second, last = (Barrier(kv, "name", 3) for _ in range(3))
     node.plan["txn"].append(hold)
@@ -63,7 +63,7 @@ async def test_whoever_gives_up_is_in_if_a_round_has_begun_with_it(node: FakeNod
     await asyncio.wait_for(asyncio.gather(*entering), PATIENCE_S)
 
 
-async def test_whoever_comes_too_late_is_in_the_next_round(node: FakeNode, kv: client.Client) -> None:
+async def test_a_late_party_joins_the_next_round(node: FakeNode, kv: client.Client) -> None:
     first, second, late, later = (Barrier(kv, "name", 2) for _ in range(4))
     await asyncio.gather(first.enter(), second.enter())
     waiting = asyncio.ensure_future(late.enter())
@@ -78,7 +78,9 @@ async def test_whoever_comes_too_late_is_in_the_next_round(node: FakeNode, kv: c
     await asyncio.gather(late.leave(), later.leave())
 
 
-async def test_who_has_died_has_left(node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client) -> None:
+async def test_a_dead_party_counts_as_having_left(
+    node: FakeNode, frozen: tuple[client.Client, Clock], other: client.Client
+) -> None:
     stopped, clock = frozen
     dead, alive = Barrier(stopped, "name", 2, ttl_s=10.0), Barrier(other, "name", 2, ttl_s=600.0)
     await asyncio.gather(dead.enter(), alive.enter())

@@ -61,7 +61,7 @@ async def test_a_block_that_is_cancelled_again_and_again_gives_back(
 
 
 @pytest.mark.parametrize("kind", ["lock", "election", "barrier"])
-async def test_whoever_waits_and_is_cancelled_again_and_again_leaves_the_line(
+async def test_a_waiter_that_is_cancelled_repeatedly_leaves_the_line(
     node: FakeNode, kv: client.Client, other: client.Client, kind: str
 ) -> None:
     holder = Barrier(other, "name", 2) if kind == "barrier" else BLOCKS[kind](other)

@@ -89,7 +89,7 @@ async def test_it_is_given_in_the_order_of_arrival(node: FakeNode, kv: client.Cl
     assert room.order == [0, 1, 2, 3, 4]
 
 
-async def test_whoever_waits_watches_only_the_one_before(node: FakeNode, kv: client.Client) -> None:
+async def test_a_waiter_watches_only_its_predecessor(node: FakeNode, kv: client.Client) -> None:
     """No herd: a release wakes one."""
     holder = Lock(kv, "name")
     await holder.acquire()
@@ -152,7 +152,7 @@ async def leave_a_queue(kv: client.Client) -> None:
 
 
 @pytest.mark.parametrize("leave", [leave_by_time, leave_by_error, leave_a_lease, leave_a_queue])
-async def test_whoever_gives_up_does_not_wait_for_a_cluster_that_is_lost(
+async def test_giving_up_does_not_wait_for_a_lost_cluster(
     node: FakeNode, other: client.Client, leave: Callable[[client.Client], Coroutine[Any, Any, None]]
 ) -> None:
     """What it leaves behind ends by itself; its client's timeout is for calls whose answer it needs."""
@@ -193,7 +193,7 @@ async def test_a_holder_whose_lease_ends_makes_way_and_is_told(
     assert (await other.get("k")).value == b"next"
 
 
-async def test_whoever_waits_through_an_outage_longer_than_its_lease_stands_in_line_again(
+async def test_a_waiter_rejoins_after_an_outage_longer_than_its_lease(
     node: FakeNode, frozen: Frozen, other: client.Client
 ) -> None:
     stopped, clock = frozen
@@ -269,7 +269,7 @@ async def test_a_lost_answer_leaves_one_place_in_line(node: FakeNode, kv: client
     assert (node.store.machine.leases, node.store.machine.keys) == (0, 0)
 
 
-async def test_who_cannot_know_whether_it_stands_in_line_does_not(node: FakeNode) -> None:
+async def test_a_waiter_whose_place_is_in_doubt_leaves_the_line(node: FakeNode) -> None:
     node.always["put"] = drop
     async with client.connect(node.endpoint, timeout_s=1) as kv:
         with pytest.raises((OutcomeUnknown, Unavailable)):
@@ -365,7 +365,7 @@ def test_a_semaphore_is_shown_whatever_else_has_put_a_key_into_its_line() -> Non
     assert RULES["semaphore"]([first], second.key) == [first]
 
 
-async def test_whoever_waits_through_a_compaction_looks_again(node: FakeNode, kv: client.Client) -> None:
+async def test_a_waiter_reads_the_line_again_after_a_compaction(node: FakeNode, kv: client.Client) -> None:
     holder, next_lock = Lock(kv, "name"), Lock(kv, "name")
     await holder.acquire()
     waiting = asyncio.ensure_future(next_lock.acquire())

@@ -19,7 +19,7 @@ from tests.support import Clock, eventually
 PATIENCE_S = 30.0
 
 
-async def test_who_has_lost_the_lead_ends_the_work_and_leads_again(kv: client.Client, other: client.Client) -> None:
+async def test_a_deposed_leader_cancels_its_work_and_campaigns_again(kv: client.Client, other: client.Client) -> None:
     begun, ended = asyncio.Queue[int](), asyncio.Queue[int]()
     leadership = Election(kv, "name")
 

@@ -82,7 +82,7 @@ async def test_a_job_that_is_lost_is_not_called_done(kv: client.Client, other: c
     assert await PeriodicJob(other, "name", HOUR_S).run(Work())
 
 
-async def test_who_stood_still_does_not_repeat_what_was_done_since(
+async def test_a_paused_host_does_not_repeat_a_finished_job(
     node: FakeNode, kv: client.Client, other: client.Client, clock: Clock
 ) -> None:
     late, work = PeriodicJob(kv, "name", HOUR_S), Work()
@@ -134,7 +134,9 @@ async def test_no_more_than_the_limit_may_come_in_a_period(
     assert (await one.hit("ana")).allowed
 
 
-async def test_who_stood_still_counts_in_the_present_period(node: FakeNode, kv: client.Client, clock: Clock) -> None:
+async def test_a_hit_of_a_paused_host_counts_in_the_current_period(
+    node: FakeNode, kv: client.Client, clock: Clock
+) -> None:
     limiter = RateLimiter(kv, "name", 1, HOUR_S)
 
     def stand_still(connection: FakeConnection, request: Request) -> None:

@@ -64,7 +64,7 @@ async def test_the_time_limit_is_for_waiting_and_loses_no_value(node: FakeNode, 
     assert await getting == b"1"
 
 
-async def test_whoever_loses_the_race_for_a_value_waits_on_within_the_limit(node: FakeNode, kv: client.Client) -> None:
+async def test_a_consumer_that_loses_a_race_waits_until_its_timeout(node: FakeNode, kv: client.Client) -> None:
     queue = Queue(kv, "name")
     await queue.put("1")
     node.plan["txn"].append(hold)
@@ -90,7 +90,7 @@ async def test_a_value_taken_out_for_somebody_who_was_cancelled_is_put_back(node
     assert [await queue.get(PATIENCE_S), await queue.get(PATIENCE_S)] == [b"1", b"2"]
 
 
-async def test_whoever_is_cancelled_is_told_when_a_value_cannot_be_put_back(node: FakeNode) -> None:
+async def test_a_cancelled_get_reports_a_value_that_cannot_be_put_back(node: FakeNode) -> None:
     """That the store surely refused to take it back does not mean that nothing was changed."""
     async with client.connect(node.endpoint, timeout_s=1) as kv:
         queue = Queue(kv, "name")
@@ -108,7 +108,7 @@ async def test_whoever_is_cancelled_is_told_when_a_value_cannot_be_put_back(node
 @pytest.mark.parametrize(
     ("wrong", "raised"), [(refuse(protocol.UNAVAILABLE), asyncio.CancelledError), (drop, OutcomeUnknown)]
 )
-async def test_whoever_is_cancelled_is_told_when_a_value_may_be_lost(
+async def test_a_cancelled_get_reports_a_value_that_may_be_lost(
     node: FakeNode, wrong: Action, raised: type[BaseException]
 ) -> None:
     async with client.connect(node.endpoint, timeout_s=1) as kv:
@@ -262,7 +262,7 @@ async def test_what_is_given_back_behind_claimed_values_comes_first(kv: client.C
     assert [await one.get(), await one.get()] == [b"22", b"31"]
 
 
-async def test_whoever_waits_for_a_value_has_no_lease_to_lose(node: FakeNode, kv: client.Client) -> None:
+async def test_a_waiting_consumer_has_no_lease(node: FakeNode, kv: client.Client) -> None:
     """An idle consumer outlives every outage: it stands in no line that it could fall out of."""
     queue = Queue(kv, "name")
     claiming = asyncio.ensure_future(queue.claim().__aenter__())
@@ -401,7 +401,7 @@ async def test_a_value_is_got_while_others_keep_coming(kv: client.Client, other:
     assert getting.result() == b"v"
 
 
-async def test_who_asked_in_vain_lets_others_go_first(
+async def test_a_consumer_backs_off_after_a_failed_attempt(
     kv: client.Client, other: client.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """All who wait hear of a value at once: if all asked for it, it would cost an attempt of each."""

@@ -58,7 +58,7 @@ async def test_tasks_are_parties_of_one_barrier(kv: client.Client) -> None:
         await barrier.leave()
 
 
-async def test_whoever_fails_to_get_it_does_not_give_back_what_others_hold(kv: client.Client) -> None:
+async def test_a_failed_acquire_does_not_release_another_holder(kv: client.Client) -> None:
     lock = Lock(kv, "name", timeout_s=0)
     async with lock:
 

@@ -56,7 +56,7 @@ async def waiter_of(node: FakeNode, holding: Holding) -> asyncio.Future[bool]:
 
 
 @every_kind
-async def test_who_only_waits_is_not_taken_for_the_holder(
+async def test_a_waiter_is_not_taken_for_the_holder(
     node: FakeNode, kv: client.Client, other: client.Client, make: Callable[..., Holding]
 ) -> None:
     """A program that asks `do I lead?` must hear no from every candidate, and cannot write as if it did."""
@@ -187,7 +187,7 @@ class TestWithoutAQuorum:
             with pytest.raises(Unavailable, match="the lock 'name' was not acquired"):
                 await Lock(kv, "name").acquire()
 
-    async def test_who_stands_in_line_is_told_that_it_is_not_known_any_more(
+    async def test_a_waiter_gets_no_answer_when_the_line_cannot_be_read(
         self, node: FakeNode, kv: client.Client, other: client.Client
     ) -> None:
         await Lock(kv, "name").acquire()
@@ -278,7 +278,7 @@ async def test_a_party_without_which_the_others_went_on_is_told(
         await asyncio.wait_for(entering, PATIENCE_S)
 
 
-async def test_who_withdraws_while_waiting_does_not_come_back(node: FakeNode, kv: client.Client) -> None:
+async def test_a_waiter_that_withdraws_does_not_rejoin(node: FakeNode, kv: client.Client) -> None:
     holder, candidate = Election(kv, "name"), Election(kv, "name")
     await holder.campaign()
     campaign = await waiter_of(node, candidate)
@@ -288,7 +288,7 @@ async def test_who_withdraws_while_waiting_does_not_come_back(node: FakeNode, kv
     assert node.store.machine.leases == 1
 
 
-async def test_who_waits_when_the_client_is_closed_is_told(node: FakeNode, kv: client.Client) -> None:
+async def test_closing_the_client_fails_its_waiters(node: FakeNode, kv: client.Client) -> None:
     async with Lock(kv, "name"):
         async with client.connect(node.endpoint) as leaving:
             waiting = await waiter_of(node, Lock(leaving, "name"))

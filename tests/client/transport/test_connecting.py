@@ -203,7 +203,7 @@ async def test_a_status_that_nobody_could_print_is_none(node: FakeNode, fields: 
         await client.node_status(node.endpoint)
 
 
-async def test_who_gives_up_waiting_for_the_end_of_a_connection_does_not_disturb_it(node: FakeNode) -> None:
+async def test_a_cancelled_wait_does_not_disturb_the_closing_of_a_connection(node: FakeNode) -> None:
     async with probing(parse_endpoints(node.endpoint)[0], 5.0, PLAIN) as probe:
         probe.connection.abort("all was said")
         waiting = asyncio.create_task(probe.connection.wait_gone())

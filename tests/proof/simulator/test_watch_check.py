@@ -23,7 +23,7 @@ TWO = Entry(b"k", b"2", 1, 3, 2, 0)
 OTHER = Entry(b"o", b"x", 2, 2, 1, 0)
 
 
-class Theatre:
+class WatchCheckHarness:
     """A log that puts k, o, k again and deletes k, at the revisions 1 to 4 and in as many slots, from slot 2 on."""
 
     def __init__(self) -> None:
@@ -56,32 +56,32 @@ GONE: list[Told] = [(b"k", None, None)]
 
 
 def test_everything_in_order_passes() -> None:
-    theatre = Theatre()
-    sight = theatre.sight()
+    harness = WatchCheckHarness()
+    sight = harness.sight()
     for revision, events in enumerate((put(ONE), put(OTHER), put(TWO), GONE), start=1):
         assert not sight.is_complete
         sight.take(revision, events, node=1)
-    assert theatre.verdict == ""
+    assert harness.verdict == ""
     assert sight.is_complete
 
 
 def test_a_watch_of_one_key_is_told_of_nothing_else_and_of_what_it_was() -> None:
-    theatre = Theatre()
-    sight = theatre.sight(Wish(Interval(b"k", b"k\0"), previous=True), told=1)
+    harness = WatchCheckHarness()
+    sight = harness.sight(Wish(Interval(b"k", b"k\0"), previous=True), told=1)
     sight.take(3, put(TWO, ONE), node=1)
     sight.take(4, [(b"k", None, TWO)], node=2)
-    assert theatre.verdict == ""
-    assert theatre.marks.hits["watch goes on at another node"] == 1
+    assert harness.verdict == ""
+    assert harness.marks.hits["watch goes on at another node"] == 1
 
 
 def test_only_what_was_wished_for_has_to_come() -> None:
-    theatre = Theatre()
-    puts = theatre.sight(Wish(EVERYTHING, deletes=False), told=3)
+    harness = WatchCheckHarness()
+    puts = harness.sight(Wish(EVERYTHING, deletes=False), told=3)
     assert puts.is_complete
     puts.take(4, [], node=1)
-    deletes = theatre.sight(Wish(EVERYTHING, puts=False))
+    deletes = harness.sight(Wish(EVERYTHING, puts=False))
     deletes.take(4, GONE, node=1)
-    assert theatre.verdict == ""
+    assert harness.verdict == ""
 
 
 @pytest.mark.parametrize(
@@ -114,15 +114,15 @@ def test_only_what_was_wished_for_has_to_come() -> None:
     ],
 )
 def test_a_breach_is_seen(told: int, breach: Callable[[WatchCheck], None]) -> None:
-    theatre = Theatre()
-    breach(theatre.sight(told=told))
-    assert theatre.verdict.startswith("P29")
+    harness = WatchCheckHarness()
+    breach(harness.sight(told=told))
+    assert harness.verdict.startswith("P29")
 
 
 def test_compacted_is_believed_where_a_node_has_forgotten_and_the_watch_needs_it() -> None:
-    theatre = Theatre()
-    theatre.model.forgotten.add(2)
-    theatre.sight(told=1).compacted(2)
-    assert theatre.verdict == ""
-    theatre.sight(told=2).compacted(2)
-    assert theatre.verdict.startswith("P29")
+    harness = WatchCheckHarness()
+    harness.model.forgotten.add(2)
+    harness.sight(told=1).compacted(2)
+    assert harness.verdict == ""
+    harness.sight(told=2).compacted(2)
+    assert harness.verdict.startswith("P29")

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from random import Random
-from typing import Any
 
 from paxoskv.client.transport.answers import write_answer
 from paxoskv.kv import commands, operations as raw, replies
+from paxoskv.kv.replies import Result
 from paxoskv.proof.simulator.calls.desk import ACCOUNTS, ANY, COUNTERS, TEXTS, Call, Desk
 from paxoskv.proof.simulator.calls.translate import as_client_txn, as_raw_results, put_options, record_of, records_of
 
@@ -77,7 +77,7 @@ async def raise_revision(desk: Desk) -> None:
         desk.judge.wrote(op, answer[1])
 
 
-async def _transact(desk: Desk, deed: raw.Operation) -> tuple[int, tuple[Any, ...]] | None:
+async def _transact(desk: Desk, deed: raw.Operation) -> tuple[int, Result] | None:
     """Carry out a transaction; return succeeded and results, None if it was refused."""
     op = desk.open(desk.judge.attempt("write", b"", b"", deed))
     compare, then, otherwise = as_client_txn(deed)
