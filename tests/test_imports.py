@@ -40,7 +40,7 @@ MAY_IMPORT = {
     "sync": {"client", "embedded", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"}
     | {"backlog", "errors", "grpc", "scheduler"},
-    "web": {"backlog", "etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "storage", "untrusted"},
+    "web": {"backlog", "etcd", "grpc", "histogram", "client", "node", "net", "packing", "kv", "untrusted"},
     "simulator": JUDGING | {"client", "errors", "scheduler", "node", "net", "storage", "kv", "paxos"},
     "launcher": {"client", "errors", "interpreter", "node", "storage"},
     "embedded": {"client", "errors", "interpreter", "launcher", "net", "node", "storage", "untrusted", "web"},
@@ -258,8 +258,8 @@ def test_the_checker_lets_what_is_pure_pass(package: str, source: str) -> None:
 
 LAYERS = {
     "node": (
-        *("process", "server", "service", "client_port", "api", "status", "access", "members", "keys", "state"),
-        *("replication", "peers", "config", "runtime", "settings", "features", "answers"),
+        *("process", "server", "client_port", "api", "admin", "metrics", "browsing", "service", "status", "access"),
+        *("members", "keys", "state", "replication", "peers", "config", "runtime", "settings", "features", "answers"),
     ),
     "cli": (
         *("shell", "prompt", "app", "admin", "backups", "data", "proof", "docs", "diagnose", "migration", "local"),
@@ -271,7 +271,6 @@ STILL_UPWARD = {
     "client: observing -> store",
     "client: store -> typed",
     "client: transaction -> store",
-    "node: client_port.local_connection -> service",
     "node: server -> process.joining",
 }
 
@@ -302,6 +301,35 @@ def test_the_layers_of_a_package_import_only_downward(package: str) -> None:
         if depth.get(target.partition(".")[0], -1) < depth[module.partition(".")[0]]
     }
     assert sorted(upward - STILL_UPWARD) == []
+
+
+INTERFACE = ("api", "admin", "answers", "browsing", "metrics")
+"""The modules of a node that its ports may import."""
+OPENS_A_PORT = ("web/server.py", "web/joining.py")
+"""These also need its settings, certificates and sockets."""
+
+
+def inner_imports(name: str, source: str) -> list[str]:
+    """Return what a translator imports from behind the node's interface. name: its path below paxoskv/."""
+    allowed = (*INTERFACE, *["client_port"] * name.startswith("node/"))
+    allowed += ("config", "settings", "runtime") if name in OPENS_A_PORT else ()
+    named = [f"{module}.{member}".split(".") for _, module, member in imported(ast.parse(source))]
+    return [".".join(parts) for parts in named if parts[:2] == ["paxoskv", "node"] and parts[2] not in allowed]
+
+
+@pytest.mark.parametrize("folder", ["node/client_port", "etcd", "web", "grpc"])
+def test_a_translator_uses_only_the_interface_of_the_node(folder: str) -> None:
+    sources = {str(path.relative_to(SOURCES)): path.read_text() for path in (SOURCES / folder).rglob("*.py")}
+    assert len(sources) > 3
+    assert {name: found for name, source in sources.items() if (found := inner_imports(name, source))} == {}
+
+
+@pytest.mark.parametrize(
+    "source",
+    ["from paxoskv.node.keys.reads import Reads", "from paxoskv.node import server", "import paxoskv.node.client_port"],
+)
+def test_the_checker_sees_an_import_from_behind_the_interface(source: str) -> None:
+    assert inner_imports("etcd/keys.py", source)
 
 
 @pytest.mark.parametrize("package", ["node", "client", "cli"])

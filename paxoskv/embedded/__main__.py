@@ -17,12 +17,13 @@ from paxoskv.embedded.control import Greeting, from_json
 from paxoskv.embedded.identity import Replica, former_address
 from paxoskv.embedded.options import Options
 from paxoskv.embedded.workers import Workers
+from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.process.main import run
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.runtime.exits import USAGE, NodeFailure, Removed, as_failure
 from paxoskv.node.runtime.logs import structured_logs
-from paxoskv.node.server import HAND_OVER_TIMEOUT_S, Door, Node
+from paxoskv.node.server import HAND_OVER_TIMEOUT_S, Door
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.directory import quarantine
 from paxoskv.storage.errors import StorageError
@@ -50,7 +51,7 @@ def main(options: Options, workers: Workers) -> int:
         if config.insecure and config.tls is None:
             log.warning("insecure is set: anyone who can reach the node's ports can read and change everything")
 
-    def on_serving(node: Node) -> None:
+    def on_serving(node: NodeApi) -> None:
         replica.keep(config)
         _check_members(node, config.node, options)
         greet()
@@ -68,9 +69,9 @@ def _failed(failure: NodeFailure) -> int:
     return failure.code
 
 
-def _check_members(node: Node, number: int, options: Options) -> None:
+def _check_members(node: NodeApi, number: int, options: Options) -> None:
     """Warn if the application's code and the cluster disagree about the members."""
-    members = {member.node: member.address for member in node.parts.mesh.handshake.roster.members}
+    members = {member.node: member.address for member in node.members}
     if options.me and members.get(number, options.me) != options.me:
         log.warning(
             f"other members dial this node at {members[number]}: `paxoskv member move {number}={options.me}` tells them"
@@ -85,20 +86,20 @@ def _check_members(node: Node, number: int, options: Options) -> None:
 
 @asynccontextmanager
 async def _following(
-    workers: Workers, on_serving: Callable[[Node], None], config: NodeConfig, credentials: Credentials | None
-) -> AsyncIterator[Callable[[Node], None]]:
+    workers: Workers, on_serving: Callable[[NodeApi], None], config: NodeConfig, credentials: Credentials | None
+) -> AsyncIterator[Callable[[NodeApi], None]]:
     """Connect the node to its workers. With the first two arguments given, this is a `Door` that opens no port."""
     loop = asyncio.get_running_loop()
 
-    def hand_over(node: Node) -> None:
+    def hand_over(node: NodeApi) -> None:
         with suppress(RuntimeError):  # the node has stopped
-            handing = asyncio.run_coroutine_threadsafe(node.service.transfers.give_away(), loop)
+            handing = asyncio.run_coroutine_threadsafe(node.admin.resign(), loop)
             futures.wait([handing], HAND_OVER_TIMEOUT_S)
             handing.cancel()  # it must not begin after the next worker has come
 
-    def follow(node: Node) -> None:
+    def follow(node: NodeApi) -> None:
         workers.on_absent = partial(hand_over, node)
-        workers.on_present = node.service.transfers.stay
+        workers.on_present = node.admin.stand
         node.on_serving.append(partial(on_serving, node))
 
     try:

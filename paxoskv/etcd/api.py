@@ -19,7 +19,8 @@ from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.commands import FIRST_REVISION
 from paxoskv.kv.operations import ETCD
 from paxoskv.net import protocol
-from paxoskv.node.server import Node
+from paxoskv.node.answers import Refusal
+from paxoskv.node.api import NodeApi
 
 REQUEST_BYTES_MAX = 3 << 19
 LEADERLESS_S = 3.0
@@ -114,9 +115,10 @@ ROUTES = {
 class Api:
     """etcd's API on one node. grpc: its gRPC connections. refusal: why every call is refused, "" if it is served."""
 
-    def __init__(self, node: Node, refusal: str = "") -> None:
+    def __init__(self, node: NodeApi, refusal: str = "") -> None:
         streaming = {path for path, route in ROUTES.items() if route.method.has_requests}
-        self.grpc = Server(self.dispatch, streaming, node.parts.clients.backlog)
+        self.grpc = Server(self.dispatch, streaming, node.backlog)
+        self._node = node
         self.grpc.refuse = self.refuse
         self._backend = Backend(node, self.grpc.pacer)
         self._deadlines = Deadlines(self._expire)
@@ -173,8 +175,7 @@ class Api:
                 given, response.header = response.header, None
                 response = self._backend.header((given or context.machine).revision) + encode(response)
             if response is not None:
-                context.count(protocol.OK)
-                call.finish(response)
+                context.finish(response)
         except asyncio.CancelledError:
             self._count_abandoned(context)
             raise
@@ -191,7 +192,7 @@ class Api:
         """Count a call that its client gives up. Clients often time out before the node does."""
         method = _method_of(context)
         may_wait = method.has_responses or method in (methods.LOCK, methods.CAMPAIGN)
-        if not may_wait or self._backend.engine.replica.leader is None:
+        if not may_wait or self._node.leadership.leader is None:
             context.count(protocol.UNAVAILABLE)
         context.kind = None
 
@@ -216,12 +217,12 @@ class Api:
         if not machine.revision or ETCD not in machine.features:
             try:
                 await context.write((FIRST_REVISION,), has_session=False)
-            except RpcError:
-                lacking = self._backend.service.proposals.who_lacks(ETCD)
-                if lacking is None or self._backend.engine.replica.leader is None:
+            except (Refusal, RpcError):
+                lacking = self._node.who_lacks(ETCD)
+                if lacking is None or self._node.leadership.leader is None:
                     raise
-                remedy = "upgrade" if lacking[1] else "start or remove"
-                text = f"the first use of etcd's API needs the consent of every member: {remedy} node {lacking[0]}"
+                remedy = "upgrade" if lacking.has_spoken else "start or remove"
+                text = f"the first use of etcd's API needs the consent of every member: {remedy} node {lacking.node}"
                 raise errors.own(Code.FAILED_PRECONDITION, text) from None
             await context.fresh()
         self._is_ready = True
@@ -232,19 +233,19 @@ class Api:
         """Whether a call requires a leader, and this node knows none."""
         if self._leader_timer is None:
             self._leader_timer = asyncio.get_running_loop().call_later(_LOOK_S, self._look_for_leader)
-        return _requires_leader(call) and self._backend.engine.replica.leader is None
+        return _requires_leader(call) and self._node.leadership.leader is None
 
     async def _admit_after_election(self, context: Context, route: Route, request: Message) -> Response | bytes | None:
         """Wait for a leader. Go's client gives a watch up for good after one "no leader"."""
         with suppress(TimeoutError):
             async with asyncio.timeout(LEADERLESS_S - self._leaderless_s):
                 await context.fresh()
-        if self._backend.engine.replica.leader is None:
+        if self._node.leadership.leader is None:
             raise errors.no_leader()
         return await self._admit(context, route, request)
 
     def _look_for_leader(self) -> None:
-        self._leaderless_s = self._leaderless_s + _LOOK_S if self._backend.engine.replica.leader is None else 0.0
+        self._leaderless_s = self._leaderless_s + _LOOK_S if self._node.leadership.leader is None else 0.0
         if self._leaderless_s >= LEADERLESS_S:
             for context in list(self._tasks.values()):
                 if _method_of(context).has_responses and _requires_leader(context.call):
@@ -255,7 +256,7 @@ class Api:
 
     # The end
 
-    def _on_state_replaced(self) -> None:
+    def _on_state_replaced(self, reason: str) -> None:
         """End the streams of events, which their clients resume. Other calls go on: nobody repeats a write."""
         for context in list(self._tasks.values()):
             if _method_of(context) in (methods.WATCH, methods.OBSERVE):
@@ -268,9 +269,9 @@ class Api:
         self.grpc.go_away("this node is shutting down")
         loop = asyncio.get_running_loop()
         until_s = loop.time() + DRAIN_S
-        while (self.grpc.connections or not self._backend.writes.is_idle) and loop.time() < until_s:
+        while (self.grpc.connections or self._node.has_open_writes) and loop.time() < until_s:
             await asyncio.sleep(0.02)
-            if self._backend.writes.is_idle:
+            if not self._node.has_open_writes:
                 return
 
     async def close(self) -> None:
@@ -281,7 +282,7 @@ class Api:
         if self._leader_timer is not None:
             self._leader_timer.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        self._backend.close()
+        self._backend.hashing.shutdown(wait=False, cancel_futures=True)
 
 
 def _method_of(context: Context) -> Method[Any, Any]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable
+from functools import partial
 
 from paxoskv.etcd import errors, messages as m
 from paxoskv.etcd.context import Context
@@ -16,8 +17,8 @@ from paxoskv.kv.replies import ALREADY_EXISTS, APPLIED, DENIED, NO_SUCH_USER
 from paxoskv.kv.rights import ADMIN, READ, WRITE, Rights, User
 from paxoskv.net import protocol
 from paxoskv.net.passwords import make_verifier
-from paxoskv.node.access.logins import SECRET_CHARS_MAX, TOKEN_PREFIX
-from paxoskv.node.client_port.local_connection import Failed
+from paxoskv.node.answers import Caller, Refusal, result_of
+from paxoskv.node.api import SECRET_CHARS_MAX, TOKEN_PREFIX, Login
 
 ROOT = "root"
 _ACCESS = (READ, WRITE, READ | WRITE)
@@ -43,7 +44,7 @@ async def _administer(context: Context) -> Rights:
 
 async def _change(context: Context, *action: object, conflict: Callable[[], RpcError] = errors.user_not_found) -> bytes:
     """Apply an action, also on this node. conflict: the error if a name is missing or taken. Raises: RpcError."""
-    code = (await context.attempt((GOVERN, action)))[0]
+    code = (await context.attempt((GOVERN, action))).code
     if code in (NO_SUCH_USER, ALREADY_EXISTS):
         raise conflict()
     if code == DENIED:
@@ -82,7 +83,7 @@ async def enable(context: Context, _: object) -> bytes:
         raise errors.no_root_role()
     # Only an administrator can enforce permissions, but etcd's clients cannot log in before. This grants nothing new:
     # until now anybody could set the password of root.
-    context.user = ROOT
+    context.caller = Caller(context.caller.address, ROOT)
     return await _change(context, rights.ENFORCE, 1)
 
 
@@ -103,15 +104,15 @@ async def authenticate(context: Context, request: m.AuthenticateRequest) -> m.Au
     known = context.machine.rights
     if not known.is_enforced and not (request.name in known.users and _needs_early_token(context)):
         raise errors.auth_not_enabled()
-    logins = context.backend.clients.logins
+    logins = context.node.logins
     try:
-        token = await context.connect().log_in(logins, request.name, request.password)
-    except Failed as failure:
-        if failure.status == protocol.DENIED:
-            raise (errors.login_failed if context.machine.rights.is_enforced else errors.auth_not_enabled)() from None
-        raise errors.of_status(failure.status, str(failure)) from None
+        login: Login = await result_of(partial(logins.log_in, context.caller.address, request.name, request.password))
+    except Refusal as refusal:
+        if refusal.status != protocol.DENIED:
+            raise
+        raise (errors.login_failed if context.machine.rights.is_enforced else errors.auth_not_enabled)() from None
     is_password = not request.password.startswith(TOKEN_PREFIX)  # a token that expires must not buy one that lasts
-    return m.AuthenticateResponse(token=logins.lasting(token) if is_password else token)
+    return m.AuthenticateResponse(token=logins.lasting(login.token) if is_password else login.token)
 
 
 def _needs_early_token(context: Context) -> bool:
@@ -210,7 +211,7 @@ async def get_role(context: Context, request: m.RoleRequest) -> m.AuthRoleGetRes
     await context.fresh()
     context.check_login()
     known = context.machine.rights
-    if context.user not in known.users or swapped(request.role) not in known.users[context.user].roles:
+    if (user := context.user) not in known.users or swapped(request.role) not in known.users[user].roles:
         context.check_admin()
     first = b"" if request.role == ROOT else b"\0"  # as in etcd; undoes `_bounds`
     permissions = []

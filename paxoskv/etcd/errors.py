@@ -97,7 +97,7 @@ def of_status(status: int, message: str) -> RpcError:
         return own(Code.INVALID_ARGUMENT, message)
     if status in (protocol.DISK_FULL, protocol.NOT_CHANGED):  # for a write, the latter means the quota
         return no_space()
-    known = {protocol.OVERLOADED: too_many_requests, protocol.DENIED: denied}
+    known = {protocol.OVERLOADED: too_many_requests, protocol.COMPACTED: compacted}
     return known.get(status, timed_out)()
 
 

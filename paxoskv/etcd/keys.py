@@ -9,17 +9,18 @@ from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.messages import CompactionRequest, DeleteRangeRequest, PutRequest
 from paxoskv.etcd.ranges import interval, scanning
-from paxoskv.etcd.writes import Command
 from paxoskv.grpc.protobuf import MASK_64
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv import operations as ops
 from paxoskv.kv.commands import COMPACT
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.queries import Query
-from paxoskv.kv.replies import APPLIED, DENIED, REPLY_TOO_LARGE, Reply
+from paxoskv.kv.replies import APPLIED, DENIED, REPLY_TOO_LARGE
+from paxoskv.node.answers import Refusal
+from paxoskv.node.api import WriteResult
 
 
-def put_command(request: PutRequest) -> Command:
+def put_command(request: PutRequest) -> ops.Operation:
     """Return the operation for a put. Raises: RpcError."""
     if not request.key:
         raise errors.empty_key()
@@ -39,35 +40,33 @@ def put_command(request: PutRequest) -> Command:
 
 def put(context: Context, request: PutRequest) -> None:
     """Answer Put. It needs no task, which would cost as much as the rest of the call."""
-    context.submit(put_command(request), partial(_answer_put, context, request))
+    context.node.write(context.caller, put_command(request), context.call, partial(_answer_put, context, request))
 
 
-def _answer_put(context: Context, request: PutRequest, outcome: Reply | RpcError) -> None:
-    if isinstance(outcome, RpcError):
+def _answer_put(context: Context, request: PutRequest, outcome: WriteResult | Refusal) -> None:
+    if isinstance(outcome, Refusal):
         context.fail(outcome)
-        return
-    if outcome[0] != APPLIED:
+    elif outcome.code != APPLIED:
         context.fail(refusal(context, outcome, [request]))
-        return
-    backend = context.backend
-    if context.kind is not None:
-        backend.clients.served[context.kind] += 1
-    header = backend.header(outcome[1])
-    context.call.finish(responses.with_key(header, request.key, outcome[3]) if request.prev_kv else header)
+    elif request.prev_kv:
+        previous, *_ = outcome.values
+        context.finish(responses.with_key(context.backend.header(outcome.revision), request.key, previous))
+    else:
+        context.finish(context.backend.header(outcome.revision))
 
 
-def refusal(context: Context, reply: Reply, puts: Iterable[PutRequest]) -> RpcError:
+def refusal(context: Context, reply: WriteResult, puts: Iterable[PutRequest]) -> RpcError:
     """Return the error for a refused write that this node has applied.
 
     The store denies the use of a lease that does not exist. Clients have to hear that it is gone, to grant a new one.
     """
-    if reply[0] != DENIED:
-        return errors.of_reply(reply[0])
+    if reply.code != DENIED:
+        return errors.of_reply(reply.code)
     lacks_lease = any(one.lease and context.machine.lease(one.lease & MASK_64) is None for one in puts)
     return errors.lease_not_found() if lacks_lease else context.denial()
 
 
-def delete_command(request: DeleteRangeRequest) -> Command:
+def delete_command(request: DeleteRangeRequest) -> ops.Operation:
     """Return the operation for a delete. Raises: RpcError."""
     options = ops.BULK | (ops.PREVIOUS if request.prev_kv else 0)
     return ops.DELETE_RANGE, *interval(request.key, request.range_end), 0, options
@@ -76,16 +75,18 @@ def delete_command(request: DeleteRangeRequest) -> Command:
 async def delete_range(context: Context, request: DeleteRangeRequest) -> bytes:
     """Answer DeleteRange."""
     reply = await context.attempt(delete_command(request))
-    if reply[0] == REPLY_TOO_LARGE:
+    if reply.code == REPLY_TOO_LARGE:
         return await _delete_large(context, request)
-    if reply[0] != APPLIED:
+    if reply.code != APPLIED:
         raise refusal(context, reply, ())
-    return responses.deleted(context.backend.header(reply[1]), reply[3]) + responses.prev_kvs(reply[5])
+    count, _, previous = reply.values
+    return responses.deleted(context.backend.header(reply.revision), count) + responses.prev_kvs(previous)
 
 
 async def _delete_large(context: Context, request: DeleteRangeRequest) -> bytes:
     """Delete keys whose records do not fit in a reply, and read those from the history."""
-    _, revision, _, count, *_ = await context.write(delete_command(DeleteRangeRequest(request.key, request.range_end)))
+    reply = await context.write(delete_command(DeleteRangeRequest(request.key, request.range_end)))
+    revision, (count, *_) = reply.revision, reply.values
     response = responses.deleted(context.backend.header(revision), count)
     if not count:
         return response
@@ -94,7 +95,7 @@ async def _delete_large(context: Context, request: DeleteRangeRequest) -> bytes:
         async with scanning(context, count) as scan:
             found = await scan.select(Query(*interval(request.key, request.range_end), limit=0, revision=revision - 1))
             return await scan.encode(response, responses.prev_kvs, found.records)
-    except (RpcError, Compacted) as error:
+    except (Refusal, RpcError, Compacted) as error:
         raise errors.own(Code.UNKNOWN, f"{count} keys were deleted, but cannot be returned: {error}") from None
 
 
@@ -106,4 +107,4 @@ async def compact(context: Context, request: CompactionRequest) -> bytes:
         raise errors.future_revision()
     if request.revision < 0 or (machine.compacted_revision and request.revision <= machine.compacted_revision + 1):
         raise errors.compacted()
-    return context.backend.header((await context.write((COMPACT, max(request.revision - 1, 0))))[1])
+    return context.backend.header((await context.write((COMPACT, max(request.revision - 1, 0)))).revision)

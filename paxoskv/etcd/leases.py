@@ -11,7 +11,6 @@ from paxoskv.etcd.ranges import Scan, scanning
 from paxoskv.grpc.protobuf import MASK_64, decode, encode, signed
 from paxoskv.kv.commands import GRANT_WITH, KEEP_ALIVE, REVOKE, SHARED
 from paxoskv.kv.records import is_deadline
-from paxoskv.kv.rights import READ
 from paxoskv.net import protocol
 
 TTL_S_MIN = 2
@@ -35,14 +34,14 @@ async def grant(context: Context, request: m.LeaseGrantRequest) -> m.LeaseRespon
     # Programs choose small ids themselves, and expect those of the server not to collide with them.
     lease = request.ID & MASK_64 or random.randrange(1 << 60, 1 << 62)
     reply = await context.write((GRANT_WITH, ttl_s * 1000, lease, SHARED))
-    return m.LeaseResponse(m.ResponseHeader(revision=reply[1]), signed(lease), ttl_s)
+    return m.LeaseResponse(m.ResponseHeader(revision=reply.revision), signed(lease), ttl_s)
 
 
 async def revoke(context: Context, request: m.LeaseId) -> bytes:
     """Answer LeaseRevoke."""
     if not (lease := _number(request.ID)):
         raise errors.lease_not_found()
-    return context.backend.header((await context.write((REVOKE, lease)))[1])
+    return context.backend.header((await context.write((REVOKE, lease))).revision)
 
 
 async def keep_alive(context: Context, _: object) -> None:
@@ -53,7 +52,7 @@ async def keep_alive(context: Context, _: object) -> None:
         while len(ids) < _RENEWALS_MAX and (raw := call.take()) is not None:
             ids.append(decode(m.LeaseId, raw, 16).ID)
         header, ttls_ms = await _renew(context, [number for number in map(_number, ids) if number])
-        context.backend.clients.count(protocol.WRITE, protocol.OK)
+        context.node.counts.count(protocol.WRITE, protocol.OK)
         for lease_id in ids:
             ttl_ms = ttls_ms.get(_number(lease_id), 0)
             call.send(header + encode(m.LeaseResponse(None, lease_id, ttl_ms and max(1, ttl_ms // 1000))))
@@ -71,12 +70,13 @@ async def _renew(context: Context, leases: list[int]) -> tuple[bytes, dict[int, 
         return context.header(), {}
     if context.lacks_login:
         raise errors.rights_changed()
-    _, revision, _, ttls_ms = await context.write((KEEP_ALIVE, leases), has_session=False)
+    reply = await context.write((KEEP_ALIVE, leases), has_session=False)
+    ttls_ms, *_ = reply.values
     if not all(ttls_ms):  # the store answers the same for a lease that is gone and for one that is not the user's
         for lease in (lease for lease, ttl_ms in zip(leases, ttls_ms, strict=True) if not ttl_ms):
             if context.machine.lease(lease) is not None and not context.machine.may_use_lease(context.user, lease):
                 raise errors.rights_changed() if context.lacks_login else errors.denied()
-    return context.backend.header(revision), dict(zip(leases, ttls_ms, strict=True))
+    return context.backend.header(reply.revision), dict(zip(leases, ttls_ms, strict=True))
 
 
 async def time_to_live(context: Context, request: m.LeaseTimeToLiveRequest) -> bytes:
@@ -86,7 +86,7 @@ async def time_to_live(context: Context, request: m.LeaseTimeToLiveRequest) -> b
         lease, header = _number(request.ID), context.header()
         if (view := context.machine.lease(lease)) is None:
             return header + encode(m.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1))
-        left_ms = max(0, view.remaining_ms - 1 - context.backend.service.freshness.since_applied_ms())
+        left_ms = max(0, view.remaining_ms - 1 - context.node.freshness.since_applied_ms())
         parts = [header, encode(m.LeaseTimeToLiveResponse(None, request.ID, left_ms // 1000, view.ttl_ms // 1000))]
         keys = list(context.machine.leased(lease)) if request.keys else []
         for at in range(0, len(keys), _PAGE):
@@ -112,7 +112,7 @@ async def list_leases(context: Context, _: object) -> bytes:
 
 async def _check_keys(context: Context, scan: Scan, leases: list[int]) -> None:
     """Raise RpcError unless the user may read all keys of the leases."""
-    if context.machine.rights.allows(context.user, READ, b"", b""):
+    if context.node.may_read(context.caller, b"", b""):
         return
     for lease in leases:
         keys = list(context.machine.leased(lease))

@@ -16,15 +16,15 @@ from paxoskv.etcd.keys import put_command, refusal
 from paxoskv.etcd.ranges import interval, keys_of, scanning
 from paxoskv.etcd.responses import Found
 from paxoskv.etcd.watch import Watcher
-from paxoskv.etcd.writes import Command
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv import operations as ops
 from paxoskv.kv.history import Event
 from paxoskv.kv.queries import Query
 from paxoskv.kv.records import CREATED, MODIFIED
-from paxoskv.kv.replies import APPLIED, Reply
+from paxoskv.kv.replies import APPLIED
 from paxoskv.net import protocol
-from paxoskv.node.keys.watches import TooManyWatches
+from paxoskv.node.answers import Caller, Refusal
+from paxoskv.node.api import Events, WriteResult
 
 log = logging.getLogger(__name__)
 
@@ -41,7 +41,7 @@ async def unlock(context: Context, request: m.UnlockRequest) -> bytes:
     """Answer Unlock."""
     if not request.key:
         raise errors.empty_key()
-    return context.backend.header((await context.write((ops.DELETE, request.key)))[1])
+    return context.backend.header((await context.write((ops.DELETE, request.key))).revision)
 
 
 async def campaign(context: Context, request: m.CampaignRequest) -> m.CampaignResponse:
@@ -54,16 +54,16 @@ async def proclaim(context: Context, request: m.ProclaimRequest) -> bytes:
     own = _given(request.leader)
     put = put_command(m.PutRequest(own.key, request.value, own.lease))
     reply = await context.write(_only_if(ops.CREATED, own.key, own.rev, put)) if own.rev > 0 else None
-    if reply is None or not reply[3]:
+    if reply is None or not _has_succeeded(reply):
         raise RpcError(Code.UNKNOWN, "election: not leader")
-    return context.backend.header(reply[1])
+    return context.backend.header(reply.revision)
 
 
 async def resign(context: Context, request: m.ResignRequest) -> bytes:
     """Answer Resign."""
     own = _given(request.leader)
     reply = await context.write(_only_if(ops.CREATED, own.key, max(own.rev, 0), (ops.DELETE, own.key)))
-    return context.backend.header(reply[1])
+    return context.backend.header(reply.revision)
 
 
 async def leader(context: Context, request: m.LeaderRequest) -> bytes:
@@ -101,8 +101,13 @@ def _given(own: m.LeaderKey | None) -> m.LeaderKey:
     return own
 
 
-def _only_if(target: int, key: bytes, revision: int, operation: Command) -> Command:
+def _only_if(target: int, key: bytes, revision: int, operation: ops.Operation) -> ops.Operation:
     return ops.TXN, [(target, ops.EQUAL, key, None, revision)], [operation], []
+
+
+def _has_succeeded(txn: WriteResult) -> bool:
+    succeeded, *_ = txn.values
+    return bool(succeeded)
 
 
 def _candidates(name: bytes) -> tuple[bytes, bytes]:
@@ -123,15 +128,16 @@ async def _acquire(context: Context, name: bytes, lease: int, value: bytes) -> m
     """Queue for a name, and return when no older key is left. A call that fails leaves the queue."""
     lease = lease or (await leases.grant(context, m.LeaseGrantRequest(DEFAULT_TTL_S))).ID
     put = m.PutRequest(b"%b/%x" % (name, lease), value, lease, prev_kv=True)
-    queued: asyncio.Future[Reply | RpcError] = asyncio.get_running_loop().create_future()
-    context.submit(put_command(put), queued.set_result)
+    queued: asyncio.Future[WriteResult | Refusal] = asyncio.get_running_loop().create_future()
+    context.node.write(context.caller, put_command(put), context.call, queued.set_result)
     try:
-        if isinstance(reply := await asyncio.shield(queued), RpcError):
+        if isinstance(reply := await asyncio.shield(queued), Refusal):
             raise reply
         await context.fresh()
-        if reply[0] != APPLIED:
+        if reply.code != APPLIED:
             raise refusal(context, reply, [put])
-        own = m.LeaderKey(name, put.key, reply[3][CREATED] if reply[3] else reply[1], lease)
+        previous, *_ = reply.values
+        own = m.LeaderKey(name, put.key, previous[CREATED] if previous else reply.revision, lease)
         await _wait_for_turn(context, own)
     except BaseException:
         queued.add_done_callback(partial(_leave, context, put.key))
@@ -161,16 +167,20 @@ async def _wait_for_turn(context: Context, own: m.LeaderKey) -> None:
             await context.fresh()
 
 
-def _leave(context: Context, key: bytes, queued: asyncio.Future[Reply | RpcError]) -> None:
+def _leave(context: Context, key: bytes, queued: asyncio.Future[WriteResult | Refusal]) -> None:
     """Delete a key that this call created, unless another call has put it since: that one may hold the lock by now."""
 
-    def report(outcome: Reply | RpcError) -> None:
-        if isinstance(outcome, RpcError):
+    def report(outcome: WriteResult | Refusal) -> None:
+        if isinstance(outcome, Refusal):
             log.warning("a cancelled lock request stays queued until its lease ends", extra={"reason": str(outcome)})
 
     reply = queued.result()
-    if not isinstance(reply, RpcError) and reply[0] == APPLIED and reply[3] is None:
-        context.submit(_only_if(ops.MODIFIED, key, reply[1], (ops.DELETE, key)), report)
+    if isinstance(reply, Refusal) or reply.code != APPLIED:
+        return
+    previous, *_ = reply.values
+    if previous is None:
+        owner = Caller(context.caller.address, context.caller.user)  # also if the login has ended since the put
+        context.node.write(owner, _only_if(ops.MODIFIED, key, reply.revision, (ops.DELETE, key)), None, report)
 
 
 class _Events(Watcher):
@@ -186,9 +196,11 @@ class _Events(Watcher):
     def watch(self, bounds: tuple[bytes, bytes], after: int, options: int = 0) -> None:
         self._number += 1
         try:
-            self.watches.begin(self, self._number, *bounds, after + 1, options)
-        except TooManyWatches as error:
-            raise errors.own(Code.RESOURCE_EXHAUSTED, str(error)) from None
+            self.node.watch(self, self._number, *bounds, after + 1, options)
+        except Refusal as refused:
+            if refused.status != protocol.TOO_MANY_WATCHES:
+                raise
+            raise errors.own(Code.RESOURCE_EXHAUSTED, refused.message) from None
 
     async def next(self) -> Event | None:
         """Wait for an event. Return None if a watch has ended: the caller has to read again."""
@@ -207,13 +219,16 @@ class _Events(Watcher):
     def is_writable(self) -> bool:
         return not self._events
 
-    def push(self, payload: bytes) -> None:
-        number, kind, *rest = protocol.decode(payload)
-        if number and kind == protocol.DENIED and self._is_stream:
-            self.context.abort(errors.rights_changed())
-        elif number:
-            self.interrupt()
-        elif kind == protocol.EVENTS:
-            self._events.extend(event for _, events in rest[1] for event in events)
+    def on_events(self, events: Events, watches: list[int]) -> None:
+        self._events.extend(event for _, some in events.changes for event in some)
         if self._events:
             self._arrived.set()
+
+    def on_progress(self, revision: int, age_ms: int | None) -> None:
+        """Only events matter here."""
+
+    def on_watch_ended(self, watch: int, refusal: Refusal) -> None:
+        if refusal.status == protocol.DENIED and self._is_stream:
+            self.context.abort(errors.rights_changed())
+        else:
+            self.interrupt()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 from zlib_ng.zlib_ng import crc32
 
@@ -13,8 +14,7 @@ from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.members import FORMER, LEARNER
 from paxoskv.kv.queries import Query
-from paxoskv.net import protocol
-from paxoskv.node.client_port.local_connection import Failed
+from paxoskv.node.answers import Refusal, result_of
 
 VERSION = "3.5.30"
 """The version of etcd that clients are told. kubeadm requires 3.5.24.
@@ -26,12 +26,11 @@ _HASHED_KEYS = 1_000
 
 
 def _members(context: Context) -> list[m.Member]:
-    handshake = context.backend.node.parts.mesh.handshake
-    scheme = handshake.etcd_url.partition(":")[0]
-    urls = {node: [url] for node, url in handshake.etcd_urls.items() if url}
+    scheme = context.node.config.etcd_url.partition(":")[0]
+    urls = {node: [url] for node, url in context.node.etcd_urls.items() if url}
     return [
         m.Member(node, f"node-{node}", [f"{scheme}://{address}"], urls.get(node, []), part == LEARNER)
-        for node, part, address, _ in handshake.roster.members
+        for node, part, address, _ in context.node.members
         if part != FORMER
     ]
 
@@ -46,19 +45,19 @@ async def list_members(context: Context, request: m.MemberListRequest) -> bytes:
 async def status(context: Context, _: object) -> bytes:
     """Answer Status. The size is that of the keys and their history in memory."""
     backend, machine = context.backend, context.machine
-    replica, header = backend.engine.replica, context.header()
+    leadership, health, header = context.node.leadership, context.node.status(), context.header()
     size_bytes = max(1, machine.store.size_bytes + machine.store.history.size_bytes)
-    problems = [errors.no_leader().message if replica.leader is None else None, backend.node.status.gauges["error"]()]
+    problems = [errors.no_leader().message if leadership.leader is None else None, health.error]
     response = m.StatusResponse(
         version=VERSION,
         dbSize=size_bytes,
         dbSizeInUse=size_bytes,
-        leader=replica.leader or 0,
-        raftIndex=replica.log.commit_slot,
+        leader=leadership.leader or 0,
+        raftIndex=health.commit_slot,
         raftTerm=backend.term,
         raftAppliedIndex=machine.applied_slot,
         errors=list(filter(None, problems)),
-        isLearner=any(replica.node == member.ID and member.isLearner for member in _members(context)),
+        isLearner=any(leadership.node == member.ID and member.isLearner for member in _members(context)),
     )
     return header + encode(response)
 
@@ -69,11 +68,10 @@ async def alarm(context: Context, request: m.AlarmRequest) -> m.AlarmResponse:
         raise errors.own(Code.UNIMPLEMENTED, "alarms cannot be raised by hand: `paxoskv doctor` shows what is wrong")
     if request.action != m.AlarmAction.GET:
         return m.AlarmResponse()
-    engine = context.backend.engine
-    full = {*engine.replica.starved_by, *([engine.replica.node] if engine.disk_full else [])}
-    alarms = [m.AlarmMember(node, m.AlarmType.NOSPACE) for node in sorted(full)]
-    if engine.distrusted is not None:
-        alarms.append(m.AlarmMember(engine.replica.node, m.AlarmType.CORRUPT))
+    health = context.node.status()
+    alarms = [m.AlarmMember(node, m.AlarmType.NOSPACE) for node in health.full_disks]
+    if health.is_distrusted:
+        alarms.append(m.AlarmMember(context.node.config.node, m.AlarmType.CORRUPT))
     return m.AlarmResponse(alarms=[one for one in alarms if request.alarm in (m.AlarmType.NONE, one.alarm)])
 
 
@@ -114,9 +112,9 @@ async def move_leader(context: Context, request: m.MoveLeaderRequest) -> m.Respo
     if not any(request.targetID == member.ID and not member.isLearner for member in _members(context)):
         raise errors.bad_transferee()
     try:
-        await context.connect().ask(protocol.TRANSFER, request.targetID)
-    except Failed as failure:
-        raise errors.own(Code.UNAVAILABLE, str(failure)) from None
+        await result_of(partial(context.node.admin.transfer, context.caller, request.targetID))
+    except Refusal as refusal:
+        raise errors.own(Code.UNAVAILABLE, refusal.message) from None
     return m.Response()
 
 

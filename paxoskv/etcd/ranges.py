@@ -13,10 +13,11 @@ from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.messages import RangeRequest, SortOrder, SortTarget
 from paxoskv.etcd.responses import Found
-from paxoskv.grpc.status import Code, RpcError
+from paxoskv.grpc.status import Code
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.queries import Query, Selection, Shape, emptying, select
 from paxoskv.net import protocol
+from paxoskv.node.answers import Refusal
 
 RESPONSE_BYTES_MAX = 512 << 20
 _EXPIRY_POLL_S = 0.05
@@ -77,23 +78,18 @@ def read(context: Context, request: RangeRequest) -> Awaitable[bytes] | None:
     if not is_plain_get(request):
         context.kind = protocol.RANGE
         return _read_many(context, request, query_of(request))
-    context.when_fresh(request.serializable, partial(_answer_get, context, request.key))
+    context.node.when_fresh(context.call, request.serializable, partial(_answer_get, context, request.key))
     return None
 
 
-def _answer_get(context: Context, key: bytes, error: RpcError | None) -> None:
-    try:
-        if error is not None:
-            raise error
-        if context.machine.rights.is_enforced:
-            context.check_read(key, key + b"\0")
-    except RpcError as refusal:
+def _answer_get(context: Context, key: bytes, refusal: Refusal | None) -> None:
+    machine = context.machine
+    if refusal is not None:
         context.fail(refusal)
-        return
-    backend, machine = context.backend, context.machine
-    if context.kind is not None:
-        backend.clients.served[context.kind] += 1
-    context.call.finish(responses.single(backend.header(machine.revision), key, machine.get(key)))
+    elif machine.rights.is_enforced and not context.node.may_read(context.caller, key, key + b"\0"):
+        context.fail(context.denial())
+    else:
+        context.finish(responses.single(context.backend.header(machine.revision), key, machine.get(key)))
 
 
 async def _read_many(context: Context, request: RangeRequest, query: Query) -> bytes:

@@ -7,6 +7,7 @@ import logging
 import os
 from asyncio.subprocess import DEVNULL, PIPE, Process
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from shutil import disk_usage
 
@@ -17,8 +18,8 @@ from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.status import Code
 from paxoskv.interpreter import module_command
 from paxoskv.net import protocol
-from paxoskv.node.client_port.backups import PATIENCE_S
-from paxoskv.node.client_port.local_connection import Failed, LocalConnection
+from paxoskv.node.admin import PATIENCE_S, Backup
+from paxoskv.node.answers import Refusal, result_of
 
 log = logging.getLogger(__name__)
 
@@ -29,19 +30,18 @@ _BLOB_BYTES = 256 << 10
 
 async def save(context: Context, _: object) -> None:
     """Answer Snapshot. Without a leader it has the state of this node, as in etcd: that may be all that is left."""
-    backend = context.backend
-    path = backend.node.directory / NAME
-    if backend.engine.replica.leader is not None:
+    path = context.node.config.directory / NAME
+    if context.node.leadership.leader is not None:
         await context.fresh()
     _check_permission(context)
-    async with backend.snapshot_turn:
+    async with context.backend.snapshot_turn:
         try:
             await _write(context, path)
             await _send(context, path)
-        except Failed as failure:
-            if failure.status == protocol.DENIED:
-                raise context.denial() from None
-            raise errors.own(Code.UNAVAILABLE, str(failure)) from None
+        except Refusal as refusal:
+            if refusal.status == protocol.DENIED:
+                raise
+            raise errors.own(Code.UNAVAILABLE, refusal.message) from None
         except TimeoutError:
             raise errors.own(Code.UNAVAILABLE, f"the client has read nothing for {PATIENCE_S:g} s") from None
         except OSError as error:
@@ -53,39 +53,39 @@ async def save(context: Context, _: object) -> None:
 
 
 def _check_permission(context: Context) -> None:
-    context.check_login()
-    if not context.machine.rights.may_copy(context.user):
+    if not context.node.admin.allows_backup(context.caller):
         raise context.denial()
 
 
 async def _write(context: Context, path: Path) -> None:
-    """Write the backup. Raises: Failed, OSError."""
-    backend, connection = context.backend, context.connect()
+    """Write the backup. Raises: Refusal, OSError."""
+    node, caller = context.node, context.caller
     command = module_command("paxoskv.backup.convert")
-    arguments = str(path), backend.node.status.cluster, str(backend.engine.replica.node)
+    arguments = str(path), node.cluster, str(node.config.node)
     process = await asyncio.create_subprocess_exec(*command, *arguments, stdin=PIPE, stdout=DEVNULL, stderr=PIPE)
     try:
-        backup, size = await connection.ask(protocol.BACKUP, protocol.STALE)
+        backup: Backup = await result_of(partial(node.admin.begin_backup, caller, protocol.STALE))
+        size = backup.size_bytes
         if (await asyncio.to_thread(disk_usage, path.parent)).free < 2 * size:  # the journal must not run out of room
             raise OSError(f"it needs {2 * size} free bytes in {path.parent}. Use `paxoskv backup`, or free some space")
         with suppress(ConnectionError):  # the process has failed, and says why
-            await _feed(process, connection, backup, size)
+            await _feed(process, context, backup)
         _, complaint = await process.communicate()
         if process.returncode:
             raise OSError(complaint.decode(errors="replace").strip()[-400:] or f"exit code {process.returncode}")
     finally:
-        backend.node.backups.abandon(connection)
+        node.admin.abandon_backups(caller)
         if process.returncode is None:
             with suppress(ProcessLookupError):
                 process.kill()
             await process.communicate()
 
 
-async def _feed(process: Process, connection: LocalConnection, backup: int, size: int) -> None:
+async def _feed(process: Process, context: Context, backup: Backup) -> None:
     assert process.stdin is not None, "it is a pipe"
     at = 0
-    while at < size and not process.stdin.is_closing():
-        (data,) = await connection.ask(protocol.PART, backup, at)
+    while at < backup.size_bytes and not process.stdin.is_closing():
+        data: bytes = await result_of(partial(context.node.admin.read_backup, context.caller, backup.number, at, None))
         at += len(data)
         process.stdin.write(data)
         await process.stdin.drain()

@@ -11,15 +11,15 @@ from paxoskv.etcd.context import Context
 from paxoskv.etcd.keys import delete_command, put_command, refusal
 from paxoskv.etcd.messages import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
 from paxoskv.etcd.ranges import KEY_S, interval, is_plain_get, joined, keys_of, query_of, scanning
-from paxoskv.etcd.writes import Command
 from paxoskv.grpc.protobuf import MASK_64
 from paxoskv.grpc.status import Code
 from paxoskv.kv import operations as ops
 from paxoskv.kv.execution import holds
 from paxoskv.kv.gate import decode_command
 from paxoskv.kv.limits import BULK_KEYS_MAX
-from paxoskv.kv.replies import APPLIED, DENIED, KEY_NOT_FOUND, Reply
+from paxoskv.kv.replies import APPLIED, DENIED, KEY_NOT_FOUND
 from paxoskv.net import protocol
+from paxoskv.node.api import WriteResult
 from paxoskv.packing import pack
 
 OPERATIONS_MAX = 128
@@ -43,14 +43,15 @@ async def transact(context: Context, request: TxnRequest) -> bytes:
     ranges = [one.request_range for one in operations if one.request_range]
     if len(ranges) == len(operations):
         context.kind = protocol.RANGE
-        return await _read(context, request, command[1], ranges)
+        _, compares, _, _ = command
+        return await _read(context, request, compares, ranges)
     _written(request)
     past = await _read_past(context, [one for one in ranges if one.revision > 0])
     reply = await context.attempt(command)
-    if reply[0] != APPLIED:
+    if reply.code != APPLIED:
         puts = [one.request_put for one in operations if one.request_put]
         reply = await _try_without_ended_leases(context, command, reply, puts)
-    _, revision, _, succeeded, results = reply[:5]
+    revision, (succeeded, results, *_) = reply.revision, reply.values
     before = revision - _has_written(request, succeeded, results)
     response = _Response(before, revision, past)
     return await joined(response.build(context.backend.header(revision), request, succeeded, results))
@@ -67,7 +68,9 @@ def _operations(request: TxnRequest) -> Iterator[RequestOp]:
 # Leases that have ended
 
 
-async def _try_without_ended_leases(context: Context, command: Command, reply: Reply, puts: list[PutRequest]) -> Reply:
+async def _try_without_ended_leases(
+    context: Context, command: ops.Operation, reply: WriteResult, puts: list[PutRequest]
+) -> WriteResult:
     """Return the reply to a refused transaction that succeeds after all. Raises: RpcError.
 
     The store denies a transaction if any branch names a lease that has ended, and logs depend on that. In etcd, such a
@@ -76,24 +79,24 @@ async def _try_without_ended_leases(context: Context, command: Command, reply: R
     machine = context.machine
     leases = {put.lease & MASK_64 for put in puts if put.lease}
     ended: set[int] = set()
-    while reply[0] == DENIED and (more := {lease for lease in leases - ended if machine.lease(lease) is None}):
+    while reply.code == DENIED and (more := {lease for lease in leases - ended if machine.lease(lease) is None}):
         needs = decode_command(pack((ops.TXN, 1, 1, 0, *command[1:]))).needs()
         if not machine.rights.allows_all(context.user, needs):
             break
         ended |= more
         reply = await context.attempt(_failing_at(ended, command))
-    if reply[0] == APPLIED:
+    if reply.code == APPLIED:
         return reply
     lacks_key = any((put.ignore_value or put.ignore_lease) and machine.get(put.key) is None for put in puts)
-    if ended and reply[0] == KEY_NOT_FOUND and not lacks_key:
+    if ended and reply.code == KEY_NOT_FOUND and not lacks_key:
         raise errors.lease_not_found()
     raise refusal(context, reply, ())
 
 
-def _failing_at(leases: set[int], txn: Command) -> Command:
+def _failing_at(leases: set[int], txn: ops.Operation) -> ops.Operation:
     """Return a transaction in which each branch that uses one of the leases is refused with KEY_NOT_FOUND."""
 
-    def replaced(branch: list[Command]) -> list[Command]:
+    def replaced(branch: list[ops.Operation]) -> list[ops.Operation]:
         for kind, key, *rest in branch:
             if kind in (ops.PUT, ops.PUT_WITH) and rest[1] in leases:
                 return [(ops.DELETE, key), (ops.PUT_WITH, key, b"", 0, ops.MUST_EXIST)]
@@ -106,7 +109,7 @@ def _failing_at(leases: set[int], txn: Command) -> Command:
 # The request
 
 
-def translate(request: TxnRequest, operations_max: int = OPERATIONS_MAX) -> Command:
+def translate(request: TxnRequest, operations_max: int = OPERATIONS_MAX) -> ops.Operation:
     """Return the transaction of the store. Raises: RpcError."""
     left = operations_max - max(len(request.compare), len(request.success), len(request.failure))
     if left < 0:
@@ -116,7 +119,7 @@ def translate(request: TxnRequest, operations_max: int = OPERATIONS_MAX) -> Comm
     return ops.TXN, compares, then, [_operation(one, left) for one in request.failure]
 
 
-def _compare(compare: Compare) -> tuple[Any, ...]:
+def _compare(compare: Compare) -> ops.Compare:
     start, end = interval(compare.key, compare.range_end)
     if not (0 <= compare.target < len(_TARGETS) and 0 <= compare.result < len(_RELATIONS)):
         raise errors.own(Code.INVALID_ARGUMENT, "a compare has an unknown target or result")
@@ -127,7 +130,7 @@ def _compare(compare: Compare) -> tuple[Any, ...]:
     return _TARGETS[compare.target], relation, start, end if compare.range_end else None, operand
 
 
-def _operation(one: RequestOp, operations_max: int) -> Command:
+def _operation(one: RequestOp, operations_max: int) -> ops.Operation:
     match one.request_range, one.request_put, one.request_delete_range, one.request_txn:
         case None, put, None, None if put:
             return put_command(put)
@@ -140,7 +143,7 @@ def _operation(one: RequestOp, operations_max: int) -> Command:
     raise errors.key_not_found()
 
 
-def _range_operation(request: RangeRequest) -> Command:
+def _range_operation(request: RangeRequest) -> ops.Operation:
     if is_plain_get(request):
         return ops.GET, request.key
     query = query_of(request)
@@ -187,7 +190,9 @@ def _written_by(one: RequestOp) -> tuple[set[bytes], list[Interval]]:
 # Reading without the log
 
 
-async def _read(context: Context, request: TxnRequest, compares: list[Any], ranges: list[RangeRequest]) -> bytes:
+async def _read(
+    context: Context, request: TxnRequest, compares: list[ops.Compare], ranges: list[RangeRequest]
+) -> bytes:
     """Answer a transaction that only reads, from one revision."""
     await context.fresh(bool(ranges) and all(one.serializable for one in ranges))
     async with scanning(context, _keys_of_all(context, ranges)) as scan:

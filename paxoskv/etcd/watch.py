@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from functools import lru_cache, partial
+from functools import partial
 from time import monotonic
-from typing import Any, Self
+from typing import Self
 
 from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
@@ -17,13 +16,13 @@ from paxoskv.etcd.messages import FilterType, WatchCreateRequest, WatchRequest, 
 from paxoskv.etcd.ranges import interval
 from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.status import RpcError
-from paxoskv.kv.history import Change, Compacted
 from paxoskv.kv.lines import etcd_lock_name, is_random
 from paxoskv.kv.queries import emptying
 from paxoskv.kv.records import LEASE
 from paxoskv.kv.rights import BOUND_BYTES_MAX
 from paxoskv.net import protocol
-from paxoskv.node.keys.watches import TooManyWatches
+from paxoskv.node.answers import Refusal
+from paxoskv.node.api import Events, Subscriber
 
 PROGRESS_S = 5.0
 """A watch that asked for it hears the revision after this long without an event."""
@@ -35,33 +34,20 @@ _FRAGMENT = encode(WatchResponse(fragment=True))
 _FILTERS = {FilterType.NOPUT: protocol.NO_PUT, FilterType.NODELETE: protocol.NO_DELETE}
 
 
-class Watcher(ABC):
-    """A `Subscriber` of the node's watches on behalf of a call. Its watches end with the `with` block."""
+class Watcher(Subscriber):
+    """The watches of a call. They end with the `with` block."""
 
     def __init__(self, context: Context) -> None:
         self.context = context
-        self.watches = context.backend.service.watches
+        self.node = context.node
+        self.caller = context.caller
         self._held: list[Callable[[], object]] = []
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.watches.forget(self)
-
-    @property
-    def user(self) -> str | None:
-        """Who watches. A new password ends the login."""
-        return self.context.user if self.context.is_logged_in else None
-
-    @property
-    @abstractmethod
-    def is_writable(self) -> bool:
-        """Whether there is room for more events. Until there is, they wait in the history."""
-
-    @abstractmethod
-    def push(self, payload: bytes) -> None:
-        """Take events, progress or the end of a watch, as `paxoskv.net.protocol` encodes them."""
+        self.node.forget_watches(self)
 
     def hold(self, work: Callable[[], object]) -> None:
         """Call `work` at the next `resume`."""
@@ -71,14 +57,6 @@ class Watcher(ABC):
         """There is room again."""
         while self._held:
             self._held.pop()()
-
-    def answer(self, number: int, *fields: Any) -> None:
-        """A watcher makes no requests."""
-        raise AssertionError(f"an answer to request {number}, which was not made")
-
-    def flush(self) -> None:
-        """Responses leave at the end of this turn of the event loop."""
-        return
 
 
 @dataclass(slots=True)
@@ -136,12 +114,13 @@ class _Stream(Watcher):
         self._number += 1
         request.start_revision = request.start_revision or self.context.machine.revision + 1
         try:
-            self.watches.begin(self, self._number, start, end, request.start_revision, options)
-        except TooManyWatches as error:
-            self._refuse(f"paxoskv: {error}", protocol.TOO_MANY_WATCHES)
-        except Compacted as error:
-            self._add(request, protocol.COMPACTED)
-            self._end(self._number, compact_revision=error.compacted_revision + 1)
+            self.node.watch(self, self._number, start, end, request.start_revision, options)
+        except Refusal as refusal:
+            if refusal.status == protocol.COMPACTED:
+                self._add(request, protocol.COMPACTED)
+                self.on_watch_ended(self._number, refusal)
+            else:
+                self._refuse(f"paxoskv: {refusal}", refusal.status)
         else:
             self._add(request, protocol.OK)
 
@@ -160,11 +139,11 @@ class _Stream(Watcher):
         return "mvcc: duplicate watch ID provided on the WatchStream" if is_taken else ""
 
     def _refuse(self, reason: str, status: int) -> None:
-        self.context.backend.clients.count(protocol.WATCH, status)
+        self.node.counts.count(protocol.WATCH, status)
         self._respond(WatchResponse(None, NO_WATCH, created=True, canceled=True, cancel_reason=reason))
 
     def _add(self, request: WatchCreateRequest, status: int) -> None:
-        self.context.backend.clients.count(protocol.WATCH, status)
+        self.node.counts.count(protocol.WATCH, status)
         if not (watch_id := request.watch_id):
             while self._next_id in self._numbers:
                 self._next_id += 1
@@ -175,7 +154,7 @@ class _Stream(Watcher):
 
     def cancel(self, watch_id: int) -> None:
         if (number := self._numbers.get(watch_id)) is not None:
-            self.watches.cancel(self, number)
+            self.node.cancel_watch(self, number)
             self._end(number)
 
     def _end(self, number: int, compact_revision: int = 0) -> None:
@@ -189,7 +168,7 @@ class _Stream(Watcher):
         self._progress_requests += 1
         if self._progress_requests == 1:
             revision = self.context.machine.revision
-            self.watches.sync(self, revision, partial(self._on_synced, revision))
+            self.node.sync_watches(self, revision, partial(self._on_synced, revision))
 
     def _on_synced(self, revision: int) -> None:
         # A client resumes after this revision, so it must not be below an event that was sent, or a watch's start.
@@ -203,36 +182,30 @@ class _Stream(Watcher):
 
     # What the node tells
 
-    def push(self, payload: bytes) -> None:
-        number, kind, *rest = protocol.decode(payload)
-        if kind == protocol.EVENTS:
-            self._on_events(*rest)
-        elif kind == protocol.PROGRESS:
-            self._on_progress(rest[0])
-        elif kind == protocol.COMPACTED:
-            self._end(number, compact_revision=rest[2] + 1)
+    def on_watch_ended(self, watch: int, refusal: Refusal) -> None:
+        if refusal.status == protocol.COMPACTED and refusal.detail is not None:
+            self._end(watch, compact_revision=refusal.detail + 1)
         else:  # Go's client would close the channel of a cancelled watch without an error
             self.context.abort(errors.rights_changed())
 
-    def _on_events(self, last: int, changes: tuple[Change, ...], numbers: Sequence[int]) -> None:
-        """Send the events up to the revision `last`. A later revision is not complete yet, and waits for its rest."""
-        with_previous = self._by_number[numbers[0]].request.prev_kv
-        complete, unfinished = _encoded(last, changes, with_previous)
+    def on_events(self, events: Events, watches: list[int]) -> None:
+        """Send the revisions that are complete. A later one waits for its rest."""
+        last, (complete, unfinished) = events.last, events.encoded(_encode)
         header, now_s = self.context.backend.header(last), monotonic()
         self._told_revision = max(self._told_revision, last)
-        for number in numbers:
+        for number in watches:
             one, parts = self._by_number[number], [complete] if complete else []
             if one.unfinished and one.unfinished_revision <= last:
                 parts, one.unfinished = one.unfinished + parts, []
             if unfinished:
                 one.unfinished.append(unfinished)
-                one.unfinished_revision = changes[-1][0]
+                one.unfinished_revision, _ = events.changes[-1]
             if parts:
                 one.told_s = now_s
                 self._queue.append(_messages(header + one.id_field, parts, one.request.fragment))
         self._send()
 
-    def _on_progress(self, revision: int) -> None:
+    def on_progress(self, revision: int, age_ms: int | None) -> None:
         if revision < self._told_revision:  # one watch is behind; the others would repeat events after a reconnect
             return
         now_s = monotonic()
@@ -279,14 +252,13 @@ class _Stream(Watcher):
             self.resume()
 
 
-@lru_cache(1)  # all streams that watch the same keys are told one after the other
-def _encoded(last: int, changes: tuple[Change, ...], with_previous: bool) -> tuple[list[bytes], list[bytes]]:
-    """Return the events up to the revision `last`, and the later ones."""
+def _encode(events: Events) -> tuple[list[bytes], list[bytes]]:
+    """Return the events of the revisions that are complete, and the later ones."""
     complete: list[bytes] = []
     unfinished: list[bytes] = []
-    for revision, events in changes:
-        (complete if revision <= last else unfinished).extend(
-            [responses.event(revision, one, with_previous) for one in events]
+    for revision, some in events.changes:
+        (complete if revision <= events.last else unfinished).extend(
+            [responses.event(revision, one, events.has_previous) for one in some]
         )
     return complete, unfinished
 

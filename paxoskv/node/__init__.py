@@ -4,12 +4,14 @@ The loop passes each event to the core immediately, and never waits for the disk
 everything that was queued during the previous commit as one transaction. Decisions about consensus and keys belong to
 `paxoskv.paxos` and `paxoskv.kv`.
 
-Where to start reading: `server` (startup and shutdown), then `keys` and `replication`. Each line imports only lines
-below it:
+Where to start reading: `api` (what a node offers), `server` (startup and shutdown), then `keys` and `replication`.
+Each line imports only lines below it:
 
 - `process`: the event loop, signals, joining a cluster, stopped nodes.
-- `server` and `service`: build the parts and connect them.
+- `server`: builds the parts and connects them.
 - `client_port`: connections and requests of our own clients.
+- `api`: the interface that all ports use, with `admin` (for administrators), `metrics` and `browsing` (folders).
+- `service`: the parts behind it.
 - `status`: what a node reports about itself.
 - `access`: logins and the audit log.
 - `members`: changes of members, of the leader and of the release.
@@ -19,7 +21,7 @@ below it:
 - `peers`: the connections between nodes.
 - `config`: every setting of a node.
 - `runtime`: tasks, timers, logs, ports and certificates.
-- `settings` (how a setting is parsed), `features` (what a version supports) and `answers` (requests that wait).
+- `settings` (how a setting is parsed), `features` (what a version supports) and `answers` (callers and refusals).
 """
 
 from __future__ import annotations

@@ -1,56 +1,147 @@
-"""Requests that wait for an answer, from a client of this node or from a peer that forwarded them."""
+"""Who makes a request, how it is refused, and where its answer goes."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from msgspec import Struct
 
+from paxoskv.kv.history import Compacted, FutureRevision
+from paxoskv.kv.rights import Rights
 from paxoskv.net import protocol
 
 RETRY_AFTER_MS = 20
 
+T = TypeVar("T")
 
-class Sink(Protocol):
-    """The destination of answers. A closed sink discards them.
 
-    is_writable: whether the requester is reading its answers. If not, large answers are not even built (H5).
-    """
+class Caller(Struct, frozen=True):
+    """The sender of a request, on any port."""
+
+    address: str
+    user: str | None = None  # who has logged in; `user_in` says whether that still counts
+    epoch: int | None = None  # of the password; None for a certificate, which does not depend on it
+
+    def user_in(self, rights: Rights) -> str | None:
+        """Return the user, or None if there is no login. A new password and a deleted user end a login (P56)."""
+        return self.user if self.epoch is None or self.epoch == rights.epoch_of(self.user) else None
+
+
+class Refusal(Exception):
+    """The node did not carry out a request. Only with OUTCOME_UNKNOWN may it have been applied."""
+
+    def __init__(
+        self, status: int, message: str, retry_after_ms: int = RETRY_AFTER_MS, detail: int | None = None, *_: object
+    ) -> None:
+        super().__init__(message)
+        self.status = status  # of `paxoskv.net.protocol`, which also says what `detail` means with each
+        self.message = message
+        self.retry_after_ms = retry_after_ms
+        self.detail = detail
+
+    @staticmethod
+    def denied(user: str | None) -> Refusal:
+        """Return the refusal for a missing permission. user: None without a login."""
+        text = "this connection is not logged in" if user is None else f"no role of the user {user} allows that"
+        return Refusal(protocol.DENIED, text, 0)
+
+    @staticmethod
+    def of_revision(error: Compacted | FutureRevision) -> Refusal:
+        """Return the refusal of a revision. Its detail is the nearest one that can be read."""
+        if isinstance(error, Compacted):
+            return Refusal(protocol.COMPACTED, str(error), 0, error.compacted_revision)
+        return Refusal(protocol.FUTURE_REVISION, str(error), detail=error.current)
+
+
+Done = Callable[[T | Refusal], object]
+"""Receives the outcome of a request, once. It is a callback because a task would cost as much as a put."""
+
+
+async def result_of(request: Callable[[Done[T]], object]) -> T:
+    """Make a request, and wait for its result. Raises: Refusal."""
+    future: asyncio.Future[T | Refusal] = asyncio.get_running_loop().create_future()
+    request(partial(_resolve, future))
+    if isinstance(outcome := await future, Refusal):
+        raise outcome
+    return outcome
+
+
+def _resolve(future: asyncio.Future[T], outcome: T) -> None:
+    if not future.done():
+        future.set_result(outcome)
+
+
+class Receiver(Protocol):
+    """A client that may be slow to read. Large answers are not even built until it has room for them (H5)."""
 
     @property
     def is_writable(self) -> bool: ...
 
     def hold(self, work: Callable[[], object]) -> None:
-        """Run `work`, which builds an answer, when the sink is writable again. Drop it if the sink closes first."""
+        """Run `work`, which builds an answer, when there is room again. Drop it if the client leaves first."""
+
+
+class Call(Receiver, Protocol):
+    """A client that waits for one request. Once it has left, the request is not repeated."""
+
+    @property
+    def is_open(self) -> bool: ...
+
+
+class ShortCall:
+    """A call whose response is so short that there is always room for it."""
+
+    is_open = is_writable = True
+
+    def hold(self, work: Callable[[], object]) -> None:
+        work()
+
+
+class Sink(Receiver, Protocol):
+    """A connection with numbered requests, of a client or of a peer. A closed sink discards its answers."""
 
     def answer(self, number: int, *fields: Any) -> None:
-        """Answer the request with this number. The answer is sent at the end of this turn of the loop."""
+        """Answer a request with the fields of `paxoskv.net.protocol`. It is sent at the end of this turn."""
 
     def flush(self) -> None:
         """Send the pending answers now."""
 
 
-def denial(user: str | None) -> str:
-    """Return the message for a denied request. user: None if the connection is not logged in."""
-    return "this connection is not logged in" if user is None else f"no role of the user {user} allows that"
+class Callback(Struct, eq=False):
+    """The sink of a single request, whose answer goes to a function. receiver: the client that has to have room."""
+
+    answer: Callable[..., None]
+    receiver: Receiver | None = None
+
+    @property
+    def is_writable(self) -> bool:
+        return self.receiver is None or self.receiver.is_writable
+
+    def hold(self, work: Callable[[], object]) -> None:
+        assert self.receiver is not None, "without one, there is always room"
+        self.receiver.hold(work)
+
+    def flush(self) -> None:
+        """Do nothing, because nothing is buffered."""
 
 
 class Waiter(Struct):
     """One request that waits. A Struct is constructed in C, and there is one for every request."""
 
     sink: Sink
-    number: int
+    number: int = 0
 
-    @property
-    def user(self) -> str | None:
-        """The user of the request, or None if the sink has no login."""
-        return getattr(self.sink, "user", None)
+    @staticmethod
+    def of_read(on_refusal: Callable[[Refusal], object]) -> Waiter:
+        """Return the waiter of a read that is served by a function. Only a refusal is ever sent to it."""
 
-    def deny(self) -> None:
-        """Refuse the request for lack of permission."""
-        self.fail(protocol.DENIED, denial(self.user), 0)
+        def refuse(number: int, *fields: Any) -> None:
+            on_refusal(Refusal(*fields))
+
+        return Waiter(Callback(refuse))
 
     def serve(self, work: Callable[[Waiter], object]) -> None:
         """Call `work` to answer a read, now or when there is room for its answer."""
@@ -62,6 +153,11 @@ class Waiter(Struct):
     def fail(self, status: int, message: str, retry_after_ms: int = RETRY_AFTER_MS, *more: int) -> None:
         """Answer with an error of `paxoskv.net.protocol`."""
         self.sink.answer(self.number, status, message, retry_after_ms, *more)
+
+    def refuse(self, refusal: Refusal) -> None:
+        """Answer with a refusal."""
+        detail = () if refusal.detail is None else (refusal.detail,)
+        self.fail(refusal.status, refusal.message, refusal.retry_after_ms, *detail)
 
     def unavailable(self, message: str) -> None:
         """Fail a request that was certainly not applied."""

@@ -7,11 +7,10 @@ import logging
 import random
 import socket
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import NamedTuple
 
 from paxoskv.kv import members
@@ -24,12 +23,14 @@ from paxoskv.net.handshakes import TlsServer
 from paxoskv.net.peering import Roll, encode_refusal
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import BadCertificates
-from paxoskv.node.client_port.backups import Backups
+from paxoskv.node.admin import Admin
+from paxoskv.node.api import NodeApi
 from paxoskv.node.client_port.clients import SIGN_OF_LIFE_S, Clients, ClientStream
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.members import member_changes
 from paxoskv.node.members.member_changes import MemberChanges
 from paxoskv.node.members.tolerance import Views
+from paxoskv.node.metrics import Metrics
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.inbound import Inbound
 from paxoskv.node.peers.mesh import Mesh
@@ -41,10 +42,11 @@ from paxoskv.node.replication.ticker import Ticker
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.runtime.exits import NOT_YET, USAGE, NodeFailure, Quarantined, Removed, as_failure
 from paxoskv.node.runtime.host import clock_for, room_for
-from paxoskv.node.runtime.ports import bind, cannot_listen
+from paxoskv.node.runtime.ports import BACKLOG, bind, cannot_listen
 from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.node.runtime.watchdog import Watchdog
 from paxoskv.node.service import Service
+from paxoskv.node.state.backups import Backups
 from paxoskv.node.state.checkpointer import Checkpointer, load
 from paxoskv.node.state.disk_room import DiskRoom
 from paxoskv.node.state.divergence import Divergence
@@ -73,18 +75,14 @@ log = logging.getLogger(__name__)
 TICK_S = 0.01
 """Below the shortest election timeout that a configuration may ask for."""
 VIEW_S = 0.25
+BACKLOG_CHECK_S = 0.25
 DRAIN_TIMEOUT_S = 1.0
 HAND_OVER_TIMEOUT_S = 1.0
-ENDPOINTS_TOLD_MAX = 12
-"""This many endpoints of any length fit into the first frame that a client accepts."""
-BACKLOG = 4096
-"""The listen backlog. After a failover all clients connect at once, and one that finds the backlog full retries only
-after a second. The kernel's limit, net.core.somaxconn, is usually the same."""
 
 
-Door = Callable[[NodeConfig, Credentials | None], AbstractAsyncContextManager[Callable[["Node"], None]]]
+Door = Callable[[NodeConfig, Credentials | None], AbstractAsyncContextManager[Callable[[NodeApi], None]]]
 """An additional port for another protocol. It is a context that is entered before the state is loaded and left after
-the node has stopped. It yields a function that is called with the node just before the node starts serving."""
+the node has stopped. It yields a function that receives the node's interface just before it starts serving."""
 
 _TLS_ONLY = "this port speaks TLS, and was addressed in plain text"
 _WANTS_TLS = {
@@ -132,7 +130,7 @@ async def serve(
             node = Node(config, recovered, Runtime(supervisor, scheduler, core_clock, credentials))
             stack.push_async_callback(node.close)
             for tell in to_tell:
-                tell(node)
+                tell(node.api)
             await node.start(client_socket, peer_socket)
             supervisor.inform(node.watchdog.run, "watchdog")
             supervisor.inform(node.recent.run, "samples")
@@ -150,16 +148,6 @@ async def serve(
             await node.retire()
     except (StorageError, BadBatch) as error:
         raise as_failure(error) from error
-
-
-class Parts(NamedTuple):
-    """The parts of a node whose counters other packages may read."""
-
-    engine: Engine
-    writer: JournalWriter
-    mesh: Mesh
-    clients: Clients
-    checkpointer: Checkpointer
 
 
 class Recovered(NamedTuple):
@@ -186,9 +174,7 @@ class Node:
     """The parts of a running node, and the order in which they start and stop.
 
     watchdog, recent: measure the event loop and the node's activity; the caller runs them. service: serves the clients.
-    status: answers STATUS. backups: answers BACKUP.
-    on_state_replaced, before_retiring: callbacks for other ports, whose clients have to reconnect at these moments.
-    on_serving: called when the ports are open.
+    api: the interface for all ports.
     """
 
     def __init__(self, config: NodeConfig, recovered: Recovered, runtime: Runtime) -> None:
@@ -198,9 +184,6 @@ class Node:
         self._config = config
         self._supervisor = supervisor
         self._credentials = credentials
-        self.on_state_replaced: list[Callable[[], None]] = []
-        self.on_serving: list[Callable[[], None]] = []
-        self.before_retiring: list[Callable[[], Awaitable[None]]] = []
         self._servers: list[asyncio.AbstractServer | TlsServer] = []
 
         handshake = Handshake(config, journal, machine, supervisor, joined)
@@ -218,13 +201,17 @@ class Node:
         self.watchdog = Watchdog(clock=clock)
         self.status = Status(config, engine, mesh, writer, self.watchdog)
         self.service = service = Service(config, engine, mesh, scheduler, self.status)
-        self.changes = MemberChanges(config, engine, mesh, journal, service.proposals, service.reads, supervisor)
+        self.changes = MemberChanges(config, engine, mesh, journal, service.proposals, supervisor)
         views = Views(engine, mesh, self._health)
 
-        self.backups = Backups(machine, service.reads, checkpointer.copy, supervisor.spawn)
-        self._clients = self._serve_clients(journal)
         times = Times(service.proposals.times, service.gate.times, writer.times)
-        self.recent = Recent(config.directory, lambda: (machine.revision, self._clients.reads), times, clock)
+        self.recent = Recent(config.directory, lambda: (machine.revision, service.counts.reads), times, clock)
+        admin = Admin(service, self.changes, Backups(checkpointer.copy, supervisor.spawn))
+        metrics = Metrics(config, service, mesh, writer, checkpointer, self.recent, credentials)
+        self.api = NodeApi(config, service, handshake, admin, metrics)
+        self._clients = Clients(self.api)
+        service.on_rights.append(self._clients.on_rights)
+        service.on_leader.append(self._clients.on_leader)
         for part in (self._health, checkpointer, service, self.changes, views, self.recent):
             self.status.gauges.update(part.gauges())
         self.status.gauges.update(clients=self._clients.__len__, journal_bytes=journal.file_bytes)
@@ -233,49 +220,9 @@ class Node:
         self._ticker.every(redial.LOOK_S, redial.Redial(config, engine, mesh).look)
         self._ticker.every(member_changes.LOOK_S, self.changes.look)
         self._ticker.every(SIGN_OF_LIFE_S, self._clients.reassure)
+        self._ticker.every(BACKLOG_CHECK_S, self.api.backlog.check)
         self._ticker.every(VIEW_S, views.send)
         engine.connect(writer, service, CatchUp(engine, mesh, journal, supervisor).load, self._transfer.on_behind)
-
-    def _serve_clients(self, journal: Journal) -> Clients:
-        """Create the registry of client connections."""
-        config, service = self._config, self.service
-        if config.audit_writes:
-            service.requests.audit_writes()
-        clients = Clients(
-            service.requests,
-            service.watches,
-            (journal.identity.cluster, config.node),
-            self._leader,
-            config.requests_in_flight_max,
-            config.connections_max,
-            lambda: self.engine.machine.rights,
-        )
-        service.on_rights.append(clients.on_rights)
-        service.on_leader.append(clients.on_leader)
-        service.requests.add(self.backups.handlers, service.reads.may_copy)
-        service.requests.add(self.changes.handlers)
-        return clients
-
-    @property
-    def directory(self) -> Path:
-        """The data directory."""
-        return self._config.directory
-
-    @property
-    def parts(self) -> Parts:
-        """The parts that hold this node's counters."""
-        return Parts(self.engine, self.writer, self.mesh, self._clients, self.checkpointer)
-
-    @property
-    def certificate_ends(self) -> Mapping[str, float]:
-        """The expiry times of the certificates, see `Credentials.ends`. Empty without TLS."""
-        return {} if self._credentials is None else self._credentials.ends
-
-    @property
-    def endpoints(self) -> dict[int, str]:
-        """The client endpoint of every member, or "" for a member that has not sent a hello."""
-        known = self.mesh.handshake.client_endpoints
-        return {member.node: known.get(member.node, "") for member in self.mesh.handshake.roster.members}
 
     async def start(self, client_socket: socket.socket, peer_socket: socket.socket) -> None:
         """Start the journal writer, the listeners, the links to peers and the timers."""
@@ -300,7 +247,7 @@ class Node:
         if self._config.scrub_s:
             self._supervisor.spawn(self._scrubber.run(), "scrubber")
         log.info("serving", extra={"clients": self._config.listen_client, "peers": self._config.listen_peer})
-        for tell in self.on_serving:
+        for tell in self.api.on_serving:
             tell()
 
     async def _listen(self, make: Callable[[], FrameStream], sock: socket.socket, address: str, whom: str) -> None:
@@ -318,7 +265,7 @@ class Node:
         """Finish or fail the requests in flight, and hand leadership over without a gap."""
         log.info("shutting down")
         self._stop_listening()
-        for drain in self.before_retiring:
+        for drain in self.api.before_retiring:
             await drain()
         try:
             async with asyncio.timeout(HAND_OVER_TIMEOUT_S):
@@ -342,7 +289,7 @@ class Node:
     async def close(self) -> None:
         """End every task. The writer first writes everything that it was given."""
         self._stop_listening()
-        await self._clients.logins.close()
+        await self.api.close()
         await self.writer.close()
         self._ticker.stop()
         await self._supervisor.cancel()
@@ -354,19 +301,12 @@ class Node:
     def _on_taken(self) -> None:
         """Disconnect clients after loading a peer's state, because their watches would miss the changes in between."""
         self._dismiss("this node was far behind, and has caught up")
-        self.service.watches.end_denied()  # the web page's watches stay, and users may have changed
+        self.service.watches.end_denied()  # the watches of etcd's locks stay, and users may have changed
 
     def _dismiss(self, reason: str) -> None:
         """Disconnect all clients, because the state is wrong or was replaced."""
-        self._clients.close(reason)
-        for tell in self.on_state_replaced:
-            tell()
-
-    def _leader(self) -> tuple[int, str, list[str]]:
-        """Return the leader or 0, its client endpoint, and the client endpoints of all members (P17)."""
-        leader = self.engine.replica.leader or 0
-        everywhere = [endpoint for endpoint in self.endpoints.values() if endpoint]
-        return leader, self.mesh.handshake.client_endpoints.get(leader, ""), everywhere[:ENDPOINTS_TOLD_MAX]
+        for notify in self.api.on_state_replaced:
+            notify(reason)
 
 
 def replica_arguments(config: NodeConfig, journal: Journal) -> tuple[Settings, Log, Ballot]:

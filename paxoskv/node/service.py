@@ -4,25 +4,18 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
 from paxoskv.kv.replies import Reply
-from paxoskv.kv.rights import Rights
-from paxoskv.net import protocol
-from paxoskv.net.checks import items, number
-from paxoskv.net.stream import Act
 from paxoskv.node.access import audit
-from paxoskv.node.answers import Waiter
-from paxoskv.node.client_port.requests import Requests
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.keys.browsing import Browsing
 from paxoskv.node.keys.commit_notices import CommitNotices
 from paxoskv.node.keys.forwards import Forwards
 from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.keys.read_gates import ReadGate, RevisionWaits
 from paxoskv.node.keys.reads import Reads
 from paxoskv.node.keys.revision_times import Timekeeper
+from paxoskv.node.keys.routing import Router
 from paxoskv.node.keys.watches import Watches
 from paxoskv.node.members.leader_transfer import Transfers
 from paxoskv.node.peers.mesh import Mesh
@@ -44,8 +37,10 @@ class Service:
     """The parts that serve clients. It implements `EngineEvents` by dispatching to them."""
 
     def __init__(self, config: NodeConfig, engine: Engine, mesh: Mesh, scheduler: Scheduler, status: Status) -> None:
-        limits, loop, clock = config.kv_limits, scheduler.loop, scheduler.clock
-        self._engine = engine
+        loop, clock = scheduler.loop, scheduler.clock
+        self.engine = engine
+        self.scheduler = scheduler
+        self.status = status
         self._leader: NodeId | None = None
         self._look_s = 0.0
         self.on_leader: list[Callable[[], None]] = []  # the known leader or the members have changed
@@ -61,17 +56,10 @@ class Service:
         self._trail = audit.RightsAudit(engine.machine, self.freshness.age_ms)
         self.transfers = Transfers(engine, mesh, clock)
         self.watches = Watches(config, engine.machine, self.freshness, scheduler)
-        self.reads = reads = Reads(engine, self.gate, self.waits, scheduler.scans, self.freshness, limits)
+        self.reads = Reads(engine, self.gate, self.waits, scheduler.scans)
         self.timekeeper = Timekeeper(engine, self.freshness)
-        self.requests = Requests(engine, self.proposals, self.forwards, reads, self.watches, limits, status.report)
-        self.requests.add_reads(Browsing(engine, reads, self.timekeeper, limits).handlers)
-        self.requests.add({protocol.TRANSFER: self.transfers.understand, protocol.UPGRADE: self.understand_upgrade})
-        mesh.on_writes(self.requests.write_forwarded, self.requests.write_all_forwarded)
-
-    @property
-    def rights(self) -> Rights:
-        """The current users and roles."""
-        return self._engine.machine.rights
+        self.router = Router(engine, self.proposals, self.forwards, config.kv_limits)
+        mesh.on_writes(self.router.write_forwarded, self.router.write_all_forwarded)
 
     @property
     def bytes_in_flight(self) -> int:
@@ -81,30 +69,21 @@ class Service:
     def gauges(self) -> dict[str, Callable[[], Any]]:
         """Return the status fields of these parts."""
         return {
-            "leader_for_s": lambda: round(self._engine.clock() - self.counts.leader_since_s, 3),
+            "leader_for_s": lambda: round(self.engine.clock() - self.counts.leader_since_s, 3),
             "watches": lambda: len(self.watches),
             "watches_behind": lambda: self.watches.behind,
             "bytes_in_flight": lambda: self.bytes_in_flight,
             **self.upgrade.gauges(),
         }
 
-    def understand_upgrade(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act:
-        """Return the action for an UPGRADE request. Raises: ProtocolError."""
-        finish = partial(self._finish_upgrade, bool(number(items(request, 3)[2])))
-        return partial(self.reads.read, protocol.LINEARIZABLE, 0, finish, waiter)
-
-    def _finish_upgrade(self, is_rehearsal: bool, waiter: Waiter) -> None:
-        if self.upgrade.finish(is_rehearsal, waiter):
-            self.proposals.advance()
-
     # Events from the engine
 
     def on_role(self) -> None:
         """The role or the known leader changed; called before anything newly chosen is applied."""
-        replica = self._engine.replica
+        replica = self.engine.replica
         self.proposals.on_role()
         self.transfers.on_role()
-        self.forwards.fail_others(None if self._engine.leads else replica.leader)
+        self.forwards.fail_others(None if self.engine.leads else replica.leader)
         log.info(
             "role changed",
             extra={"role": replica.role.value, "leader": replica.leader, "ballot": str(replica.ballot)},
@@ -127,11 +106,11 @@ class Service:
         """A slot was applied."""
         self.freshness.on_applied()
         self.proposals.on_applied(slot, replies)
-        if self._engine.machine.rights.trail:  # before a watch receives what its user may no longer read
+        if self.engine.machine.rights.trail:  # before a watch receives what its user may no longer read
             self._trail.on_applied()
-            self.watches.end_denied()
-            for listener in self.on_rights:
+            for listener in self.on_rights:  # first, because a client that is disconnected logs in and resumes
                 listener()
+            self.watches.end_denied()
         self.waits.on_applied()
         self.watches.on_applied()
         self._notices.on_applied()
@@ -144,7 +123,7 @@ class Service:
         """Some milliseconds have passed."""
         self.transfers.on_timer()
         self.proposals.on_timer()
-        now = self._engine.clock()
+        now = self.engine.clock()
         if now < self._look_s:
             return
         self._look_s = now + LOOK_S

@@ -1,12 +1,12 @@
 """The node's HTTP port: health checks, metrics and the web page.
 
-The page is read-only until a user logs in. It queries the node like any client, with the same results, permissions and
-cost. An error in this package fails one request, and never stops the node.
+The page is read-only until a user logs in. It uses `paxoskv.node.api` like any client, with the same results and
+permissions. An error in this package fails one request, and never stops the node.
 
 Where to start reading: `server` (the port) and `site` (the routes).
 
-- Access to the node: `allowed_hosts`, `visitor`, `node_view` (this node and the other members), `joining` (the port
-  before the node has joined).
+- Access to the node: `allowed_hosts`, `node_view` (this node and the other members), `joining` (the port before the
+  node has joined).
 - Monitoring: `health`, `metrics`.
 - The page: `page` (its API), `files` (HTML and scripts), `overview` (the cluster summary).
 - Its reads: `read_requests` (parsing), `reading` (permissions), `slices` (scheduling), `folders`, `history`, `holders`.

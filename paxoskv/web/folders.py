@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Any
 
 from paxoskv.net.protocol import prefix_end
-from paxoskv.node.keys.browsing import children, counts
+from paxoskv.node.browsing import children, counts
 from paxoskv.web.entries import PREVIEW_BYTES, entry, identity, to_id
 from paxoskv.web.reading import State, Work
 from paxoskv.web.slices import Steps

@@ -6,10 +6,8 @@ import asyncio
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from paxoskv.net import protocol
-from paxoskv.node.client_port.local_connection import Failed, LocalConnection
-from paxoskv.node.server import Node
-from paxoskv.node.service import Service
+from paxoskv.node.answers import Refusal
+from paxoskv.node.api import NodeApi
 
 READ_TIMEOUT_S = 0.8
 """Shorter than the default probe timeout of Kubernetes, one second, so that the probe receives the reason."""
@@ -34,11 +32,12 @@ def report(probe: str, checks: Iterable[Check], is_verbose: bool) -> tuple[bool,
     return passed, "\n".join([*lines, f"{probe} check {'passed' if passed else 'failed'}", ""])
 
 
-async def readiness(node: Node | None) -> list[Check]:
+async def readiness(node: NodeApi | None) -> list[Check]:
     """Check whether this node can serve clients. node: None while it loads its state."""
     if node is None:
         return [Check("started", False, "the node is loading its state from disk")]
-    status = node.status.report()
+    read = await _linearizable_read(node)
+    status = node.report()  # after the read, which brings the members up to date
     leader = status["leader"]
     found = (
         f"node {leader} leads" if leader else "no leader is known: there is no quorum, or an election is in progress"
@@ -46,15 +45,14 @@ async def readiness(node: Node | None) -> list[Check]:
     return [
         Check("started", True),
         Check("leader", leader != 0, found),
-        await _linearizable_read(node.service),
-        *_rejoined(node),  # after the read, which brings the members up to date
+        read,
+        *_rejoined(status["predecessor"]),
         Check("failure_tolerance", True, tolerated(status["failure_tolerance"], status["failure_tolerance_max"])),
     ]
 
 
-def _rejoined(node: Node) -> list[Check]:
+def _rejoined(lost: int | None) -> list[Check]:
     """Fail while the node replaces a lost directory. Whoever waits for it may take the next node down."""
-    lost = node.status.gauges["predecessor"]()
     return [] if lost is None else [Check("rejoined", False, f"this node has not taken the place of node {lost} yet")]
 
 
@@ -64,14 +62,14 @@ def tolerated(now: int, at_best: int) -> str:
     return may_fail if now == at_best else f"{may_fail}; {at_best} if all were healthy and connected"
 
 
-async def _linearizable_read(service: Service) -> Check:
+async def _linearizable_read(node: NodeApi) -> Check:
     """Run a linearizable read that needs no permission."""
     name = "linearizable_read"
     try:
         async with asyncio.timeout(READ_TIMEOUT_S):
-            await LocalConnection(service).ask(protocol.SYNC, protocol.LINEARIZABLE)
+            await node.probe()
     except TimeoutError:
         return Check(name, False, f"no quorum has confirmed it within {READ_TIMEOUT_S:g} s")
-    except Failed as error:
-        return Check(name, False, str(error))
+    except Refusal as refusal:
+        return Check(name, False, refusal.message)
     return Check(name, True)

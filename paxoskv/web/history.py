@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Any
 
 from paxoskv.kv.records import LEASE, VALUE, Record, lend
-from paxoskv.node.keys.browsing import Change, changes_of
+from paxoskv.node.browsing import Change, changes_of
 from paxoskv.web.edits import may_change
 from paxoskv.web.entries import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
 from paxoskv.web.reading import State, Work
@@ -28,7 +28,7 @@ def key(wanted: bytes, revision: int) -> Work:
         if not revision:
             record = state.machine.store.lend(wanted)
             described = entry(state, wanted, record, VALUE_BYTES_SHOWN) | {
-                "may_change": may_change(state.visitor, wanted)
+                "may_change": may_change(state.node, state.caller, wanted)
             }
             return described | {"mark": None} if record and record[LEASE] else described
         return version(state, wanted, (yield from _record_at(state, wanted, revision)), VALUE_BYTES_SHOWN)

@@ -22,6 +22,7 @@ from aiohttp import web
 
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.rights import Rights
+from paxoskv.node.answers import Caller
 from paxoskv.packing import pack
 from paxoskv.untrusted import unpack
 
@@ -47,6 +48,10 @@ class Login(NamedTuple):
     lease: int
     slot: int
     nonce: bytes
+
+    def caller(self, address: str) -> Caller:
+        """Return the sender of a request that has this cookie."""
+        return Caller(address, self.user, self.epoch)
 
 
 class Logins:
@@ -99,7 +104,7 @@ class Logins:
         if self._now_s() >= login.end_s:
             return False
         is_behind = machine.applied_slot < login.slot
-        if login.user not in rights.users or login.epoch != rights.epoch_of(login.user):
+        if login.caller("").user_in(rights) is None:
             if is_behind:  # the password may be newer than this node's state
                 raise web.HTTPServiceUnavailable(text="this node is behind, and does not know this login yet\n")
             return False

@@ -7,9 +7,7 @@ from ssl import SSLContext
 from typing import Any
 
 from paxoskv.client.admin.survey import ASK_TIMEOUT_S_MAX, Survey, answered, ask_one, silent
-from paxoskv.node.config import NodeConfig
-from paxoskv.node.keys.revision_times import Times
-from paxoskv.node.server import Node
+from paxoskv.node.api import NodeApi
 from paxoskv.web.logins import Logins
 from paxoskv.web.slices import Slices
 
@@ -20,18 +18,11 @@ class NodeView:
     logins: the page's logins. slices: schedules the page's reads.
     """
 
-    def __init__(self, node: Node, config: NodeConfig, dialling: SSLContext | None) -> None:
+    def __init__(self, node: NodeApi, dialling: SSLContext | None) -> None:
         self.node = node
-        self.number = config.node
-        self.directory = config.directory
-        self.members = Members(node, config.node, dialling)
-        self.logins = Logins(node.parts.engine.machine, node.status.cluster)
+        self.members = Members(node, dialling)
+        self.logins = Logins(node.state, node.cluster)
         self.slices = Slices()
-
-    @property
-    def times(self) -> Times:
-        """The wall-clock times of revisions."""
-        return self.node.service.timekeeper.times
 
 
 FRESH_S = 0.5
@@ -44,9 +35,8 @@ class Members:
     dialling: the TLS context for these connections, or None for plain text.
     """
 
-    def __init__(self, node: Node, number: int, dialling: SSLContext | None) -> None:
+    def __init__(self, node: NodeApi, dialling: SSLContext | None) -> None:
         self._node = node
-        self._number = number
         self._dialling = dialling
         self._asking: asyncio.Task[Survey] | None = None
         self._fresh_until_s = 0.0
@@ -66,13 +56,13 @@ class Members:
             await asyncio.gather(self._asking, return_exceptions=True)
 
     async def _ask(self) -> Survey:
-        endpoints = self._node.endpoints
-        rows = await asyncio.gather(*(self._row(node, endpoints[node]) for node in sorted(endpoints)))
+        nodes, endpoints = sorted(member.node for member in self._node.members), self._node.endpoints
+        rows = await asyncio.gather(*(self._row(node, endpoints.get(node, "")) for node in nodes))
         return Survey(tuple(rows))
 
     async def _row(self, node: int, endpoint: str) -> dict[str, Any]:
-        if node == self._number:
-            return answered(endpoint, self._node.status.report())
+        if node == self._node.config.node:
+            return answered(endpoint, self._node.report())
         if not endpoint:
             return {**silent(None, "no contact since this node started"), "node": node}
         return {**await ask_one(endpoint, ASK_TIMEOUT_S_MAX, self._dialling), "node": node}

@@ -56,6 +56,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from importlib import resources
 from itertools import islice
@@ -65,14 +66,13 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from paxoskv.kv import commands
+from paxoskv.kv.commands import GRANT, REVOKE
 from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.rights import WRITE, Rights
 from paxoskv.net import protocol
 from paxoskv.net.protocol import prefix_end
-from paxoskv.node.access.logins import SECRET_CHARS_MAX
-from paxoskv.node.client_port.local_connection import Failed
-from paxoskv.node.status.recent import STEP_S
+from paxoskv.node.answers import Caller, Refusal, result_of
+from paxoskv.node.api import SECRET_CHARS_MAX, Login as Accepted
 from paxoskv.web import edits, history
 from paxoskv.web.entries import from_id, identity
 from paxoskv.web.history import NoValue
@@ -82,7 +82,6 @@ from paxoskv.web.overview import overview
 from paxoskv.web.read_requests import READS, BadParameter
 from paxoskv.web.reading import ReadRequest, read
 from paxoskv.web.text import name as key_name
-from paxoskv.web.visitor import Visitor
 
 INDEX = "index.html"
 TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
@@ -130,18 +129,17 @@ class Page:
     async def _overview(self, request: web.Request) -> web.Response:
         view = self._view()
         survey = await view.members.survey()
-        recent = {"step_s": STEP_S, "series": view.node.recent.series()}
-        rights = view.node.service.rights
+        rights = view.node.state.rights
         users = {"has_users": bool(rights.users), "is_enforced": rights.is_enforced}
-        return _json({**overview(survey, view.number), "recent": recent, **users})
+        return _json({**overview(survey, view.node.config.node), "recent": view.node.metrics.recent.charts(), **users})
 
     async def _read(self, name: str, request: web.Request) -> web.Response:
         """Serve a read of keys, leases or locks."""
-        visitor = self._visitor(request)
+        caller = self._caller(request)
         try:
             asked = READS[name](request.query)
             async with asyncio.timeout(READ_S):
-                found = await read(self._view(), visitor, asked, request.query.get("seen"))
+                found = await read(self._view(), caller, asked, request.query.get("seen"))
         except (BadParameter, FutureRevision) as error:
             raise web.HTTPBadRequest(text=f"{error}\n") from None
         except Compacted as error:
@@ -150,8 +148,8 @@ class Page:
             raise web.HTTPNotFound(text=f"{error}\n") from None
         except TimeoutError:
             raise web.HTTPServiceUnavailable(text="this node is overloaded: try again\n") from None
-        except Failed as failed:
-            return _failure(failed)
+        except Refusal as refusal:
+            return _failure(refusal)
         return _file(request, found["value"]) if name == "value" else _json(found)
 
     # Logins
@@ -165,18 +163,15 @@ class Page:
         user, password = sent.get("user"), sent.get("password")
         if not isinstance(user, str) or not isinstance(password, str) or len(password) > SECRET_CHARS_MAX:
             raise web.HTTPBadRequest(text="a login needs a user and a password\n")
-        connection = self._visitor_of(None, request).connect()
         try:
-            await connection.log_in(view.node.parts.clients.logins, user, password)
-        except Failed as failed:
-            return _failure(failed)
-        visitor, lease, slot = self._visitor_of(connection.user, request), 0, 0
-        try:
-            grant = partial(commands.grant, seq=1, acked=0, ttl_ms=LEASE_MS)
-            _, _, slot, lease, _ = await edits.once(visitor, grant, LOGIN_WRITE_S)
-        except Failed:
-            lease = 0  # allow the login anyway, so that operators can diagnose the outage
-        cookie = view.logins.begin(user, visitor.epoch, lease, slot)
+            accepted: Accepted = await result_of(partial(view.node.logins.log_in, _address(request), user, password))
+        except Refusal as refusal:
+            return _failure(refusal)
+        lease = slot = 0
+        with suppress(Refusal):  # allow the login anyway, so that operators can diagnose the outage
+            granted = await edits.write(view.node, accepted.caller, (GRANT, LEASE_MS), LOGIN_WRITE_S)
+            (lease, *_), slot = granted.values, granted.slot
+        cookie = view.logins.begin(user, accepted.caller.epoch or 0, lease, slot)
         login = view.logins.check(cookie)
         if login is None:
             raise web.HTTPForbidden(text="the password was changed meanwhile: log in again\n")
@@ -190,10 +185,9 @@ class Page:
         answer = self._login_answer(None, request)
         if login is not None and login.lease:
             try:
-                revoke = partial(commands.revoke, seq=1, acked=0, lease=login.lease)
-                await edits.once(self._visitor_of(login.user, request), revoke)
-            except Failed as failed:
-                answer = _failure(failed, "this browser is logged out, but a copy of its cookie is still valid")
+                await edits.write(self._view().node, login.caller(_address(request)), (REVOKE, login.lease))
+            except Refusal as refusal:
+                answer = _failure(refusal, "this browser is logged out, but a copy of its cookie is still valid")
         elif login is not None:
             logins.forget(login)
         answer.del_cookie(logins.cookie, path="")
@@ -202,7 +196,7 @@ class Page:
     def _login_answer(self, login: Login | None, request: web.Request, cookie: str | None = None) -> web.Response:
         """Return the response that describes the login, and set or delete the cookie to match."""
         view = self._view()
-        answer = _json(_login_document(view.node.service.rights, login))
+        answer = _json(_login_document(view.node.state.rights, login))
         if cookie is not None:
             is_secure = request.headers.get("Origin", "").startswith("https:")  # a proxy may end TLS before this node
             answer.set_cookie(
@@ -212,7 +206,7 @@ class Page:
             answer.del_cookie(view.logins.cookie, path="")
         return answer
 
-    def _visitor(self, request: web.Request) -> Visitor:
+    def _caller(self, request: web.Request) -> Caller:
         """Return the sender of a request. Raises: HTTPServiceUnavailable; HTTPUnauthorized if the login has ended."""
         logins = self._view().logins
         login = logins.read(request)
@@ -220,18 +214,13 @@ class Page:
             ended = web.HTTPUnauthorized(text="the login has ended: log in again\n")
             ended.del_cookie(logins.cookie, path="")
             raise ended
-        return self._visitor_of(None if login is None else login.user, request)
-
-    def _visitor_of(self, user: str | None, request: web.Request) -> Visitor:
-        service = self._view().node.service
-        host, port, *_ = request.get_extra_info("peername") or ("unknown", 0)
-        return Visitor(service, user, service.rights.epoch_of(user), f"{host}:{port}")
+        return Caller(_address(request)) if login is None else login.caller(_address(request))
 
     # Changes
 
     async def _change(self, request: web.Request) -> web.Response:
         """Set, restore or delete a key. This needs a login."""
-        visitor, sent = await self._edit(request)
+        caller, sent = await self._edit(request)
         id, modified, value, revision = (sent.get(name) for name in ("id", "modified", "value", "restore"))
         is_sound = (modified is None or type(modified) is int) and isinstance(value, str | None) and "modified" in sent
         if not isinstance(id, str) or not is_sound or ("value" in sent) is (type(revision) is int):
@@ -243,8 +232,8 @@ class Page:
             data = None if value is None else value.encode()
             if revision is not None:
                 asked = ReadRequest(key, key + b"\0", history.value(key, revision))
-                data = (await read(self._view(), visitor, asked))["value"]
-            return _json({"revision": await edits.change(visitor, key, data, modified)})
+                data = (await read(self._view(), caller, asked))["value"]
+            return _json({"revision": await edits.change(self._view().node, caller, key, data, modified)})
         except edits.Changed as changed:
             raise web.HTTPConflict(text=f"{changed}\n") from None
         except Compacted as error:
@@ -253,30 +242,35 @@ class Page:
             raise web.HTTPNotFound(text=f"{error}\n") from None
         except (ValueError, OverflowError) as error:
             raise web.HTTPBadRequest(text=f"invalid key or value: {error}\n") from None
-        except Failed as failed:
-            return _failure(failed)
+        except Refusal as refusal:
+            return _failure(refusal)
 
     async def _delete_folder(self, request: web.Request) -> web.Response:
         """Delete all keys with a prefix. This needs a login."""
-        visitor, sent = await self._edit(request)
+        caller, sent = await self._edit(request)
         id, modified = sent.get("id"), sent.get("modified", "")
         if not (id and isinstance(id, str)) or not (modified is None or type(modified) is int):
             raise web.HTTPBadRequest(text="deleting a folder needs its id, and the revision that was seen\n")
         try:
-            return _json({"revision": await edits.delete_folder(visitor, from_id(id), modified)})
+            return _json({"revision": await edits.delete_folder(self._view().node, caller, from_id(id), modified)})
         except edits.Changed as changed:
             raise web.HTTPConflict(text=f"{changed}\n") from None
         except (ValueError, OverflowError) as error:
             raise web.HTTPBadRequest(text=f"invalid folder: {error}\n") from None
-        except Failed as failed:
-            return _failure(failed)
+        except Refusal as refusal:
+            return _failure(refusal)
 
-    async def _edit(self, request: web.Request) -> tuple[Visitor, dict[str, Any]]:
+    async def _edit(self, request: web.Request) -> tuple[Caller, dict[str, Any]]:
         """Return the sender of a change, and what was sent. Raises: HTTPUnauthorized without a login."""
-        visitor, sent = self._visitor(request), await _sent(request)
-        if visitor.user is None:
+        caller, sent = self._caller(request), await _sent(request)
+        if caller.user is None:
             raise web.HTTPUnauthorized(text="log in first: the page is read-only without a login\n")
-        return visitor, sent
+        return caller, sent
+
+
+def _address(request: web.Request) -> str:
+    host, port, *_ = request.get_extra_info("peername") or ("unknown", 0)
+    return f"{host}:{port}"
 
 
 async def _sent(request: web.Request) -> dict[str, Any]:
@@ -297,9 +291,9 @@ def _json(found: dict[str, Any]) -> web.Response:
     return web.Response(body=_encode(found), content_type="application/json", charset="utf-8")
 
 
-def _failure(failed: Failed, first: str = "") -> web.Response:
+def _failure(refusal: Refusal, first: str = "") -> web.Response:
     """Return the response for a request that the node has refused or failed."""
-    return web.Response(status=STATUSES.get(failed.status, 503), text=f"{first}{': ' if first else ''}{failed}\n")
+    return web.Response(status=STATUSES.get(refusal.status, 503), text=f"{first}{': ' if first else ''}{refusal}\n")
 
 
 def _file(request: web.Request, value: bytes) -> web.Response:

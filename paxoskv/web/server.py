@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Protocol
 from paxoskv.etcd.api import Api
 from paxoskv.grpc.server import ServerConnection
 from paxoskv.net.handshakes import TlsServer
+from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig, is_loopback
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.runtime.exits import USAGE, NodeFailure
 from paxoskv.node.runtime.host import SPARE, has_files_left
-from paxoskv.node.runtime.ports import bind, cannot_listen
-from paxoskv.node.server import BACKLOG, Node
+from paxoskv.node.runtime.ports import BACKLOG, bind, cannot_listen
 from paxoskv.node.settings import parse_address
 from paxoskv.web.allowed_hosts import AllowedHosts
 from paxoskv.web.switch import Switch
@@ -46,7 +46,7 @@ ETCD_IS_OFF = "paxoskv: etcd's API is switched off on this node: set etcd_api to
 
 
 @asynccontextmanager
-async def http_port(config: NodeConfig, credentials: Credentials | None) -> AsyncIterator[Callable[[Node], None]]:
+async def http_port(config: NodeConfig, credentials: Credentials | None) -> AsyncIterator[Callable[[NodeApi], None]]:
     """Serve HTTP until the block ends. Yield a function to call with the node once it serves clients.
 
     credentials: the TLS certificates, or None for plain text.
@@ -59,14 +59,13 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
         return
 
     url = f"{'http' if credentials is None else 'https'}://{address}/"
-    started: asyncio.Future[tuple[Node, Api]] = asyncio.get_running_loop().create_future()
+    started: asyncio.Future[tuple[NodeApi, Api]] = asyncio.get_running_loop().create_future()
     api: Api | None = None
 
-    def open_site(node: Node) -> None:
+    def open_site(node: NodeApi) -> None:
         nonlocal api
         api = Api(node, "" if config.etcd_url else ETCD_IS_OFF)
-        node.parts.mesh.handshake.etcd_url = config.etcd_url
-        node.status.gauges["http"] = lambda: url
+        node.announce_http(url)
         stack.push_async_callback(api.close)
         started.set_result((node, api))
 
@@ -84,14 +83,14 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
         return ServerConnection(api.grpc)
 
     def on_http1(transport: asyncio.Transport) -> None:
-        started.add_done_callback(lambda _: started.result()[0].parts.clients.backlog.add(transport))
+        started.add_done_callback(lambda _: started.result()[0].backlog.add(transport))
 
     async def start_http1() -> Http1:
         for module in ("paxoskv.web.http1", "paxoskv.web.site"):
             await asyncio.to_thread(import_module, module)  # on the loop, that could cost the leadership (P42)
         from paxoskv.web import http1, site
 
-        pages = site.Site(config, None if credentials is None else credentials.asking)
+        pages = site.Site(None if credentials is None else credentials.asking)
         started.add_done_callback(lambda _: pages.open(*started.result()))
         return await http1.Http1.start(pages, _allowed_hosts(config, address), wants_certificate)
 

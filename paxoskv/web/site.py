@@ -11,9 +11,7 @@ from aiohttp import web
 from paxoskv.etcd import errors
 from paxoskv.etcd.api import Api
 from paxoskv.etcd.maintenance import CLUSTER_VERSION, VERSION
-from paxoskv.node.config import NodeConfig
-from paxoskv.node.server import Node
-from paxoskv.node.status.footprint import footprint
+from paxoskv.node.api import NodeApi
 from paxoskv.web import grpc_over_http1, health, metrics, websocket
 from paxoskv.web.gateway import Gateway, failure, json_response
 from paxoskv.web.node_view import NodeView
@@ -23,16 +21,15 @@ from paxoskv.web.page import Page
 class Site:
     """Serves the routes. view: None until the node has started; only probes and the page's files work then."""
 
-    def __init__(self, config: NodeConfig, dialling: SSLContext | None) -> None:
-        self._config = config
+    def __init__(self, dialling: SSLContext | None) -> None:
         self._dialling = dialling
         self.view: NodeView | None = None
         self.gateway: Gateway | None = None
 
-    def open(self, node: Node, api: Api) -> None:
+    def open(self, node: NodeApi, api: Api) -> None:
         """Answer for `node` from now on."""
         self.gateway = Gateway(api)
-        self.view = NodeView(node, self._config, self._dialling)
+        self.view = NodeView(node, self._dialling)
 
     async def close(self) -> None:
         """Stop querying the other members."""
@@ -89,8 +86,7 @@ class Site:
         return await grpc_over_http1.answer(self.gateway, request)
 
     async def _metrics(self, request: web.Request) -> web.Response:
-        view = self._view()
-        measured = metrics.measure(view.node, await asyncio.to_thread(footprint, view.directory))
+        measured = await self._view().node.metrics.measure()
         text, content_type = await asyncio.to_thread(metrics.expose, measured, request.headers.get("Accept", ""))
         return web.Response(body=text, headers={"Content-Type": content_type})
 

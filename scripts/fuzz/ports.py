@@ -50,7 +50,7 @@ def _play_node_2(nodes: Nodes, noise: Noise, frames_max: int, tally: Tally) -> N
     node = noise.rng.choice(nodes.started)
     assert node.server is not None
     assert node.replica is not None
-    seq = max(samples.SEQ, node.server.parts.mesh.handshake.memory.seen(samples.PEER))
+    seq = max(samples.SEQ, node.server.mesh.handshake.memory.seen(samples.PEER))
     connection, hellos = Connection(nodes, node, PEER_PORT), samples.hellos(node.node, seq, node.config.cluster_id)
     valid: Iterable[Sequence[Tree]] = itertools.repeat(hellos)
     if noise.rng.random() < 0.9:

@@ -42,7 +42,7 @@ async def test_a_stream_that_requires_a_leader_waits_through_an_election(backend
     etcd.channel.metadata[b"hasleader"] = b"true"
     with etcd.watch(b"k") as stream:
         with monkeypatch.context() as election:
-            election.setattr(backend, "engine", type("Engine", (), {"replica": type("Replica", (), {"leader": None})}))
+            election.setattr(backend.node, "leadership", type("Leadership", (), {"leader": None}))
             await eventually(lambda: stalled.waiting, 30)
         stalled.over.set()
         assert (await stream.receive()).created
@@ -60,7 +60,7 @@ async def test_only_watches_end_when_the_state_is_replaced(backend, etcd, stalle
         compaction = asyncio.create_task(etcd(methods.COMPACT, 2))
         await eventually(lambda: stalled.waiting > before, 30)
         for tell in backend.node.on_state_replaced:
-            tell()
+            tell("a test")
         assert (await error_of(stream.receive())).startswith("UNAVAILABLE")
     await eventually(lambda: stalled.waiting == before + 2, 30, "a waiter that reads its queue again")
     stalled.over.set()

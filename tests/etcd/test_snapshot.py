@@ -5,7 +5,7 @@ import pytest
 from paxoskv.backup.reader import open_backup
 from paxoskv.etcd import client, messages as m, methods, snapshot
 from paxoskv.grpc.protobuf import decode
-from paxoskv.node.client_port.backups import BACKUPS_MAX
+from paxoskv.node.state.backups import BACKUPS_MAX
 from tests.etcd.conftest import error_of
 from tests.support import eventually
 

@@ -20,7 +20,11 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
 from paxoskv.net import protocol
 from paxoskv.net.stream import Act
-from paxoskv.node.answers import Waiter
+from paxoskv.node.admin import Admin
+from paxoskv.node.answers import Caller, Refusal, Waiter
+from paxoskv.node.api import NodeApi
+from paxoskv.node.client_port.clients import ClientStream
+from paxoskv.node.client_port.requests import Requests
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.messages import PeerMessage
 from paxoskv.node.peers.roster import Roster
@@ -84,6 +88,7 @@ class FakeHandshake:
     def __init__(self, members: Collection[int]) -> None:
         self.cluster = "c1"
         self.supported: set[str] = set()
+        self.client_endpoints: dict[int, str] = {}
         self.roster = Roster({node: f"host{node}:1" for node in members})
         self.announcements = SimpleNamespace(is_uniform=False)
 
@@ -306,13 +311,17 @@ class Answers:
     pushed: what it was told without having asked, decoded, in order.
     """
 
+    caller, reads_columns = Caller("127.0.0.1:9"), False
+    on_events, on_progress = ClientStream.on_events, ClientStream.on_progress
+    on_watch_ended = ClientStream.on_watch_ended
+
     def __init__(self) -> None:
         self.got: dict[int, tuple[Any, ...]] = {}
         self.pushed: list[tuple[Any, ...]] = []
         self.is_writable = True
         self.held: list[Callable[[], object]] = []
 
-    def push(self, payload: bytes) -> None:
+    def send(self, payload: bytes) -> None:
         self.pushed.append(protocol.decode(payload))
 
     def make_room(self) -> None:
@@ -336,6 +345,11 @@ class Answers:
         """A request that waits for its answer here."""
         return Waiter(self, number)
 
+    def done(self, number: int) -> Callable[[Any], None]:
+        """The `done` of a request whose outcome is kept here."""
+        waiter = self.waiter(number)
+        return lambda got: waiter.refuse(got) if isinstance(got, Refusal) else self.answer(number, protocol.OK, got)
+
     @property
     def statuses(self) -> dict[int, int]:
         """The status of every answered request."""
@@ -345,11 +359,17 @@ class Answers:
 def serve(
     lab: Lab, limits: KvLimits, forward: Callable[[int, int, bytes], bool], loop: Loop | None = None, **settings: Any
 ) -> Service:
-    """Return what serves the clients of a lab's first node. loop: the lab's own if None."""
+    """Return what serves the clients of a lab's first node. loop: the lab's own if None.
+
+    It also has `api`, without changes of members, backups and metrics, and the `requests` of the client port.
+    """
     lab.mesh.forward = forward
     scheduler = lab.scheduler if loop is None else Scheduler(loop, lab.clock)
-    status = SimpleNamespace(report=lambda: {"node": 1})
-    service = Service(configured(kv_limits=limits, **settings), lab.engine, lab.mesh, scheduler, status)
+    status = SimpleNamespace(cluster="c1", report=lambda: {"node": 1})
+    config = configured(kv_limits=limits, key_bytes_max=limits.key_bytes_max, **settings)
+    service = Service(config, lab.engine, lab.mesh, scheduler, status)
+    service.api = NodeApi(config, service, lab.mesh.handshake, Admin(service, None, None), None)
+    service.requests = Requests(service.api)
     lab.seat.listeners.append(service)
     return service
 

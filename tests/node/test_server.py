@@ -231,7 +231,7 @@ async def test_a_refusal_does_not_quarantine_a_disk_that_was_mounted_after_the_s
         if is_exchanged:
             config.directory.rename(tmp_path / "hidden")
             config.directory.mkdir()
-        node.parts.mesh.handshake.on_forgotten(2, REMOVED_REMEDY)
+        node._handshake.on_forgotten(2, REMOVED_REMEDY)
 
     door = nullcontext(lambda node: node.on_serving.append(lambda: refuse(node)))
     with pytest.raises(Quarantined):

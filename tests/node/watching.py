@@ -37,7 +37,7 @@ class Audience(Answers):
         self.frames_left: int | None = None
         self._parts: dict[int, list[Told]] = {}
 
-    def push(self, payload: bytes) -> None:
+    def send(self, payload: bytes) -> None:
         number, kind, *rest = protocol.decode(payload)
         self.frames += 1
         if self.frames_left is not None:
@@ -116,7 +116,7 @@ class Theatre:
     def submit(self, command: bytes) -> None:
         """Have a command applied, by and by."""
         number, before = next(self._numbers), self.machine.revision
-        do(self.service.requests.understand((protocol.WRITE, number, command), self.desk))
+        do(self.service.requests.parse((protocol.WRITE, number, command), self.desk))
         while number not in self.desk.got:
             self.lab.deliver()
             for seat in self.lab.seats.values():
@@ -145,7 +145,7 @@ class Theatre:
     def ask(self, audience: Answers, kind: int, *fields: Any) -> int:
         """Have a connection ask something; return the number of the request."""
         number = next(self._numbers)
-        do(self.service.requests.understand((kind, number, *fields), audience))
+        do(self.service.requests.parse((kind, number, *fields), audience))
         return number
 
     def watch(

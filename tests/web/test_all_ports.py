@@ -16,7 +16,7 @@ from hypothesis import given, strategies as st
 
 import paxoskv
 from paxoskv import backlog
-from paxoskv.etcd import client, deadlines, messages as m, methods, writes
+from paxoskv.etcd import client, deadlines, messages as m, methods
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.client import connect
 from paxoskv.grpc.protobuf import encode
@@ -24,6 +24,7 @@ from paxoskv.grpc.protojson import to_json
 from paxoskv.grpc.status import RpcError
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
+from paxoskv.node.keys import retries
 from paxoskv.node.settings import parse_address
 from paxoskv.web import server
 from scripts.fuzz.grpc import framed, request_headers
@@ -253,7 +254,7 @@ async def test_requests_of_etcd_that_are_refused_early_are_counted(config, http,
 @pytest.mark.parametrize(("kind", "node_timeout_s"), [(ClientPort, 0), (Grpc, 0), (Json, 0), (Grpc, 60), (Json, 60)])
 async def test_requests_that_fail_without_a_quorum_are_counted(tmp_path, ports, monkeypatch, kind, node_timeout_s):
     """With the long timeout, the client gives up before the node does."""
-    monkeypatch.setattr(writes, "TIMEOUT_S", node_timeout_s)
+    monkeypatch.setattr(retries, "TIMEOUT_S", node_timeout_s)
     config, port = config_in(tmp_path, ports, members=3), kind()
     async with running(config, is_ready=False) as visitor, AsyncExitStack() as stack:
         await port.connect(stack, getattr(config, port.setting))

@@ -114,9 +114,9 @@ def test_without_a_leader_a_login_counts_on_one_node(town: Town) -> None:
 def test_a_cookie_is_worth_nothing_elsewhere_and_cannot_be_made(town: Town) -> None:
     here = town.logins(town.first.machine)
     cookie = here.begin("ana", town.epoch, 0, 0)
-    clients = ClientLogins(lambda: town.first.machine.rights, lambda: town.now_s)
-    assert clients.user_of(TOKEN_PREFIX + cookie) is None
-    assert here.check(clients._token("ana").removeprefix(TOKEN_PREFIX)) is None
+    clients = ClientLogins(town.first.machine, None, lambda: town.now_s)
+    assert clients.of_token("", TOKEN_PREFIX + cookie).user is None
+    assert here.check(clients._signed("ana", town.epoch, 1 << 40).removeprefix(TOKEN_PREFIX)) is None
     forged = [cookie[:at] + ("B" if cookie[at] == "A" else "A") + cookie[at + 1 :] for at in range(len(cookie) - 2)]
     for wrong in (*forged, "", "x", "é", cookie[:-4], "A" * 200):
         assert here.check(wrong) is None, wrong

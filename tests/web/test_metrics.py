@@ -13,7 +13,8 @@ from prometheus_client.parser import text_string_to_metric_families
 import paxoskv
 from paxoskv.histogram import Histogram
 from paxoskv.net import protocol
-from paxoskv.web.metrics import METRICS, PREFIX
+from paxoskv.node.metrics import METRICS
+from paxoskv.web.metrics import PREFIX
 from tests.cluster.wire import plain_client
 from tests.manual import read
 from tests.support import PortLease

@@ -12,10 +12,10 @@ import pytest
 
 import paxoskv
 from paxoskv.client.admin import users
-from paxoskv.kv import rights
-from paxoskv.net import passwords, protocol
-from paxoskv.node.client_port.local_connection import Failed, LocalConnection
-from paxoskv.web import slices
+from paxoskv.kv import operations, rights
+from paxoskv.net import passwords
+from paxoskv.node.answers import Refusal
+from paxoskv.web import edits, slices
 from paxoskv.web.entries import to_id
 from paxoskv.web.logins import LOGIN_S
 from paxoskv.web.page import BODY_BYTES_MAX
@@ -195,25 +195,19 @@ async def test_keys_are_hidden_as_soon_as_users_count(
         assert await visitor.is_ready()
 
 
-async def test_a_new_password_logs_out_the_connection_of_a_request(town, monkeypatch) -> None:
-    """P56: a long request asks the node several times on one connection."""
+async def test_a_new_password_logs_out_the_caller_of_a_request(town, monkeypatch) -> None:
+    """P56: a long request asks the node several times."""
     visitor, root, _ = town
     await logged_in(visitor)
-    connections = []
-
-    def connect(*arguments):
-        connections.append(LocalConnection(*arguments))
-        return connections[-1]
-
-    monkeypatch.setattr("paxoskv.web.visitor.LocalConnection", connect)
+    write, senders = edits.write, []
+    monkeypatch.setattr(edits, "write", lambda *arguments: senders.append(arguments[:2]) or write(*arguments))
     edit = {"id": to_id(b"jobs/1"), "value": "done", "modified": None}
     async with visitor.session.post("/page/key", json=edit) as response:
         assert response.status == 200
-    read = (protocol.GET, protocol.LINEARIZABLE, b"jobs/1")
-    await connections[0].ask(*read)
+    await write(*senders[0], operations.put(b"jobs/1", b"again"))
     await users.govern(root, (rights.SET_USER, "ana", passwords.make_verifier("another"), b""))
-    with pytest.raises(Failed):
-        await connections[0].ask(*read)
+    with pytest.raises(Refusal, match="not logged in"):
+        await write(*senders[0], operations.put(b"jobs/1", b"once more"))
 
 
 async def test_a_folder_is_deleted_only_by_who_may_write_all_of_it(town: tuple[Visitor, paxoskv.Client, str]) -> None:

@@ -11,7 +11,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import Any, TypeVar
 
 from paxoskv.kv.commands import (
     CLOSE_SESSION,
@@ -48,13 +48,14 @@ from paxoskv.kv.rights import (
 )
 from paxoskv.kv.schema import Command
 from paxoskv.net import protocol
-from paxoskv.node.answers import Sink, Waiter
-from paxoskv.node.replication import membership
+from paxoskv.node.answers import Callback, Done, Refusal, Waiter
 from paxoskv.node.runtime.logs import Untruncated, cut
 from paxoskv.untrusted import shown
 
 log = logging.getLogger("paxoskv.node.audit")  # the manual names it
 log.setLevel(logging.INFO)
+
+T = TypeVar("T")
 
 _WORDS = {
     SET_USER: "set user",
@@ -69,16 +70,6 @@ _WORDS = {
     ADD_USER: "add user",
     ADD_ROLE: "add role",
 }
-
-_WISHES = {
-    membership.ADD: "add member",
-    membership.PROMOTE: "promote member",
-    membership.REMOVE: "remove member",
-    membership.MOVE: "move member",
-    membership.QUORUM: "set quorum",
-}
-_CHANGE_ITEMS = 5
-"""The number of items in a request to change members, not counting its kind and number."""
 
 _REPLIES = {APPLIED: "ok", COMPARE_FAILED: "compare_failed", DENIED: "denied", NO_SUCH_USER: "not_found"}
 """The names of reply codes. All other codes are logged as "refused"."""
@@ -141,46 +132,53 @@ def _harmless(action: Action) -> list[Any]:
     return arguments[: 1 if kind in WITH_VERIFIER else None]
 
 
-def asked(waiter: Waiter, action: str, on: Iterable[Any], is_write: bool = True) -> Waiter:
-    """Return a waiter that also logs the outcome. A forwarded request is logged by the node that forwarded it.
+def administering(user: str | None, address: str, action: str, on: Iterable[object], done: Done[T]) -> Done[T]:
+    """Return a function that logs the outcome of an administrator's request, and passes it on."""
+    log_outcome = _logger(user, address, action, on)
 
-    is_write: the answer ends with the reply of the state machine.
-    """
-    address = getattr(waiter.sink, "peername", None)
-    if address is None:
-        return waiter
-    told = {"user": waiter.user, "remote": address, "action": action}
-    return Waiter(_AuditedSink(waiter.sink, told, _portions(map(_text, on)), is_write), waiter.number)
+    def answer(outcome: T | Refusal) -> None:
+        log_outcome(protocol.STATUSES.get(outcome.status, "refused") if isinstance(outcome, Refusal) else "ok")
+        done(outcome)
 
-
-def administering(waiter: Waiter, request: tuple[Any, ...]) -> Waiter:
-    """Audit a request that needs an administrator, unless it neither changes nor copies anything."""
-    kind, _, *more = request
-    if kind == protocol.TRANSFER:
-        return asked(waiter, "transfer", more, is_write=False)
-    if kind == protocol.BACKUP:
-        return asked(waiter, "backup", (), is_write=False)
-    if kind == protocol.UPGRADE and more == [0]:  # not a dry run
-        return asked(waiter, "finish upgrade", (), is_write=False)
-    if kind != protocol.CHANGE or len(more) != _CHANGE_ITEMS or more[-1]:  # a dry run
-        return waiter
-    wish, *whom = more[:-1]
-    action = _WISHES.get(wish, "change members") if type(wish) is int else "change members"
-    return asked(waiter, action, filter(None, whom), is_write=False)
+    return answer
 
 
-def governing(waiter: Waiter, action: Action) -> Waiter:
-    """Audit a change of users or roles."""
-    return asked(waiter, _WORDS[action[0]], _harmless(action))
+def governing(user: str | None, address: str, waiter: Waiter, action: Action) -> Waiter:
+    """Return a waiter that also logs the outcome of a change of users or roles."""
+    return _logging(waiter, _logger(user, address, _WORDS[action[0]], _harmless(action)))
 
 
-def writing(waiter: Waiter, command: bytes) -> Waiter:
-    """Audit a client's write, even a malformed one."""
+def writing(user: str | None, address: str, waiter: Waiter, command: bytes) -> Waiter:
+    """Return a waiter that also logs the outcome of a client's write, even a malformed one."""
     try:
         fields = decode_command(command)
     except BadCommand:
-        return asked(waiter, "write", ())
-    return waiter if fields.op in _UNTOLD else asked(waiter, fields.name, _written(fields))
+        return _logging(waiter, _logger(user, address, "write", ()))
+    return waiter if fields.op in _UNTOLD else _logging(waiter, _logger(user, address, fields.name, _written(fields)))
+
+
+def _logging(waiter: Waiter, log_outcome: Callable[[str], None]) -> Waiter:
+    def answer(number: int, status: int, *fields: Any) -> None:
+        if status == protocol.OK:
+            _, (code, *_), *_ = fields
+            log_outcome(_REPLIES.get(code, "refused"))
+        else:
+            log_outcome(protocol.STATUSES.get(status, "refused"))
+        waiter.sink.answer(number, status, *fields)
+
+    return Waiter(Callback(answer), waiter.number)
+
+
+def _logger(user: str | None, address: str, action: str, on: Iterable[object]) -> Callable[[str], None]:
+    """Return the function that logs a request with its outcome."""
+    portions = _portions(map(_text, on))
+
+    def log_outcome(outcome: str) -> None:
+        for part, portion in enumerate(portions, 1):
+            fields = {"user": user, "remote": address, "action": action, "on": portion, "outcome": outcome}
+            log.info("audit", extra=fields | ({"part": f"{part}/{len(portions)}"} if len(portions) > 1 else {}))
+
+    return log_outcome
 
 
 def _written(command: Command) -> Iterator[Any]:
@@ -210,37 +208,3 @@ def _portions(texts: Iterable[str]) -> list[Untruncated]:
         portions[-1].append(text)
         size += len(text)
     return portions
-
-
-class _AuditedSink:
-    """Passes an answer on to the client, and logs its outcome. on: see `_portions`."""
-
-    def __init__(self, sink: Sink, told: dict[str, Any], on: list[Untruncated], is_write: bool) -> None:
-        self._sink = sink
-        self._told = told
-        self._on = on
-        self._is_write = is_write
-        self.user: str | None = told["user"]
-
-    @property
-    def is_writable(self) -> bool:
-        return self._sink.is_writable
-
-    def hold(self, work: Callable[[], object]) -> None:
-        self._sink.hold(work)
-
-    def answer(self, number: int, *fields: Any) -> None:
-        """Answer, and log the outcome."""
-        outcome = self._outcome(*fields)
-        for part, on in enumerate(self._on, 1):
-            of_many = {"part": f"{part}/{len(self._on)}"} if len(self._on) > 1 else {}
-            log.info("audit", extra=self._told | {"on": on, "outcome": outcome} | of_many)
-        self._sink.answer(number, *fields)
-
-    def flush(self) -> None:
-        self._sink.flush()
-
-    def _outcome(self, status: int, *rest: Any) -> str:
-        if status == protocol.OK and self._is_write:
-            return _REPLIES.get(rest[-1][0], "refused")
-        return protocol.STATUSES.get(status, "refused")

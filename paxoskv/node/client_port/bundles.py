@@ -1,60 +1,98 @@
 """Serving the requests of a bundle together, when they are all of one common kind.
 
 The client gets the answers that it would get one by one. Whatever is unusual is left to the code for single requests.
+Answers are plain tuples, because they encode faster than named ones.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import repeat
 from typing import Any, Protocol
 
 from msgspec import Struct
 
-from paxoskv.kv.machine import Machine
 from paxoskv.kv.records import unpack
 from paxoskv.net import protocol
-from paxoskv.net.stream import BUNDLED_BYTES
-from paxoskv.node.answers import Sink, Waiter
-from paxoskv.node.keys.reads import Reads
+from paxoskv.net.shapes import Messages
+from paxoskv.net.stream import BUNDLED_BYTES, Act
+from paxoskv.node.answers import Callback, Caller, Waiter
+from paxoskv.node.api import NodeApi
+from paxoskv.node.client_port.reads import Connection, ReadRequests
 
 
-class BundleSink(Sink, Protocol):
+class BundleConnection(Connection, Protocol):
     """A client connection that takes bundles."""
 
-    user: str | None
-
-    def answer_all(self, kind: int, answers: list[tuple[Any, ...]]) -> None:
+    def answer_all(self, kind: int, answers: Sequence[Sequence[object]]) -> None:
         """Send up to BUNDLE_MAX short answers, all of them OK, to requests of one kind."""
 
     def waiter(self, kind: int, number: int) -> Waiter:
         """Return the waiter for a request of a bundle that has to be answered separately."""
 
 
-class _Bundle(Struct, eq=False):
-    """A sink that stands between the requests of a bundle and their connection."""
+class Bundles:
+    """Returns the action for a bundle of one shape, or None if each of its requests has to be handled separately."""
 
-    connection: BundleSink
+    def __init__(self, api: NodeApi, reads: ReadRequests) -> None:
+        self._api = api
+        self._reads = reads
 
-    @property
-    def is_writable(self) -> bool:
-        return self.connection.is_writable
+    def parse_writes(self, writes: Messages, connection: BundleConnection) -> Act | None:
+        """Propose plain puts together."""
+        _, numbers, commands = zip(*writes, strict=True)
+        waiters = map(Waiter, repeat(Puts(connection, numbers[-1], [])), numbers)
+        return self._api.prepare_puts(connection.caller, commands, waiters)
 
-    def hold(self, work: Callable[[], object]) -> None:
-        self.connection.hold(work)
+    def parse_gets(self, gets: Messages, connection: BundleConnection) -> Act | None:
+        """Let linearizable gets wait for their confirmation as one read."""
+        _, numbers, modes, keys = zip(*gets, strict=True)
+        if modes.count(protocol.LINEARIZABLE) < len(gets):
+            return None
+        if not all(keys) or max(map(len, keys)) > self._api.config.key_bytes_max:
+            return None
+        serve = partial(self._serve_gets, connection, connection.caller, numbers, keys)
+        waiter = Waiter(Callback(partial(_fail_gets, connection, numbers), connection))
+        return partial(self._api.read, protocol.LINEARIZABLE, 0, serve, waiter)
 
-    def flush(self) -> None:
-        self.connection.flush()
+    def _serve_gets(
+        self, connection: BundleConnection, caller: Caller, numbers: Sequence[int], keys: Sequence[bytes], _: Waiter
+    ) -> None:
+        state = self._api.state
+        found = list(map(state.store.packed, keys))
+        if state.rights.is_enforced or sum(map(len, filter(None, found))) > BUNDLED_BYTES * len(found):
+            for number, key in zip(numbers, keys, strict=True):  # each is checked, and built when there is room (H5)
+                serve = partial(self._reads.serve_get, key, protocol.LINEARIZABLE, caller)
+                connection.waiter(protocol.GET, number).serve(serve)
+            return
+        ok, named_ballot, revision, slot = self._reads.header()
+        ballot = tuple(named_ballot)
+        answers = [
+            (number, ok, ballot, revision, slot, packed and unpack(packed))
+            for number, packed in zip(numbers, found, strict=True)
+        ]
+        connection.answer_all(protocol.GET, answers)
 
 
-class Puts(_Bundle):
-    """Collects the replies to puts, so that they are encoded in one call. last: the number of the last request.
+def _fail_gets(connection: BundleConnection, numbers: Sequence[int], _: int, *refusal: Any) -> None:
+    for number in numbers:
+        connection.waiter(protocol.GET, number).fail(*refusal)
+
+
+class Puts(Struct, eq=False):
+    """The sink that collects the replies to puts, so that they are encoded in one call.
 
     The puts may end up in different slots. `Proposals` flushes a sink after each slot, so no reply waits for the next.
     """
 
-    last: int
-    answers: list[tuple[Any, ...]]
+    connection: BundleConnection
+    last: int  # the number of the last request
+    answers: list[Sequence[object]]
+    is_writable: bool = True  # replies to puts are short
+
+    def hold(self, work: Callable[[], object]) -> None:
+        work()
 
     def answer(self, *answer: Any) -> None:
         """Take the number of a request, a status, and the other fields."""
@@ -73,41 +111,3 @@ class Puts(_Bundle):
     def _pass_on(self) -> None:
         answers, self.answers = self.answers, []
         self.connection.answer_all(protocol.WRITE, answers)
-
-
-class Gets(_Bundle):
-    """Linearizable gets that wait for their confirmation as one read. It is the sink of that read."""
-
-    reads: Reads
-    machine: Machine
-    user: str | None
-    numbers: Sequence[int]
-    keys: Sequence[bytes]
-
-    def submit(self) -> None:
-        """Answer the gets as soon as the state is known to be fresh."""
-        self.reads.read(protocol.LINEARIZABLE, 0, self._serve, Waiter(self, 0))
-
-    def _serve(self, _: Waiter) -> None:
-        found = list(map(self.machine.store.packed, self.keys))
-        if self.machine.rights.is_enforced or sum(map(len, filter(None, found))) > BUNDLED_BYTES * len(found):
-            self._serve_each()
-            return
-        ok, ballot, revision, slot = self.reads.header()
-        ballot = tuple(ballot)  # encodes faster than a named tuple
-        answers = [
-            (number, ok, ballot, revision, slot, packed and unpack(packed))
-            for number, packed in zip(self.numbers, found, strict=True)
-        ]
-        self.connection.answer_all(protocol.GET, answers)
-
-    def _serve_each(self) -> None:
-        """Check the rights for each key, and make each answer only when the client has room for it (H5)."""
-        for number, key in zip(self.numbers, self.keys, strict=True):
-            serve = partial(self.reads.serve_get, key, protocol.LINEARIZABLE, self.user)
-            self.connection.waiter(protocol.GET, number).serve(serve)
-
-    def answer(self, number: int, *fields: Any) -> None:
-        """Fail every get, because their shared read has failed."""
-        for each in self.numbers:
-            self.connection.waiter(protocol.GET, each).fail(*fields)

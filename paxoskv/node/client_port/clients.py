@@ -3,28 +3,26 @@
 from __future__ import annotations
 
 import logging
-from collections import Counter, deque
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from paxoskv.backlog import Backlog
 from paxoskv.grpc.http2 import PREFACE
 from paxoskv.grpc.server import Server, ServerConnection
 from paxoskv.grpc.status import Code, RpcError
-from paxoskv.kv.rights import Rights, is_name
 from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, NOT_HTTP, frame
-from paxoskv.net.node_names import client_name
 from paxoskv.net.peering import PEER_MAGIC
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Messages
-from paxoskv.net.stream import HELLO_TIMEOUT_S, Act, FrameStream, Traffic, act_on_all
-from paxoskv.node.access.logins import Logins
-from paxoskv.node.answers import Waiter
+from paxoskv.net.stream import HELLO_TIMEOUT_S, Act, FrameStream, act_on_all
+from paxoskv.node.answers import Caller, Refusal, Waiter
+from paxoskv.node.api import Events, NodeApi
+from paxoskv.node.client_port.bundles import Bundles
+from paxoskv.node.client_port.reads import Request
 from paxoskv.node.client_port.requests import Requests
-from paxoskv.node.keys.watches import Watches
 from paxoskv.packing import pack
 from paxoskv.untrusted import shown
 
@@ -36,6 +34,8 @@ WRITE_BYTES_MAX = 16 << 20
 PAUSE_BYTES = 1 << 20
 """While more bytes of answers wait for a client, its reads are held back and its connection is not read (H5)."""
 
+ENDPOINTS_TOLD_MAX = 12
+"""This many endpoints of any length fit into the first frame that a client accepts."""
 
 SIGN_OF_LIFE_S = 0.25
 """A waiting client gets a message at least this often. It would treat a silent node as dead, and send the same
@@ -55,7 +55,8 @@ class ClientStream(FrameStream):
 
     def __init__(self, clients: Clients) -> None:
         super().__init__(WRITE_BYTES_MAX)
-        self.traffic = clients.traffic
+        self._counts = clients.api.counts
+        self.traffic = self._counts.traffic
         self._clients = clients
         self._kinds: dict[int, int] = {}
         self._welcomed = False
@@ -63,15 +64,14 @@ class ClientStream(FrameStream):
         self._has_answered = False
         self._is_paused = False
         self._held: deque[Callable[[], object]] = deque()
-        self.user: str | None = None
-        self.epoch = 0
+        self.caller = Caller("")
         self.reads_columns = False
 
     def on_payload(self, payload: bytes) -> Act | None:
         if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
-            return self._on_same_shape(gets, self._clients.requests.understand_gets)
+            return self._on_same_shape(gets, self._clients.bundles.parse_gets)
         if self._bundled_bytes and (writes := shapes.WRITES.read(payload)):
-            return self._on_same_shape(writes, self._clients.requests.understand_writes)
+            return self._on_same_shape(writes, self._clients.bundles.parse_writes)
         fields = protocol.decode(payload, protocol.REQUEST_ITEMS_MAX)
         if not self._welcomed:
             self._on_hello(fields)
@@ -89,16 +89,16 @@ class ClientStream(FrameStream):
         """Answer one request of this connection. answer: its number, a status, and the other fields."""
         kind = self._kinds.pop(answer[0], protocol.WRITE) if self._kinds else protocol.WRITE
         if answer[1] == protocol.OK:
-            self._clients.served[kind] += 1
+            self._counts.served[kind] += 1
         else:
-            self._clients.count(kind, answer[1])
+            self._counts.count(kind, answer[1])
         self._in_flight -= 1
         self._has_answered = True
         self.send(pack(answer))
 
-    def answer_all(self, kind: int, answers: list[tuple[Any, ...]]) -> None:
+    def answer_all(self, kind: int, answers: Sequence[Sequence[object]]) -> None:
         """Send up to BUNDLE_MAX short answers, all of them OK, to requests of one kind."""
-        self._clients.served[kind] += len(answers)
+        self._counts.served[kind] += len(answers)
         self._in_flight -= len(answers)
         self._has_answered = True
         self.send_frame(frame(pack(answers)))
@@ -108,15 +108,24 @@ class ClientStream(FrameStream):
         self._kinds[number] = kind
         return Waiter(self, number)
 
-    def push(self, payload: bytes) -> None:
-        """Send a payload that answers no request."""
-        self.send(payload)
+    def on_events(self, events: Events, watches: list[int]) -> None:
+        """Send events to some watches of this connection."""
+        self.send(protocol.complete(0, events.encoded(_encode_events), 3, watches))
+
+    def on_progress(self, revision: int, age_ms: int | None) -> None:
+        """Send the revision up to which the watches of this connection have received everything."""
+        self.send(protocol.encode(0, protocol.PROGRESS, revision, age_ms))
+
+    def on_watch_ended(self, watch: int, refusal: Refusal) -> None:
+        """Send the reason for which the node has ended a watch."""
+        detail = () if refusal.detail is None else (refusal.detail,)
+        self.send(protocol.encode(watch, refusal.status, refusal.message, refusal.retry_after_ms, *detail))
 
     def hold(self, work: Callable[[], object]) -> None:
         """Postpone an answer until the client has read more of the earlier ones."""
         self._held.append(work)
 
-    def tell(self, news: bytes) -> None:
+    def notify(self, news: bytes) -> None:
         """Send a notification, if the handshake is complete."""
         if self._welcomed:
             self.send(news)
@@ -124,17 +133,12 @@ class ClientStream(FrameStream):
     def reassure(self, news: bytes) -> None:
         """Send a sign of life if the client is waiting and has had no answer since the last call."""
         if self._in_flight and not self._has_answered:
-            self.tell(news)
+            self.notify(news)
         self._has_answered = False
-
-    def become(self, user: str | None) -> None:
-        """Set the connection's user. Later requests are checked against that user's permissions."""
-        self.user = user
-        self.epoch = self._clients.rights().epoch_of(user)
 
     def dismiss(self, reason: str) -> None:
         """Send GOODBYE and close. The client may reconnect."""
-        self.tell(protocol.encode(0, protocol.GOODBYE, reason))
+        self.notify(protocol.encode(0, protocol.GOODBYE, reason))
         self.close(reason)
 
     def on_closed(self, reason: str) -> None:
@@ -144,9 +148,8 @@ class ClientStream(FrameStream):
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
         transport.set_write_buffer_limits(high=PAUSE_BYTES)
-        name = client_name(transport.get_extra_info("peercert") or {})
-        self.become(name if name is not None and is_name(name) else None)
-        self._clients.backlog.add(transport, partial(self.abort, "too many answers wait to be read"))
+        self.caller = self._clients.api.logins.of_certificate(self.peername, transport.get_extra_info("peercert"))
+        self._clients.api.backlog.add(transport, partial(self.abort, "too many answers wait to be read"))
         self._clients.admit(self)
 
     def pause_writing(self) -> None:
@@ -154,7 +157,7 @@ class ClientStream(FrameStream):
         self._is_paused = True
         if self._transport and self.is_open:
             self._transport.pause_reading()
-            self._clients.backlog.count(self._transport)
+            self._clients.api.backlog.count(self._transport)
 
     def resume_writing(self) -> None:
         """Called by the transport when most of its buffer has been sent."""
@@ -191,7 +194,7 @@ class ClientStream(FrameStream):
         grpc.data_received(data)
         self._loop.call_later(HELLO_TIMEOUT_S, transport.abort)
 
-    def _on_hello(self, fields: tuple[Any, ...]) -> None:
+    def _on_hello(self, fields: Request) -> None:
         if fields[0] == PEER_MAGIC:
             raise ProtocolError("this is the port for clients; peers have another one: check the --cluster list")
         if fields[0] != protocol.MAGIC or len(fields) < 2:
@@ -207,14 +210,12 @@ class ClientStream(FrameStream):
         if protocol.BUNDLES in features:
             self.start_bundling()
 
-    def _on_same_shape(
-        self, requests: Messages, understand: Callable[[Messages, ClientStream], Act | None]
-    ) -> Act | None:
+    def _on_same_shape(self, requests: Messages, parse: Callable[[Messages, ClientStream], Act | None]) -> Act | None:
         """Return what to do about requests of one shape."""
         if len(requests) == 1:
             return self._on_request(requests[0])
         in_flight = self._in_flight + len(requests)
-        if in_flight <= self._clients.requests_max and (act := understand(requests, self)):
+        if in_flight <= self._clients.requests_max and (act := parse(requests, self)):
             self._in_flight = in_flight
             return act
         return self._on_each(requests)
@@ -238,65 +239,28 @@ class ClientStream(FrameStream):
             reason = f"more than {self._clients.requests_max} requests on one connection"
             Waiter(self, fields[1]).fail(protocol.OVERLOADED, reason)
             return None
-        if kind == protocol.LOGIN:
-            return self._clients.logins.understand(fields, self)
-        return self._clients.requests.understand(fields, self)
+        return self._clients.requests.parse(fields, self)
+
+
+def _encode_events(events: Events) -> bytes:
+    return protocol.encode_part(protocol.EVENTS, events.last, events.changes)
 
 
 class Clients:
-    """All client connections of the node.
+    """All client connections of the node. misdirected: refuses the calls of gRPC clients on this port."""
 
-    identity: (cluster, node). leader: returns the fields of a welcome that describe the leader and the members.
-    served: the number of requests answered with OK, by kind. Most are, so counting them must be cheap (P42).
-    refused: the number of all others; see `answered`. traffic: of all connections.
-    rights: returns the current users and roles. misdirected: refuses the calls of gRPC clients on this port.
-    backlog: the answers that wait to be read, on all ports.
-    """
-
-    def __init__(
-        self,
-        requests: Requests,
-        watches: Watches,
-        identity: tuple[str, int],
-        leader: Callable[[], tuple[Any, ...]],
-        requests_max: int,
-        connections_max: int,
-        rights: Callable[[], Rights] = Rights,
-    ) -> None:
-        self.served = dict.fromkeys((0, *protocol.KINDS), 0)
-        self.refused: Counter[tuple[int, int]] = Counter()
-        self.traffic = Traffic()
-        self.backlog = Backlog()
-        self.misdirected = Server(lambda call, *_: call.fail(RpcError(Code.UNIMPLEMENTED, NOT_HTTP)), (), self.backlog)
-        self.requests = requests
-        self._watches = watches
-        self.requests_max = requests_max
-        self._identity = identity
-        self._leader = leader
-        self._connections_max = connections_max
+    def __init__(self, api: NodeApi) -> None:
+        self.api = api
+        self.requests = Requests(api)
+        self.bundles = Bundles(api, self.requests.reads)
+        self.requests_max = api.config.requests_in_flight_max
+        self.misdirected = Server(lambda call, *_: call.fail(RpcError(Code.UNIMPLEMENTED, NOT_HTTP)), (), api.backlog)
+        self._connections_max = api.config.connections_max
         self._streams: dict[ClientStream, None] = {}
-        self.rights = rights
-        self.logins = Logins(rights, requests.when_fresh)
+        api.on_state_replaced.append(self.close)
 
     def __len__(self) -> int:
         return len(self._streams)
-
-    def count(self, kind: int, status: int) -> None:
-        """Count an answered request, of any port. Only puts and gets that succeed raise `served` directly."""
-        if status == protocol.OK:
-            self.served[kind] += 1
-        else:
-            self.refused[kind, status] += 1
-
-    @property
-    def answered(self) -> Counter[tuple[int, int]]:
-        """How many requests were answered, by kind and status of `paxoskv.net.protocol`; kind 0 is unknown."""
-        return self.refused + Counter({(kind, protocol.OK): count for kind, count in self.served.items()})
-
-    @property
-    def reads(self) -> int:
-        """How many reads of keys were answered."""
-        return self.served[protocol.GET] + self.served[protocol.RANGE]
 
     def admit(self, stream: ClientStream) -> None:
         """Register a new connection, or refuse it if there are too many (H7)."""
@@ -307,19 +271,19 @@ class Clients:
     def forget(self, stream: ClientStream) -> None:
         """A connection is gone."""
         self._streams.pop(stream, None)
-        self._watches.forget(stream)
+        self.api.forget_watches(stream)
 
     def welcome(self, *more: Any) -> bytes:
         """Return the answer to a hello. more: the fields after the endpoints."""
-        return protocol.encode(protocol.MAGIC, protocol.PROTOCOL, *self._identity, *self._leader(), *more)
+        identity = self.api.cluster, self.api.config.node
+        return protocol.encode(protocol.MAGIC, protocol.PROTOCOL, *identity, *self._leader(), *more)
 
     def on_leader(self) -> None:
         """Notify all clients of the current leader."""
         self._notify_all(protocol.encode(0, protocol.LEADER, *self._leader()))
 
     def reassure(self) -> None:
-        """Tell waiting clients that this node is alive, and check the backlog. To be called every SIGN_OF_LIFE_S."""
-        self.backlog.check()
+        """Tell waiting clients that this node is alive. To be called every SIGN_OF_LIFE_S."""
         if self._streams:
             news = protocol.encode(0, protocol.LEADER, *self._leader())
             for stream in list(self._streams):
@@ -327,10 +291,9 @@ class Clients:
 
     def on_rights(self) -> None:
         """After a change of users or roles, disconnect the clients whose login is no longer valid."""
-        rights = self.rights()
         for stream in list(self._streams):
-            if stream.epoch != rights.epoch_of(stream.user):
-                stream.dismiss(f"the user {stream.user} was deleted or has a new password")
+            if self.api.user_of(stream.caller) != stream.caller.user:
+                stream.dismiss(f"the user {stream.caller.user} was deleted or has a new password")
 
     def close(self, reason: str) -> None:
         """Send GOODBYE to all clients and close their connections."""
@@ -339,6 +302,12 @@ class Clients:
         for stream in list(self._streams):
             stream.close(reason)
 
+    def _leader(self) -> tuple[int, str, list[str]]:
+        """Return the leader or 0, its client endpoint, and the client endpoints of all members (P17)."""
+        leader, known = self.api.leadership.leader or 0, self.api.endpoints
+        everywhere = [endpoint for member in self.api.members if (endpoint := known.get(member.node))]
+        return leader, known.get(leader, ""), everywhere[:ENDPOINTS_TOLD_MAX]
+
     def _notify_all(self, payload: bytes) -> None:
         for stream in list(self._streams):
-            stream.tell(payload)
+            stream.notify(payload)

@@ -1,9 +1,10 @@
 """Writes, reads and watches.
 
-Where to start reading: `proposals`.
+Where to start reading: `routing` and `proposals`.
 
-- Writes: `proposals` and `commit_delay` on the leader, `forwards` on a follower. With `commit_notices`, a follower
-  learns early what was chosen.
-- Reads: `reads`, `read_gates` (what a read waits for), `browsing` (folders, a key's history), `revision_times`.
+- Writes: `routing`, then `proposals` and `commit_delay` on the leader, `forwards` on a follower. With
+  `commit_notices`, a follower learns early what was chosen.
+- Reads: `reads`, `read_gates` (what a read waits for), `revision_times`.
+- `retries` repeats writes and reads for callers that never do so themselves.
 - Watches: `watches` (scheduling), `watch_groups` (positions in the history), `watch_index` (lookup by key).
 """

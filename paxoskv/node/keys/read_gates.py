@@ -8,7 +8,7 @@ from heapq import heapify, heappop, heappush
 from typing import Any, NamedTuple
 
 from paxoskv.histogram import Histogram
-from paxoskv.node.answers import Waiter
+from paxoskv.node.answers import Callback, Waiter
 from paxoskv.node.replication.engine import Engine
 from paxoskv.scheduler import SLICE_S, Budget, Loop
 
@@ -23,24 +23,6 @@ Scan = Callable[[Waiter], int]
 
 TURN_KEYS_MAX = 2_000
 """Looking at this many keys is taken to use up the time for scans in one turn of the loop."""
-
-
-class _Draft:
-    """An answer that has been computed but not sent."""
-
-    is_writable = True
-    fields: tuple[Any, ...]
-
-    def hold(self, work: Callable[[], object]) -> None:
-        """Run `work` at once, because a draft is always writable."""
-        work()
-
-    def answer(self, number: int, *fields: Any) -> None:
-        """Store the answer."""
-        self.fields = fields
-
-    def flush(self) -> None:
-        """Do nothing, because a draft is not sent."""
 
 
 class ReadGate:
@@ -84,10 +66,10 @@ class ReadGate:
 
     def _serve_leased(self, serve: Serve, waiter: Waiter) -> None:
         """Compute the answer, check the lease, then reply. The lease may have expired meanwhile, as during a pause."""
-        draft = _Draft()
-        serve(Waiter(draft, waiter.number))
+        draft: list[Any] = []
+        serve(Waiter(Callback(lambda *answer: draft.extend(answer)), waiter.number))
         if self._engine.has_lease():
-            waiter.sink.answer(waiter.number, *draft.fields)
+            waiter.sink.answer(*draft)
         else:
             self.submit(serve, waiter)
 

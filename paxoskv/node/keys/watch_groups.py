@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby
 from operator import itemgetter
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 from paxoskv.kv.history import Event, KeptEvent, told
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.records import LEASE, has_expired
 from paxoskv.net import protocol
-from paxoskv.node.answers import Sink
+from paxoskv.node.answers import Caller, Receiver, Refusal
 from paxoskv.node.keys.watch_index import WatchIndex
 
 Position = tuple[int, int]
@@ -24,6 +24,8 @@ Position = tuple[int, int]
 
 PlacedEvent = tuple[int, int, Event]
 """An event and its position: revision, index, event."""
+
+T = TypeVar("T")
 
 _REVISION = itemgetter(0)
 _EVENT_BYTES = 48
@@ -37,11 +39,38 @@ STRETCH_BYTES_MIN = 4 << 10
 """The smallest share of a connection, because each frame also has a fixed cost."""
 
 
-class Subscriber(Sink, Protocol):
-    """A connection that can receive unrequested messages."""
+class Events:
+    """The next events of some watches, by revision. All revisions up to `last` are complete with them."""
 
-    def push(self, payload: bytes) -> None:
-        """Send a payload that answers no request."""
+    __slots__ = ("_encodings", "changes", "has_previous", "last")
+
+    def __init__(self, last: int, changes: list[tuple[int, list[Event]]], has_previous: bool) -> None:
+        self.last = last
+        self.changes = changes
+        self.has_previous = has_previous  # the watches have asked for the previous records
+        self._encodings: dict[object, Any] = {}
+
+    def encoded(self, encode: Callable[[Events], T]) -> T:
+        """Return `encode(self)`, which is computed once for all subscribers of one protocol."""
+        if encode not in self._encodings:
+            self._encodings[encode] = encode(self)
+        encoding: T = self._encodings[encode]
+        return encoding
+
+
+class Subscriber(Receiver, Protocol):
+    """A connection or a call that has watches. While it has no room, its events wait in the history."""
+
+    caller: Caller
+
+    def on_events(self, events: Events, watches: list[int]) -> None:
+        """Take events for the watches with these numbers."""
+
+    def on_progress(self, revision: int, age_ms: int | None) -> None:
+        """All its watches have received everything up to a revision. age_ms: of the node's state."""
+
+    def on_watch_ended(self, watch: int, refusal: Refusal) -> None:
+        """The node has ended a watch, with COMPACTED or DENIED."""
 
 
 class Subscription:
@@ -160,36 +189,36 @@ class Group:
         fallen: list[Watch] = []
         if not noted and not finishes:
             return fallen
-        encoded: dict[Position, bytes | None] = {}
+        by_place: dict[Position, Events | None] = {}
         for subscription, watches in self.connections.items():
             for place, here in _by_place(watches, stretch.begin).items():
-                if place not in encoded:
-                    encoded[place] = self._encode_from(place, noted, stretch, finishes)
-                part = encoded[place]
-                if part is None:
+                if place not in by_place:
+                    by_place[place] = self._events_from(place, noted, stretch, finishes)
+                if (events := by_place[place]) is None:
                     continue
                 if subscription.sink.is_writable:
-                    subscription.sink.push(protocol.complete(0, part, 3, [watch.number for watch in here]))
+                    subscription.sink.on_events(events, [watch.number for watch in here])
                 else:
                     fallen += here
         return fallen
 
-    def _encode_from(self, place: Position, noted: list[PlacedEvent], stretch: Stretch, finishes: bool) -> bytes | None:
-        """Return the message for the watches at `place`, which is in or after the stretch, or None if there is none."""
+    def _events_from(
+        self, place: Position, noted: list[PlacedEvent], stretch: Stretch, finishes: bool
+    ) -> Events | None:
+        """Return the events for the watches at `place`, which is in or after the stretch, or None to send nothing."""
         if place >= stretch.end:
             return None
         own = [told for told in noted if told[:2] >= place]
         is_half_told = place[1] > 0
-        return self._encode(own, stretch.last) if own or finishes or is_half_told else None
+        return self._events(own, stretch.last) if own or finishes or is_half_told else None
 
-    def _encode(self, noted: list[PlacedEvent], last: int) -> bytes:
-        """Encode a message for watches, without their numbers."""
+    def _events(self, noted: list[PlacedEvent], last: int) -> Events:
         with_previous = self.options & protocol.PREVIOUS
         changes = [
             (revision, [event if with_previous else _without_previous(event) for _, _, event in events])
             for revision, events in groupby(noted, _REVISION)
         ]
-        return protocol.encode_part(protocol.EVENTS, last, changes)
+        return Events(last, changes, bool(with_previous))
 
 
 def _without_previous(event: Event) -> Event:

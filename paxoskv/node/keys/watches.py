@@ -16,7 +16,7 @@ from paxoskv.kv.rights import READ
 from paxoskv.kv.snapshot import EVENT_BYTES_MAX, EVENTS_MAX
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.node.answers import Waiter, denial
+from paxoskv.node.answers import Refusal
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.watch_groups import Cohort, Subscriber, Subscription, UnsyncedWatches, Watch
 from paxoskv.node.replication.freshness import Freshness
@@ -27,10 +27,6 @@ PROGRESS_REVISIONS_MIN = 64
 """The fewest revisions between two progress messages, however short the history is."""
 SYNC_PROGRESS_S = 0.25
 """A client that waits for a sync considers a node dead if it is silent for a second."""
-
-
-class TooManyWatches(Exception):
-    """There is no room for another watch."""
 
 
 class Watches:
@@ -66,14 +62,14 @@ class Watches:
     def begin(self, sink: Subscriber, number: int, start: bytes, end: bytes, from_revision: int, options: int) -> None:
         """Start a watch of start <= key < end at a revision. 0 means the revision after the current one.
 
-        Raises: Compacted, TooManyWatches; ProtocolError if the connection has a watch with this number.
+        Raises: Refusal; ProtocolError if the connection has a watch with this number.
         """
         subscription = self._subscriptions.get(sink) or Subscription(sink)
         self._check_room(subscription, number)
         present = self._machine.revision
         position = (from_revision or present + 1, 0)
         if position[0] <= self._machine.compacted_revision:
-            raise Compacted(position[0], self._machine.compacted_revision)
+            raise Refusal.of_revision(Compacted(position[0], self._machine.compacted_revision))
         self._subscriptions[sink] = subscription
         watch = subscription.watches[number] = Watch(subscription, number, start, end, options, position)
         self._count += 1
@@ -107,11 +103,11 @@ class Watches:
         """End the watches whose users may no longer read all their keys. Call this when users or roles have changed."""
         rights = self._machine.rights
         for subscription in list(self._subscriptions.values()):
-            user = Waiter(subscription.sink, 0).user
+            user = subscription.sink.caller.user_in(rights)
             for watch in list(subscription.watches.values()):
                 if not rights.allows(user, READ, watch.start, watch.end):
                     self._end(watch)
-                    subscription.sink.push(protocol.encode(watch.number, protocol.DENIED, denial(user), 0))
+                    subscription.sink.on_watch_ended(watch.number, Refusal.denied(user))
 
     def forget(self, sink: Subscriber) -> None:
         """End the watches of a connection that has closed."""
@@ -127,9 +123,11 @@ class Watches:
         if number in subscription.watches:
             raise ProtocolError(f"watch number {number} is already in use")
         if len(subscription.watches) >= self._own_watches_max:
-            raise TooManyWatches(f"a connection may have at most {self._own_watches_max} watches: close some")
+            text = f"a connection may have at most {self._own_watches_max} watches: close some"
+            raise Refusal(protocol.TOO_MANY_WATCHES, text)
         if self._count >= self._watches_max:
-            raise TooManyWatches(f"this node serves at most {self._watches_max} watches: try another one")
+            text = f"this node serves at most {self._watches_max} watches: try another one"
+            raise Refusal(protocol.TOO_MANY_WATCHES, text)
 
     def _end(self, watch: Watch) -> None:
         if watch.is_behind:
@@ -196,10 +194,10 @@ class Watches:
     def _end_overtaken(self, cohort: Cohort, compacted: Compacted) -> None:
         """End the watches of a cohort that would miss compacted events, and send them COMPACTED."""
         revision = compacted.compacted_revision
-        rest = protocol.encode_part(protocol.COMPACTED, f"the watch was too slow: {compacted}", 0, revision)
+        refusal = Refusal(protocol.COMPACTED, f"the watch was too slow: {compacted}", 0, revision)
         for watch in cohort.overtaken(revision):
             self._end(watch)
-            watch.sink.push(protocol.complete(watch.number, rest, 4))
+            watch.sink.on_watch_ended(watch.number, refusal)
         cohort.position = (revision + 1, 0)
 
     # Progress messages
@@ -232,10 +230,10 @@ class Watches:
         """Send a progress message to the connections that are level."""
         self._marked, self._marked_s = self._level.position[0] - 1, self._clock()
         self._marked_bytes = self._machine.told_bytes
-        payload = protocol.encode(0, protocol.PROGRESS, self._marked, self._freshness.age_ms())
+        age_ms = self._freshness.age_ms()
         for sink, subscription in self._subscriptions.items():
             if subscription.watches and not subscription.behind and sink.is_writable:
-                sink.push(payload)
+                sink.on_progress(self._marked, age_ms)
 
     def _reassure(self) -> None:
         """Send a progress message to the connections that wait for a sync.
@@ -249,4 +247,4 @@ class Watches:
                 next_revision, _ = min(
                     [self._level.position, *[watch.place for watch in subscription.watches.values()]]
                 )
-                subscription.sink.push(protocol.encode(0, protocol.PROGRESS, next_revision - 1, age_ms))
+                subscription.sink.on_progress(next_revision - 1, age_ms)

@@ -12,19 +12,15 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Collection
-from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from paxoskv.net import protocol
-from paxoskv.net.checks import number
-from paxoskv.net.protocol import ProtocolError
-from paxoskv.net.stream import Act
 from paxoskv.node import features
-from paxoskv.node.answers import Waiter
+from paxoskv.node.answers import Done, Refusal
 from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import TransferAnswer, TransferRequest
 from paxoskv.node.replication.engine import Engine
-from paxoskv.paxos.ballot import NodeId
+from paxoskv.paxos.ballot import Ballot, NodeId
 from paxoskv.untrusted import prose
 
 log = logging.getLogger(__name__)
@@ -41,7 +37,7 @@ class _Request(NamedTuple):
 
     successor: NodeId
     leader: NodeId
-    waiter: Waiter
+    done: Done[Ballot]
     until_s: float
 
 
@@ -78,26 +74,26 @@ class Transfers:
 
     # Clients
 
-    def understand(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act:
-        """Return the action for a TRANSFER request. Raises: ProtocolError."""
-        if len(request) != 3:
-            raise ProtocolError(f"a transfer has 3 items, not {len(request)}")
-        return partial(self._wish, number(request[2]), waiter)
-
-    def _wish(self, successor: NodeId, waiter: Waiter) -> None:
+    def request(self, successor: NodeId, done: Done[Ballot]) -> None:
+        """Make `successor` the leader. The result is its ballot."""
         replica, members = self._engine.replica, sorted([self._engine.replica.node, *self._mesh.links])
         leader = replica.leader
         if successor not in members:
             known = ", ".join(map(str, members))
-            waiter.fail(protocol.BAD_REQUEST, f"node {successor} is not a member of this cluster, which has {known}", 0)
+            text = f"node {successor} is not a member of this cluster, which has {known}"
+            done(Refusal(protocol.BAD_REQUEST, text, 0))
         elif leader is None:
-            waiter.unavailable("no leader is known here: a quorum is missing, or an election is under way")
+            done(
+                Refusal(
+                    protocol.UNAVAILABLE, "no leader is known here: a quorum is missing, or an election is under way"
+                )
+            )
         elif leader == successor:
-            waiter.sink.answer(waiter.number, protocol.OK, replica.ballot)
+            done(replica.ballot)
         elif not self._engine.leads and (why_not := self._why_not_asked(leader)):
-            waiter.unavailable(f"node {leader} leads, and cannot be asked to hand over: {why_not}")
+            done(Refusal(protocol.UNAVAILABLE, f"node {leader} leads, and cannot be asked to hand over: {why_not}"))
         else:
-            self._wishes.append(_Request(successor, leader, waiter, self._clock() + WISH_S))
+            self._wishes.append(_Request(successor, leader, done, self._clock() + WISH_S))
             if self._engine.leads:
                 self._begin([successor])
             else:
@@ -134,7 +130,7 @@ class Transfers:
         """A connection with `peer` ended: its answer may be lost."""
         self._on_answer(peer, TransferAnswer(peer, "its connection has just ended"))
         for wish in self._take(lambda wish: wish.leader == peer):
-            wish.waiter.unavailable(f"the connection with node {peer}, which leads, has just ended")
+            wish.done(Refusal(protocol.UNAVAILABLE, f"the connection with node {peer}, which leads, has just ended"))
 
     # Local events
 
@@ -150,9 +146,9 @@ class Transfers:
         self._settled.set()
         for wish in self._take(lambda wish: wish.leader != leader):
             if wish.successor == leader:
-                wish.waiter.sink.answer(wish.waiter.number, protocol.OK, replica.ballot)
+                wish.done(replica.ballot)
             else:
-                wish.waiter.unavailable(f"node {leader} was elected meanwhile")
+                wish.done(Refusal(protocol.UNAVAILABLE, f"node {leader} was elected meanwhile"))
 
     def on_timer(self) -> None:
         """Some milliseconds have passed."""
@@ -161,7 +157,9 @@ class Transfers:
         if self._wishes:
             now = self._clock()
             for wish in self._take(lambda wish: wish.until_s < now):
-                wish.waiter.unavailable(f"no news of the transfer to node {wish.successor} for {WISH_S:g} s")
+                wish.done(
+                    Refusal(protocol.UNAVAILABLE, f"no news of the transfer to node {wish.successor} for {WISH_S:g} s")
+                )
 
     async def give_away(self) -> None:
         """Hand over to any peer that can lead. Return when one leads, or when none can."""
@@ -223,7 +221,7 @@ class Transfers:
         """Fail the requests of this node's clients that asked `leader` to hand over to `successor`."""
         for wish in self._take(lambda wish: (wish.successor, wish.leader) == (successor, leader)):
             text = f"node {successor} cannot take over: {why_not}. Node {leader} remains the leader"
-            wish.waiter.fail(protocol.NOT_TRANSFERRED, text, 0)
+            wish.done(Refusal(protocol.NOT_TRANSFERRED, text, 0))
 
     def _take(self, is_due: Callable[[_Request], bool]) -> list[_Request]:
         """Remove and return the requests that match."""

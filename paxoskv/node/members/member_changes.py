@@ -10,8 +10,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from paxoskv.kv import replies
 from paxoskv.kv.commands import BadCommand, change_members
@@ -19,14 +18,10 @@ from paxoskv.kv.gate import admit_own
 from paxoskv.kv.members import FORMER, LEARNER, VOTER, Change, Member
 from paxoskv.net import protocol
 from paxoskv.net.addresses import why_no_address
-from paxoskv.net.checks import items, number, text
-from paxoskv.net.protocol import ProtocolError
-from paxoskv.net.stream import Act
 from paxoskv.node import features
-from paxoskv.node.answers import Sink, Waiter
+from paxoskv.node.answers import Callback, Done, Refusal, Waiter
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.proposals import Proposals
-from paxoskv.node.keys.reads import Reads
 from paxoskv.node.members.tolerance import is_able, is_heard
 from paxoskv.node.peers import newcomers
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
@@ -55,6 +50,25 @@ log = logging.getLogger(__name__)
 LOOK_S = 0.1
 
 
+class MemberRow(NamedTuple):
+    """A member as this node sees it. Clients receive it as it is."""
+
+    node: NodeId
+    part: int
+    address: str
+    endpoint: str  # "" if it is unknown
+    behind: int | None  # in slots; None if the member is not heard
+
+
+class MemberList(NamedTuple):
+    """The members now, or after a change."""
+
+    changed: NodeId  # the node that the change was about, or 0
+    phase2: int
+    has_settled: bool
+    rows: list[MemberRow]
+
+
 class MemberChanges:
     """Serves requests about members, and drives each change until it has settled."""
 
@@ -65,7 +79,6 @@ class MemberChanges:
         mesh: Mesh,
         journal: Journal,
         proposals: Proposals,
-        reads: Reads,
         supervisor: Supervisor,
     ) -> None:
         self._config = config
@@ -74,17 +87,12 @@ class MemberChanges:
         self._handshake = mesh.handshake
         self._journal = journal
         self._proposals = proposals
-        self._reads = reads
         self._supervisor = supervisor
         self._durable: dict[NodeId, Slot] = {}
-        self._own_wish = _OwnRequest()
+        self._is_asking = False  # a change that this node has requested itself has no outcome yet
+        self._why_refused = ""  # the last of those
         mesh.on(Settled, self._on_settled)
         mesh.on(Newcomer, self._on_newcomer)
-
-    @property
-    def handlers(self) -> dict[int, Callable[[tuple[Any, ...], Waiter, Any], Act | None]]:
-        """The handlers of requests about members."""
-        return {protocol.MEMBERS: self._understand_question, protocol.CHANGE: self._understand_wish}
 
     # The progress of a change
 
@@ -104,12 +112,12 @@ class MemberChanges:
                 self._supervisor.fail(Quarantined(f"node {own.node} was replaced at its own address: {REMOVED_REMEDY}"))
             else:
                 self._supervisor.fail(Removed(f"node {own.node} was removed from the cluster"))
-        elif self._engine.leads and not self._own_wish.is_open:
+        elif self._engine.leads and not self._is_asking:
             able = {member.node for member in last.members if is_able(self._engine, member.node)}
             if wish := tidying(last.members, able):
-                former = self._own_wish.why_not
-                self._wish(wish)
-                if (why_not := self._own_wish.why_not) not in ("", former):
+                former = self._why_refused
+                self._ask(wish)
+                if (why_not := self._why_refused) not in ("", former):
                     log.warning("two members still share an address", extra={"reason": why_not})
 
     def _on_newcomer(self, _: NodeId, newcomer: Newcomer) -> None:
@@ -123,10 +131,10 @@ class MemberChanges:
         """
         leader = self._engine.replica.leader or 0
         member = next((one for one in self._known().members if one.node == node), None)
-        if member is None or self._own_wish.is_open:
+        if member is None or self._is_asking:
             return "another change of members is under way", leader
-        self._wish(ChangeRequest(ADD, 0, member.address, node))
-        return self._own_wish.why_not or f"a new member takes the place of node {node}, whose directory is lost", leader
+        self._ask(ChangeRequest(ADD, 0, member.address, node))
+        return self._why_refused or f"a new member takes the place of node {node}, whose directory is lost", leader
 
     @property
     def predecessor(self) -> NodeId | None:
@@ -142,10 +150,14 @@ class MemberChanges:
         has_settled = bool(changes) and changes[-1].slot == roll.slot and self._has_settled(changes[-1])
         return next((member.node for member in earlier if member.part != FORMER or not has_settled), None)
 
-    def _wish(self, wish: ChangeRequest) -> None:
+    def _ask(self, wish: ChangeRequest) -> None:
         """Request a change as a client would."""
-        self._own_wish = _OwnRequest(is_open=True)
-        self._carry_out(wish, False, Waiter(self._own_wish, 0))
+
+        def done(outcome: MemberList | Refusal) -> None:
+            self._is_asking, self._why_refused = False, outcome.message if isinstance(outcome, Refusal) else ""
+
+        self._is_asking, self._why_refused = True, ""
+        self.request(wish, False, done)
 
     def _has_settled(self, last: Change) -> bool:
         replica = self._engine.replica
@@ -160,12 +172,6 @@ class MemberChanges:
 
     # Listing the members
 
-    def _understand_question(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act:
-        _, _, mode = items(request, 3)
-        if mode not in (protocol.LINEARIZABLE, protocol.STALE):
-            raise ProtocolError("the members are read in mode LINEARIZABLE or STALE")
-        return partial(self._reads.read, mode, 0, self._tell, waiter)
-
     def _known(self) -> Membership:
         changes = self._engine.machine.members
         if not changes:
@@ -175,15 +181,15 @@ class MemberChanges:
             )
         return Membership(changes[-1].phase2, changes[-1].highest, changes[-1].members)
 
-    def _tell(self, waiter: Waiter) -> None:
+    def listed(self) -> MemberList:
+        """Return the members as this node knows them."""
         known, changes = self._known(), self._engine.machine.members
         has_settled = not changes or self._has_settled(changes[-1])
-        self._answer(waiter, PlannedChange(known.phase2, known.members, 0), has_settled)
+        return self._listed(PlannedChange(known.phase2, known.members, 0), has_settled)
 
-    def _answer(self, waiter: Waiter, planned: PlannedChange, has_settled: bool) -> None:
-        rows = [(*member[:3], *self._seen(member)) for member in planned.members]
-        fields = planned.node, planned.quorums.phase2, int(has_settled), rows
-        waiter.sink.answer(waiter.number, *self._reads.header(), *fields)
+    def _listed(self, planned: PlannedChange, has_settled: bool) -> MemberList:
+        rows = [MemberRow(one.node, one.part, one.address, *self._seen(one)) for one in planned.members]
+        return MemberList(planned.node, planned.quorums.phase2, has_settled, rows)
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
         """Return the status fields about members.
@@ -213,56 +219,59 @@ class MemberChanges:
 
     # Changing the members
 
-    def _understand_wish(self, request: tuple[Any, ...], waiter: Waiter, _: object) -> Act | None:
-        _, _, kind, node, address, other, is_rehearsal = items(request, 7)
-        wish = ChangeRequest(number(kind), number(node), text(address).strip(), number(other))
-        if wish.kind in (ADD, MOVE) and (why_not := why_no_address(wish.address)):
-            waiter.fail(protocol.BAD_REQUEST, why_not, 0)
-            return None
-        carry_out = partial(self._carry_out, wish, bool(number(is_rehearsal)))
-        if not self._engine.leads:
-            return partial(carry_out, waiter)
-        # A deposed leader would refuse the change, or report it as done, based on outdated members.
-        return partial(self._reads.read, protocol.LINEARIZABLE, 0, carry_out, waiter)
-
-    def _carry_out(self, wish: ChangeRequest, is_rehearsal: bool, waiter: Waiter) -> None:
+    def request(self, wish: ChangeRequest, is_dry_run: bool, done: Done[MemberList]) -> None:
+        """Check a change, and propose it unless this is a dry run."""
         engine, changes = self._engine, self._engine.machine.members
+        if wish.kind in (ADD, MOVE) and (why_not := why_no_address(wish.address)):
+            done(Refusal(protocol.BAD_REQUEST, why_not, 0))
+            return
         if not engine.leads:
             leader = engine.replica.leader
             who = "no leader is known here" if leader is None else f"node {leader} leads"
-            waiter.unavailable(f"{who}, and only the leader changes members")
+            done(Refusal(protocol.UNAVAILABLE, f"{who}, and only the leader changes members"))
             return
         if changes and not self._has_settled(changes[-1]):
-            waiter.unavailable("the last change of members is still under way")
+            done(Refusal(protocol.UNAVAILABLE, "the last change of members is still under way"))
             return
         known = self._known()
         try:
             planned = plan(known, wish)
         except Refused as refused:
-            waiter.fail(protocol.BAD_REQUEST, str(refused), 0)
+            done(Refusal(protocol.BAD_REQUEST, str(refused), 0))
             return
         if (planned.phase2, planned.members) == (known.phase2, known.members):
-            self._answer(waiter, planned, has_settled=True)
+            done(self._listed(planned, has_settled=True))
         elif why_not := self._why_not_yet(known, wish):
-            waiter.unavailable(why_not)
+            done(Refusal(protocol.UNAVAILABLE, why_not))
         elif why_not := self._why_not(known, wish, planned):
-            waiter.fail(protocol.NOT_CHANGED, why_not, 0)
-        elif is_rehearsal:
-            self._answer(waiter, planned, has_settled=False)
+            done(Refusal(protocol.NOT_CHANGED, why_not, 0))
+        elif is_dry_run:
+            done(self._listed(planned, has_settled=False))
         else:
             planned = planned._replace(members=tuple(map(self._with_incarnation, planned.members)))
-            self._propose(planned, waiter)
+            self._propose(planned, done)
 
-    def _propose(self, planned: PlannedChange, waiter: Waiter) -> None:
+    def _propose(self, planned: PlannedChange, done: Done[MemberList]) -> None:
         changes = self._engine.machine.members
         command = change_members(changes[-1].slot if changes else 0, planned.phase2, planned.members)
         try:
             entry = admit_own(command)
         except BadCommand as error:  # the request was validated, so the fault is in what a node sent in its hello
-            waiter.fail(protocol.BAD_REQUEST, str(error), 0)
+            done(Refusal(protocol.BAD_REQUEST, str(error), 0))
             return
-        outcome = _Outcome(waiter, partial(self._answer, waiter, planned, False))
-        self._proposals.submit(entry, Waiter(outcome, waiter.number))
+
+        def on_answer(number: int, status: int, *fields: Any) -> None:
+            if status != protocol.OK:
+                done(Refusal(status, *fields))
+                return
+            _, (code, *_) = fields
+            if code == replies.APPLIED:
+                log.info("members changed")
+                done(self._listed(planned, has_settled=False))
+            else:
+                done(Refusal(protocol.UNAVAILABLE, "another change of members came first"))
+
+        self._proposals.submit(entry, Waiter(Callback(on_answer)))
 
     def _why_not_yet(self, known: Membership, wish: ChangeRequest) -> str | None:
         """Return a reason to retry that may pass soon. A node that has just joined or died may not be noticed yet."""
@@ -308,49 +317,3 @@ class MemberChanges:
         """Add the incarnation of a member's directory. With another directory it is not the same member."""
         own = self._handshake.incarnation(member.node)
         return member if own is None else member._replace(incarnation=own)
-
-
-class _OwnRequest(Sink):
-    """A change that this node requested itself. is_open: it has no answer yet. why_not: why it was refused."""
-
-    is_writable = True
-
-    def __init__(self, is_open: bool = False) -> None:
-        self.is_open = is_open
-        self.why_not = ""
-
-    def hold(self, work: Callable[[], object]) -> None:
-        work()
-
-    def answer(self, number: int, *fields: Any) -> None:
-        self.is_open = False
-        if fields[0] != protocol.OK:
-            self.why_not = str(fields[1])
-
-    def flush(self) -> None:
-        pass
-
-
-class _Outcome(Sink):
-    """Translates the reply to the command into the answer to the request for a change."""
-
-    is_writable = True
-
-    def __init__(self, waiter: Waiter, on_applied: Callable[[], None]) -> None:
-        self._waiter = waiter
-        self._on_applied = on_applied
-
-    def hold(self, work: Callable[[], object]) -> None:
-        self._waiter.sink.hold(work)
-
-    def answer(self, number: int, *fields: Any) -> None:
-        if fields[0] != protocol.OK:
-            self._waiter.sink.answer(number, *fields)
-        elif fields[2][0] == replies.APPLIED:
-            log.info("members changed")
-            self._on_applied()
-        else:
-            self._waiter.unavailable("another change of members came first")
-
-    def flush(self) -> None:
-        self._waiter.sink.flush()

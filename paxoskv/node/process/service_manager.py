@@ -14,12 +14,11 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING
 
-from paxoskv.net import protocol
 from paxoskv.node.config import NodeConfig
 
 if TYPE_CHECKING:
+    from paxoskv.node.api import NodeApi
     from paxoskv.node.runtime.credentials import Credentials
-    from paxoskv.node.server import Node
 
 log = logging.getLogger(__name__)
 
@@ -81,13 +80,13 @@ class ServiceManager:
 
 
 @asynccontextmanager
-async def announced(config: NodeConfig, credentials: Credentials | None) -> AsyncIterator[Callable[[Node], None]]:
+async def announced(config: NodeConfig, credentials: Credentials | None) -> AsyncIterator[Callable[[NodeApi], None]]:
     """Report the node's progress to the service manager. This is a `Door` that opens no port."""
     manager = ServiceManager()
     if not manager.listens:
         yield lambda node: None
         return
-    started: asyncio.Future[Node] = asyncio.get_running_loop().create_future()
+    started: asyncio.Future[NodeApi] = asyncio.get_running_loop().create_future()
 
     async def tell() -> None:
         async with manager.extended_timeout("loading the state"):
@@ -95,7 +94,7 @@ async def announced(config: NodeConfig, credentials: Credentials | None) -> Asyn
             is_served = await _is_served(node)
         async with manager.extended_timeout("taking the place of a member whose directory is lost"):
             # Without a quorum the node counts as started, so that the operator can start the others.
-            while node.status.gauges["predecessor"]() is not None and (is_served or node.status.engine.replica.leader):
+            while node.status().predecessor is not None and (is_served or node.leadership.leader):
                 await asyncio.sleep(LOOK_S)
                 is_served = await _is_served(node)
         manager.tell(READY=1, STATUS=_status_line(is_served))
@@ -116,29 +115,26 @@ def _status_line(is_served: bool) -> str:
     return "serving" if is_served else "waiting for other nodes: no quorum"
 
 
-async def _update_status_line(manager: ServiceManager, node: Node, was_served: bool) -> None:
+async def _update_status_line(manager: ServiceManager, node: NodeApi, was_served: bool) -> None:
     """Report each loss and return of the quorum, until cancelled. Only a return is checked with a read."""
     while True:
         await asyncio.sleep(STATUS_EVERY_S)
-        has_leader = bool(node.status.engine.replica.leader)
+        has_leader = bool(node.leadership.leader)
         is_served = has_leader and (was_served or await _is_served(node))
         if is_served != was_served:
             manager.tell(STATUS=_status_line(is_served))
         was_served = is_served
 
 
-async def _is_served(node: Node) -> bool:
+async def _is_served(node: NodeApi) -> bool:
     """Wait for a linearizable read to succeed, and return whether one did within `ALONE_S`."""
-    from paxoskv.node.client_port.local_connection import (  # commands without a node import this module
-        Failed,
-        LocalConnection,
-    )
+    from paxoskv.node.answers import Refusal  # commands without a node import this module
 
     with suppress(TimeoutError):
         async with asyncio.timeout(ALONE_S):
             while True:
-                with suppress(Failed):
-                    await LocalConnection(node.service).ask(protocol.SYNC, protocol.LINEARIZABLE)
+                with suppress(Refusal):
+                    await node.probe()
                     return True
                 await asyncio.sleep(LOOK_S)  # the read was refused at once, for example without a leader
     return False

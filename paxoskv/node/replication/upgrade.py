@@ -20,7 +20,7 @@ from paxoskv.kv.commands import CLOSE_SESSION
 from paxoskv.kv.operations import EXPIRING
 from paxoskv.kv.schema import Command, Grant
 from paxoskv.net import protocol
-from paxoskv.node.answers import Waiter
+from paxoskv.node.answers import Done, Refusal
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import Ballot
@@ -62,19 +62,19 @@ class Upgrade:
         has_grant = any(command.op > CLOSE_SESSION and isinstance(command, Grant) for command in batch)
         return has_grant or EXPIRING in needed or machine.has_time_limits
 
-    def finish(self, is_rehearsal: bool, waiter: Waiter) -> bool:
+    def finish(self, is_dry_run: bool, done: Done[bool]) -> bool:
         """Put the missing features into the next batch, and return whether one is due for that.
 
         The client asks again until the log has them.
         """
         is_finished = not self._missing
         if not is_finished and not self._engine.leads:
-            waiter.unavailable("this node does not lead, and only the leader finishes an upgrade")
+            done(Refusal(protocol.UNAVAILABLE, "this node does not lead, and only the leader finishes an upgrade"))
         elif why_not := self._why_not():
-            waiter.fail(protocol.NOT_CHANGED, why_not, 0)
+            done(Refusal(protocol.NOT_CHANGED, why_not, 0))
         else:
-            waiter.sink.answer(waiter.number, protocol.OK, int(is_finished))
-            if not is_finished and not is_rehearsal:
+            done(is_finished)
+            if not is_finished and not is_dry_run:
                 self._asked_in = self._engine.ballot
                 return True
         return False

@@ -15,6 +15,10 @@ from paxoskv.node.settings import ConfigError, parse_address
 OUTGOING = Path("/proc/sys/net/ipv4/ip_local_port_range")
 RESERVED = Path("/proc/sys/net/ipv4/ip_local_reserved_ports")
 
+BACKLOG = 4096
+"""The listen backlog. After a failover all clients connect at once, and one that finds the backlog full retries only
+after a second. The kernel's limit, net.core.somaxconn, is usually the same."""
+
 _PASSING = (errno.EADDRINUSE, errno.EADDRNOTAVAIL, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 """Errors after which opening the port may succeed later."""
 

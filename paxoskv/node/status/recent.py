@@ -92,9 +92,10 @@ class Recent:
             )
         )
 
-    def series(self) -> dict[str, list[Any]]:
-        """Return the samples by field name, oldest first."""
-        return {name: [getattr(sample, name) for sample in self._samples] for name in Sample._fields}
+    def charts(self) -> dict[str, Any]:
+        """Return the time between two samples, and the samples by field name, oldest first."""
+        series = {name: [getattr(sample, name) for sample in self._samples] for name in Sample._fields}
+        return {"step_s": STEP_S, "series": series}
 
     def gauges(self) -> Mapping[str, Callable[[], Any]]:
         """Return the status fields for the latest sample. They are None before the first one."""

@@ -15,7 +15,7 @@ Where to start reading: `world` (time), `run` (one run), `plan` and `swarm` (fro
 - Faults: `faults`, `scene` (where they are injected), `knobs` (tiny limits).
 - Servers: `cluster`, `node`, `instrumented`.
 - Workloads: `client`, `calls`, `holder` (leases), `onlooker` (watches), `bulk`, `rude`, `users`, `replacement` (an
-  operator who replaces nodes), `rejoins` (nodes that replace themselves).
+  operator who replaces nodes), `rejoins` (nodes that replace themselves), `sessionless` (as etcd's clients).
 - Plans for rare situations: `read_leases`, `changing_members`.
 - Checks: `agreement` (Paxos safety), `oracle` (disks and state machines), `judge` (replies to clients), `ending`
   (progress after healing), `question`, `ledger`, `watch_check`, `bounds`.

@@ -12,7 +12,7 @@ def excesses(node: SimulatedNode) -> Iterator[str]:
     server, config = node.server, node.config
     if server is None or node.replica is None:
         return
-    if (problem := server.parts.checkpointer.problem) is not None:
+    if (problem := server.checkpointer.problem) is not None:
         yield f"the journal grows without limit: {problem}"
     leader = node.replica._leader
     if leader is not None and len(leader._in_flight) > config.window:
@@ -41,6 +41,8 @@ def leftovers(node: SimulatedNode) -> Iterator[str]:
         yield f"node {node.node}: {service.proposals.bytes_in_flight} bytes of proposals in flight"
     if service.forwards._open or service.forwards.bytes_in_flight:
         yield f"node {node.node}: {len(service.forwards._open)} forwards in flight"
+    if server.api.has_open_writes:
+        yield f"node {node.node}: writes of callers without a session have no outcome"
     if service.gate._held:
         yield f"node {node.node}: {len(service.gate._held)} groups of reads held"
     if service.waits._open:

@@ -127,6 +127,7 @@ MARKS: dict[str, str] = {
     "process gone": "a port refuses, so its node is known to be dead",
     # clients
     "retry answered from the kept reply": "a copy of an executed write (P25)",
+    "write repeated by its node": "an attempt for a caller without a session got no answer, a later one did (P25)",
     "late copy refused": "a copy of a write that its client has settled",
     "session expired": "a session was idle for too long in log time",
     "outcome unknown": "a client gives up a write that may have been applied",

@@ -26,6 +26,7 @@ class Plan:
     knobs: constants of `simulator.knobs`. mood: of every link, fields of `network.Mood`.
     programs: how many client processes. habits: of each, fields of `client.Habits`.
     users: whether permissions are enforced after a while.
+    sessionless: whether there are callers whose requests the nodes repeat, as for etcd's clients.
     upgraded: whether an earlier release has founded the cluster, so that the way back to it is open.
     safety_s: simulated seconds in which faults are injected. ending: seed of what is healed afterwards.
     """
@@ -45,6 +46,7 @@ class Plan:
     kernel_bytes: int = 1 << 16
     ending: int = 0
     users: bool = False
+    sessionless: bool = False
     upgraded: bool = False
     events: tuple[FaultEvent, ...] = ()
 

@@ -204,7 +204,7 @@ class Rejoin:
         """Whether a node says that it has no predecessor. One whose disk came late must have no successor either."""
         if node.server is None or node.machine is None:
             return False
-        here = [one.node for one in node.server.parts.mesh.handshake.roster.members if one.address == self._address]
+        here = [one.node for one in node.server.mesh.handshake.roster.members if one.address == self._address]
         if self._returned_at_slot is not None and (
             node.machine.applied_slot < self._returned_at_slot or here != [node.node]
         ):

@@ -36,10 +36,11 @@ from paxoskv.proof.simulator.oracle import Oracle
 from paxoskv.proof.simulator.plan import Plan
 from paxoskv.proof.simulator.read_leases import LeaseWatch
 from paxoskv.proof.simulator.scene import Scene
+from paxoskv.proof.simulator.sessionless import Sessionless
 from paxoskv.proof.simulator.sightings import Sightings
 from paxoskv.proof.simulator.story import in_words
 from paxoskv.proof.simulator.swarm import ALL, draw
-from paxoskv.proof.simulator.users import Users
+from paxoskv.proof.simulator.users import PROGRAM, Users
 from paxoskv.proof.simulator.world import Violation, World
 from paxoskv.storage.journal import Journal
 
@@ -161,6 +162,8 @@ class Run(Watcher):
             program.start()
         if self._users is not None:
             self._users.start()
+        if self._plan.sessionless:
+            Sessionless(self._scene, PROGRAM if self._plan.users else None).next()
         for number, event in enumerate(self._plan.events):
             world.at(event.at_s, self._injection(number))
         world.after(BOUNDS_S, self._check_bounds)

@@ -94,6 +94,7 @@ class Shrinker:
             yield replace(self.plan, habits={**self.plan.habits, "operations_max": operations})
         yield replace(self.plan, turn_s=0.0)
         yield replace(self.plan, users=False)
+        yield replace(self.plan, sessionless=False)
         if self.result.rule != "I11":
             yield replace(self.plan, safety_s=min(self.plan.safety_s, self.result.simulated_s + 0.1))
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any
 
-from paxoskv.proof.simulator import users
+from paxoskv.proof.simulator import sessionless, users
 from paxoskv.proof.simulator.bulk import BANDWIDTH, perhaps_with_bulk
 from paxoskv.proof.simulator.changing_members import MADE, RUINOUS, perhaps_with_members
 from paxoskv.proof.simulator.faults import CATALOGUE
@@ -63,6 +63,7 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         kernel_bytes=rng.choice((200, 4_000) if forced else (200, 4_000, 1 << 16, 1 << 16)),
         ending=rng.getrandbits(32),
         users=bool(kinds) and users.are_wanted(seed),  # enabling them ends sessions; a calm run must lose none
+        sessionless=bool(kinds) and sessionless.are_wanted(seed),
         upgraded=Random(f"{seed}/upgraded").random() < 0.3,
         events=_events(rng, safety_s, _theme(rng, kinds)),
     )

@@ -19,16 +19,10 @@ from tests.node.lab import Answers
 DONE = (protocol.OK, (1, 1), (0, 1, 1))
 
 
-class Client(Answers):
-    """A connection over the network."""
-
-    user, peername = "ana", "127.0.0.1:9"
-
-
 def lines_for(command: bytes, caplog: pytest.LogCaptureFixture) -> list[str]:
     """Return what a node logs of a write, in JSON."""
-    client = Client()
-    audit.writing(client.waiter(1), command).sink.answer(1, *DONE)
+    client = Answers()
+    audit.writing("ana", "127.0.0.1:9", client.waiter(1), command).sink.answer(1, *DONE)
     assert client.got == {1: DONE}
     return [render_json(fields_of(record, 1)) for record in caplog.records]
 

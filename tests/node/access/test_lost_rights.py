@@ -11,6 +11,7 @@ from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.rights import ADMIN, READ, WRITE, Action
 from paxoskv.net import protocol
+from paxoskv.node.answers import Caller
 from tests.node.client_port.test_requests import Desk
 from tests.node.lab import Answers
 
@@ -22,7 +23,7 @@ class Somebody(Answers):
 
     def __init__(self, user: str | None) -> None:
         super().__init__()
-        self.user = user
+        self.caller = Caller("", user)
 
 
 class Town:

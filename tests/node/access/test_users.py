@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -21,6 +22,7 @@ from paxoskv.kv.rights import READ, WRITE
 from paxoskv.net import passwords, protocol
 from paxoskv.net.passwords import VERIFIER_BYTES
 from paxoskv.node.access import logins
+from paxoskv.node.answers import Refusal, result_of
 from paxoskv.node.replication import membership
 from tests.nodes import config_in, running
 from tests.support import PortLease, eventually
@@ -207,15 +209,14 @@ async def test_a_crowd_with_a_wrong_password_keeps_nobody_out_who_was_in(monkeyp
     """As programs that are started again and again, with the password of last week."""
     state = rights.Rights()
     state.change(None, (rights.SET_USER, "ana", passwords.make_verifier("password"), b"s" * 32))
-    doors = logins.Logins(lambda: state)
+    doors = logins.Logins(Mock(rights=state), Mock())
 
     async def status(password: str) -> int:
-        visitor, answer = Mock(peername="there"), asyncio.get_running_loop().create_future()
-        visitor.answer = lambda number, *fields: answer.set_result(fields[0])
-        act = doors.understand((protocol.LOGIN, 1, "ana", password), visitor)
-        assert act is not None
-        act()
-        return int(await answer)
+        try:
+            await result_of(partial(doors.log_in, "there", "ana", password))
+        except Refusal as refusal:
+            return refusal.status
+        return protocol.OK
 
     assert await status("password") == protocol.OK
     crowd = [asyncio.create_task(status("wrong")) for _ in range(logins.WAITING_MAX)]

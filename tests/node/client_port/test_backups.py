@@ -14,8 +14,8 @@ from paxoskv.kv import commands, rights
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.node.client_port import backups
-from paxoskv.node.client_port.backups import BACKUPS_MAX, Backups
+from paxoskv.node.state import backups
+from paxoskv.node.state.backups import BACKUPS_MAX, Backups
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.folder import Folder, HeldFile
 from tests.node.lab import OPEN, Answers, Lab, do, serve
@@ -37,7 +37,8 @@ class Desk:
         lab, limits = Lab(1), KvLimits()
         service = serve(lab, limits, lambda *_: False)
         self.machine = lab.engine.machine
-        self.backups = Backups(self.machine, service.reads, self._copy, self._spawn)
+        service.api.admin._backups = Backups(self._copy, self._spawn)
+        self.requests = service.requests
 
     async def _copy(self) -> HeldFile:
         if self.failure is not None:
@@ -53,7 +54,7 @@ class Desk:
     def ask(self, kind: int, *fields: Any) -> int:
         """Ask, and return the number under which the answer will come."""
         number = next(self._numbers)
-        do(self.backups.handlers[kind]((kind, number, *fields), self.answers.waiter(number), self.answers))
+        do(self.requests.parse((kind, number, *fields), self.answers))
         return number
 
     async def answer(self, kind: int, *fields: Any) -> tuple[Any, ...]:

@@ -9,6 +9,7 @@ from paxoskv.kv import commands, gate, operations
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.net.stream import BUNDLED_BYTES
+from paxoskv.node.answers import Caller
 from paxoskv.node.client_port.clients import ClientStream
 from tests.cluster.wire import plain_client, wire
 from tests.node.client_port.test_clients import REQUESTS_MAX, fill, port as port
@@ -93,12 +94,12 @@ async def test_gets_are_answered_and_counted_together_as_they_are_one_by_one(por
         port.lab.engine.distrusted = "the state is wrong"
     if trouble == "no leader":
         port.lab.engine.read = lambda token: port.service.gate.on_reads([], [token])
-    gets, before = [get(1, b"k0001"), get(2), last], port.clients.answered
+    gets, before = [get(1, b"k0001"), get(2), last], port.service.counts.answered
     alone = [(await answers_to(client, one))[0] for one in gets]
     assert (alone[0][1] == protocol.OK) == (trouble is None)
-    between = port.clients.answered
+    between = port.service.counts.answered
     assert await answers_to(client, *gets) == alone
-    assert port.clients.answered - between == between - before
+    assert port.service.counts.answered - between == between - before
 
 
 async def puts_of(client, *values):
@@ -112,7 +113,7 @@ async def test_a_bundle_of_puts_is_executed_once_and_leaves_nothing_in_flight(po
     first = await answers_to(client, *puts)
     assert [reply[:2] for *_, reply in first] == [(0, 1), (0, 2), (0, 3)]
     assert [await answers_to(client, *puts) for _ in range(3)] == [first] * 3
-    assert (port.clients.served[protocol.WRITE], port.service.bytes_in_flight) == (13, 0)
+    assert (port.service.counts.served[protocol.WRITE], port.service.bytes_in_flight) == (13, 0)
 
 
 @pytest.mark.parametrize(
@@ -147,7 +148,7 @@ async def test_a_node_that_takes_no_more_refuses_puts_in_a_bundle(port, client, 
 
 async def test_puts_in_a_bundle_are_audited(port, client, caplog):
     puts = await puts_of(client, b"a", b"b")
-    port.service.requests.audit_writes()
+    port.service.api.config.audit_writes = True
     with caplog.at_level("INFO"):
         await answers_to(client, *puts)
     assert caplog.messages.count("audit") == 2
@@ -156,7 +157,7 @@ async def test_puts_in_a_bundle_are_audited(port, client, caplog):
 async def test_puts_in_a_bundle_enter_the_log_under_the_name_of_their_user(port, client, monkeypatch):
     puts, proposed, propose = await puts_of(client, b"a", b"b"), [], port.lab.engine.propose
     (stream,) = port.clients._streams
-    stream.user, port.lab.engine.machine.rights.changes = "ana", 1
+    stream.caller, port.lab.engine.machine.rights.changes = Caller("", "ana"), 1
     monkeypatch.setattr(port.lab.engine, "propose", lambda value, _: proposed.append(value) or propose(value))
     await answers_to(client, *puts)
     assert [command.user for command in gate.read(1, proposed[0]).commands] == ["ana", "ana"]

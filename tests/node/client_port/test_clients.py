@@ -13,12 +13,10 @@ from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Page, Query
-from paxoskv.kv.rights import Rights
 from paxoskv.net import protocol, stream
 from paxoskv.net.frames import frame
 from paxoskv.net.passwords import make_verifier
 from paxoskv.node.access import logins
-from paxoskv.node.client_port import clients
 from paxoskv.node.client_port.clients import PAUSE_BYTES, Clients, ClientStream
 from tests.cluster.wire import PlainClient, Wire, plain_client, wire
 from tests.node.lab import OPEN, Event, Lab, serve
@@ -46,16 +44,12 @@ class Port:
         self.lab = Lab(1, LIMITS, CountingMachine)
         self.lab.elect()
         self.lab.disk.note = self._sync_soon
-        self.service = serve(self.lab, LIMITS, self._no_link, asyncio.get_running_loop(), bytes_in_flight_max=1 << 20)
+        limits = {"requests_in_flight_max": REQUESTS_MAX, "connections_max": CONNECTIONS_MAX}
+        limits |= {"bytes_in_flight_max": 1 << 20, "watches_per_connection_max": 100}
+        self.service = serve(self.lab, LIMITS, self._no_link, asyncio.get_running_loop(), **limits)
         self.leader = (1, "127.0.0.1:7301")
-        self.clients = Clients(
-            self.service.requests,
-            self.service.watches,
-            ("c1", 1),
-            lambda: self.leader,
-            REQUESTS_MAX,
-            CONNECTIONS_MAX,
-        )
+        self.clients = Clients(self.service.api)
+        self.clients._leader = lambda: self.leader
         self.number = 0
 
     @property
@@ -125,24 +119,22 @@ async def test_a_certificate_in_a_name_that_no_user_can_have_is_that_of_nobody(
     port: Port, monkeypatch: pytest.MonkeyPatch, name: str | None, user: str | None
 ) -> None:
     """P35: other authorities write longer ones, and each write is put into the log in the name of its client."""
-    monkeypatch.setattr(clients, "client_name", lambda certificate: name)
+    monkeypatch.setattr(logins, "client_name", lambda certificate: name)
     async with plain_client(port.number):
-        assert [stream.user for stream in port.clients._streams] == [user]
+        assert [stream.caller.user for stream in port.clients._streams] == [user]
 
 
 async def test_a_password_counts_more_than_a_certificate(port: Port, monkeypatch: pytest.MonkeyPatch) -> None:
     """And a wrong one is refused, though the certificate is good."""
-    rights = Rights()
+    rights = port.lab.engine.machine.rights
     rights._set_user("root", make_verifier("right"), b"secret")
-    monkeypatch.setattr(clients, "client_name", lambda certificate: "ana")
+    monkeypatch.setattr(logins, "client_name", lambda certificate: "ana")
     monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 0)
-    port.clients.rights = lambda: rights
-    port.clients.logins = logins.Logins(port.clients.rights)
     async with plain_client(port.number) as client:
         (stream,) = port.clients._streams
         assert (await client.request(protocol.LOGIN, "root", "wrong"))[0] == protocol.DENIED
         assert (await client.request(protocol.LOGIN, "root", "right"))[0] == protocol.OK
-        assert stream.user == "root"
+        assert stream.caller.user == "root"
 
 
 async def test_the_welcome_names_cluster_node_and_leader(port: Port) -> None:
@@ -270,7 +262,7 @@ async def test_what_one_turn_may_bring_is_bounded_whatever_the_transport_notices
     stream.connection_made(Deaf())
     states, made = [], []
     for size_bytes in (PAUSE_BYTES - 100, 100):
-        stream.push(b"x" * size_bytes)
+        stream.send(b"x" * size_bytes)
         states.append(stream.is_writable)
     stream.hold(lambda: made.append(stream.is_writable))
     assert (states, made) == ([True, False], [])

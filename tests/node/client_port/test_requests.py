@@ -12,7 +12,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import KEYS_ONLY
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.node.keys.reads import PAGE_KEYS_MAX
+from paxoskv.node.client_port.reads import PAGE_KEYS_MAX
 from paxoskv.node.peers.messages import FORWARD
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from tests.node.lab import OPEN, Answers, Lab, do, serve
@@ -42,7 +42,7 @@ class Desk:
     def ask(self, kind: Any, *fields: Any) -> tuple[Any, ...]:
         """Handle a request and let the lab settle; return its answer, () if there is none yet."""
         number = next(self._numbers)
-        do(self.requests.understand((kind, number, *fields), self.answers))
+        do(self.requests.parse((kind, number, *fields), self.answers))
         self.lab.settle()
         return self.answers.got.get(number, ())
 
@@ -82,7 +82,7 @@ def test_without_a_leader_a_write_is_surely_not_applied() -> None:
 def test_what_was_passed_on_is_not_passed_on_again(leader: int | None) -> None:
     """Two nodes that each take the other for the leader must not play ball."""
     desk = Desk(nodes=3, leader=leader)
-    do(desk.requests.write_forwarded(OPEN, desk.answers.waiter(1)))
+    do(desk.service.router.write_forwarded(OPEN, desk.answers.waiter(1)))
     assert desk.answers.statuses == {1: protocol.UNAVAILABLE}
     assert desk.forwarded == []
 
@@ -91,7 +91,7 @@ def test_a_late_copy_of_a_refused_write_is_not_carried_out() -> None:
     """P31: its client has heard that it was surely not applied."""
     desk = Desk(nodes=3, leader=None)
     for _ in range(2):
-        do(desk.requests.write_forwarded(OPEN, desk.answers.waiter(1)))
+        do(desk.service.router.write_forwarded(OPEN, desk.answers.waiter(1)))
         assert desk.answers.statuses == {1: protocol.UNAVAILABLE}
         desk.lab.elect()
     desk.lab.settle()
@@ -100,8 +100,8 @@ def test_a_late_copy_of_a_refused_write_is_not_carried_out() -> None:
 
 def test_the_leader_proposes_what_was_passed_on_and_checks_it_again() -> None:
     desk = Desk()
-    do(desk.requests.write_forwarded(OPEN, desk.answers.waiter(1)))
-    do(desk.requests.write_forwarded(b"garbage", desk.answers.waiter(2)))
+    do(desk.service.router.write_forwarded(OPEN, desk.answers.waiter(1)))
+    do(desk.service.router.write_forwarded(b"garbage", desk.answers.waiter(2)))
     desk.lab.settle()
     assert desk.answers.statuses == {1: protocol.OK, 2: protocol.BAD_REQUEST}
 
@@ -110,12 +110,12 @@ def test_forwarded_puts_are_proposed_together_only_by_a_leader_and_only_once():
     desk = Desk()
     session = desk.ask(W, OPEN)[2][3]
     writes = [(FORWARD, 10 + seq, commands.put(session, seq, 0, b"k", b"v")) for seq in (1, 2, 3)]
-    assert Desk(nodes=3, leader=2).requests.write_all_forwarded(writes, desk.answers) is None
-    do(desk.requests.write_all_forwarded(writes[:2], desk.answers))
+    assert Desk(nodes=3, leader=2).service.router.write_all_forwarded(writes, desk.answers) is None
+    do(desk.service.router.write_all_forwarded(writes[:2], desk.answers))
     desk.lab.settle()
     assert [desk.answers.got[number][2][:2] for number in (11, 12)] == [(0, 1), (0, 2)]
-    assert desk.requests.write_all_forwarded(writes[1:], desk.answers) is None
-    assert desk.requests.write_all_forwarded([writes[2]] * 2, desk.answers) is None
+    assert desk.service.router.write_all_forwarded(writes[1:], desk.answers) is None
+    assert desk.service.router.write_all_forwarded([writes[2]] * 2, desk.answers) is None
 
 
 def test_a_stale_read_asks_nobody() -> None:
@@ -239,3 +239,9 @@ def test_bounds_of_a_range_may_be_just_after_the_longest_key() -> None:
     desk = Desk()
     assert desk.ask(R, LIN, b"k" * 32 + b"\0", b"", 1, 0)[0] == protocol.OK
     assert desk.ask(R, LIN, b"z", b"a", 1, 0)[4:] == ([], 0, None)
+
+
+@pytest.mark.parametrize("fields", [(), ("2",), (2, 3)])
+def test_a_transfer_of_another_shape_is_a_fault_of_the_client(fields) -> None:
+    with pytest.raises(ProtocolError):
+        Desk().ask(protocol.TRANSFER, *fields)

@@ -16,7 +16,8 @@ from paxoskv.kv.records import DEADLINE
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.answers import Waiter
-from paxoskv.node.keys import read_gates, reads
+from paxoskv.node.client_port import reads
+from paxoskv.node.keys import read_gates
 from paxoskv.node.keys.read_gates import TIMEOUT_S, RevisionWaits
 from paxoskv.node.peers.mesh import Gone
 from paxoskv.node.replication.freshness import Freshness
@@ -387,11 +388,11 @@ def test_a_scan_under_a_lease_looks_at_it_after_reading_and_not_before_its_turn(
     lab.now_s += TIMING.heartbeat_s
     lab.engine.on_timer()
     lab.settle()
-    do(service.requests.understand((R, 1, protocol.LEASE_READ, b"", b"", 0, 0), answers))
+    do(service.requests.parse((R, 1, protocol.LEASE_READ, b"", b"", 0, 0), answers))
     lab.end_turn()
     assert answers.got[1][0] == OK, "nobody was asked"
     assert len(answers.got[1]) == 7, "no age: it is not old"
-    do(service.requests.understand((R, 2, protocol.LEASE_READ, b"", b"", 0, 0), answers))
+    do(service.requests.parse((R, 2, protocol.LEASE_READ, b"", b"", 0, 0), answers))
     lab.now_s += 0.3
     lab.cut = {2, 3}
     lab.end_turn()

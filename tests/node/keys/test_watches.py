@@ -292,7 +292,7 @@ def test_a_level_watch_is_told_all_of_a_slot_that_exceeds_the_history() -> None:
     numbers = list(range(1_000, 1_100))
     for number in numbers:
         put = commands.put(*theatre.header(), b"a", b"v")
-        do(theatre.service.requests.understand((protocol.WRITE, number, put), theatre.desk))
+        do(theatre.service.requests.parse((protocol.WRITE, number, put), theatre.desk))
     theatre.lab.disk.is_quick = True
     theatre.lab.settle()
     assert audience.ended == {}
@@ -476,7 +476,7 @@ def test_the_number_of_a_watch_is_taken_as_long_as_it_stands() -> None:
     theatre, audience = Theatre(), Audience()
     watch = theatre.watch(audience)
     with pytest.raises(ProtocolError, match="is already in use"):
-        do(theatre.service.requests.understand((protocol.WATCH, watch, b"", b"", 0, 0), audience))
+        do(theatre.service.requests.parse((protocol.WATCH, watch, b"", b"", 0, 0), audience))
 
 
 # Everything at once

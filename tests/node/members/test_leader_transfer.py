@@ -8,7 +8,6 @@ from collections.abc import Collection
 import pytest
 
 from paxoskv.net import protocol
-from paxoskv.net.protocol import ProtocolError
 from paxoskv.node import features
 from paxoskv.node.members.leader_transfer import ANSWER_S, WISH_S, Transfers
 from paxoskv.node.peers.mesh import Disconnected
@@ -58,8 +57,7 @@ class Company:
 
     def wish(self, successor: int, at: int = 1, number: int = 1) -> None:
         """A client of one node wants `successor` to lead."""
-        request = (protocol.TRANSFER, number, successor)
-        self.transfers[at].understand(request, self.answers.waiter(number), None)()
+        self.transfers[at].request(successor, self.answers.done(number))
 
     def settle(self) -> None:
         """Deliver everything that is said."""
@@ -106,13 +104,6 @@ def test_a_node_that_does_not_exist_is_named_with_those_that_do() -> None:
     c.wish(9)
     status, text, *_ = c.answers.got[1]
     assert (status, text) == (protocol.BAD_REQUEST, "node 9 is not a member of this cluster, which has 1, 2, 3")
-
-
-def test_a_request_of_another_shape_is_a_fault_of_the_client() -> None:
-    c = Company()
-    for request in ((protocol.TRANSFER, 1), (protocol.TRANSFER, 1, "2"), (protocol.TRANSFER, 1, 2, 3)):
-        with pytest.raises(ProtocolError):
-            c.transfers[1].understand(request, c.answers.waiter(1), None)
 
 
 def test_without_a_leader_the_client_may_try_again() -> None:

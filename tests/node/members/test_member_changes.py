@@ -96,8 +96,6 @@ def test_two_nodes_that_are_gone_do_not_hold_up_each_others_replacement(
     )
     mesh = FakeMesh()
     mesh.handshake = handshake
-    changes = member_changes.MemberChanges(
-        configured(), engine, mesh, journal=None, proposals=None, reads=None, supervisor=None
-    )
+    changes = member_changes.MemberChanges(configured(), engine, mesh, journal=None, proposals=None, supervisor=None)
     why_not = changes._why_not(known, wish, plan(known, wish))
     assert why_not is None if holds_up is None else holds_up in str(why_not)

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
 from paxoskv.kv.members import FORMER, LEARNER, VOTER, Change, Member
 from paxoskv.net import protocol
-from paxoskv.node.answers import Waiter
 from paxoskv.node.members.member_changes import MemberChanges
 from paxoskv.node.peers.messages import Settled
-from paxoskv.node.replication.membership import REMOVE
+from paxoskv.node.replication.membership import REMOVE, ChangeRequest
 from paxoskv.node.runtime.exits import NodeFailure, Quarantined, Removed
 from tests.node.lab import FakeMesh, configured
 
@@ -35,19 +33,14 @@ class Desk:
         self.mesh = FakeMesh()
         self.mesh.handshake.roster.follow([self.change])
         proposals, supervisor = SimpleNamespace(advance=self._advance), SimpleNamespace(fail=self.ended.append)
-        reads = SimpleNamespace(read=lambda mode, least, serve, waiter: serve(waiter))
-        self.changes = MemberChanges(configured(), engine, self.mesh, self.journal, proposals, reads, supervisor)
+        self.changes = MemberChanges(configured(), engine, self.mesh, self.journal, proposals, supervisor)
 
     def _advance(self) -> None:
         self.advanced += 1
 
     def wish(self) -> int:
         """Ask for what no cluster does, to see whether it is looked at; return the status of the answer."""
-        sink: Any = SimpleNamespace(answer=lambda number, status, *more: self.statuses.append(status))
-        request = (protocol.CHANGE, 7, REMOVE, 99, "", 0, 0)
-        act = self.changes.handlers[protocol.CHANGE](request, Waiter(sink, 7), None)
-        assert act is not None
-        act()
+        self.changes.request(ChangeRequest(REMOVE, 99), False, lambda refusal: self.statuses.append(refusal.status))
         return self.statuses[-1]
 
 

@@ -86,7 +86,7 @@ async def test_an_upgrade_is_finished_only_if_all_members_are_upgraded(third, re
     lab.mesh.handshake = await heard(started(FakeJournal(), features=FEATURES), hello(2, FEATURES), *third)
     service = serve(lab, KvLimits(), lambda *_: False)
     lab.elect()
-    do(service.requests.understand((protocol.UPGRADE, 1, 0), answers))
+    do(service.requests.parse((protocol.UPGRADE, 1, 0), answers))
     lab.settle()
     assert answers.got[1][:2] == ((protocol.NOT_CHANGED, refusal) if refusal else (protocol.OK, 0))
     assert (STRICT_EXPIRY in lab.engine.machine.features) == (refusal is None)

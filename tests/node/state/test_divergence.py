@@ -61,8 +61,8 @@ class Patient:
     def answers(self):
         """What a read and a watch are told."""
         sink, service = Answers(), serve(self.lab, KvLimits(), lambda *_: False)
-        do(service.requests.understand((protocol.GET, 1, protocol.STALE, b"k"), sink))
-        do(service.requests.understand((protocol.WATCH, 2, b"", b"", 0, 0), sink))
+        do(service.requests.parse((protocol.GET, 1, protocol.STALE, b"k"), sink))
+        do(service.requests.parse((protocol.WATCH, 2, b"", b"", 0, 0), sink))
         return sink.statuses
 
 

@@ -5,16 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import Any
 
 from paxoskv.kv import commands
 from paxoskv.kv.gate import admit_own
-from paxoskv.net import codec, protocol
-from paxoskv.node.answers import Waiter
+from paxoskv.net import codec
+from paxoskv.node.answers import Callback, Caller, Waiter
 from paxoskv.paxos.messages import Accepted, Ask, Learn, Prepare, Promise
 from paxoskv.paxos.replica import Role
 from paxoskv.proof.simulator.faults.catalogue import fault
-from paxoskv.proof.simulator.faults.disks import flipped
 from paxoskv.proof.simulator.links import Link
 from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
@@ -139,7 +137,7 @@ def _submit(at: SimulatedNode, command: bytes) -> None:
 
         def submit() -> None:
             if replica is not None and replica.role is Role.LEADER:
-                proposals.submit(admit_own(command), Waiter(_Careless(), 1))
+                proposals.submit(admit_own(command), Waiter(Callback(_ignore)))
 
         at.process.report(submit)
 
@@ -165,9 +163,7 @@ def _hold_votes(link: Link, held_s: float) -> None:
 
 def _want(at: SimulatedNode, successor: int) -> None:
     if at.process is not None and at.server is not None:
-        waiter = Waiter(_Careless(), 1)
-        wish = at.server.service.transfers.understand((protocol.TRANSFER, 1, successor), waiter, None)
-        at.process.report(wish)
+        at.process.report(at.server.service.transfers.request, successor, _ignore)
 
 
 @fault("finish upgrade", "P35", "the upgrade is finished, which changes how keys and leases expire", per_minute=10)
@@ -175,55 +171,8 @@ def finish_upgrade(scene: Scene, rng: Random) -> None:
     """All nodes change their behavior at the same slot, whatever happens to the leader meanwhile."""
     leader = scene.leader()
     if leader is not None and leader.process is not None and leader.server is not None:
-        leader.process.report(
-            leader.server.service.understand_upgrade((protocol.UPGRADE, 1, 0), Waiter(_Careless(), 1), None)
-        )
+        leader.process.report(leader.server.api.admin.finish_upgrade, Caller("an operator", "root"), False, _ignore)
 
 
-class _Careless:
-    """A client that ignores the answer to its request."""
-
-    is_writable = True
-
-    def hold(self, work: object) -> None:
-        """Nothing that it asks for is large."""
-
-    def answer(self, number: int, *fields: Any) -> None:
-        """The answer is dropped."""
-
-    def flush(self) -> None:
-        """Nothing waits."""
-
-
-@fault("rotten votes", "S12", "all nodes die, votes in open slots rot, and a sound node comes back late", per_minute=8)
-def rotten_votes(scene: Scene, rng: Random) -> None:
-    """A quorum restarts. It is reliable for every slot but one, until the late node is back (P5, P13).
-
-    The candidate waits for that node, and meanwhile receives all messages of phase 1 twice (P12).
-    """
-    nodes = list(scene.cluster.nodes.values())
-    rng.shuffle(nodes)
-    for node in nodes:
-        node.kill()
-    sound = [node for node in nodes if not _rot_open_vote(scene, node, rng)]
-    for node in nodes:
-        late_s = rng.choice((0.5, 2.0, 4.0)) if node in sound[:1] else 0.01
-        scene.later(late_s, partial(scene.cluster.start_again, node))
-    scene.while_it_lasts(scene.network.links(scene.ids), 4.0, _repeat_phase_1)
-
-
-def _rot_open_vote(scene: Scene, node: SimulatedNode, rng: Random) -> bool:
-    """Damage the vote of a node in its newest slot, unless that is known to be chosen; return whether it was done."""
-    if not scene.may_ruin(node, rng):
-        return False
-    database = node.disk.database
-    row = database.execute("SELECT slot, value FROM votes ORDER BY slot DESC LIMIT 1").fetchone()
-    if row is None or row[0] <= scene.durable_commit(node):
-        return False
-    database.execute("UPDATE votes SET value = ? WHERE slot = ?", (flipped(row[1], rng), row[0]))
-    node.disk.ruined = f"a bit of the vote in slot {row[0]} has flipped"
-    return True
-
-
-def _repeat_phase_1(link: Link) -> None:
-    link.mood = replace(link.mood, copied_tags=(_PREPARE, _PROMISE), copied_s=0.05)
+def _ignore(*answer: object) -> None:
+    """Drop the answer to a request."""

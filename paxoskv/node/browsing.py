@@ -2,32 +2,18 @@
 
 from __future__ import annotations
 
-import time
 from bisect import bisect_right
 from collections.abc import Iterator
-from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from paxoskv.kv.history import KeptEvent
-from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.queries import PAGE_BYTES_MAX, PAGE_KEYS_MAX
-from paxoskv.kv.records import LEASE, MODIFIED, VALUE, Record, has_expired, lend
+from paxoskv.kv.queries import PAGE_KEYS_MAX
+from paxoskv.kv.records import LEASE, MODIFIED, Record, has_expired, lend
 from paxoskv.kv.rights import READ, Interval, Rights
 from paxoskv.kv.store import Store
-from paxoskv.net import protocol
-from paxoskv.net.checks import blob, items, number
 from paxoskv.net.protocol import prefix_end
-from paxoskv.net.stream import Act
-from paxoskv.node.answers import Waiter
-from paxoskv.node.keys.read_gates import Scan
-from paxoskv.node.keys.reads import PAST_KEYS, Reads, Request
-from paxoskv.node.keys.revision_times import Timekeeper
-from paxoskv.node.replication.engine import Engine
 
 SEPARATOR = b"/"
-
-SEEK_KEYS = 10
-"""Finding or counting the keys of an interval costs about as much as scanning this many."""
 
 
 class Readable:
@@ -143,7 +129,7 @@ def changes_of(store: Store, key: bytes, before: int) -> Iterator[Change]:
     return (Change.of(*change) for change in store.history.changes_of(key, before or store.revision + 1))
 
 
-def _versions(store: Store, key: bytes, before: int) -> Iterator[Change]:
+def versions(store: Store, key: bytes, before: int) -> Iterator[Change]:
     """Yield `changes_of`, and then the version that the key had where the history begins."""
     yield from changes_of(store, key, before)
     oldest = store.packed_at(key, store.history.compacted_revision)
@@ -151,79 +137,3 @@ def _versions(store: Store, key: bytes, before: int) -> Iterator[Change]:
         record = lend(oldest)
         if not before or record[MODIFIED] < before:
             yield Change(record[MODIFIED], record, has_expired=False)
-
-
-class Browsing:
-    """Answers LS and HISTORY, with a page that costs no more than one of a range (P42)."""
-
-    def __init__(self, engine: Engine, reads: Reads, timekeeper: Timekeeper, limits: KvLimits) -> None:
-        self._engine = engine
-        self._reads = reads
-        self._timekeeper = timekeeper
-        self._limits = limits
-        self.handlers = {protocol.LS: self._ls, protocol.HISTORY: self._history}
-
-    def _ls(self, request: Request, waiter: Waiter, _: object) -> Act | None:
-        _, _, mode, prefix, start, limit = items(request, 6)
-        serve = partial(self._serve_ls, blob(prefix), blob(start), number(limit), waiter.user)
-        return self._admit(mode, max(len(prefix), len(start) - 1), serve, waiter)
-
-    def _history(self, request: Request, waiter: Waiter, _: object) -> Act | None:
-        _, _, mode, key, before, limit = items(request, 6)
-        serve = partial(self._serve_history, blob(key), number(before), number(limit), waiter.user)
-        return self._admit(mode, len(key), serve, waiter)
-
-    def _admit(self, mode: Any, key_bytes: int, scan: Scan, waiter: Waiter) -> Act | None:
-        if key_bytes > self._limits.key_bytes_max:
-            most = self._limits.key_bytes_max
-            waiter.fail(protocol.TOO_LARGE, f"a key or a prefix has at most {most} bytes, not {key_bytes}", 0)
-            return None
-        if mode == protocol.LEASE_READ and self._engine.replica.grants_leases:
-            mode = protocol.LINEARIZABLE  # the scan may wait for its turn longer than a lease lasts (P24)
-        return partial(self._reads.read, mode, 0, partial(self._reads.queue_scan, scan), waiter)
-
-    def _serve_ls(self, prefix: bytes, start: bytes, limit: int, user: str | None, waiter: Waiter) -> int:
-        machine = self._engine.machine
-        readable = Readable.of(machine.rights, user, prefix, prefix_end(prefix))
-        if readable is None:
-            waiter.deny()
-            return 0
-        found: list[Child] = []
-        resume, cost, size_bytes = None, 0, 0
-        try:
-            for child in children(machine.store, readable, prefix, start):
-                cost += SEEK_KEYS
-                if child is None:
-                    continue
-                size_bytes += len(child.name)
-                if found and (len(found) == limit or cost > PAGE_KEYS_MAX or size_bytes > PAGE_BYTES_MAX):
-                    resume = child.name
-                    break
-                found.append(child)
-        except Expiring as error:
-            waiter.fail(protocol.OVERLOADED, str(error))
-            return cost
-        waiter.sink.answer(waiter.number, *self._reads.header(), found, resume)
-        return PAGE_KEYS_MAX if machine.store.cutoff else cost
-
-    def _serve_history(self, key: bytes, before: int, limit: int, user: str | None, waiter: Waiter) -> int:
-        machine = self._engine.machine
-        if not machine.rights.allows(user, READ, key, key + b"\0"):
-            waiter.deny()
-            return 0
-        if machine.store.history.prepare(machine.compacted_revision):
-            self._reads.queue_scan(partial(self._serve_history, key, before, limit, user), waiter)
-            return PAGE_KEYS_MAX
-        self._timekeeper.sample()  # so that the newest change keeps its time in later answers
-        found: list[tuple[Change, int | None]] = []
-        more, size_bytes, now_s = False, 0, time.time()
-        for change in _versions(machine.store, key, before):
-            size_bytes += 0 if change.record is None else len(change.record[VALUE])
-            is_full = len(found) in (limit, PAGE_KEYS_MAX // PAST_KEYS) or size_bytes > PAGE_BYTES_MAX
-            if more := bool(found) and is_full:
-                break
-            time_s = self._timekeeper.times.of(change.revision, now_s)
-            found.append((change, None if time_s is None else round(time_s * 1000)))
-        rows = [(*change, time_ms) for change, time_ms in found]
-        waiter.sink.answer(waiter.number, *self._reads.header(), rows, more, machine.compacted_revision)
-        return PAGE_KEYS_MAX

@@ -1,0 +1,137 @@
+"""The part of the node's interface that needs an administrator. What changes or copies anything is audited."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import TypeVar
+
+from paxoskv.net import protocol
+from paxoskv.node.access import audit
+from paxoskv.node.answers import Caller, Done, Receiver, Refusal, Waiter
+from paxoskv.node.members.member_changes import MemberChanges, MemberList as MemberList
+from paxoskv.node.replication.membership import (
+    ADD as ADD,
+    MOVE as MOVE,
+    PROMOTE as PROMOTE,
+    QUORUM as QUORUM,
+    REMOVE as REMOVE,
+    ChangeRequest as ChangeRequest,
+)
+from paxoskv.node.service import Service
+from paxoskv.node.state.backups import PATIENCE_S as PATIENCE_S, Backup as Backup, Backups
+from paxoskv.paxos.ballot import Ballot, NodeId
+
+T = TypeVar("T")
+
+_CHANGES = {
+    ADD: "add member",
+    PROMOTE: "promote member",
+    REMOVE: "remove member",
+    MOVE: "move member",
+    QUORUM: "set quorum",
+}
+_TOO_OLD = (
+    "this client cannot back up keys with a TTL, leases of etcd's API or roles that take backups: upgrade the client"
+)
+
+
+class Admin:
+    """Changes the leader, the members and the release, and copies the state."""
+
+    def __init__(self, service: Service, changes: MemberChanges, backups: Backups) -> None:
+        self._service = service
+        self._machine = service.engine.machine
+        self._changes = changes
+        self._backups = backups
+
+    def allows(self, caller: Caller) -> bool:
+        """Return whether a caller may do everything."""
+        rights = self._machine.rights
+        return not rights.is_enforced or rights.is_admin(caller.user_in(rights))
+
+    def allows_backup(self, caller: Caller) -> bool:
+        """Return whether a caller may copy the whole state."""
+        rights = self._machine.rights
+        return rights.may_copy(caller.user_in(rights))
+
+    def transfer(self, caller: Caller, successor: NodeId, done: Done[Ballot]) -> None:
+        """Make another node the leader. The result is its ballot."""
+        done = self._audited(caller, "transfer", [successor], done)
+        if self._check(self.allows, caller, done):
+            self._service.transfers.request(successor, done)
+
+    async def resign(self) -> None:
+        """Hand the leadership to any peer that can lead, and refuse it until `stand`. For this node's own process."""
+        await self._service.transfers.give_away()
+
+    def stand(self) -> None:
+        """Accept the leadership again."""
+        self._service.transfers.stay()
+
+    def list_members(self, caller: Caller, mode: int, done: Done[MemberList]) -> None:
+        """List the members, from a state that is fresh enough for `mode`."""
+        if self._check(self.allows, caller, done):
+            self._when_fresh(mode, lambda: done(self._changes.listed()), done)
+
+    def change_members(self, caller: Caller, change: ChangeRequest, is_dry_run: bool, done: Done[MemberList]) -> None:
+        """Change the members. Only the leader does that."""
+        if not is_dry_run:
+            subjects = filter(None, (change.node, change.address, change.other))
+            done = self._audited(caller, _CHANGES.get(change.kind, "change members"), subjects, done)
+        if not self._check(self.allows, caller, done):
+            return
+        carry_out = partial(self._changes.request, change, is_dry_run, done)
+        if self._service.engine.leads:  # a deposed leader would answer from outdated members
+            self._when_fresh(protocol.LINEARIZABLE, carry_out, done)
+        else:
+            carry_out()
+
+    def finish_upgrade(self, caller: Caller, is_dry_run: bool, done: Done[bool]) -> None:
+        """Let the log use the features of this release. The result says whether it does; until then, ask again."""
+        if not is_dry_run:
+            done = self._audited(caller, "finish upgrade", (), done)
+        if self._check(self.allows, caller, done):
+            self._when_fresh(protocol.LINEARIZABLE, partial(self._finish_upgrade, is_dry_run, done), done)
+
+    def _finish_upgrade(self, is_dry_run: bool, done: Done[bool]) -> None:
+        if self._service.upgrade.finish(is_dry_run, done):
+            self._service.proposals.advance()
+
+    def begin_backup(self, caller: Caller, mode: int, done: Done[Backup], is_old_client: bool = False) -> None:
+        """Copy a state that is fresh enough for `mode`. is_old_client: it would report some states as damaged."""
+        done = self._audited(caller, "backup", (), done)
+
+        def begin() -> None:
+            if not self._check(self.allows_backup, caller, done):  # the rights may have changed meanwhile
+                return
+            if is_old_client and not self._machine.is_plain:
+                done(Refusal(protocol.UNAVAILABLE, _TOO_OLD))
+            else:
+                self._backups.begin(caller, done)
+
+        if self._check(self.allows_backup, caller, done):
+            self._when_fresh(self._service.reads.without_lease(mode), begin, done)
+
+    def read_backup(
+        self, caller: Caller, backup: int, offset: int, receiver: Receiver | None, done: Done[bytes]
+    ) -> None:
+        """Read the part of a copy that begins at `offset`, once the receiver has room for it."""
+        if self._check(self.allows_backup, caller, done):
+            self._backups.read(backup, offset, receiver, done)
+
+    def abandon_backups(self, caller: Caller) -> None:
+        """Free the copies that this very caller began."""
+        self._backups.abandon(caller)
+
+    def _check(self, allows: Callable[[Caller], bool], caller: Caller, done: Done[T]) -> bool:
+        """Return whether a request is allowed, and refuse it if not."""
+        if not (is_allowed := allows(caller)):
+            done(Refusal.denied(caller.user_in(self._machine.rights)))
+        return is_allowed
+
+    def _audited(self, caller: Caller, action: str, subjects: Iterable[object], done: Done[T]) -> Done[T]:
+        return audit.administering(caller.user_in(self._machine.rights), caller.address, action, subjects, done)
+
+    def _when_fresh(self, mode: int, work: Callable[[], object], done: Done[T]) -> None:
+        self._service.reads.read(mode, 0, lambda _: work(), Waiter.of_read(done))

@@ -1,0 +1,253 @@
+"""The only way into a node. The client port, etcd's API and the page translate their protocols into these calls.
+
+Logins, permissions, the audit log, the counters and the limits are behind it, so they are the same on every port.
+
+A request has one of two forms. Most take a function `done`, which receives a result or a `Refusal`; `result_of` awaits
+it. Our own clients repeat their requests themselves and send many at once, so the client port passes a `Waiter`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any, Protocol
+
+from msgspec import Struct
+
+from paxoskv.backlog import Backlog
+from paxoskv.kv.members import Member
+from paxoskv.kv.operations import Operation
+from paxoskv.kv.rights import READ
+from paxoskv.kv.schema import Govern
+from paxoskv.net import protocol
+from paxoskv.net.stream import Act
+from paxoskv.node.access import audit
+from paxoskv.node.access.logins import (
+    SECRET_CHARS_MAX as SECRET_CHARS_MAX,
+    TOKEN_PREFIX as TOKEN_PREFIX,
+    Login as Login,
+    Logins,
+)
+from paxoskv.node.admin import Admin
+from paxoskv.node.answers import Call, Caller, Done, Refusal, Waiter, result_of
+from paxoskv.node.browsing import Readable
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.keys.read_gates import Scan as Scan, Serve
+from paxoskv.node.keys.retries import Retries, Write, WriteResult as WriteResult
+from paxoskv.node.keys.watch_groups import Events as Events, Subscriber as Subscriber
+from paxoskv.node.metrics import Metrics
+from paxoskv.node.peers.handshake import Handshake, Lacking
+from paxoskv.node.service import Service
+from paxoskv.paxos.ballot import Ballot, NodeId, Slot
+
+
+class Leadership(Protocol):
+    """What a node knows of its leader. Nearly every response has some of it, so it is not copied."""
+
+    @property
+    def node(self) -> NodeId: ...
+    @property
+    def leader(self) -> NodeId | None: ...
+    @property
+    def ballot(self) -> Ballot: ...
+
+
+class NodeStatus(Struct):
+    """How a node is doing. `NodeApi.report` has everything else, and costs more."""
+
+    commit_slot: Slot
+    error: str | None  # why it is not healthy
+    is_distrusted: bool  # its state differs from that of the majority
+    full_disks: list[NodeId]
+    predecessor: NodeId | None  # the member with a lost directory whose place it is still taking
+
+
+class NodeApi:
+    """Writes, reads, watches and reports on behalf of a `Caller`."""
+
+    def __init__(
+        self, config: NodeConfig, service: Service, handshake: Handshake, admin: Admin, metrics: Metrics
+    ) -> None:
+        self._service = service
+        self._engine = engine = service.engine
+        self._router = service.router
+        self._reads = service.reads
+        self._clock = service.scheduler.clock
+        self._handshake = handshake
+        self._retries = Retries(engine, service.reads, service.scheduler, self.prepare_write)
+        self.config = config
+        self.cluster = service.status.cluster
+        self.state = engine.machine  # only to be read, and only after a check of the caller's permissions
+        self.leadership: Leadership = engine.replica
+        self.freshness = service.freshness  # how old the state is
+        self.timekeeper = service.timekeeper  # the times of revisions
+        self.scheduler = service.scheduler
+        self.logins = Logins(engine.machine, service.reads)
+        self.admin = admin
+        self.metrics = metrics
+        self.counts = service.counts  # each port counts the outcome that its client receives
+        self.backlog = Backlog()
+        self.on_serving: list[Callable[[], None]] = []  # the ports are open
+        self.on_state_replaced: list[Callable[[str], None]] = []  # with the reason; watches have to be resumed
+        self.before_retiring: list[Callable[[], Awaitable[None]]] = []
+
+    async def close(self) -> None:
+        """Cancel the checks of passwords, and make no more attempts at writes."""
+        self._retries.is_closed = True
+        await self.logins.close()
+
+    # Permissions. Those of a write are checked when it is applied, and those of a read when it is answered.
+
+    def user_of(self, caller: Caller) -> str | None:
+        """Return the user of a caller whose login counts now, or None."""
+        return caller.user_in(self.state.rights)
+
+    def may_read(self, caller: Caller, start: bytes, end: bytes) -> bool:
+        """Return whether a caller may read all keys of an interval."""
+        rights = self.state.rights
+        return not rights.is_enforced or rights.allows(caller.user_in(rights), READ, start, end)
+
+    def readable(self, caller: Caller, start: bytes, end: bytes) -> Readable:
+        """Return what a caller may see in a listing of an interval. Raises: Refusal, if that is nothing."""
+        if self._engine.distrusted is not None:
+            raise Refusal(protocol.UNAVAILABLE, self._engine.distrusted)
+        readable = Readable.of(self.state.rights, self.user_of(caller), start, end)
+        if readable is None:
+            raise self.denial(caller)
+        return readable
+
+    def denial(self, caller: Caller) -> Refusal:
+        """Return the refusal for a caller who lacks a permission."""
+        return Refusal.denied(self.user_of(caller))
+
+    # Writes
+
+    def write(
+        self, caller: Caller, command: Operation, call: Call | None, done: Done[WriteResult], has_session: bool = True
+    ) -> None:
+        """Have a command applied at most once, also through a change of leader, and on this node too.
+
+        command: its number and its arguments. call: None if it has to be tried even after its client has left.
+        """
+        write = Write(self._retries, caller, command, call, done, self._clock())
+        if has_session:
+            self._retries.submit(write)
+        else:
+            write.send()
+
+    def prepare_write(self, caller: Caller, command: bytes, waiter: Waiter) -> Act | None:
+        """Return the action that makes one attempt at an encoded command, or fail the waiter.
+
+        Validating and acting are two steps. `paxoskv.net.stream` explains why.
+        """
+        user = caller.user and caller.user_in(self.state.rights)
+        if self.config.audit_writes:
+            waiter = audit.writing(user, caller.address, waiter, command)
+        if (entry := self._router.admit(command, user, waiter)) is None:
+            return None
+        _, fields = entry
+        if isinstance(fields, Govern):
+            waiter = audit.governing(user, caller.address, waiter, fields.action)
+        return partial(self._router.route, entry, waiter)
+
+    def prepare_puts(self, caller: Caller, commands: Sequence[bytes], waiters: Iterable[Waiter]) -> Act | None:
+        """Return the action that proposes plain puts together, or None if each needs `prepare_write`."""
+        is_attributed = caller.user is not None and self.state.rights.changes > 0
+        return None if is_attributed or self.config.audit_writes else self._router.prepare_puts(commands, waiters)
+
+    @property
+    def has_open_writes(self) -> bool:
+        """Whether a `write` is under way."""
+        return not self._retries.is_idle
+
+    # Reads
+
+    def when_fresh(self, call: Call, is_serializable: bool, done: Done[None]) -> None:
+        """Call `done` once `state` has every acknowledged write, also through an election, and the client has room.
+
+        is_serializable: the state of this node is enough, if it has been current once since the start. After a crash,
+        it may lack writes that this very node has acknowledged.
+        """
+        is_local = is_serializable and self.freshness.age_ms() is not None
+        self._retries.read(call, protocol.STALE if is_local else protocol.LINEARIZABLE, done, self._clock())
+
+    def read(self, mode: int, least: int, serve: Serve, waiter: Waiter) -> None:
+        """Make one attempt: call `serve(waiter)` when `state` is fresh enough for `mode`, or fail the waiter."""
+        self._reads.read(mode, least, serve, waiter)
+
+    def scan(self, mode: int, least: int, scan: Scan, waiter: Waiter, revision: int = 0) -> None:
+        """Like `read`, for many keys or a past revision. The scan also waits for its turn (P42)."""
+        self._reads.scan(mode, least, scan, waiter, revision)
+
+    async def probe(self) -> None:
+        """Make one attempt at a linearizable read of nothing. Raises: Refusal."""
+
+        def read(done: Done[None]) -> None:
+            self.read(protocol.LINEARIZABLE, 0, lambda _: done(None), Waiter.of_read(done))
+
+        await result_of(read)
+
+    def without_lease(self, mode: int) -> int:
+        """Return the mode for a read that may be answered later than a read lease lasts (P24)."""
+        return self._reads.without_lease(mode)
+
+    # Watches
+
+    def watch(self, subscriber: Subscriber, number: int, start: bytes, end: bytes, first: int, options: int) -> None:
+        """Send the events of start <= key < end from the revision `first` on; 0 is the next one. Raises: Refusal."""
+        if self._engine.distrusted is not None:
+            raise Refusal(protocol.UNAVAILABLE, self._engine.distrusted)
+        if not self.may_read(subscriber.caller, start, end):
+            raise self.denial(subscriber.caller)
+        self._service.watches.begin(subscriber, number, start, end, first, options)
+
+    def cancel_watch(self, subscriber: Subscriber, number: int) -> bool:
+        """End a watch. Return whether there was one of this number."""
+        return self._service.watches.cancel(subscriber, number)
+
+    def sync_watches(self, subscriber: Subscriber, revision: int, done: Callable[[], None]) -> None:
+        """Call `done` once the watches of a subscriber have received everything up to `revision`."""
+        self._service.watches.sync(subscriber, revision, done)
+
+    def forget_watches(self, subscriber: Subscriber) -> None:
+        """End the watches of a subscriber that has left."""
+        self._service.watches.forget(subscriber)
+
+    # The status, which anybody may see
+
+    def status(self) -> NodeStatus:
+        """Return how this node is doing."""
+        engine, replica = self._engine, self._engine.replica
+        full_disks = sorted({*replica.starved_by, *([replica.node] if engine.disk_full else [])})
+        gauges, is_distrusted = self._service.status.gauges, engine.distrusted is not None
+        return NodeStatus(
+            replica.log.commit_slot, gauges["error"](), is_distrusted, full_disks, gauges["predecessor"]()
+        )
+
+    def report(self) -> dict[str, Any]:
+        """Return the row of this node in `paxoskv status -o json`."""
+        return self._service.status.report()
+
+    @property
+    def members(self) -> Sequence[Member]:
+        """The members that this node knows of."""
+        return self._handshake.roster.members
+
+    @property
+    def endpoints(self) -> Mapping[NodeId, str]:
+        """The client endpoints of the nodes that have sent a hello."""
+        return self._handshake.client_endpoints
+
+    @property
+    def etcd_urls(self) -> Mapping[NodeId, str]:
+        """Where the same nodes serve etcd's API, or "" for those that do not."""
+        return self._handshake.etcd_urls
+
+    def who_lacks(self, feature: str) -> Lacking | None:
+        """Return a member that is not known to support a feature, or None."""
+        return self._handshake.who_lacks(feature)
+
+    def announce_http(self, url: str) -> None:
+        """Publish the HTTP port in the status, and etcd's API to the peers."""
+        self._handshake.etcd_url = self.config.etcd_url
+        self._service.status.gauges["http"] = lambda: url

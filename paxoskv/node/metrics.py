@@ -1,0 +1,238 @@
+"""The node's metrics. The manual has the same table, and a test compares them.
+
+Names are those of etcd, with another prefix, wherever the meaning is the same. The node only updates counters. A
+request copies their values, and `paxoskv.web.metrics` formats them for Prometheus.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from paxoskv.histogram import Histogram
+from paxoskv.net import protocol
+from paxoskv.net.link import PeerLink
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.runtime.credentials import Credentials
+from paxoskv.node.service import Service
+from paxoskv.node.state.checkpointer import Checkpointer
+from paxoskv.node.status.footprint import Footprint, footprint
+from paxoskv.node.status.recent import Recent
+from paxoskv.storage.writer import JournalWriter
+
+COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"
+
+KINDS = {0: "unknown", **protocol.KINDS}
+
+
+@dataclass
+class Metrics:
+    """The parts that hold the node's counters."""
+
+    config: NodeConfig
+    service: Service
+    mesh: Mesh
+    writer: JournalWriter
+    checkpointer: Checkpointer
+    recent: Recent
+    credentials: Credentials | None
+    status: Mapping[str, Any] = field(default_factory=dict)  # this and the footprint: as of the last measurement
+    footprint: Footprint = field(default_factory=Footprint)
+
+    async def measure(self) -> dict[Metric, Any]:
+        """Return a copy of all values as they are now."""
+        self.footprint = await asyncio.to_thread(footprint, self.config.directory)
+        self.status = self.service.status.report()
+        return {metric: _fixed(metric.read(self)) for metric in METRICS}
+
+
+class Metric(NamedTuple):
+    """A metric. read: returns its value, or a value for each tuple of labels."""
+
+    name: str
+    kind: str
+    help: str
+    read: Callable[[Metrics], Any]
+    labels: tuple[str, ...] = ()
+
+
+def _of_status(field: str) -> Callable[[Metrics], Any]:
+    return lambda source: source.status[field]
+
+
+def _of_peers(read: Callable[[PeerLink], int]) -> Callable[[Metrics], Any]:
+    return lambda source: {(peer,): read(link) for peer, link in source.mesh.links.items()}
+
+
+METRICS = (
+    Metric(
+        "server_has_leader", GAUGE, "Whether this node knows a leader.", lambda source: source.status["leader"] != 0
+    ),
+    Metric("server_is_leader", GAUGE, "Whether this node leads.", lambda source: source.service.engine.leads),
+    Metric("server_healthy", GAUGE, "Whether the disk and records are intact.", _of_status("healthy")),
+    Metric(
+        "server_version",
+        GAUGE,
+        "Always 1. The label is the running version.",
+        lambda source: {(source.status["version"],): 1},
+        ("server_version",),
+    ),
+    Metric(
+        "tls_certificate_end_timestamp_seconds",
+        GAUGE,
+        "Expiry of the node's certificate and of the first CA to expire, in Unix time.",
+        lambda source: (
+            {(whose,): end_s for whose, end_s in source.credentials.ends.items()} if source.credentials else {}
+        ),
+        ("certificate",),
+    ),
+    Metric(
+        "server_failure_tolerance",
+        GAUGE,
+        "Number of arbitrary voters that can fail now without stopping the cluster.",
+        _of_status("failure_tolerance"),
+    ),
+    Metric(
+        "server_failure_tolerance_max",
+        GAUGE,
+        "Failure tolerance if all voters were healthy and connected.",
+        _of_status("failure_tolerance_max"),
+    ),
+    Metric(
+        "server_leader_changes_seen_total",
+        COUNTER,
+        "Leader changes that this node has seen.",
+        lambda source: source.service.counts.leader_changes,
+    ),
+    Metric(
+        "server_elections_total",
+        COUNTER,
+        "Elections in which this node was a candidate.",
+        lambda source: source.service.counts.elections,
+    ),
+    Metric("server_proposals_committed_total", COUNTER, "Slots chosen.", _of_status("commit_slot")),
+    Metric("server_proposals_applied_total", COUNTER, "Slots applied on this node.", _of_status("applied_slot")),
+    Metric(
+        "server_proposals_pending_bytes",
+        GAUGE,
+        "Bytes of accepted writes that await a reply.",
+        lambda source: source.service.bytes_in_flight,
+    ),
+    Metric(
+        "server_client_requests_total",
+        COUNTER,
+        "Client requests answered.",
+        lambda source: {
+            (KINDS[kind], protocol.STATUSES.get(status, "other")): count
+            for (kind, status), count in source.service.counts.answered.items()
+        },
+        ("kind", "outcome"),
+    ),
+    Metric(
+        "server_write_duration_seconds",
+        HISTOGRAM,
+        "Time from the arrival of a write at the leader to its answer.",
+        lambda source: source.service.proposals.times,
+    ),
+    Metric(
+        "server_read_duration_seconds",
+        HISTOGRAM,
+        "Time from the arrival of a linearizable read to its confirmation.",
+        lambda source: source.service.gate.times,
+    ),
+    Metric(
+        "server_apply_duration_seconds",
+        HISTOGRAM,
+        "Time to apply the commands of a slot.",
+        lambda source: source.service.engine.times,
+    ),
+    Metric("server_sessions", GAUGE, "Open client sessions.", _of_status("sessions")),
+    Metric("server_leases", GAUGE, "Active leases.", _of_status("leases")),
+    Metric(
+        "disk_wal_fsync_duration_seconds",
+        HISTOGRAM,
+        "Time to write and sync a journal transaction.",
+        lambda source: source.writer.times,
+    ),
+    Metric("disk_journal_bytes", GAUGE, "Size of the journal.", lambda source: source.footprint.journal_bytes),
+    Metric("disk_checkpoint_bytes", GAUGE, "Size of checkpoints.", lambda source: source.footprint.checkpoint_bytes),
+    Metric("disk_free_bytes", GAUGE, "Free disk space.", lambda source: source.footprint.free_bytes),
+    Metric("disk_backlog_bytes", GAUGE, "Bytes queued for the journal.", _of_status("journal_backlog_bytes")),
+    Metric(
+        "disk_checkpoint_duration_seconds",
+        HISTOGRAM,
+        "Time to write a checkpoint in the background.",
+        lambda source: source.checkpointer.times,
+    ),
+    Metric("disk_checkpoint_slot", GAUGE, "Slot of the newest checkpoint.", _of_status("checkpoint_slot")),
+    Metric("mvcc_current_revision", GAUGE, "Revision of the state.", _of_status("revision")),
+    Metric("mvcc_compact_revision", GAUGE, "Oldest revision that can be read.", _of_status("compacted_revision")),
+    Metric("mvcc_keys", GAUGE, "Keys in the state.", _of_status("keys")),
+    Metric("mvcc_watchers", GAUGE, "Watches on this node.", _of_status("watches")),
+    Metric("mvcc_slow_watchers", GAUGE, "Watches that are catching up.", _of_status("watches_behind")),
+    Metric("network_client_connections", GAUGE, "Client connections.", _of_status("clients")),
+    Metric(
+        "network_client_received_bytes_total",
+        COUNTER,
+        "Bytes from clients.",
+        lambda source: source.service.counts.traffic.received_bytes,
+    ),
+    Metric(
+        "network_client_sent_bytes_total",
+        COUNTER,
+        "Bytes to clients.",
+        lambda source: source.service.counts.traffic.sent_bytes,
+    ),
+    Metric(
+        "network_peer_connected",
+        GAUGE,
+        "Whether the link to a peer is up.",
+        _of_peers(lambda link: link.is_up),
+        ("peer",),
+    ),
+    Metric(
+        "network_peer_backlog_bytes",
+        GAUGE,
+        "Bytes of values that a peer has not read yet.",
+        _of_peers(lambda link: link.backlog_bytes),
+        ("peer",),
+    ),
+    Metric(
+        "network_peer_received_bytes_total",
+        COUNTER,
+        "Bytes from a peer.",
+        _of_peers(lambda link: link.traffic.received_bytes),
+        ("peer",),
+    ),
+    Metric(
+        "network_peer_sent_bytes_total",
+        COUNTER,
+        "Bytes to a peer.",
+        _of_peers(lambda link: link.traffic.sent_bytes),
+        ("peer",),
+    ),
+    Metric(
+        "network_peer_round_trip_time_seconds",
+        HISTOGRAM,
+        "Time from a heartbeat to its reply.",
+        lambda source: {(peer,): times for peer, times in source.service.counts.round_trips.items()},
+        ("peer",),
+    ),
+    Metric("loop_stalls_total", COUNTER, "Event loop stalls.", _of_status("loop_stalls")),
+    Metric(
+        "loop_stall_seconds_max",
+        GAUGE,
+        "Longest event loop stall.",
+        lambda source: source.status["loop_stall_max_ms"] / 1000,
+    ),
+)
+
+
+def _fixed(value: Any) -> Any:
+    """Return a copy that the node does not update."""
+    if isinstance(value, dict):
+        return {labels: _fixed(one) for labels, one in value.items()}
+    return value.copy() if isinstance(value, Histogram) else value

@@ -1,0 +1,128 @@
+"""Serves backups: copies the state for each client, and sends the copy in parts as the client requests them."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine
+from typing import Any, NamedTuple
+
+from paxoskv.kv.snapshot import BadSnapshot
+from paxoskv.net import protocol
+from paxoskv.node.answers import Caller, Done, Receiver, Refusal
+from paxoskv.node.state.checkpointer import PART_BYTES_MAX
+from paxoskv.storage.checkpoints import CheckpointDamaged
+from paxoskv.storage.errors import DiskFull
+from paxoskv.storage.folder import HeldFile, Unreadable
+
+BACKUPS_MAX = 4
+"""The most concurrent backups. Each needs as much disk space as a checkpoint."""
+
+PATIENCE_S = 60.0
+"""A backup is abandoned when its client has requested no part for this long."""
+
+log = logging.getLogger(__name__)
+
+
+class Backup(NamedTuple):
+    """A copy of the state that is ready to be read."""
+
+    number: int
+    size_bytes: int
+
+
+class _Part(NamedTuple):
+    """A request for the part that begins at an offset."""
+
+    offset: int
+    receiver: Receiver | None
+    done: Done[bytes]
+
+
+class _Open(NamedTuple):
+    """A backup under way. None in its queue ends it."""
+
+    caller: Caller
+    asked: asyncio.Queue[_Part | None]
+
+
+class Backups:
+    """The backups under way. copy: writes the current state to a file. spawn: starts a supervised task."""
+
+    def __init__(
+        self,
+        copy: Callable[[], Coroutine[Any, Any, HeldFile]],
+        spawn: Callable[[Coroutine[Any, Any, None], str], None],
+    ) -> None:
+        self._copy = copy
+        self._spawn = spawn
+        self._newest = 0
+        self._open: dict[int, _Open] = {}
+
+    def begin(self, caller: Caller, done: Done[Backup]) -> None:
+        """Copy the state as it is now."""
+        if len(self._open) == BACKUPS_MAX:
+            done(Refusal(protocol.OVERLOADED, f"{BACKUPS_MAX} backups of this node are under way: wait for one"))
+            return
+        self._newest += 1
+        self._open[self._newest] = _Open(caller, asyncio.Queue())
+        self._spawn(self._serve(self._newest, done), f"backup {self._newest}")
+
+    def read(self, backup: int, offset: int, receiver: Receiver | None, done: Done[bytes]) -> None:
+        """Read a part of a copy, once the receiver has room for it."""
+        if backup in self._open:
+            self._open[backup].asked.put_nowait(_Part(offset, receiver, done))
+        else:
+            text = f"backup {backup} is over: it was sent completely, or was idle for {PATIENCE_S:g} s"
+            done(Refusal(protocol.UNAVAILABLE, text))
+
+    def abandon(self, caller: Caller) -> None:
+        """End the backups of a caller that will ask for no more parts, and free their disk space."""
+        for backup in self._open.values():
+            if backup.caller is caller:
+                backup.asked.put_nowait(None)
+
+    async def _serve(self, backup: int, done: Done[Backup]) -> None:
+        """Copy the state, and send it until the client has all of it or stops asking. Raises: StorageError."""
+        try:
+            file = await self._copy()
+        except DiskFull as error:
+            done(Refusal(protocol.DISK_FULL, f"this node has no room for a copy of its state: {error}"))
+            del self._open[backup]
+            return
+        except (CheckpointDamaged, BadSnapshot) as error:
+            log.error("a copy of the state cannot be written", extra={"backup": backup, "reason": str(error)})
+            done(Refusal(protocol.UNAVAILABLE, f"this node cannot write a copy of its state: {error}"))
+            del self._open[backup]
+            return
+        log.info("backup", extra={"backup": backup, "bytes": file.size})
+        try:
+            done(Backup(backup, file.size))
+            async with asyncio.timeout(PATIENCE_S) as patience:
+                at = 0
+                while at < file.size and (part := await self._open[backup].asked.get()):
+                    at = await self._send(file, *part)
+                    patience.reschedule(asyncio.get_running_loop().time() + PATIENCE_S)
+        except TimeoutError:
+            log.warning("the client of a backup is gone", extra={"backup": backup})
+        finally:
+            file.close()
+            del self._open[backup]
+
+    async def _send(self, file: HeldFile, offset: int, receiver: Receiver | None, done: Done[bytes]) -> int:
+        """Send the requested part once the receiver has room, and return the offset of its end.
+
+        If the disk cannot read the part, return the size of the file, which ends the backup.
+        """
+        if receiver is not None and not receiver.is_writable:
+            room = asyncio.Event()
+            receiver.hold(room.set)
+            await room.wait()
+        try:
+            data = await file.read(offset, PART_BYTES_MAX)
+        except Unreadable as error:
+            log.error("cannot read back a copy of the state", extra={"reason": str(error)})
+            done(Refusal(protocol.UNAVAILABLE, f"this node cannot read the copy of its state: {error}"))
+            return file.size
+        done(data)
+        return offset + len(data)

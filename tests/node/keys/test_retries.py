@@ -1,0 +1,110 @@
+"""A write of an etcd client is applied at most once, whatever becomes of its attempts (P25)."""
+
+from collections import deque
+from types import SimpleNamespace
+
+import pytest
+
+from paxoskv.kv.commands import PUT, encode_batch
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.replies import APPLIED, DENIED
+from paxoskv.net import protocol
+from paxoskv.node.answers import Caller
+from paxoskv.node.keys import retries
+from paxoskv.node.keys.retries import Retries, Write, WriteResult
+from tests.node.lab import Lab
+
+EXPIRY_MS = KvLimits().session_idle_ms + 1
+
+
+class Cluster:
+    """A state machine. The test decides what becomes of each attempt."""
+
+    def __init__(self):
+        self.lab = Lab()
+        self.machine = Machine(KvLimits())
+        self.attempts = deque()
+        engine = SimpleNamespace(machine=self.machine, leads=True)
+        self.retries = Retries(engine, None, self.lab.scheduler, lambda _, *attempt: self.attempts.append(attempt))
+        self.outcomes = []
+
+    def put(self, call=None):
+        command = PUT, b"k", b"v", 0
+        self.retries.submit(Write(self.retries, Caller(""), command, call, self.outcomes.append, self.lab.clock()))
+
+    def apply(self, after_ms=0, is_answered=True):
+        [reply] = self.machine.apply(self.machine.applied_slot + 1, encode_batch(after_ms, [self.attempts[0][0]]))
+        self.answer(*((protocol.OK, (1, 1), reply) if is_answered else (protocol.OUTCOME_UNKNOWN, "lost", 0)))
+
+    def refuse(self, status):
+        self.answer(status, "refused", 0)
+
+    def answer(self, *fields):
+        _, waiter = self.attempts.popleft()
+        waiter.sink.answer(waiter.number, *fields)
+        self.lab.let_pass(retries.PAUSE_S_MAX)
+        self.lab.end_turn()
+
+    @property
+    def statuses(self):
+        return [refusal.status for refusal in self.outcomes]
+
+
+@pytest.fixture
+def cluster():
+    """Its session is open, and one put is on its way."""
+    cluster = Cluster()
+    cluster.put()
+    cluster.apply()
+    return cluster
+
+
+def test_a_write_whose_answer_was_lost_gets_its_first_reply(cluster):
+    cluster.apply(is_answered=False)
+    cluster.refuse(protocol.UNAVAILABLE)
+    cluster.apply()
+    assert (cluster.outcomes, cluster.machine.revision) == ([WriteResult(APPLIED, 1, 2, [])], 1)
+
+
+def test_an_expired_session_is_replaced(cluster):
+    for after_ms in EXPIRY_MS, 0, 0:
+        cluster.apply(after_ms)
+    assert (cluster.outcomes, cluster.retries.is_idle) == ([WriteResult(APPLIED, 1, 4, [])], True)
+
+
+def test_a_write_that_may_have_run_never_moves_to_another_session(cluster):
+    cluster.apply(is_answered=False)
+    cluster.apply(EXPIRY_MS)
+    assert (cluster.statuses, len(cluster.attempts)) == ([protocol.OUTCOME_UNKNOWN], 0)
+
+
+@pytest.mark.parametrize("answer", [(protocol.DISK_FULL, "full", 0), (protocol.OK, (1, 1), (DENIED, 1, 3))])
+def test_a_write_that_may_have_run_is_never_reported_as_refused(cluster, answer):
+    cluster.apply(is_answered=False)
+    cluster.answer(*answer)
+    assert cluster.statuses == [protocol.OUTCOME_UNKNOWN]
+
+
+def test_a_write_gives_up_in_time(cluster):
+    cluster.lab.let_pass(retries.TIMEOUT_S)
+    cluster.refuse(protocol.UNAVAILABLE)
+    assert (cluster.statuses, cluster.retries.is_idle) == ([protocol.UNAVAILABLE], True)
+
+
+def test_a_write_that_never_got_a_session_was_certainly_not_applied():
+    cluster = Cluster()
+    cluster.put()
+    cluster.lab.let_pass(retries.TIMEOUT_S)
+    cluster.apply(is_answered=False)
+    assert cluster.statuses == [protocol.UNAVAILABLE]
+
+
+def test_writes_beyond_the_window_wait_and_cancelled_ones_are_dropped(cluster, monkeypatch):
+    monkeypatch.setattr(retries, "WINDOW", 2)
+    for is_open in True, False, True:
+        cluster.put(SimpleNamespace(is_open=is_open))
+    assert len(cluster.attempts) == 2
+    for _ in range(3):
+        cluster.apply()
+    assert (len(cluster.outcomes), cluster.machine.revision, cluster.retries.is_idle) == (4, 3, True)
