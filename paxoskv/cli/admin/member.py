@@ -9,7 +9,7 @@ import click
 
 from paxoskv.cli.common.failures import DONE
 from paxoskv.cli.common.hints import HelpfulGroup
-from paxoskv.cli.common.member_changes import PATIENCE_S, change, promote
+from paxoskv.cli.common.member_changes import PATIENCE_S, adding, change, promote
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import print_document, table
 from paxoskv.cli.common.runner import perform
@@ -187,7 +187,8 @@ async def _add_member(
     if newcomer.behind is None and not client.as_json:
         start = _how_to_start(found, newcomer)
         click.echo(f"waiting for node {found.node}. If it is not running yet: {start}", err=True)
-    return await promote(kv, found.node, old, patience_s)
+    with adding(found.node, "member"):
+        return await promote(kv, found.node, old, patience_s)
 
 
 def _how_to_start(found: Membership, newcomer: Member) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from paxoskv.cli.common.failures import UsageFailure
-from paxoskv.cli.common.member_changes import PATIENCE_S, change, promote
+from paxoskv.cli.common.member_changes import PATIENCE_S, adding, change, promote
 from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.common.runner import perform
 from paxoskv.cli.local import layout as files, processes, startup, waiting
@@ -37,11 +37,12 @@ def add(layout: Layout, access: Access, old: int = 0) -> tuple[Layout, int]:
         startup.check_ports(layout, [node])
         _ask(layout, access, lambda kv: members.change(kv, ADD, node, _address(layout, node), old))
         layout = files.add_node(layout, node)
-    files.write_configs(layout)
-    if processes.pid_of(layout, node) is None:
-        started = processes.start(layout, node, startup.http_address(layout, node))
-        asyncio.run(waiting.wait_for_answer(layout, started))
-    _ask(layout, access, lambda kv: promote(kv, node, old, PATIENCE_S))
+    with adding(node, "cluster"):
+        files.write_configs(layout)
+        if processes.pid_of(layout, node) is None:
+            started = processes.start(layout, node, startup.http_address(layout, node))
+            asyncio.run(waiting.wait_for_answer(layout, started))
+        _ask(layout, access, lambda kv: promote(kv, node, old, PATIENCE_S))
     return (layout if not old else _retire(layout, old)), node
 
 

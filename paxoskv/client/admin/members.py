@@ -33,6 +33,15 @@ class Member(NamedTuple):
     behind: int | None
 
 
+class Copy(NamedTuple):
+    """How far a member is with copying the state of a peer."""
+
+    node: int
+    size_bytes: int
+    received_bytes: int
+    read_bytes: int  # back from its disk, in all passes
+
+
 class Membership(NamedTuple):
     """phase2_quorum: votes that choose a value. has_settled: False while a change is under way.
 
@@ -43,6 +52,7 @@ class Membership(NamedTuple):
     phase2_quorum: int
     has_settled: bool
     members: tuple[Member, ...]
+    copies: tuple[Copy, ...] = ()
 
     def member(self, node: int) -> Member | None:
         """Return the member with this number, or None."""
@@ -78,11 +88,12 @@ async def settled(kv: Store) -> Membership:
 
 
 def _membership(answer: Fields) -> Membership:
-    """`[number, OK, ballot, revision, slot, node, phase2, settled, [member, ...]]`."""
+    """`[number, OK, ballot, revision, slot, node, phase2, settled, [member, ...] {, [copy, ...]}]`."""
     if len(answer) < 9:
         raise ProtocolError(f"an answer about members has 9 items, not {len(answer)}")
     node, phase2, has_settled, rows = answer[5:9]
-    return Membership(number(node), number(phase2), bool(number(has_settled)), tuple(map(_member, items(rows))))
+    copies = tuple(Copy(*map(number, items(one, 4))) for one in items(answer[9])) if len(answer) > 9 else ()
+    return Membership(number(node), number(phase2), bool(number(has_settled)), tuple(map(_member, items(rows))), copies)
 
 
 def _member(raw: Any) -> Member:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from paxoskv.cli.admin.member import _how_to_start
+from paxoskv.cli.common import member_changes
 from paxoskv.client.admin.members import Member, Membership
-from paxoskv.kv.members import VOTER
+from paxoskv.kv.members import LEARNER, VOTER
 from paxoskv.net import protocol
 from tests.cli.conftest import Shell
 from tests.cli.statuses import reports
-from tests.client.fake import raw
+from tests.client.fake import raw, refuse
 
 
 def test_a_new_node_is_to_ask_a_member_that_is_there() -> None:
@@ -46,3 +47,43 @@ async def test_a_dry_run_says_that_nothing_was_changed(shell: Shell) -> None:
     told = (await shell("member", "remove", "2", "--dry-run")).out.decode()
     assert told.startswith("Nothing was changed. Without --dry-run these would be the members:\nNODE ")
     assert (await shell("member", "remove", "2", "--dry-run", "-o", "json")).document["dry_run"] is True
+
+
+def with_learner(behind, *copies):
+    """Answer that node 4 is a learner."""
+    members = [[1, VOTER, "a:1", "a:2", 0], [4, LEARNER, "a:4", "a:5", behind]]
+    return raw(protocol.OK, [1, 1], 1, 1, 4, 1, 1, members, list(copies))
+
+
+async def test_add_shows_the_progress_of_the_copy_and_waits_for_its_end(shell, monkeypatch):
+    """A short log does not mean that the node has the state."""
+    monkeypatch.setattr(member_changes, "_POLL_S", 0)
+    monkeypatch.setattr(member_changes, "_PRINT_S", 0)
+    node = shell.nodes[0]
+    node.always["change"] = node.always["members"] = with_learner(0)
+    steps = [(1_000_000, 0), (3_000_000, 0), (4_000_000, 1), (4_000_000, 2)]
+    node.plan["members"].extend(with_learner(9, [4, 4_000_000, *step]) for step in steps)
+    done = await shell("member", "add", "a:4", "--endpoints", node.endpoint)
+    assert done.code == 0, done.err
+    lines = [line.rpartition(": ")[2] for line in done.err.splitlines()]
+    assert lines == ["copied 1.0 of 4.0 MB, 25%", "copied 3.0 of 4.0 MB, 75%", "loading 4.0 MB", "loading 4.0 MB"]
+
+
+async def test_add_outlasts_its_patience_while_the_copy_advances_and_names_the_learner_when_it_stalls(shell):
+    node = shell.nodes[0]
+    node.always["change"] = with_learner(900)
+    node.plan["members"].extend(with_learner(900, [4, 4_000_000, megabytes * 10**6, 0]) for megabytes in range(3))
+    node.always["members"] = with_learner(900, [4, 4_000_000, 3_000_000, 0])
+    done = await shell("member", "add", "a:4", "--wait", "0.19", "--endpoints", node.endpoint, "-o", "json")
+    assert done.code == 3
+    assert "copied 3.0 of 4.0 MB, 75%" in done.document["error"]
+    assert "`paxoskv member remove 4`" in done.document["error"]
+
+
+async def test_replace_names_the_learner_that_any_other_failure_leaves(shell):
+    node = shell.nodes[0]
+    node.always["change"] = with_learner(900)
+    node.always["members"] = refuse(protocol.BAD_REQUEST)
+    done = await shell("member", "replace", "2", "a:4", "--endpoints", node.endpoint)
+    assert done.code == 2
+    assert "node 4 was added as a learner" in done.err
