@@ -13,6 +13,7 @@ from paxoskv.node.answers import Callback, Caller, Waiter
 from paxoskv.paxos.messages import Accepted, Ask, Learn, Prepare, Promise
 from paxoskv.paxos.replica import Role
 from paxoskv.proof.simulator.faults.catalogue import fault
+from paxoskv.proof.simulator.faults.disks import flipped
 from paxoskv.proof.simulator.links import Link
 from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
@@ -176,3 +177,37 @@ def finish_upgrade(scene: Scene, rng: Random) -> None:
 
 def _ignore(*answer: object) -> None:
     """Drop the answer to a request."""
+
+
+@fault("rotten votes", "S12", "all nodes die, votes in open slots rot, and a sound node comes back late", per_minute=8)
+def rotten_votes(scene: Scene, rng: Random) -> None:
+    """A quorum restarts. It is reliable for every slot but one, until the late node is back (P5, P13).
+
+    The candidate waits for that node, and meanwhile receives all messages of phase 1 twice (P12).
+    """
+    nodes = list(scene.cluster.nodes.values())
+    rng.shuffle(nodes)
+    for node in nodes:
+        node.kill()
+    sound = [node for node in nodes if not _rot_open_vote(scene, node, rng)]
+    for node in nodes:
+        late_s = rng.choice((0.5, 2.0, 4.0)) if node in sound[:1] else 0.01
+        scene.later(late_s, partial(scene.cluster.start_again, node))
+    scene.while_it_lasts(scene.network.links(scene.ids), 4.0, _repeat_phase_1)
+
+
+def _rot_open_vote(scene: Scene, node: SimulatedNode, rng: Random) -> bool:
+    """Damage the vote of a node in its newest slot, unless that is known to be chosen; return whether it was done."""
+    if not scene.may_ruin(node, rng):
+        return False
+    database = node.disk.database
+    row = database.execute("SELECT slot, value FROM votes ORDER BY slot DESC LIMIT 1").fetchone()
+    if row is None or row[0] <= scene.durable_commit(node):
+        return False
+    database.execute("UPDATE votes SET value = ? WHERE slot = ?", (flipped(row[1], rng), row[0]))
+    node.disk.ruined = f"a bit of the vote in slot {row[0]} has flipped"
+    return True
+
+
+def _repeat_phase_1(link: Link) -> None:
+    link.mood = replace(link.mood, copied_tags=(_PREPARE, _PROMISE), copied_s=0.05)
