@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
-import multiprocessing
 import signal
-from contextlib import AsyncExitStack, closing
+import subprocess
+import sys
+from contextlib import ExitStack, closing
 
 import pytest
 
-from paxoskv import connect, tls_context
 from paxoskv.launcher.ports import PEER_PORT_OFFSET
 from paxoskv.proof.testbed.shim.compiled import prepare
 from paxoskv.proof.testbed.shim.page import Page
@@ -20,29 +19,36 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.linux]
 CLIENTS, PROCESSES = 1000, 10
 LOOKUP_MS = 5000
 """Longer than the election timeout, so a leader that waited for a lookup would be replaced."""
+VISITORS = """
+import asyncio, contextlib, sys, paxoskv, uvloop
+endpoints, certs, count = sys.argv[1:]
+tls = paxoskv.tls_context(f"{certs}/ca.pem", f"{certs}/client-admin.pem", f"{certs}/client-admin.key")
+
+async def add(stack):
+    kv = await stack.enter_async_context(paxoskv.connect(endpoints, timeout_s=40, ssl=tls))
+    return (await kv.incr("visits")).value
+
+async def main():
+    async with contextlib.AsyncExitStack() as stack:
+        print(*await asyncio.gather(*(add(stack) for _ in range(int(count)))))
+
+uvloop.run(main())
+"""
 
 
-def visit(endpoints, certs):
-    """Let the clients of one process connect at once and add one. Return the sums that they saw."""
-    tls = tls_context(certs / "ca.pem", certs / "client-admin.pem", certs / "client-admin.key")
-
-    async def add(stack):
-        kv = await stack.enter_async_context(connect(endpoints, timeout_s=40, ssl=tls))
-        return (await kv.incr("visits")).value
-
-    async def add_all():
-        async with AsyncExitStack() as stack:
-            return await asyncio.gather(*(add(stack) for _ in range(CLIENTS // PROCESSES)))
-
-    return asyncio.run(add_all())
+def crowd(nodes):
+    """Let all clients connect at once and add one. Return the sums that they saw."""
+    command = [sys.executable, "-c", VISITORS, nodes.endpoints, nodes.directory / "certs", str(CLIENTS // PROCESSES)]
+    with ExitStack() as stack:
+        groups = [stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE)) for _ in range(PROCESSES)]
+        return [int(word) for group in groups for word in group.stdout.read().split()]
 
 
 def test_everybody_is_served_and_the_leader_stays(tmp_path):
     shim = prepare(tmp_path)
     if shim.trouble:
         pytest.skip(shim.trouble)
-    pool = multiprocessing.get_context("spawn").Pool(PROCESSES)
-    with pool, closing(Page(tmp_path / "page")) as page, cluster(tmp_path, "--tls") as nodes:
+    with closing(Page(tmp_path / "page")) as page, cluster(tmp_path, "--tls") as nodes:
 
         def start(node):
             peers = [f"{one}=localhost:{nodes.base_port + PEER_PORT_OFFSET + one}" for one in NODES if one != node]
@@ -62,7 +68,6 @@ def test_everybody_is_served_and_the_leader_stays(tmp_path):
         for node, how in zip(followers, (signal.SIGTERM, signal.SIGKILL), strict=True):
             nodes.stop(node, signal_number=how)
             start(node)
-            for some in pool.starmap(visit, [(nodes.endpoints, nodes.directory / "certs")] * PROCESSES):
-                sums += some
+            sums += crowd(nodes)
             assert ballots() == before
         assert sorted(sums) == list(range(1, 2 * CLIENTS + 1))
