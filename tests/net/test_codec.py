@@ -8,9 +8,9 @@ from typing import Any, get_args
 import pytest
 from hypothesis import given, strategies as st
 
-from paxoskv.net import checks, codec, flow, protocol
+from paxoskv.net import checks, codec, protocol
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.node.peers import mesh
+from paxoskv.node.peers.messages import FORWARDED, PeerMessage
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.messages import (
     Accept,
@@ -83,10 +83,9 @@ def test_a_message_comes_back_equal_and_typed(message: Message) -> None:
 
 def test_every_message_of_the_core_has_a_tag() -> None:
     """The node layer has messages of its own, with other tags."""
-    own = {mesh.FORWARD, mesh.FORWARDED, mesh.IDLE, mesh.STATE, mesh.STATE_PART, mesh.TRANSFER, mesh.TRANSFER_ANSWER}
-    own |= {mesh.DIGESTS, mesh.SETTLED, mesh.VIEW, flow.MARK, flow.MARKED, flow.PIECE}
+    own = [FORWARDED, *(kind.__struct_config__.tag for kind in PeerMessage.__subclasses__())]
     tags = [codec.TAGS[cls] for cls in get_args(Message)]
-    assert len(tags) == len({*tags} - own)
+    assert len(tags) + len(own) == len({*tags, *own})
 
 
 @given(st.integers(0, 25), st.lists(trees, max_size=8))

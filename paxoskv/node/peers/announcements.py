@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Mapping, Set
-from typing import Protocol
 
 import msgspec
 
 from paxoskv.net.peering import Announcement, Hello
 from paxoskv.storage.errors import DiskFull
+from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import ANNOUNCEMENTS, PeerRecord
 
 RETRY_S = 5.0
@@ -23,21 +23,12 @@ RETRY_S = 5.0
 log = logging.getLogger(__name__)
 
 
-class Storage(Protocol):
-    """The part of the journal that this module uses."""
-
-    notes: dict[str, bytes]
+class _SavedMember(msgspec.Struct, array_like=True):
+    node: int
     seq: int
-
-    @property
-    def peers(self) -> dict[int, PeerRecord]:
-        """The saved records of the peers."""
-
-    async def save_note(self, name: str, payload: bytes) -> None:
-        """Save an optional row durably."""
-
-    async def save_peers(self, peers: Mapping[int, PeerRecord]) -> None:
-        """Save the records of some peers durably."""
+    features: list[str]
+    client_endpoint: str
+    etcd_url: str
 
 
 class _Saved(msgspec.Struct):
@@ -46,7 +37,7 @@ class _Saved(msgspec.Struct):
     features: list[str]
     is_uniform: bool
     progress: dict[int, int]
-    members: list[tuple[int, int, list[str], str, str]]
+    members: list[_SavedMember]
 
 
 class Announcements:
@@ -57,16 +48,16 @@ class Announcements:
     If not, the cluster was upgraded, and its operator may want to go back.
     """
 
-    def __init__(self, storage: Storage, features: Set[str]) -> None:
+    def __init__(self, journal: Journal, features: Set[str]) -> None:
         self.features = frozenset(features)
         self.of: dict[int, Announcement] = {}
-        self.is_uniform = storage.seq == 1 and not storage.peers  # no version has used this directory yet
-        self._storage = storage
-        self._progress = {node: peer.seq for node, peer in storage.peers.items()}
+        self.is_uniform = journal.seq == 1 and not journal.peers  # no version has used this directory yet
+        self._journal = journal
+        self._progress = {node: peer.seq for node, peer in journal.peers.items()}
         self._is_unsaved = asyncio.Event()
         self._is_unsaved.set()
-        if ANNOUNCEMENTS in storage.notes:
-            self._load(storage.notes[ANNOUNCEMENTS])
+        if ANNOUNCEMENTS in journal.notes:
+            self._load(journal.notes[ANNOUNCEMENTS])
 
     def _load(self, payload: bytes) -> None:
         """Adopt a saved row. If an earlier version has run here since, members may have changed versions unnoticed."""
@@ -77,9 +68,9 @@ class Announcements:
             return
         is_current = all(seq <= saved.progress.get(node, -1) for node, seq in self._progress.items())
         self.is_uniform = saved.is_uniform and is_current and self.features == set(saved.features)
-        for node, seq, features, client_endpoint, etcd_url in saved.members:
-            known = Announcement(seq, frozenset(features), client_endpoint, etcd_url)
-            self.of[node] = known if is_current else known._replace(seq=0, features=frozenset())
+        for one in saved.members:
+            known = Announcement(one.seq, frozenset(one.features), one.client_endpoint, one.etcd_url)
+            self.of[one.node] = known if is_current else known._replace(seq=0, features=frozenset())
 
     def hear(self, hello: Hello, others: Set[int]) -> None:
         """Record an accepted hello. others: the other members. Announcements of any other node are dropped."""
@@ -114,11 +105,12 @@ class Announcements:
         """
         self._progress.update({node: peer.seq for node, peer in peers.items()})
         await self._save()
-        await self._storage.save_peers(peers)
+        await self._journal.save_peers(peers)
 
     async def _save(self) -> None:
         members = [
-            (node, one.seq, sorted(one.features), one.client_endpoint, one.etcd_url) for node, one in self.of.items()
+            _SavedMember(node, one.seq, sorted(one.features), one.client_endpoint, one.etcd_url)
+            for node, one in self.of.items()
         ]
         saved = _Saved(sorted(self.features), self.is_uniform, self._progress, members)
-        await self._storage.save_note(ANNOUNCEMENTS, msgspec.msgpack.encode(saved))
+        await self._journal.save_note(ANNOUNCEMENTS, msgspec.msgpack.encode(saved))

@@ -52,7 +52,7 @@ async def test_a_node_that_was_away_learns_of_an_upgrade_or_a_downgrade_from_the
     for before, after, lacking in ((OLD, NEW, None), (NEW, OLD, (3, False))):
         one = await heard(started(FakeJournal()), hello(3, before))
         two = await heard(started(FakeJournal(), 2), hello(3, after, seq=6, to_node=2))
-        journal = one.announcements._storage
+        journal = one.announcements._journal
         assert (await heard(started(journal), two.hello(1))).who_lacks(STRICT_EXPIRY) == lacking
 
 
