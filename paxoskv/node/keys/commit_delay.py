@@ -6,49 +6,60 @@ from collections.abc import Callable
 
 from paxoskv.scheduler import Loop, Timer
 
-COMMANDS_MIN = 16
-"""With fewer concurrent commands than this, batches are not delayed."""
-
-WAIT_S = 0.006
-SLOTS_SKIPPED_MAX = 64
+DELAY_S_MAX = 0.006
+COMMAND_S = 0.00025
+"""About the time that it takes to answer a command and to read the next one."""
+TIMER_S = 0.001
+"""The event loop counts whole milliseconds, so a timer may fire this much too early."""
+SKIPPED_MAX = 64
 
 
 class CommitDelay:
-    """Delays a batch, for at most WAIT_S, until about as many commands are queued as were active a moment ago.
+    """Delays a batch until about as many commands are queued as were active a moment ago.
 
     A slot costs the cluster as much as a few dozen commands in it, and most clients send their next request as soon as
     they are answered. Without a delay they split into two groups, one in flight while the other queues, which doubles
-    the slots for the same commands. PostgreSQL's commit_delay and commit_siblings use the same idea.
+    the slots for the same commands. PostgreSQL's commit_delay uses the same idea. A lone client never waits.
 
-    The delay is wasted if clients do not send again at once. Each time that happens, it is skipped for the next 1, 2, 4
-    ... slots, up to SLOTS_SKIPPED_MAX. The first successful delay resets this backoff.
+    A delay lasts about as long as a slot at most, since a command that misses the batch would wait that long. It has
+    paid if its batch holds most of the commands that were active before it, and few others arrive while that batch is
+    in flight. A stream of unrelated clients fails that test. After each failure the next 1, 2, 4 ... delays are
+    skipped, up to SKIPPED_MAX, and each success halves that number.
     on_late: called when a delay times out.
     """
 
-    def __init__(self, loop: Loop, on_late: Callable[[], None]) -> None:
+    def __init__(self, loop: Loop, clock: Callable[[], float], on_late: Callable[[], None]) -> None:
         self._call_later = loop.call_later
+        self._clock = clock
         self._on_late = on_late
+        self._active = 0  # the commands for which the latest delay waited, or 0 if there was none
         self._wanted = 0
+        self._proposed_s = 0.0
         self._timer: Timer | None = None
         self._skip = 0
         self._skipped_next = 1
 
-    def begin(self, commands: int) -> None:
-        """Start a delay after a slot was chosen. commands: the number in that slot plus those already queued."""
-        self.end()
-        if self._skip:
+    def on_chosen(self, answered: int, queued: int) -> None:
+        """The last batch in flight was chosen. Start a delay for its `answered` commands and the `queued` ones."""
+        active = answered + queued
+        if self._active:
+            self._judge(answered >= 0.75 * max(self._active, active))
+        if self._skip and active > 1:
             self._skip -= 1
-        elif commands >= COMMANDS_MIN:
-            self._wanted = commands - commands // 8
-            self._timer = self._call_later(WAIT_S, self._give_up)
+        elif active > 1:
+            self._active, self._wanted = active, active - active // 8
+            wait_s = self._clock() - self._proposed_s + active * COMMAND_S + TIMER_S
+            self._timer = self._call_later(min(wait_s, DELAY_S_MAX), self._give_up)
 
     def wants_more(self, queued: int) -> bool:
         """Whether to hold back the `queued` commands."""
-        if self._wanted > queued:
-            return True
+        return self._wanted > queued
+
+    def on_proposed(self) -> None:
+        """A batch has left."""
+        self._proposed_s = self._clock()
         if self._wanted:
-            self._skipped_next = 1
-        return False
+            self.end()
 
     def end(self) -> None:
         """Stop waiting, however many commands are queued."""
@@ -57,8 +68,14 @@ class CommitDelay:
             self._timer.cancel()
             self._timer = None
 
+    def _judge(self, has_paid: bool) -> None:
+        self.end()
+        self._active = 0
+        if has_paid:
+            self._skipped_next = max(1, self._skipped_next // 2)
+        else:
+            self._skip, self._skipped_next = self._skipped_next, min(2 * self._skipped_next, SKIPPED_MAX)
+
     def _give_up(self) -> None:
         self.end()
-        self._skip = self._skipped_next
-        self._skipped_next = min(2 * self._skipped_next, SLOTS_SKIPPED_MAX)
         self._on_late()

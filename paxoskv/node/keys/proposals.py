@@ -100,11 +100,12 @@ class Proposals:
         self._pending: dict[Slot, list[Submitted]] = {}
         self._in_flight: set[Slot] = set()
         self._large_in_flight: dict[Slot, float] = {}
-        self._commit_delay = CommitDelay(scheduler.loop, self._flush)
+        self._commit_delay = CommitDelay(scheduler.loop, self._clock, self._flush)
         self._ballot: Ballot | None = None
         self._opening: Slot | None = None
         self._is_heavy = False
         self._may_be_heavy = False
+        self._was_full = False  # whether the last batch of small commands left some in the queue
         self._flush_is_due = False
         self._waits_for_room = False
         self._drained = asyncio.Event()
@@ -285,8 +286,8 @@ class Proposals:
             answered += len(self._pending.get(slot, ()))
             self._large_in_flight.pop(slot, None)
         self._in_flight.difference_update(slots)
-        if answered and not self._in_flight:
-            self._commit_delay.begin(answered + len(self._queue))
+        if answered and not self._in_flight and not self._was_full:
+            self._commit_delay.on_chosen(answered, len(self._queue))
         self._flush()
 
     def on_applied(self, slot: Slot, replies: list[Reply]) -> None:
@@ -415,7 +416,7 @@ class Proposals:
             self._pending[slot] = commands
             if len(commands[0].command) < LARGE_BYTES:
                 self._in_flight.add(slot)
-                self._commit_delay.end()
+                self._commit_delay.on_proposed()
             else:
                 self._large_in_flight[slot] = self._clock()
         self._engine.propose(value, decoded)
@@ -439,7 +440,8 @@ class Proposals:
             and self._queue_bytes <= limits.batch_bytes_max
             and len(queue) <= limits.batch_commands_max
         ):  # the common case: all fit
-            self._queue, self._queue_bytes, self._is_heavy = deque(), 0, False
+            self._queue, self._queue_bytes = deque(), 0
+            self._is_heavy = self._was_full = False
             return [*queue]
         size, weight_ms = 0, 0.0
         commands: list[Submitted] = []
@@ -453,7 +455,7 @@ class Proposals:
             commands.append(queue.popleft())
             self._queue_bytes -= len(commands[-1].command)
         self._is_heavy = weight_ms > BATCH_WEIGHT_MS_MAX
-        self._may_be_heavy = bool(queue)
+        self._may_be_heavy = self._was_full = bool(queue)
         return commands
 
 

@@ -1,76 +1,86 @@
-"""The commit delay: a wait for those who come back, and no wait for those who do not."""
+"""The commit delay: a wait for clients that come back, and no wait for those that do not."""
 
 from __future__ import annotations
 
 from itertools import pairwise
 
-from paxoskv.node.keys.commit_delay import COMMANDS_MIN, SLOTS_SKIPPED_MAX, WAIT_S, CommitDelay
+import pytest
+
+from paxoskv.node.keys.commit_delay import COMMAND_S, DELAY_S_MAX, SKIPPED_MAX, TIMER_S, CommitDelay
 from tests.node.lab import Lab
 
 
-class Room:
-    """A commit delay in a lab. late: how often a wait was vain."""
+class DelayHarness:
+    """A commit delay on virtual time. timeouts: how many delays have timed out."""
 
     def __init__(self) -> None:
         self.lab = Lab()
-        self.late = 0
-        self.delay = CommitDelay(self.lab, self._on_late)
+        self.timeouts = 0
+        self.delay = CommitDelay(self.lab, self.lab.clock, self._on_late)
 
     def _on_late(self) -> None:
-        self.late += 1
+        self.timeouts += 1
 
-    def waits_after(self, commands: int) -> bool:
-        """Whether a slot is waited after; the wait ends as vain."""
-        self.delay.begin(commands)
-        waits = self.delay.wants_more(0)
-        self.lab.let_pass(WAIT_S)
-        assert not self.delay.wants_more(0), "a wait has an end"
-        return waits
-
-
-def test_most_of_those_about_are_waited_for() -> None:
-    room = Room()
-    room.delay.begin(64)
-    assert room.delay.wants_more(55)
-    assert not room.delay.wants_more(56)
-    assert not room.delay.wants_more(64)
+    def run_slot(self, answered: int, queued: int = 0, slot_s: float = 0.001) -> bool:
+        """Propose a batch and choose it. Return whether the next one is delayed."""
+        self.delay.on_proposed()
+        self.lab.let_pass(slot_s)
+        self.delay.on_chosen(answered, queued)
+        return self.delay.wants_more(queued)
 
 
-def test_nobody_is_waited_for_where_few_are_about() -> None:
-    room = Room()
-    assert not room.waits_after(COMMANDS_MIN - 1)
-    assert room.waits_after(COMMANDS_MIN)
+@pytest.mark.parametrize(("clients", "awaited"), [(2, 2), (4, 4), (8, 7), (64, 56)])
+def test_a_batch_waits_for_most_of_the_active_clients(clients: int, awaited: int) -> None:
+    harness = DelayHarness()
+    harness.run_slot(clients // 2, clients // 2)
+    assert harness.delay.wants_more(awaited - 1)
+    assert not harness.delay.wants_more(awaited)
 
 
-def test_a_vain_wait_is_told_once_and_an_ended_one_never() -> None:
-    room = Room()
-    room.delay.begin(64)
-    room.lab.let_pass(0.6 * WAIT_S)
-    assert room.late == 0
-    room.lab.let_pass(0.6 * WAIT_S)
-    assert room.late == 1
-    room.delay.begin(64)
-    room.delay.begin(64)
-    room.delay.end()
-    room.lab.let_pass(WAIT_S)
-    assert room.late == 1
+def test_a_lone_client_never_waits() -> None:
+    harness = DelayHarness()
+    assert not any(harness.run_slot(1) for _ in range(10))
 
 
-def test_vain_waits_become_rare() -> None:
-    """1, 2, 4 ... slots without a wait after each, so that a steady stream of strangers is hardly ever held up."""
-    room = Room()
-    waits = [room.waits_after(64) for _ in range(1000)]
-    at = [slot for slot, waited in enumerate(waits) if waited]
-    assert at[:6] == [0, 2, 5, 10, 19, 36]
-    assert all(later - earlier == SLOTS_SKIPPED_MAX + 1 for earlier, later in pairwise(at[7:]))
+@pytest.mark.parametrize(("slot_s", "wait_s"), [(0.002, 0.002 + 2 * COMMAND_S + TIMER_S), (0.5, DELAY_S_MAX)])
+def test_a_delay_lasts_about_as_long_as_a_slot_and_times_out_once(slot_s: float, wait_s: float) -> None:
+    harness = DelayHarness()
+    harness.run_slot(2, slot_s=slot_s)
+    harness.lab.let_pass(0.95 * wait_s)
+    assert harness.delay.wants_more(1)
+    harness.lab.let_pass(0.1 * wait_s)
+    assert not harness.delay.wants_more(1)
+    harness.lab.let_pass(DELAY_S_MAX)
+    assert harness.timeouts == 1
 
 
-def test_a_wait_that_pays_makes_waiting_usual_again() -> None:
-    room = Room()
-    for _ in range(20):
-        room.waits_after(64)
-    while not room.delay.wants_more(0):
-        room.delay.begin(64)
-    assert not room.delay.wants_more(60)
-    room.delay.end()
-    assert [room.waits_after(64) for _ in range(4)] == [True, False, True, False]
+def test_clients_that_come_back_are_always_awaited() -> None:
+    harness = DelayHarness()
+    assert all(harness.run_slot(4) for _ in range(100))
+    assert harness.timeouts == 0
+
+
+def test_a_stream_of_unrelated_clients_is_hardly_ever_delayed() -> None:
+    """Enough of them arrive during every delay, but as many again arrive while the batch is in flight."""
+    harness = DelayHarness()
+    delayed = [slot for slot in range(1000) if harness.run_slot(8, 8)]
+    assert delayed[:6] == [0, 2, 5, 10, 19, 36]
+    assert all(later - earlier == SKIPPED_MAX + 1 for earlier, later in pairwise(delayed[7:]))
+
+
+def test_an_occasional_second_writer_hardly_ever_delays_a_busy_one() -> None:
+    harness = DelayHarness()
+    delays = 0
+    for _ in range(100):
+        delays += harness.run_slot(1, 1)
+        assert not any(harness.run_slot(1) for _ in range(2 * SKIPPED_MAX))
+    assert delays < 10
+
+
+def test_delays_that_pay_make_the_backoff_short_again() -> None:
+    harness = DelayHarness()
+    for _ in range(200):
+        harness.run_slot(8, 8)
+    for _ in range(SKIPPED_MAX + 10):
+        harness.run_slot(16)
+    assert [harness.run_slot(8, 8), harness.run_slot(16), harness.run_slot(16)] == [False, True, True]

@@ -15,7 +15,7 @@ from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
 from paxoskv.node import features
 from paxoskv.node.keys import proposals
-from paxoskv.node.keys.commit_delay import COMMANDS_MIN, WAIT_S
+from paxoskv.node.keys.commit_delay import DELAY_S_MAX
 from paxoskv.node.keys.proposals import (
     LARGE_AGE_S,
     LARGE_BACKLOG_BYTES,
@@ -76,6 +76,11 @@ class Desk:
 
     def settle(self) -> None:
         self.lab.settle()
+
+    def end_delay(self) -> None:
+        """Let the commit delay time out."""
+        self.lab.let_pass(DELAY_S_MAX)
+        self.settle()
 
     def on_timer(self) -> None:
         """A look at the time, and all that follows from it."""
@@ -155,7 +160,8 @@ def test_what_arrives_while_a_slot_is_in_flight_shares_the_next_one() -> None:
         desk.settle()
     desk.lab.disk.is_quick = True
     desk.settle()
-    assert sum(desk.batches()) == 6
+    desk.end_delay()
+    assert desk.batches() == [1, 5]
     assert len(desk.answers.got) == 6
 
 
@@ -309,7 +315,7 @@ def test_commands_that_take_long_to_apply_are_spread_over_slots_that_wait_for_on
     assert len(desk.proposals._in_flight) == 1
     for _ in range(17):
         desk.settle()
-        desk.lab.let_pass(WAIT_S)  # for clients that were answered and might have more
+        desk.lab.let_pass(DELAY_S_MAX)  # for clients that were answered and might have more
     assert desk.batches() == [24] * 16 + [16]
     assert all(desk.answers.got[number][0] == protocol.OK for number in numbers)
 
@@ -329,7 +335,7 @@ def test_commands_that_take_long_each_share_no_slot(size: int, monkeypatch: pyte
     assert len(desk.proposals._in_flight) + len(desk.proposals._large_in_flight) == 1
     for _ in range(5):
         desk.settle()
-        desk.lab.let_pass(WAIT_S)
+        desk.lab.let_pass(DELAY_S_MAX)
     assert desk.batches() == [1] * 5
 
 
@@ -360,7 +366,7 @@ def test_commands_of_many_keys_are_spread_over_slots(
     desk.submit(*(end(session, 40 + lease, 40, lease) for lease in leases))
     for _ in range(4):
         desk.settle()
-        desk.lab.let_pass(WAIT_S)  # for clients that were answered and might have more
+        desk.lab.let_pass(DELAY_S_MAX)  # for clients that were answered and might have more
     assert desk.batches() == [5, 5, 5, 5]
     assert desk.lab.engine.machine.keys == 0
 
@@ -408,20 +414,9 @@ def test_nobody_waits_long_for_clients_that_stay_away() -> None:
     desk.lab.disk.sync()
     desk.lab.end_turn()
     assert not desk.lab.disk.waiting
-    desk.lab.let_pass(WAIT_S)
+    desk.lab.let_pass(DELAY_S_MAX)
     desk.lab.disk.sync()
     assert desk.answers.statuses[late] == protocol.OK
-
-
-def test_few_commands_wait_for_nobody() -> None:
-    desk = Desk()
-    desk.lab.disk.is_quick = False
-    desk.submit(*[OPEN] * (COMMANDS_MIN - 2))
-    desk.lab.end_turn()
-    desk.submit(OPEN)
-    desk.lab.end_turn()
-    desk.lab.disk.sync()
-    assert len(desk.lab.disk.waiting) == 1, "the one that queued is on its way"
 
 
 def test_a_full_batch_waits_for_nobody() -> None:
@@ -444,7 +439,7 @@ def test_the_next_batch_is_on_its_way_before_the_last_one_is_applied() -> None:
     desk.lab.cut.add(3)
     desk.submit(OPEN)
     desk.lab.end_turn()
-    desk.submit(OPEN)
+    desk.submit(*[OPEN] * 8)  # so many that the commit delay does not wait for the first client
     desk.settle()
     desk.lab.seat.take()
     desk.lab.disk.sync()
@@ -459,7 +454,7 @@ def test_a_leadership_that_ends_while_it_gathers_proposes_nothing_more() -> None
     (waiting,) = desk.submit(OPEN)
     desk.lab.end_turn()
     desk.lab.engine.step_down()
-    desk.lab.let_pass(WAIT_S)
+    desk.lab.let_pass(DELAY_S_MAX)
     assert desk.answers.statuses[waiting] == protocol.UNAVAILABLE
 
 
@@ -478,6 +473,7 @@ def test_beyond_the_bytes_in_flight_a_node_is_overloaded_and_then_has_room_again
     assert desk.proposals.bytes_in_flight == 0
     (later,) = desk.submit(OPEN)
     desk.settle()
+    desk.end_delay()
     assert desk.answers.statuses[later] == protocol.OK
 
 
@@ -689,6 +685,7 @@ def test_a_new_leader_extends_all_leases_with_its_first_batch_and_answers_only_w
     assert desk.batches()[-1] == 3
     desk.submit(commands.put(session, 5, 4, b"a", b"v"))
     desk.settle()
+    desk.end_delay()
     assert desk.batches()[-1] == 1, "once in a leadership"
 
 
