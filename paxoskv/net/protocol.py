@@ -72,7 +72,8 @@ Answers come in any order. The first item is the request's number, and the secon
     PART    [number, OK, bytes]                                           empty at the end
     TRANSFER  [number, OK, ballot]                                        the new leader's ballot
     MEMBERS, CHANGE  [number, OK, ballot, revision, slot, node, phase2, settled,
-                                    [[node, part, address, endpoint, behind], ...]]       as they are, or are to be
+                                    [[node, part, address, endpoint, behind], ...],       as they are, or are to be
+                                    [[node, size, received, read], ...]]            the bytes of those that copy a state
     LS      [number, OK, ballot, revision, slot, [[name, keys, is_folder], ...], resume]      resume: nil or next start
     HISTORY [number, OK, ballot, revision, slot, [[revision, record, has_expired, time_ms], ...], more, compacted]
                                                                           newest first; time_ms: Unix time, or nil
@@ -134,7 +135,9 @@ BUNDLES = "bundles"
 """The feature by which a client or a peer announces that it reads bundles."""
 COLUMNS = "columns"
 """The feature by which a client announces that it reads pages of ranges as columns."""
-CLIENT_FEATURES = (BUNDLES, COLUMNS)
+CRC_PIECES = "crc pieces"
+"""The feature by which a client announces that the copy for a backup may use CRC-32; see `paxoskv.storage.pieces`."""
+CLIENT_FEATURES = (BUNDLES, COLUMNS, CRC_PIECES)
 WANTS_TLS = 1
 """Marks a refusal that was sent in plain text because the port requires TLS."""
 

@@ -20,6 +20,7 @@ from paxoskv.node.replication.membership import (
 )
 from paxoskv.node.service import Service
 from paxoskv.node.state.backups import PATIENCE_S as PATIENCE_S, Backup as Backup, Backups
+from paxoskv.node.state.disk_room import Shrinker
 from paxoskv.paxos.ballot import Ballot, NodeId
 
 T = TypeVar("T")
@@ -39,11 +40,12 @@ _TOO_OLD = (
 class Admin:
     """Changes the leader, the members and the release, and copies the state."""
 
-    def __init__(self, service: Service, changes: MemberChanges, backups: Backups) -> None:
+    def __init__(self, service: Service, changes: MemberChanges, backups: Backups, shrinker: Shrinker) -> None:
         self._service = service
         self._machine = service.engine.machine
         self._changes = changes
         self._backups = backups
+        self._shrinker = shrinker
 
     def allows(self, caller: Caller) -> bool:
         """Return whether a caller may do everything."""
@@ -98,8 +100,20 @@ class Admin:
         if self._service.upgrade.finish(is_dry_run, done):
             self._service.proposals.advance()
 
-    def begin_backup(self, caller: Caller, mode: int, done: Done[Backup], is_old_client: bool = False) -> None:
-        """Copy a state that is fresh enough for `mode`. is_old_client: it would report some states as damaged."""
+    async def defragment(self) -> None:
+        """Free the disk space of deleted data on this node. The caller is an administrator. Raises: Refusal."""
+        if not await self._shrinker.defragment():
+            raise Refusal(
+                protocol.UNAVAILABLE, "this node cannot write a checkpoint now: see `paxoskv doctor` and its log"
+            )
+
+    def begin_backup(
+        self, caller: Caller, mode: int, done: Done[Backup], is_old_client: bool = False, uses_crc: bool = True
+    ) -> None:
+        """Copy a state that is fresh enough for `mode`.
+
+        is_old_client: it would report some states as damaged. uses_crc: see `paxoskv.storage.pieces`.
+        """
         done = self._audited(caller, "backup", (), done)
 
         def begin() -> None:
@@ -108,7 +122,7 @@ class Admin:
             if is_old_client and not self._machine.is_plain:
                 done(Refusal(protocol.UNAVAILABLE, _TOO_OLD))
             else:
-                self._backups.begin(caller, done)
+                self._backups.begin(caller, uses_crc, done)
 
         if self._check(self.allows_backup, caller, done):
             self._when_fresh(self._service.reads.without_lease(mode), begin, done)

@@ -48,7 +48,7 @@ from paxoskv.node.runtime.watchdog import Watchdog
 from paxoskv.node.service import Service
 from paxoskv.node.state.backups import Backups
 from paxoskv.node.state.checkpointer import Checkpointer, load
-from paxoskv.node.state.disk_room import DiskRoom
+from paxoskv.node.state.disk_room import DiskRoom, Shrinker
 from paxoskv.node.state.divergence import Divergence
 from paxoskv.node.state.health import SLOTS_SHOWN, Health
 from paxoskv.node.state.scrubber import Scrubber
@@ -193,6 +193,7 @@ class Node:
 
         self.checkpointer = checkpointer = Checkpointer(config, engine, mesh, journal, checkpoints, clock)
         self._disk_room = DiskRoom(checkpoints.folder, journal, checkpointer, writer)
+        self._shrinker = Shrinker(engine, journal, checkpointer)
         self._transfer = StateTransfer(config, engine, mesh, journal, checkpoints, self._on_taken)
         self._divergence = Divergence(engine, mesh, checkpointer, self._transfer, clock, self._dismiss)
         self._scrubber = Scrubber(journal, engine.on_damaged, config.scrub_s, clock)
@@ -206,7 +207,7 @@ class Node:
 
         times = Times(service.proposals.times, service.gate.times, writer.times)
         self.recent = Recent(config.directory, lambda: (machine.revision, service.counts.reads), times, clock)
-        admin = Admin(service, self.changes, Backups(checkpointer.copy, supervisor.spawn))
+        admin = Admin(service, self.changes, Backups(checkpointer.copy, supervisor.spawn), self._shrinker)
         metrics = Metrics(config, service, mesh, writer, checkpointer, self.recent, credentials)
         self.api = NodeApi(config, service, handshake, admin, metrics)
         self._clients = Clients(self.api)
@@ -244,6 +245,7 @@ class Node:
         self._supervisor.spawn(self._transfer.run(), "state of a peer")
         self._supervisor.spawn(self._divergence.run(), "digests")
         self._supervisor.spawn(self._disk_room.run(), "room on the disk")
+        self._supervisor.spawn(self._shrinker.run(), "space of deleted data")
         if self._config.scrub_s:
             self._supervisor.spawn(self._scrubber.run(), "scrubber")
         log.info("serving", extra={"clients": self._config.listen_client, "peers": self._config.listen_peer})
@@ -299,8 +301,8 @@ class Node:
             server.close()
 
     def _on_taken(self) -> None:
-        """Disconnect clients after loading a peer's state, because their watches would miss the changes in between."""
-        self._dismiss("this node was far behind, and has caught up")
+        """Disconnect clients for a peer's state, because their watches would miss the changes in between."""
+        self._dismiss("this node was far behind, and continues from the state of a peer")
         self.service.watches.end_denied()  # the watches of etcd's locks stay, and users may have changed
 
     def _dismiss(self, reason: str) -> None:

@@ -311,7 +311,7 @@ class Answers:
     pushed: what it was told without having asked, decoded, in order.
     """
 
-    caller, reads_columns = Caller("127.0.0.1:9"), False
+    caller, reads_columns, reads_crc = Caller("127.0.0.1:9"), False, False
     on_events, on_progress = ClientStream.on_events, ClientStream.on_progress
     on_watch_ended = ClientStream.on_watch_ended
 
@@ -368,7 +368,7 @@ def serve(
     status = SimpleNamespace(cluster="c1", report=lambda: {"node": 1})
     config = configured(kv_limits=limits, key_bytes_max=limits.key_bytes_max, **settings)
     service = Service(config, lab.engine, lab.mesh, scheduler, status)
-    service.api = NodeApi(config, service, lab.mesh.handshake, Admin(service, None, None), None)
+    service.api = NodeApi(config, service, lab.mesh.handshake, Admin(service, None, None, None), None)
     service.requests = Requests(service.api)
     lab.seat.listeners.append(service)
     return service

@@ -65,7 +65,7 @@ class ClientStream(FrameStream):
         self._is_paused = False
         self._held: deque[Callable[[], object]] = deque()
         self.caller = Caller("")
-        self.reads_columns = False
+        self.reads_columns = self.reads_crc = False
 
     def on_payload(self, payload: bytes) -> Act | None:
         if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
@@ -207,6 +207,7 @@ class ClientStream(FrameStream):
         features = [feature for feature in protocol.CLIENT_FEATURES if feature in announced]
         self.send(self._clients.welcome(features) if features else self._clients.welcome())
         self.reads_columns = protocol.COLUMNS in features
+        self.reads_crc = protocol.CRC_PIECES in features
         if protocol.BUNDLES in features:
             self.start_bundling()
 

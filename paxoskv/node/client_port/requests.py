@@ -167,7 +167,14 @@ class Requests:
         return partial(self._api.admin.change_members, connection.caller, change, bool(number(is_dry_run)), done)
 
     def _members(self, members: MemberList) -> Sequence[object]:
-        return *self.reads.header(), members.changed, members.phase2, int(members.has_settled), members.rows
+        return (
+            *self.reads.header(),
+            members.changed,
+            members.phase2,
+            int(members.has_settled),
+            members.rows,
+            members.copies,
+        )
 
     def _finish_upgrade(self, request: Request, waiter: Waiter, connection: Connection) -> Act:
         _, _, is_dry_run = items(request, 3)
@@ -178,7 +185,7 @@ class Requests:
         _, _, mode = items(request, 3)
         is_old = not connection.reads_columns  # columns came with the first release that reads every state
         done: Done[Backup] = _answering(waiter, lambda backup: (protocol.OK, backup.number, backup.size_bytes))
-        return partial(self._api.admin.begin_backup, connection.caller, mode, done, is_old)
+        return partial(self._api.admin.begin_backup, connection.caller, mode, done, is_old, False)
 
     def _read_backup(self, request: Request, waiter: Waiter, connection: Connection) -> Act:
         _, _, backup, offset = items(request, 4)

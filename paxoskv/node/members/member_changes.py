@@ -26,7 +26,7 @@ from paxoskv.node.members.tolerance import is_able, is_heard
 from paxoskv.node.peers import newcomers
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
 from paxoskv.node.peers.mesh import Mesh, Newcomer
-from paxoskv.node.peers.messages import Settled
+from paxoskv.node.peers.messages import CopyProgress, Settled
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.membership import (
     ADD,
@@ -49,6 +49,9 @@ log = logging.getLogger(__name__)
 
 LOOK_S = 0.1
 
+COPY_SILENCE_S = 30.0
+"""A copy of the state counts as over after this long without news, because the message about its end can get lost."""
+
 
 class MemberRow(NamedTuple):
     """A member as this node sees it. Clients receive it as it is."""
@@ -60,6 +63,15 @@ class MemberRow(NamedTuple):
     behind: int | None  # in slots; None if the member is not heard
 
 
+class CopyRow(NamedTuple):
+    """The latest `CopyProgress` of a member. Clients receive it as it is."""
+
+    node: NodeId
+    size_bytes: int
+    received_bytes: int
+    read_bytes: int
+
+
 class MemberList(NamedTuple):
     """The members now, or after a change."""
 
@@ -67,6 +79,7 @@ class MemberList(NamedTuple):
     phase2: int
     has_settled: bool
     rows: list[MemberRow]
+    copies: list[CopyRow]
 
 
 class MemberChanges:
@@ -91,6 +104,8 @@ class MemberChanges:
         self._durable: dict[NodeId, Slot] = {}
         self._is_asking = False  # a change that this node has requested itself has no outcome yet
         self._why_refused = ""  # the last of those
+        self._copies: dict[NodeId, tuple[CopyRow, float]] = {}
+        mesh.on(CopyProgress, self._on_copy_progress)
         mesh.on(Settled, self._on_settled)
         mesh.on(Newcomer, self._on_newcomer)
 
@@ -189,7 +204,14 @@ class MemberChanges:
 
     def _listed(self, planned: PlannedChange, has_settled: bool) -> MemberList:
         rows = [MemberRow(one.node, one.part, one.address, *self._seen(one)) for one in planned.members]
-        return MemberList(planned.node, planned.quorums.phase2, has_settled, rows)
+        copies = [row for row, at_s in self._copies.values() if self._engine.clock() - at_s < COPY_SILENCE_S]
+        return MemberList(planned.node, planned.quorums.phase2, has_settled, rows, copies)
+
+    def _on_copy_progress(self, peer: NodeId, progress: CopyProgress) -> None:
+        self._copies.pop(peer, None)
+        if progress.size_bytes:
+            row = CopyRow(peer, progress.size_bytes, progress.received_bytes, progress.read_bytes)
+            self._copies[peer] = row, self._engine.clock()
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
         """Return the status fields about members.

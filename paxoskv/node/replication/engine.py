@@ -32,6 +32,8 @@ from paxoskv.paxos.replica import Replica, Role
 BACKLOG_BYTES_MAX = 64 << 20
 """Above this backlog for the disk, messages with values are dropped (P33). They are resent or requested again."""
 
+LOADING = "this node is far behind, and is loading the state of a peer"
+
 _BRINGING_VALUES = (Accept, AcceptAgain, Learn)
 _ROUTINE = (Heartbeat, HeartbeatAck)
 
@@ -72,7 +74,7 @@ class Engine:
     The parts that receive its effects need the engine themselves, so `connect` names them before the first step.
     clock: the replica's clock, in seconds. disk_full: why the disk takes no more votes, or None (P9).
     times: how long slots took to apply. reasons: why the core refused or omitted something.
-    distrusted: why this node's state must not be served, or None (P49).
+    is_loading: the machine has dropped its contents to make room for a peer's state. Chosen slots are not applied.
     on_busy: called at the first step after `idle_s` that is more than an exchange of heartbeats.
     """
 
@@ -89,7 +91,8 @@ class Engine:
         self.disk_full: str | None = None
         self.times = Histogram()
         self.reasons = Reasons(clock)
-        self.distrusted: str | None = None
+        self.is_loading = False
+        self._why_wrong: str | None = None
         self._ticket = 0
         self._written = 0
         self._unsynced: deque[tuple[int, list[Envelope]]] = deque()
@@ -115,6 +118,11 @@ class Engine:
         """
         self._journal, self._events, self._load, self._on_behind = journal, events, load, on_behind
         self._report_applied()
+
+    @property
+    def distrusted(self) -> str | None:
+        """Why this node's state must not be served, or None (P49)."""
+        return self._why_wrong or (LOADING if self.is_loading else None)
 
     @property
     def leads(self) -> bool:
@@ -179,28 +187,42 @@ class Engine:
 
     def distrust(self, reason: str | None) -> None:
         """Mark the state as wrong, or with None as right again. A distrusted node votes but does not lead (P49)."""
-        self.distrusted = reason
-        self._carry_out(self.replica.bar(reason is not None, self.clock()))
+        self._why_wrong = reason
+        self._carry_out(self.replica.bar(self.distrusted is not None, self.clock()))
+
+    def drop_state(self) -> None:
+        """Free the machine's contents. Until `correct` or `on_state`, the node only votes, which needs no state."""
+        self._apply()
+        self.is_loading = True
+        self.distrust(self._why_wrong)
+        self.machine.drop_contents()
+
+    def _adopt(self, machine: Machine) -> None:
+        self._unapplied.clear()
+        self._proposed.clear()
+        self.machine.adopt(machine)
+        self.is_loading = False
 
     def correct(self, machine: Machine) -> bool:
-        """Replace a wrong state by `machine`, which was built from the same log.
+        """Replace a wrong or dropped state by `machine`, which was built from the same log.
 
         Returns False, and changes nothing, if `machine` is not at the last slot chosen here.
         """
         self._apply()
-        if machine.applied_slot != self.machine.applied_slot:
+        if machine.applied_slot != self.replica.log.commit_slot:
             return False
-        self.machine.adopt(machine)
+        self._adopt(machine)
         self._report_applied()
+        self.distrust(self._why_wrong)
         return True
 
     def on_trim(self, slot: Slot) -> None:
         """The journal is about to forget the votes up to `slot` (P15)."""
         self.replica.on_trim(slot)
 
-    def needs(self, machine: Machine) -> bool:
-        """Whether to install the state of `machine`. A leader, or a node that has caught up, keeps its own."""
-        return not self.leads and machine.applied_slot > self.replica.log.commit_slot
+    def needs(self, slot: Slot) -> bool:
+        """Whether to install a state of `slot`. A leader, or a node that has caught up, keeps its own."""
+        return not self.leads and slot > self.replica.log.commit_slot
 
     def on_state(self, machine: Machine, promised: Ballot) -> None:
         """Install the state of `machine`, which has passed `needs` and is durable here.
@@ -208,11 +230,10 @@ class Engine:
         promised: see `Replica.on_state`. Chosen slots that were not applied yet are already in that state, and must not
         be applied to it (P16).
         """
-        self._unapplied.clear()
-        self._proposed.clear()
-        self.machine.adopt(machine)
+        self._adopt(machine)
         self._carry_out(self.replica.on_state(machine.applied_slot, promised, self.clock()))
         self._report_applied()
+        self.distrust(self._why_wrong)
 
     def on_damaged(self, slots: Collection[Slot]) -> None:
         """The journal found these records damaged (P5)."""
@@ -297,6 +318,8 @@ class Engine:
             self.reasons.remember(out.notes)
         if out.role_changed:
             self._events.on_role()
+        if self.is_loading:  # the next state is brought up to date from the log
+            out.chosen, out.reads_ready, out.reads_failed = [], [], out.reads_ready + out.reads_failed
         if out.chosen:
             self._unapplied += out.chosen
             self._events.on_chosen([slot for slot, _ in out.chosen])

@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 
 from paxoskv.histogram import Histogram
@@ -25,7 +25,6 @@ from paxoskv.storage.folder import HeldFile
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.pieces import Head
 from paxoskv.storage.records import CONFIRMED
-from paxoskv.untrusted import shown
 
 OLD_FORM_BYTES_MAX = 16 << 20
 """While replies hold no more bytes of keys and values than this, checkpoints have the older form. A downgrade must
@@ -37,6 +36,10 @@ LOOK_S = 0.5
 GROWTH_BYTES_MIN = 32 << 20
 """The next checkpoint is due after this many bytes, or after half the size of the last one if that is more. This bounds
 the replay at startup and the disk usage. Checkpoints write at most two more bytes for each byte of the log.
+"""
+AMPLE_BYTES = 128 << 20
+"""What a checkpoint has beyond this size adds another tenth. Two checkpoints and a journal of two such intervals then
+still take less than 3.5 times the data.
 """
 
 UNCONFIRMED_MAX = 3
@@ -71,7 +74,7 @@ PART_BYTES_MAX = 256 << 10
 ASKED_MAX = 16
 
 VERIFIED_S = 60.0
-"""A checkpoint is verified again before a peer gets it, unless that was done within this time."""
+"""A checkpoint is verified again while a peer gets it, unless that was done within this time."""
 
 SERVED_S = 10.0
 SERVED_GROWTH = 4
@@ -114,7 +117,7 @@ class Checkpointer:
         self._started_s = clock()
         self.times = Histogram()
         self._began_bytes = 0
-        self._size = 0
+        self._is_verify_due = False
         self._rest_share = REST_SHARE
         self._served_s = self._not_before_s = float("-inf")
         self._asked: asyncio.Queue[tuple[NodeId, StateRequest]] = asyncio.Queue(ASKED_MAX)
@@ -128,12 +131,25 @@ class Checkpointer:
     @property
     def needed_bytes(self) -> int:
         """The space needed before the journal can be trimmed: two checkpoints that it continues, and the next one."""
-        return self._engine.machine.snapshot_bytes * (3 - len(self.checkpoints.heads))
+        return self.checkpoints.needed_bytes(self._engine.machine.snapshot_bytes)
+
+    @property
+    def _interval_bytes(self) -> int:
+        """The next checkpoint is due when `written_bytes` reaches this."""
+        size = max(self.checkpoints.sizes[:1], default=0)
+        interval = max(GROWTH_BYTES_MIN, size // 2 + max(0, size - AMPLE_BYTES) // 10)
+        if self._clock() - self._served_s < SERVED_S:
+            interval *= SERVED_GROWTH
+        if self._confirmed_slot != self.checkpoints.slot and len(self.checkpoints.heads) == 2:
+            interval += WAITING_BYTES
+        return interval
 
     async def _check_room(self, states: int) -> None:
         """Check that this many states fit on the disk and leave room for the journal. Raises: DiskFull."""
         free, total = await self.checkpoints.folder.space()
-        needed = states * self._engine.machine.snapshot_bytes + min(LEFT_BYTES_MAX, total // LEFT_SHARE)
+        size = self._engine.machine.snapshot_bytes
+        freed = min(size, sum(self.checkpoints.sizes[1:])) if self.checkpoints.is_large else 0
+        needed = states * size - freed + min(LEFT_BYTES_MAX, total // LEFT_SHARE)
         if free < needed:
             raise DiskFull(
                 f"the disk of {self.checkpoints.folder.directory} has {free / 1e6:.1f} MB free, but needs"
@@ -142,22 +158,27 @@ class Checkpointer:
 
     async def run(self) -> None:
         """Write and verify checkpoints when they are due, until cancelled. Raises: StorageError."""
+        pause_s = LOOK_S
         while True:
-            await asyncio.sleep(LOOK_S)
+            before_bytes = self.written_bytes
+            await asyncio.sleep(pause_s)
+            bytes_per_look = (self.written_bytes - before_bytes) * LOOK_S / pause_s if pause_s else 0
             await self._confirm()
-            if self.digests.is_suspect:
-                continue
-            growth = max(GROWTH_BYTES_MIN, self._size // 2)
-            if self._clock() - self._served_s < SERVED_S:
-                growth *= SERVED_GROWTH
-            if self._confirmed_slot != self.checkpoints.slot and len(self.checkpoints.heads) == 2:
-                growth += WAITING_BYTES
-            if self._clock() < self._not_before_s:
-                continue
-            if self.written_bytes >= growth or self._has_one_state or self._is_needed:
-                await self.save()
-            elif self._scrub_s and self._clock() - self._verified_s > self._scrub_s:
+            if self._is_verify_due:
                 await self.verify()
+            if not self.digests.is_suspect and self._clock() >= self._not_before_s:
+                await self._do_what_is_due()
+            # The journal of a large state must not outgrow its share of the disk between two checks.
+            is_near = self.checkpoints.is_large and self.written_bytes + bytes_per_look > self._interval_bytes
+            pause_s = LOOK_S / 10 if is_near else LOOK_S
+
+    async def _do_what_is_due(self) -> None:
+        if self.written_bytes >= self._interval_bytes or self._is_needed:
+            await self.save()
+        elif self._has_one_state:
+            await self._save_second()
+        elif self._scrub_s and self._clock() - self._verified_s > self._scrub_s:
+            await self.verify()
 
     @property
     def _confirmed_slot(self) -> Slot:
@@ -187,19 +208,21 @@ class Checkpointer:
 
     async def verify(self) -> None:
         """Verify the checkpoints on disk, and write a new one if one is damaged (P5). Raises: StorageError."""
-        for name, _ in list(self.checkpoints.heads):
-            try:
-                async for _ in self.checkpoints.read(name):
-                    await asyncio.sleep(0)
-            except CheckpointDamaged as error:
-                log.error("a checkpoint was damaged since it was written", extra={"reason": str(error)})
-                self.checkpoints.distrust(name)
-                await self.save()
-                break
-            except Shortage as error:
-                log.warning("cannot verify the checkpoints right now", extra={"reason": str(error)})
-                return
-        self._verified_s = self._clock()
+        async with self.checkpoints.saving:  # a file that is renamed meanwhile would seem damaged
+            for name, _ in list(self.checkpoints.heads):
+                try:
+                    async for _ in self.checkpoints.read(name):
+                        await asyncio.sleep(0)
+                except CheckpointDamaged as error:
+                    log.error("a checkpoint was damaged since it was written", extra={"reason": str(error)})
+                    self.checkpoints.distrust(name)
+                    if not self.digests.is_suspect:
+                        await self._save()
+                    break
+                except Shortage as error:
+                    log.warning("cannot verify the checkpoints right now", extra={"reason": str(error)})
+                    return
+            self._verified_s, self._is_verify_due = self._clock(), False
 
     async def save(self, rest_share: int = REST_SHARE) -> bool:
         """Write a checkpoint of the current state and trim the journal. Return whether a checkpoint was written.
@@ -209,17 +232,20 @@ class Checkpointer:
         be read back, because the journal may then have the only copy of the data.
         """
         async with self.checkpoints.saving:
-            self._rest_share = rest_share
-            return not self.digests.is_suspect and await self._save()
+            return not self.digests.is_suspect and await self._save(rest_share)
 
-    async def _save(self) -> bool:
+    async def _save(self, rest_share: int = REST_SHARE) -> bool:
+        self._rest_share = rest_share
         began_bytes, began_s = self._journal.value_bytes, self._clock()
-        head, snapshot = self._begin(self._form())
         try:
             await self._check_room(1)
-            if head.slot == self._confirmed_slot:  # faulty memory may have changed the state without a command
-                await self._journal.save_note(CONFIRMED, b"")
-            self._size = await self.checkpoints.save(head, self._throttled(snapshot), self._check)
+            if await self.checkpoints.make_room():
+                await self._trim(self._confirmed_part(self.checkpoints.slot))
+            head, snapshot = self._begin(self._form())
+            with closing(snapshot):
+                if head.slot == self._confirmed_slot:  # faulty memory may have changed the state without a command
+                    await self._journal.save_note(CONFIRMED, b"")
+                size = await self.checkpoints.save(head, self._throttled(snapshot), self._check)
         except DiskFull as error:
             if self._clock() >= self._not_before_s:
                 log.error("there is no room for a checkpoint: the journal grows", extra={"reason": str(error)})
@@ -230,21 +256,44 @@ class Checkpointer:
             log.critical("a new checkpoint cannot be read: the journal grows", extra={"reason": str(error)})
             self._not_before_s = self._clock() + UNREADABLE_S
             return False
-        finally:
-            snapshot.close()
         self.problem = None
         self._began_bytes = began_bytes
         self.times.record_s(self._clock() - began_s)
         seconds = round(self._clock() - began_s, 3)
-        log.info("checkpoint", extra={"slot": head.slot, "bytes": self._size, "seconds": seconds})
-        slot = self._trimmable_slot(self.checkpoints.safe_slot)
+        log.info("checkpoint", extra={"slot": head.slot, "bytes": size, "seconds": seconds})
+        await self._trim(self._trimmable_slot(self.checkpoints.safe_slot))
+        return True
+
+    async def _save_second(self) -> None:
+        """Give the journal a second checkpoint to continue: a copy of the first if that is intact (P5)."""
+        async with self.checkpoints.saving:
+            if not self._has_one_state or self.digests.is_suspect:
+                return
+            with suppress(DiskFull):  # `_save` reports it
+                await self._check_room(1)
+                await self.checkpoints.make_room()
+                if self.checkpoints.heads and self.checkpoints.slot >= self._journal.compacted_slot:
+                    try:
+                        await self.checkpoints.duplicate()
+                    except CheckpointDamaged as error:
+                        log.error("cannot copy a checkpoint", extra={"reason": str(error)})
+                        self._is_verify_due = True
+                    else:
+                        return
+            await self._save()
+
+    async def trim(self) -> None:
+        """Remove the votes that both checkpoints cover and another member has confirmed. Raises: StorageError."""
+        async with self.checkpoints.saving:
+            await self._trim(self._confirmed_part(self.checkpoints.safe_slot))
+
+    async def _trim(self, slot: Slot) -> None:
         if slot > self._journal.compacted_slot and not self.digests.is_suspect:
             self._engine.on_trim(slot)
             with suppress(DiskFull):  # the rest is trimmed with the next votes
                 await self._journal.trim(slot)
-        return True
 
-    async def copy(self) -> HeldFile:
+    async def copy(self, uses_crc: bool = False) -> HeldFile:
         """Write a backup of the current state into an unlinked file.
 
         The disk must also have room for the next checkpoint, so that a backup never stops a node from taking writes.
@@ -254,10 +303,8 @@ class Checkpointer:
             self._rest_share = REST_SHARE
             await self._check_room(2)
             head, snapshot = self._begin(Form.CONTENTS)
-            try:
-                return await self.checkpoints.copy(head, self._throttled(snapshot))
-            finally:
-                snapshot.close()
+            with closing(snapshot):
+                return await self.checkpoints.copy(head, self._throttled(snapshot), uses_crc)
 
     def _form(self) -> Form:
         is_costly = self._engine.machine.reply_bytes > OLD_FORM_BYTES_MAX
@@ -277,7 +324,11 @@ class Checkpointer:
             self._unconfirmed = 0
             return slot
         self._unconfirmed += 1
-        return slot if self._unconfirmed >= UNCONFIRMED_MAX else min(slot, self.digests.confirmed_slot)
+        return slot if self._unconfirmed >= UNCONFIRMED_MAX else self._confirmed_part(slot)
+
+    def _confirmed_part(self, slot: Slot) -> Slot:
+        """Return `slot`, or the last slot before it that another member has confirmed."""
+        return slot if self.digests.is_confirmed(slot) else self.digests.confirmed_slot
 
     async def _throttled(self, snapshot: Snapshot) -> AsyncIterator[bytes]:
         """Yield the pieces, with pauses in which the node does its other work (P42). Raises: BadSnapshot."""
@@ -302,7 +353,8 @@ class Checkpointer:
         verification.end()
 
     async def _rest(self, took_s: float) -> None:
-        await asyncio.sleep(self._rest_share * min(took_s, PIECE_S_MAX))
+        is_late = self.checkpoints.is_large and 2 * self.written_bytes > 3 * self._interval_bytes
+        await asyncio.sleep(0 if is_late else self._rest_share * min(took_s, PIECE_S_MAX))
 
     # For peers that are far behind
 
@@ -338,7 +390,7 @@ class Checkpointer:
             if not request.offset and not self._sends_only_confirmed and self._is_deferred(peer):
                 continue
             if not request.offset and self._clock() - self._verified_s > VERIFIED_S:
-                await self.verify()
+                self._is_verify_due = True  # the peer would give up on us meanwhile, and it verifies what it gets
             try:
                 part = await self._part(request.slot, request.offset)
             except CheckpointDamaged:
@@ -373,20 +425,24 @@ class Checkpointer:
         }
 
 
-async def read(checkpoints: Checkpoints, name: str, machine: Machine, cluster: str = "") -> None:
+async def read(
+    checkpoints: Checkpoints,
+    name: str,
+    machine: Machine,
+    cluster: str = "",
+    on_piece: Callable[[bytes], None] = lambda piece: None,
+) -> None:
     """Load a new machine from a checkpoint file, one piece per turn of the loop.
 
     cluster: the cluster that the state must belong to, or "" for any. A state that names no cluster is accepted.
     Raises: CheckpointDamaged or BadSnapshot, after which the machine is unusable; StorageError.
     """
-    loading = machine.loading()
+    machine.cluster, loading = cluster, machine.loading()
     async for piece in checkpoints.read(name):
         loading.take(piece)
+        on_piece(piece)
         await asyncio.sleep(0)
     machine.loaded(loading)
-    if cluster and machine.cluster not in ("", cluster):
-        raise BadSnapshot(f"{name} is the state of cluster {shown(machine.cluster)}, and this is {cluster}")
-    machine.cluster = cluster or machine.cluster
 
 
 async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Machine]) -> Machine:

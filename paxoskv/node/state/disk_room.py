@@ -1,8 +1,8 @@
-"""Keeps enough of a nearly full disk free for the next checkpoint (P9).
+"""Keeps enough of a nearly full disk free for the next checkpoint (P9), and frees the space of deleted data.
 
 A journal that has used all the space can no longer be trimmed, because trimming needs a checkpoint first. So votes are
-stopped before that. Trimmed votes leave free pages in the journal's file, which never shrinks. While there are enough
-of them, the journal keeps working without growing.
+stopped before that. Trimmed votes leave free pages in the journal's file. While there are enough of them, the journal
+keeps working without growing.
 """
 
 from __future__ import annotations
@@ -12,10 +12,12 @@ import logging
 from contextlib import suppress
 from typing import Protocol
 
-from paxoskv.node.state.checkpointer import Checkpointer
+from paxoskv.node.replication.engine import Engine
+from paxoskv.node.state.checkpointer import REST_SHARE, Checkpointer
+from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal
-from paxoskv.storage.precheck import WAL_NAME
+from paxoskv.storage.precheck import JOURNAL_NAME, WAL_NAME
 
 LOOK_S = 1.0
 LOOKS_PER_SLACK = 4
@@ -36,6 +38,15 @@ it may still need never counts as free, because nothing can be written or trimme
 """
 LOG_SHARE = 8
 """On a small disk, the log may take 1/LOG_SHARE of it."""
+
+SHRINK_BYTES_MIN = 4 << 20
+SHRINK_DELAY_S = 10.0
+"""The files are rewritten when the state has lost half its size, and SHRINK_BYTES_MIN, for this long. The delay spares
+a state that fills again at once, and lets slow members learn the deletes from the log.
+"""
+CONFIRMATION_CHECKS = 30
+CONFIRMATION_S = 3.0
+"""How long a rewrite waits for another member to confirm the state. Members compare their states every second."""
 
 log = logging.getLogger(__name__)
 
@@ -123,3 +134,71 @@ class DiskRoom:
             self._is_held = reason is not None
             log.log(logging.ERROR if reason else logging.INFO, "room for a checkpoint", extra={"reason": reason})
             self._writer.hold_back(reason)
+
+
+class Shrinker:
+    """Rewrites the files after much was deleted. A delete writes too little to make a checkpoint due."""
+
+    def __init__(self, engine: Engine, journal: Journal, checkpointer: Checkpointer) -> None:
+        self._machine = engine.machine
+        self._journal = journal
+        self._checkpointer = checkpointer
+        self._largest_bytes = 0  # of the states that the files may still hold
+        self._requests: list[asyncio.Future[bool]] = []
+        self._is_requested = asyncio.Event()
+
+    async def defragment(self) -> bool:
+        """Free the space of deleted data now. Return False if no checkpoint can be written.
+
+        The task of `run` does the work, so that a client that gives up does not interrupt it.
+        """
+        request: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        self._requests.append(request)
+        self._is_requested.set()
+        return await request
+
+    async def run(self) -> None:
+        """Watch the size of the state until cancelled. Raises: StorageError."""
+        checkpoints, clock = self._checkpointer.checkpoints, asyncio.get_running_loop().time
+        self._largest_bytes = max(await checkpoints.folder.size(JOURNAL_NAME) or 0, 0, *checkpoints.sizes)
+        since_s, since_slot = clock(), self._machine.applied_slot
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LOOK_S):
+                    await self._is_requested.wait()
+            size = self._machine.snapshot_bytes
+            self._largest_bytes = max(self._largest_bytes, size)
+            if self._requests:
+                await self._serve_requests(size)
+            elif self._largest_bytes - size >= max(size, SHRINK_BYTES_MIN):
+                if clock() - since_s < SHRINK_DELAY_S or not self._checkpointer.digests.is_confirmed(since_slot):
+                    continue
+                await self._shrink(REST_SHARE)
+            since_s, since_slot = clock(), self._machine.applied_slot
+
+    async def _serve_requests(self, size: int) -> None:
+        """Rewrite the files, unless that takes long and frees little. Some operators defragment every hour."""
+        requests, self._requests = self._requests, []
+        self._is_requested.clear()
+        is_tight = self._checkpointer.checkpoints.is_large and self._largest_bytes < size + size // 8
+        is_done = is_tight or await self._shrink(rest_share=0)
+        for request in requests:
+            if not request.done():
+                request.set_result(is_done)
+
+    async def _shrink(self, rest_share: int) -> bool:
+        """Replace both checkpoints, and then trim and shrink the journal. Return False if a checkpoint fails."""
+        checkpointer, size = self._checkpointer, self._machine.snapshot_bytes
+        if not (await checkpointer.save(rest_share) and await checkpointer.save(rest_share)):
+            return False
+        slot = checkpointer.checkpoints.safe_slot
+        for _ in range(CONFIRMATION_CHECKS):
+            if checkpointer.digests.is_confirmed(slot):
+                break
+            await asyncio.sleep(CONFIRMATION_S / CONFIRMATION_CHECKS)
+        await checkpointer.trim()
+        with suppress(DiskFull):  # the journal stays as it is, and reuses its free pages
+            await self._journal.shrink()
+            if self._journal.compacted_slot >= slot:
+                self._largest_bytes = size
+        return True

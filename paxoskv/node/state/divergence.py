@@ -98,7 +98,7 @@ class Divergence:
         """Compare the states periodically, until cancelled. Raises: StorageError."""
         while True:
             await asyncio.sleep(TELL_S)
-            if self._stands_apart():
+            if self._engine.is_loading or self._stands_apart():
                 continue
             if self._engine.distrusted is None:
                 self._compare()

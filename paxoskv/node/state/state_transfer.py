@@ -2,6 +2,10 @@
 
 It does the same when this node's state is wrong (P49). The peer's state then replaces ours even if it is older. The log
 is still correct, so the slots in between are applied again.
+
+A node must not need memory for two states. So it drops a large one before it loads the peer's, once that is verified on
+disk. Meanwhile it serves no client and writes no checkpoint. Its own checkpoints stay until the new state is loaded, so
+a restart at any point finds a whole state.
 """
 
 from __future__ import annotations
@@ -11,16 +15,18 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 
+from msgspec.structs import replace
+
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.snapshot import BadSnapshot
+from paxoskv.kv.snapshot import BadSnapshot, Verification
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
-from paxoskv.node.peers.messages import StatePart, StateRequest
+from paxoskv.node.peers.messages import CopyProgress, StatePart, StateRequest
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.state.checkpointer import read
 from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.storage.checkpoints import FETCHED, CheckpointDamaged, Checkpoints
-from paxoskv.storage.errors import DiskFull, VoteDamaged
+from paxoskv.storage.errors import DiskFull, JournalFailed, VoteDamaged
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.pieces import Head
 
@@ -34,6 +40,12 @@ TRIES_MAX = 10
 """A transfer is abandoned after this many unanswered requests in a row. A node that is still behind tries another peer.
 """
 
+KEPT_BYTES_MAX = 8 << 20
+"""A state up to this size stays in service while the peer's is loaded. That saves reading the peer's file twice."""
+
+PROGRESS_S = 0.2
+"""How often the other members are told how far the copy is."""
+
 log = logging.getLogger(__name__)
 
 
@@ -44,7 +56,7 @@ class _Unusable(Exception):
 class StateTransfer:
     """Fetches one state at a time, part by part, so that the peer's votes and heartbeats can pass in between.
 
-    on_taken: called when this node switches to a peer's state, before any client sees that state.
+    on_taken: called when this node drops its state, and when it switches to a peer's, before any client sees that.
     """
 
     def __init__(
@@ -67,6 +79,8 @@ class StateTransfer:
         self._peer: NodeId | None = None
         self._needed_slot = 0
         self._parts: asyncio.Queue[StatePart] = asyncio.Queue()
+        self._progress = CopyProgress(0, 0, 0)
+        self._reported_s = float("-inf")
         mesh.on(StatePart, self._on_part)
 
     def on_behind(self, peer: NodeId, needed_slot: Slot = 0) -> None:
@@ -89,49 +103,82 @@ class StateTransfer:
             self._peer = await self._behind.get()
             self._parts = asyncio.Queue()
             try:
-                if self._engine.distrusted is None:
-                    await self._take_over(self._peer)
-                else:
-                    await self._correct(self._peer)
+                async with self._checkpoints.saving:
+                    await (self._take_over if self._engine.distrusted is None else self._correct)(self._peer)
             except (_Unusable, CheckpointDamaged, BadSnapshot, DiskFull) as error:
+                if self._engine.is_loading:
+                    raise JournalFailed(
+                        f"this node has dropped its state for that of node {self._peer}, and cannot load it: {error}."
+                        " Check the disk, and start the node again"
+                    ) from error
                 log.warning("could not copy the state of a peer", extra={"peer": self._peer, "reason": str(error)})
             finally:
                 self._peer = None
+                self._progress, self._reported_s = CopyProgress(0, 0, 0), float("-inf")
                 await self._folder.remove(FETCHED)
+            self._mesh.broadcast(self._progress)
 
     async def _take_over(self, peer: NodeId) -> None:
         log.warning("far behind: copying the state of a peer", extra={"peer": peer})
-        machine, head = await self._fetched_from(peer)
-        if not self._engine.needs(machine):
+        head = await self._fetched_from(peer)
+        if not self._engine.needs(head.slot):
             return
-        await self._checkpoints.rotate(FETCHED)
-        if self._engine.needs(machine):
-            await self._go_on_from(machine, head)
+        machine = await self._load(head)
+        if self._engine.is_loading or self._engine.needs(head.slot):
+            await self._checkpoints.rotate(FETCHED)
+        if self._engine.is_loading or self._engine.needs(head.slot):
+            await self._switch_to(machine, head)
             log.info("continuing from the state of a peer", extra={"peer": peer, "slot": head.slot})
 
     async def _correct(self, peer: NodeId) -> None:
         """Replace our state with a peer's. It is durable before any client sees it."""
         log.warning("copying the state of a peer, because ours is wrong", extra={"peer": peer})
-        machine, head = await self._fetched_from(peer)
+        head = await self._fetched_from(peer)
         if head.slot < self._journal.compacted_slot:
             raise _Unusable(
                 f"it ends at slot {head.slot}, the journal here begins after {self._journal.compacted_slot}"
             )
-        async with self._checkpoints.saving:
-            await self._checkpoints.replace(FETCHED)
-        while not self._engine.needs(machine):
-            if self._engine.correct(machine):
-                self._on_taken()
-                break
-            await self._apply_next(machine)
-        else:
-            await self._go_on_from(machine, head)
+        machine = await self._load(head)
+        await self._checkpoints.replace(FETCHED)
+        await self._switch_to(machine, head)
         self._engine.distrust(None)
         log.warning("the state here is right again", extra={"peer": peer, "slot": machine.applied_slot})
 
+    async def _load(self, head: Head) -> Machine:
+        """Return the fetched state, as read back from the disk. Raises: CheckpointDamaged, BadSnapshot."""
+        machine, cluster = Machine(self._limits), self._journal.identity.cluster
+        own = self._engine.machine.usage()
+        if own.keys_bytes + own.leases_bytes + own.sessions_bytes + own.history_bytes > KEPT_BYTES_MAX:
+            verification = Verification()
+            async for piece in self._checkpoints.read(FETCHED):
+                verification.take(piece)
+                self._on_read(piece)
+                await asyncio.sleep(0)
+            machine.cluster = cluster
+            machine.check_head(verification.end())
+            if self._engine.distrusted is not None or self._engine.needs(head.slot):
+                self._engine.drop_state()
+                self._on_taken()
+        await read(self._checkpoints, FETCHED, machine, cluster, self._on_read)
+        if machine.applied_slot != head.slot:
+            raise BadSnapshot(f"it claims to end at slot {head.slot}, and ends at {machine.applied_slot}")
+        return machine
+
+    async def _switch_to(self, machine: Machine, head: Head) -> None:
+        """Continue from a durable state. If more slots are chosen here already, apply them to it first."""
+        while not self._engine.needs(machine.applied_slot):
+            if self._engine.correct(machine):
+                self._on_taken()
+                return
+            await self._apply_next(machine)
+        self._engine.on_state(machine, head.promised)
+        self._on_taken()
+        with suppress(DiskFull):  # the next checkpoint trims the rest
+            await self._journal.trim(head.slot)
+
     async def _apply_next(self, machine: Machine) -> None:
         """Apply some of the next chosen slots to a machine that is behind, from memory or from the journal."""
-        first, last = machine.applied_slot + 1, self._engine.machine.applied_slot
+        first, last = machine.applied_slot + 1, self._engine.replica.log.commit_slot
         votes = self._engine.replica.log.chosen_from(first, last, APPLIED_BYTES)
         if votes is None:
             try:
@@ -143,23 +190,11 @@ class StateTransfer:
             machine.apply(slot, vote.value)
         await asyncio.sleep(0 if votes else RETRY_S)
 
-    async def _go_on_from(self, machine: Machine, head: Head) -> None:
-        """Switch to a durable state that is newer than ours."""
-        self._engine.on_state(machine, head.promised)
-        self._on_taken()
-        with suppress(DiskFull):  # the next checkpoint trims the rest
-            await self._journal.trim(head.slot)
-
-    async def _fetched_from(self, peer: NodeId) -> tuple[Machine, Head]:
-        """Fetch a peer's state into the file FETCHED, and return it as read back from the disk.
-
-        Raises: _Unusable, CheckpointDamaged, BadSnapshot.
-        """
+    async def _fetched_from(self, peer: NodeId) -> Head:
+        """Fetch a peer's state into the file FETCHED, durably. Raises: _Unusable, CheckpointDamaged."""
         await self._fetch(peer)
         await self._folder.flush(FETCHED)
-        machine = Machine(self._limits)
-        await read(self._checkpoints, FETCHED, machine, self._journal.identity.cluster)
-        return machine, await self._checkpoints.head(FETCHED)
+        return await self._checkpoints.head(FETCHED)
 
     async def _fetch(self, peer: NodeId) -> None:
         """Write all parts to a file. Start over if the peer has written a new checkpoint meanwhile."""
@@ -172,9 +207,22 @@ class StateTransfer:
             if part.slot != slot:
                 await self._folder.remove(FETCHED)
                 slot, offset = part.slot, 0
+                if (await self._folder.space())[0] < 2 * part.size:
+                    await self._checkpoints.make_room()
             if part.offset == offset:
                 await self._folder.append(FETCHED, part.data)
                 offset, size = offset + len(part.data), part.size
+                self._report(CopyProgress(size, offset, 0))
+
+    def _on_read(self, piece: bytes) -> None:
+        self._report(replace(self._progress, read_bytes=self._progress.read_bytes + len(piece)))
+
+    def _report(self, progress: CopyProgress) -> None:
+        """Let `member add` know that the copy advances, through whichever member it asks."""
+        self._progress = progress
+        if (now := self._engine.clock()) - self._reported_s >= PROGRESS_S:
+            self._reported_s = now
+            self._mesh.broadcast(progress)
 
     async def _part(self, peer: NodeId, slot: Slot, offset: int) -> StatePart:
         """Return the next part. Raises: _Unusable, if the peer does not answer, or has none."""

@@ -40,7 +40,7 @@ class Desk:
         service.api.admin._backups = Backups(self._copy, self._spawn)
         self.requests = service.requests
 
-    async def _copy(self) -> HeldFile:
+    async def _copy(self, uses_crc) -> HeldFile:
         if self.failure is not None:
             raise self.failure
         await self._folder.remove("copy")

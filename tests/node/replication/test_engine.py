@@ -258,11 +258,11 @@ def test_what_was_chosen_before_a_state_was_taken_over_is_not_applied_to_it() ->
 
 def test_a_state_is_needed_by_who_is_behind_and_does_not_lead() -> None:
     lab = Lab(3)
-    assert lab.engine.needs(ahead(5))
+    assert lab.engine.needs(5)
     lab.engine.on_state(ahead(5), NO_BALLOT)
-    assert not lab.engine.needs(ahead(5))
-    assert lab.engine.needs(ahead(6))
-    assert not led(3).engine.needs(ahead(9))
+    assert not lab.engine.needs(5)
+    assert lab.engine.needs(6)
+    assert not led(3).engine.needs(9)
 
 
 def test_stepping_down_is_told_to_the_others_at_once() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -21,10 +21,10 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import REPLIES
 from paxoskv.node import features
 from paxoskv.node.peers.messages import StateRequest
-from paxoskv.node.state import checkpointer as module
+from paxoskv.node.state import checkpointer as module, disk_room
 from paxoskv.node.state.checkpointer import Checkpointer, load
 from paxoskv.paxos.ballot import Ballot
-from paxoskv.storage import pieces
+from paxoskv.storage import checkpoints as files, pieces
 from paxoskv.storage.checkpoints import DRAFT, NEWEST, OLDER, Checkpoints
 from paxoskv.storage.errors import DiskFull, JournalCorrupt, UnknownFormat
 from paxoskv.storage.folder import Folder
@@ -145,7 +145,7 @@ class Power:
         return do
 
 
-async def lived(path: Path, spoilt: str | None, power: Power) -> None:
+async def lived(path: Path, spoilt: str | None, power: Power, is_found: bool = True) -> None:
     """Three checkpoints, five slots between them; then one file turns out to be damaged, and the power fails."""
     machine = new()
     checkpoints, value = Checkpoints(Folder(path)), encode_batch(0, [OPEN])
@@ -163,18 +163,26 @@ async def lived(path: Path, spoilt: str | None, power: Power) -> None:
             patch.setattr(journal._connection, "query", power.through(journal._connection.query))
             for name in ("append", "publish", "remove"):
                 patch.setattr(checkpoints.folder, name, power.through(getattr(checkpoints.folder, name)))
-            await (checkpointer.verify() if spoilt else checkpointer.save())
+            await (checkpointer.verify() if spoilt and is_found else checkpointer.save())
 
 
+@pytest.mark.parametrize("is_large", [False, True])
 @pytest.mark.parametrize("spoilt", [None, NEWEST, OLDER])
-async def test_wherever_the_power_fails_a_state_and_its_journal_are_left(tmp_path: Path, spoilt: str | None) -> None:
-    """P15: one change of the disk more each time, until the whole checkpoint and its trim are through."""
+async def test_wherever_the_power_fails_a_state_and_its_journal_are_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spoilt: str | None, is_large: bool
+) -> None:
+    """P15: one change of the disk more each time, until the whole checkpoint and its trim are through.
+
+    A large state removes a file first, so it has to find the damage itself.
+    """
+    if is_large:
+        monkeypatch.setattr(files, "LARGE_BYTES", 1)
     expected = new()
     for slot in range(1, 16):
         expected.apply(slot, encode_batch(0, [OPEN]))
     for changes in count():
         path, power = tmp_path / str(changes), Power(changes)
-        await lived(path, spoilt, power)
+        await lived(path, spoilt, power, is_found=not is_large)
         async with opened(path) as journal:
             machine = await load(Checkpoints(Folder(path)), journal, new)
             async for votes in journal.replay(machine.applied_slot + 1, journal.recovered.commit_slot):
@@ -196,6 +204,7 @@ async def test_a_state_that_is_the_only_one_gets_company(tmp_path: Path, monkeyp
         assert checkpoints.safe_slot == 0
         running = asyncio.create_task(checkpointer_of(checkpoints, journal, machine).run())
         await eventually(lambda: checkpoints.safe_slot, what="a second state")
+        assert (tmp_path / NEWEST).read_bytes() == (tmp_path / OLDER).read_bytes()
         running.cancel()
         with suppress(asyncio.CancelledError):
             await running
@@ -331,3 +340,80 @@ async def test_a_disk_without_room_for_a_state_is_left_alone(tmp_path: Path, mon
         assert not written
         monkeypatch.undo()
         assert await checkpointer.save()
+
+
+# Disk space
+
+
+async def test_a_large_state_is_on_disk_twice_at_most_and_the_journal_is_trimmed_first(tmp_path, monkeypatch):
+    monkeypatch.setattr(files, "LARGE_BYTES", 1)
+    checkpoints, seen = await directory(tmp_path, states=(4, 7), trimmed=4), []
+    async with opened(tmp_path) as journal:
+        machine = await load(checkpoints, journal, new)
+        append = checkpoints.folder.append
+
+        async def noting(name, data):
+            await append(name, data)
+            seen.append((sorted(path.name for path in tmp_path.glob("checkpoint*")), journal.compacted_slot))
+
+        monkeypatch.setattr(checkpoints.folder, "append", noting)
+        assert await checkpointer_of(checkpoints, journal, machine).save()
+    assert seen == [([NEWEST, DRAFT], 7)]
+
+
+async def test_a_peer_gets_its_first_part_before_the_checkpoints_are_verified(tmp_path, monkeypatch):
+    """The peer would give up on a node that first reads gigabytes."""
+    monkeypatch.setattr(module, "LOOK_S", 0.001)
+    checkpoints, mesh = await directory(tmp_path, states=(4, 7)), FakeMesh()
+    async with opened(tmp_path) as journal:
+        checkpointer = checkpointer_of(checkpoints, journal, await load(checkpoints, journal, new), mesh)
+        spoil(tmp_path / OLDER)
+        async with in_background(checkpointer.serve()):
+            mesh.receive(2, StateRequest(0, 0))
+            await eventually(lambda: mesh.sent)
+        assert checkpoints.safe_slot == 4
+        async with in_background(checkpointer.run()):
+            await eventually(lambda: checkpoints.safe_slot == 7, what="a new checkpoint for the damaged one")
+
+
+@asynccontextmanager
+async def in_background(work):
+    task = asyncio.create_task(work)
+    try:
+        yield
+    finally:
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
+
+
+@pytest.mark.parametrize("is_asked", [False, True])
+async def test_deleted_data_leaves_the_disk_by_itself_or_on_request(tmp_path, monkeypatch, is_asked):
+    monkeypatch.setattr(disk_room, "LOOK_S", 0.001)
+    monkeypatch.setattr(disk_room, "SHRINK_BYTES_MIN", 100_000)
+    monkeypatch.setattr(disk_room, "SHRINK_DELAY_S", 1e9 if is_asked else 0)
+    machine, checkpoints = new(), Checkpoints(Folder(tmp_path))
+    await written(tmp_path, *(vote(slot, bytes(100_000), commit_slot=slot - 1) for slot in range(1, 11)))
+    machine.applied_slot = 10
+    for key in b"0123456789":
+        machine.store.put(bytes([key]), bytes(100_000))
+
+    def disk_bytes():
+        return sum(path.stat().st_size for path in tmp_path.iterdir())
+
+    async with opened(tmp_path) as journal:
+        checkpointer = checkpointer_of(checkpoints, journal, machine)
+        assert await checkpointer.save()
+        for key in b"0123456789":
+            machine.store.delete(bytes([key]))
+        machine.store.history.restart(machine.revision)
+        shrinker = disk_room.Shrinker(SimpleNamespace(machine=machine), journal, checkpointer)
+        assert disk_bytes() > 2_000_000
+        async with in_background(shrinker.run()):
+            if is_asked:
+                assert await shrinker.defragment()
+            else:
+                await eventually(lambda: journal.compacted_slot and not shrinker._largest_bytes)
+            assert disk_bytes() < 100_000
+    async with opened(tmp_path) as journal:
+        assert (await load(checkpoints, journal, new)).digest() == machine.digest()

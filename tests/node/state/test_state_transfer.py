@@ -6,18 +6,19 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, cast
 
 import pytest
 from msgspec.structs import replace
 
 from paxoskv.kv.commands import encode_batch
+from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
-from paxoskv.node.peers.messages import StatePart, StateRequest
+from paxoskv.node.peers.messages import CopyProgress, StatePart, StateRequest
+from paxoskv.node.replication.engine import LOADING
 from paxoskv.node.state import state_transfer
 from paxoskv.node.state.state_transfer import StateTransfer
 from paxoskv.storage.checkpoints import FETCHED, NEWEST, Checkpoints
+from paxoskv.storage.errors import JournalFailed
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.pieces import Head
 from tests.node.lab import OPEN, FakeMesh, Lab, configured
@@ -45,6 +46,9 @@ class Peer(FakeMesh):
     def send(self, to: int, request: StateRequest) -> None:
         self.asked.append((request.slot, request.offset))
         self._tasks.append(asyncio.ensure_future(self._answer(to, request.slot, request.offset)))
+
+    def broadcast(self, progress: CopyProgress) -> None:
+        self.sent.append((0, progress))
 
     async def _answer(self, peer: int, slot: int, offset: int) -> None:
         for part in self.spoil(StatePart(*await self.checkpoints.part(slot, offset, PART_BYTES))):
@@ -157,17 +161,13 @@ async def test_a_peer_without_a_state_is_given_up(peer: Peer, tmp_path: Path) ->
 # Who is asked
 
 
-async def test_a_peer_that_is_gone_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_peer_that_is_gone_is_not_waited_for(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """A quorum may need this node, and another peer has the same state."""
     monkeypatch.setattr(state_transfer, "ANSWER_S", 0.01)
     monkeypatch.setattr(state_transfer, "TRIES_MAX", 1_000_000)
-
-    async def remove(name: str) -> None:
-        pass
-
-    mesh, folder = FakeMesh(1, (1, 3)), SimpleNamespace(remove=remove)
-    parts = cast(Any, SimpleNamespace(folder=folder, distrusted=None))
-    transfer = StateTransfer(configured(), parts, mesh, parts, parts, lambda: None)
+    mesh = FakeMesh(1, (1, 3))
+    mesh.broadcast = lambda progress: None
+    transfer = StateTransfer(configured(), Lab(3).engine, mesh, None, Checkpoints(Folder(tmp_path)), lambda: None)
     running = asyncio.create_task(transfer.run())
 
     def asks(peer: int) -> bool:
@@ -185,10 +185,12 @@ async def in_pieces(machine: Machine) -> AsyncIterator[bytes]:
         yield piece
 
 
+@pytest.mark.parametrize("kept_bytes_max", [0, 1 << 20])
 async def test_a_wrong_state_is_replaced_and_the_log_after_the_right_one_applied_again(
-    peer: Peer, tmp_path: Path
+    peer: Peer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kept_bytes_max: int
 ) -> None:
     """P49: the peer's state is older than ours, and so is what is left on the disk; nothing wrong stays there."""
+    monkeypatch.setattr(state_transfer, "KEPT_BYTES_MAX", kept_bytes_max)
     path, value = tmp_path / "laggard", encode_batch(0, [OPEN])
     lab, checkpoints, taken = Lab(), Checkpoints(Folder(path)), []
     lab.elect()
@@ -234,3 +236,119 @@ async def test_a_state_from_before_the_journal_or_the_difference_cannot_replace_
         running.cancel()
     assert engine.distrusted == checkpoints.wrong == "wrong"
     assert len(checkpoints.heads) == 2
+
+
+# One state in memory at a time
+
+
+class Returning:
+    """Node 3 of a lab has applied 5 slots, and has missed 25. Its transfer pauses before it loads the state."""
+
+    def __init__(self, peer, path, monkeypatch):
+        monkeypatch.setattr(state_transfer, "KEPT_BYTES_MAX", 0)
+        monkeypatch.setattr(state_transfer, "PROGRESS_S", 0)
+        self.lab, self.peer, self.checkpoints = Lab(3), peer, Checkpoints(Folder(path))
+        self.seat = self.lab.seats[3]
+        self.engine = self.seat.engine
+        self.is_waiting, self.may_load = asyncio.Event(), asyncio.Event()
+        self.lab.elect()
+        self.choose(5)
+        self.lab.cut = {3}
+        self.choose(25)
+        read = state_transfer.read
+
+        async def read_later(*arguments):
+            self.is_waiting.set()
+            await self.may_load.wait()
+            await read(*arguments)
+
+        monkeypatch.setattr(state_transfer, "read", read_later)
+
+    def choose(self, slots):
+        for _ in range(slots):
+            self.lab.engine.propose(encode_batch(0, [OPEN]))
+            self.lab.settle()
+        self.lab.engine.announce_commit()
+        self.lab.settle()
+
+    @asynccontextmanager
+    async def transferring(self, machine=None):
+        """Yield the task that copies the state of `machine`, or of the leader."""
+        head = Head(self.lab.engine.machine.applied_slot, self.lab.engine.ballot)
+        await self.peer.checkpoints.save(head, in_pieces(machine or self.lab.engine.machine))
+        async with opened(self.checkpoints.folder.directory) as journal:
+            transfer = StateTransfer(configured(), self.engine, self.peer, journal, self.checkpoints, lambda: None)
+            task = asyncio.create_task(transfer.run())
+            transfer.on_behind(2)
+            try:
+                yield task
+            finally:
+                task.cancel()
+                await asyncio.gather(task, return_exceptions=True)
+
+
+@pytest.fixture
+def returning(peer, tmp_path, monkeypatch):
+    return Returning(peer, tmp_path / "laggard", monkeypatch)
+
+
+@pytest.mark.parametrize("learns_meanwhile", [False, True])
+async def test_a_dropped_state_is_not_served_changed_or_saved_until_the_next_is_loaded(returning, learns_meanwhile):
+    """Another peer may still have the log. The slots that it sends then belong to the new state."""
+    engine, machine = returning.engine, returning.engine.machine
+    before = machine.applied_slot, machine.digest()
+    assert machine.sessions
+    async with returning.transferring():
+        await returning.is_waiting.wait()
+        assert (machine.sessions, engine.distrusted) == (0, LOADING)
+        assert returning.checkpoints.saving.locked()
+        assert engine.replica._election.is_barred
+        if learns_meanwhile:
+            returning.lab.cut = set()
+            returning.choose(3)
+            assert engine.replica.log.commit_slot == returning.lab.engine.machine.applied_slot
+            engine.read(7)
+            returning.lab.settle()
+            assert ("reads", [], [7]) in returning.seat.events
+        assert (machine.applied_slot, machine.digest()) == before
+        returning.may_load.set()
+        await eventually(lambda: engine.distrusted is None)
+    assert machine.digest() == returning.lab.engine.machine.digest()
+    assert machine.sessions == returning.lab.engine.machine.sessions
+    assert not engine.replica._election.is_barred
+
+
+@pytest.mark.parametrize("flaw", ["damage", "other limits", "other cluster"])
+async def test_a_state_is_not_dropped_for_one_that_cannot_be_loaded(returning, caplog, flaw):
+    other = Machine(KvLimits(sessions_max=77) if flaw == "other limits" else KvLimits())
+    other.cluster = "another" if flaw == "other cluster" else ""
+    if flaw == "damage":
+        returning.peer.spoil = lambda part: [replace(part, data=bytes(len(part.data))) if part.offset > 99 else part]
+    async with returning.transferring(other):
+        await eventually(lambda: "could not copy the state" in caplog.text or returning.is_waiting.is_set())
+    assert returning.engine.machine.sessions
+    assert returning.engine.distrusted is None
+
+
+async def test_a_node_ends_and_keeps_its_own_checkpoints_if_the_disk_fails_after_the_drop(returning):
+    await returning.checkpoints.save(Head(5, HIGH), state_at(5))
+    async with returning.transferring() as task:
+        await returning.is_waiting.wait()
+        fetched = returning.checkpoints.folder.directory / FETCHED
+        fetched.write_bytes(fetched.read_bytes()[:-1])
+        returning.may_load.set()
+        with pytest.raises(JournalFailed, match="start the node again"):
+            await task
+    assert returning.checkpoints.heads == [(NEWEST, Head(5, HIGH))]
+
+
+async def test_the_members_are_told_the_progress_of_a_copy_and_its_end(returning):
+    returning.may_load.set()
+    async with returning.transferring():
+        await eventually(lambda: (0, CopyProgress(0, 0, 0)) in returning.peer.sent)
+    *reports, _ = [(one.received_bytes, one.read_bytes) for _, one in returning.peer.sent]
+    (size,) = returning.checkpoints.sizes
+    assert reports == sorted(set(reports))
+    assert reports[0] == (PART_BYTES, 0)
+    assert reports[-1][0] == size
+    assert reports[-1][1] > 0
