@@ -247,7 +247,7 @@ class NodeApi:
         """Return a member that is not known to support a feature, or None."""
         return self._handshake.who_lacks(feature)
 
-    def announce_http(self, url: str) -> None:
+    def announce_http(self, url: str, grpc_clients: Callable[[], int]) -> None:
         """Publish the HTTP port in the status, and etcd's API to the peers."""
         self._handshake.etcd_url = self.config.etcd_url
-        self._service.status.gauges["http"] = lambda: url
+        self._service.status.gauges.update(http=lambda: url, grpc_clients=grpc_clients)

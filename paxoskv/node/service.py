@@ -72,6 +72,7 @@ class Service:
             "leader_for_s": lambda: round(self.engine.clock() - self.counts.leader_since_s, 3),
             "watches": lambda: len(self.watches),
             "watches_behind": lambda: self.watches.behind,
+            "connection_watches": lambda: self.watches.most_on_a_connection,
             "bytes_in_flight": lambda: self.bytes_in_flight,
             **self.upgrade.gauges(),
         }

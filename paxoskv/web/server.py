@@ -65,7 +65,7 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
     def open_site(node: NodeApi) -> None:
         nonlocal api
         api = Api(node, "" if config.etcd_url else ETCD_IS_OFF)
-        node.announce_http(url)
+        node.announce_http(url, api.grpc.connections.__len__)
         stack.push_async_callback(api.close)
         started.set_result((node, api))
 

@@ -24,6 +24,7 @@ from paxoskv.kv.commands import (
     OPEN_SESSION,
     RAISE_REVISION,
     REVOKE,
+    SET_LIMIT,
     BadCommand,
 )
 from paxoskv.kv.gate import as_tuple, decode_command
@@ -188,6 +189,8 @@ def _written(command: Command) -> Iterator[Any]:
             yield start if end == start + b"\0" else b"[%b, %b)" % (start, end)
     if command.op in (GRANT, GRANT_WITH, REVOKE, COMPACT, RAISE_REVISION):
         yield as_tuple(command)[4]
+    elif command.op == SET_LIMIT:
+        yield from as_tuple(command)[4:]
 
 
 def _text(part: Any) -> str:

@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from typing import Any, Protocol
 
 from msgspec import ValidationError, convert
@@ -171,7 +172,7 @@ class ReadRequests:
             return 0
         view = machine.lease(lease)
         keys: list[bytes] = []
-        left = sorted(key for key in held if key > after) if limit else []
+        left = list(islice(machine.store.leased_from(lease, after + b"\0"), limit + 1)) if limit else []
         size_bytes = 0
         for key in left[:limit]:
             size_bytes += len(key)

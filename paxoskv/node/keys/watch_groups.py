@@ -6,6 +6,7 @@ same position in the history (`Cohort`). Watches that are behind catch up in `Un
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby
@@ -127,13 +128,13 @@ class Stretch(NamedTuple):
     """A piece of the history, from the position `begin` up to but excluding `end`.
 
     events: those that are watched, each with the groups that watch it.
-    unfinished: the keys of the revision of `begin` that were sent earlier, if `end` is beyond that revision.
+    unfinished: the events of the revision of `begin` that were sent earlier, if `end` is beyond that revision.
     """
 
     begin: Position
     end: Position
     events: list[tuple[PlacedEvent, list[Group]]]
-    unfinished: Sequence[bytes] = ()
+    unfinished: Sequence[KeptEvent] = ()
 
     @property
     def last(self) -> int:
@@ -301,14 +302,24 @@ class Cohort:
 
     def _note(self, stretch: Stretch) -> dict[Group, bool]:
         """Give each event to the groups that watch its key. Return those groups, each with its value of `finishes`."""
-        touched: dict[Group, bool] = {}
-        for key in stretch.unfinished:
-            touched.update(dict.fromkeys(self._index.watching(key), True))
+        touched = dict.fromkeys(self._watching_any(stretch.unfinished), True) if stretch.unfinished else {}
         for told_now, groups in stretch.events:
             for group in groups:
                 group.note(told_now)
                 touched.setdefault(group, False)
         return touched
+
+    def _watching_any(self, events: Sequence[KeptEvent]) -> Iterator[Group]:
+        """Yield the groups that watch any of these sorted events. It visits the groups or the events, if fewer."""
+        groups = self._index.groups()
+        if len(events) < len(groups):
+            for key, _, _ in events:
+                yield from self._index.watching(key)
+            return
+        for group in groups:
+            at = bisect_left(events, group.start, key=itemgetter(0))
+            if at < len(events) and (not group.end or events[at][0] < group.end):
+                yield group
 
 
 def cut(
@@ -346,10 +357,10 @@ def _kept_from(machine: Machine, begin: Position, last: int) -> Iterator[tuple[i
             yield revision, index, events[index]
 
 
-def _unfinished(machine: Machine, begin: Position) -> Sequence[bytes]:
-    """Return the keys of the events that precede a position within its revision."""
+def _unfinished(machine: Machine, begin: Position) -> Sequence[KeptEvent]:
+    """Return the events that precede a position within its revision."""
     revision, skipped = begin
-    return [event[0] for _, events in machine.kept_events(revision, revision) for event in events[:skipped]]
+    return next((events[:skipped] for _, events in machine.kept_events(revision, revision)), ())
 
 
 class UnsyncedWatches:

@@ -57,6 +57,11 @@ class Watches:
         """The number of watches that have not caught up with the state."""
         return sum(subscription.behind for subscription in self._subscriptions.values())
 
+    @property
+    def most_on_a_connection(self) -> int:
+        """The number of watches on the connection that has the most."""
+        return max((len(subscription.watches) for subscription in self._subscriptions.values()), default=0)
+
     # Requests from connections
 
     def begin(self, sink: Subscriber, number: int, start: bytes, end: bytes, from_revision: int, options: int) -> None:

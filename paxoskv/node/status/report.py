@@ -25,6 +25,7 @@ class Status:
         self.engine = engine
         self.gauges: dict[str, Callable[[], Any]] = {}
         self.started_s = time.monotonic()
+        self._config = config
         self._mesh = mesh
         self._writer = writer
         self._watchdog = watchdog
@@ -32,7 +33,7 @@ class Status:
     def report(self) -> dict[str, Any]:
         """Return the fields of this node; `leader` is 0 while none is known."""
         replica, machine = self.engine.replica, self.engine.machine
-        return {
+        fields = {
             "cluster": self.cluster,
             "node": replica.node,
             "version": __version__,
@@ -62,3 +63,18 @@ class Status:
             "loop_late_max_ms": round(self._watchdog.late_max_ms, 1),
             **{name: gauge() for name, gauge in self.gauges.items()},
         }
+        return fields | {"limits": self._limits(fields)}
+
+    def _limits(self, fields: dict[str, Any]) -> list[dict[str, Any]]:
+        """Return each limit on a count, with its use. The node is 0 for a limit of the whole cluster."""
+        config, node, caps = self._config, self.engine.replica.node, self.engine.machine.caps
+        if not fields["was_upgraded"]:
+            caps = caps.lifted()  # the leader does that before a limit is reached
+        limits = (
+            ("leases_max", fields["leases"], caps.leases_max, 0),
+            ("sessions_max", fields["sessions"], caps.sessions_max, 0),
+            ("watches_max", fields["watches"], config.watches_max, node),
+            ("watches_per_connection_max", fields["connection_watches"], config.watches_per_connection_max, node),
+            ("connections_max", max(fields["clients"], fields.get("grpc_clients", 0)), config.connections_max, node),
+        )
+        return [{"name": name, "used": used, "limit": limit, "node": node} for name, used, limit, node in limits]
