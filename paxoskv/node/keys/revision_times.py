@@ -21,10 +21,10 @@ from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.freshness import Freshness
 from paxoskv.storage.directory import FILE_MODE
 
-LOOK_S = 1.0
+SAMPLE_S = 1.0
 PRECISION = 50
 """A time is reported only if the two samples around it are at most its age divided by this number apart."""
-PRECISE_S = 2.5 * LOOK_S
+PRECISE_S = 2.5 * SAMPLE_S
 """Samples this close together are always precise enough."""
 THIN_EVERY = 512
 """The old samples are thinned out after this many new ones."""
@@ -47,32 +47,32 @@ class Span(NamedTuple):
 
 
 class Times:
-    """The samples. looked_s: the time of the last one, or None if there is none."""
+    """The samples. sampled_s: the time of the last one, or None if there is none."""
 
-    def __init__(self, spans: list[Span] | None = None, looked_s: float | None = None) -> None:
+    def __init__(self, spans: list[Span] | None = None, sampled_s: float | None = None) -> None:
         self._spans = spans or []
         self._kept = len(self._spans)
-        self._looked_s = looked_s
+        self._sampled_s = sampled_s
 
     @property
     def since_s(self) -> float | None:
         """The time of the first sample. Earlier changes are older than that."""
         return self._spans[0].until_s if self._spans else None
 
-    def look(self, revision: int, log_s: float, now_s: float) -> None:
+    def record(self, revision: int, log_s: float, now_s: float) -> None:
         """Record a sample of an up-to-date state at `revision`. log_s: the age of the log."""
         if not self._spans or revision != self._spans[-1].revision:
-            from_s = now_s - log_s if self._looked_s is None else self._looked_s
+            from_s = now_s - log_s if self._sampled_s is None else self._sampled_s
             self._spans.append(Span(revision, from_s, now_s))
             if len(self._spans) - self._kept >= THIN_EVERY:
                 self._thin(now_s)
-        self._looked_s = now_s
+        self._sampled_s = now_s
 
     def of(self, revision: int, now_s: float) -> float | None:
         """Return the time of a revision, or None if it is not known precisely enough."""
         at = bisect_left(self._spans, revision, key=_revision)
         if at == len(self._spans):  # after the last sample
-            return now_s if self._looked_s is not None and now_s - self._looked_s <= PRECISE_S else None
+            return now_s if self._sampled_s is not None and now_s - self._sampled_s <= PRECISE_S else None
         span = self._spans[at]
         return span.until_s if _is_precise(span.from_s, span.until_s, now_s) else None
 
@@ -91,7 +91,7 @@ class Times:
 
     def dump(self) -> bytes:
         """Serialize the samples, with a checksum."""
-        text = json.dumps([self._looked_s, *self._spans], separators=(",", ":"))
+        text = json.dumps([self._sampled_s, *self._spans], separators=(",", ":"))
         return f"{crc32(text.encode()):08x} {text}".encode()
 
     @staticmethod
@@ -100,8 +100,8 @@ class Times:
         checksum, _, text = data.partition(b" ")
         if checksum != b"%08x" % crc32(text):
             raise ValueError("it is damaged")
-        looked_s, *spans = json.loads(text)
-        return Times([Span(*span) for span in spans], looked_s)
+        sampled_s, *spans = json.loads(text)
+        return Times([Span(*span) for span in spans], sampled_s)
 
 
 def _revision(span: Span) -> int:
@@ -131,7 +131,7 @@ class Timekeeper:
                 if time.monotonic() - saved_s > SAVE_S:
                     saved_s = time.monotonic()
                     await asyncio.to_thread(_write, path, self.times.dump())
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(SAMPLE_S)
         finally:
             self.sample()
             _write(path, self.times.dump())
@@ -141,7 +141,7 @@ class Timekeeper:
         machine, age_ms = self._engine.machine, self._freshness.age_ms()
         if age_ms is not None and age_ms <= AGE_MS_MAX:
             log_s = (machine.now_ms + self._freshness.since_applied_ms()) / 1000
-            self.times.look(machine.revision, log_s, time.time())
+            self.times.record(machine.revision, log_s, time.time())
 
 
 def _read(path: Path) -> Times:

@@ -16,14 +16,14 @@ from paxoskv.net.peering import Roll
 class Roster:
     """The member list.
 
-    founders: node -> address. told: the list that this node received when it joined. on_changed: called when a member
+    founders: node -> address. joined: the list that this node received when it joined. on_changed: called when a member
     was added, removed or moved.
     """
 
-    def __init__(self, founders: Mapping[int, str], told: Roll | None = None) -> None:
+    def __init__(self, founders: Mapping[int, str], joined: Roll | None = None) -> None:
         members = tuple((node, VOTER, address, "") for node, address in sorted(founders.items()))
         self.founders = Roll(0, max(founders), members)
-        self._told = told or self.founders
+        self._received = joined or self.founders
         self._changes: tuple[Change, ...] = ()
         self.on_changed: list[Callable[[], None]] = []
         self._update()
@@ -39,7 +39,7 @@ class Roster:
     @property
     def latest(self) -> Roll:
         """The members after the last change that this node has applied or heard of."""
-        return max(self.logged, self._told, key=lambda roll: roll.slot)
+        return max(self.logged, self._received, key=lambda roll: roll.slot)
 
     @property
     def members(self) -> tuple[Member, ...]:
@@ -81,7 +81,7 @@ class Roster:
     def hear(self, roll: Roll) -> None:
         """Adopt a peer's member list if it is newer."""
         if roll.slot > self.latest.slot:
-            self._told = roll
+            self._received = roll
             self._update()
 
     def _update(self) -> None:

@@ -100,14 +100,14 @@ Waiting = Callable[[Mapping[str, Any]], AbstractAsyncContextManager[None]]
 def join(
     values: Mapping[str, Any],
     settings: Mapping[str, Setting],
-    tell: Callable[[str], None],
+    report: Callable[[str], None],
     waiting: Waiting = lambda values: nullcontext(),
     *,
     waits_if_removed: bool = False,
 ) -> dict[str, Any]:
     """Join the cluster if the settings require it and the node has not joined yet. Return the result of `completed`.
 
-    tell: called with the reason for waiting whenever it changes. waits_if_removed: see `JoinRequest`.
+    report: called with the reason for waiting whenever it changes. waits_if_removed: see `JoinRequest`.
     Raises: ConfigError; StorageError.
     """
     wanted = _wanted(values)
@@ -115,17 +115,17 @@ def join(
         return completed(values, settings)
     directory = values["directory"]
     with DirectoryLock(directory):  # only one process waits, and other commands can find it
-        joined = asyncio.run(_wait(wanted._replace(waits_if_removed=waits_if_removed), values, tell, waiting))
+        joined = asyncio.run(_wait(wanted._replace(waits_if_removed=waits_if_removed), values, report, waiting))
         if joined is not None:
             if wanted.is_obsolete:
                 set_aside(directory)
-                tell(f"the files of the former member are in {directory / FOLDER_NAME}, and can be deleted")
+                report(f"the files of the former member are in {directory / FOLDER_NAME}, and can be deleted")
             _keep(directory, joined)
             return completed(values, settings)
         if wanted.is_obsolete:
             check_quarantine(directory)
     # The directory that has appeared may be obsolete.
-    return join(values, settings, tell, waiting, waits_if_removed=waits_if_removed)
+    return join(values, settings, report, waiting, waits_if_removed=waits_if_removed)
 
 
 def must_rejoin(values: Mapping[str, Any]) -> bool:
@@ -183,20 +183,20 @@ def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dic
     values = {name: value for name, value in values.items() if name not in own_number}
     if own_number and "routes" in values:  # they may name numbers that are still to be given out
         values["routes"] = {node: address for node, address in values["routes"].items() if node != joined.node}
-    told = {"node": joined.node}
+    assigned = {"node": joined.node}
     names = {setting.key: name for name, setting in settings.items()}
     for key, value in joined.birth.items():
         if key not in names:
             raise ConfigError(f"the cluster uses the setting {key!r:.40}, which this version does not know: upgrade it")
-        told[names[key]] = settings[names[key]].from_toml(value)
-    for name, value in told.items():
+        assigned[names[key]] = settings[names[key]].from_toml(value)
+    for name, value in assigned.items():
         if values.get(name, value) != value:
             raise ConfigError(
                 f"{settings[name].key} is {values[name]} here, and {value} in the cluster that was joined: omit the"
                 " setting"
             )
     own = {node: address for node, _, address, _ in joined.roll.members}.get(joined.node, "")
-    return {"join": FILE_NAME, "listen_peer": own, **values, **told}
+    return {"join": FILE_NAME, "listen_peer": own, **values, **assigned}
 
 
 def _keep(directory: Path, joined: Joined) -> None:
@@ -205,15 +205,17 @@ def _keep(directory: Path, joined: Joined) -> None:
 
 
 async def _wait(
-    wanted: JoinRequest, values: Mapping[str, Any], tell: Callable[[str], None], waiting: Waiting
+    wanted: JoinRequest, values: Mapping[str, Any], report: Callable[[str], None], waiting: Waiting
 ) -> Joined | None:
     async with ServiceManager().extended_timeout("waiting to join"), waiting(values):
-        return await _wait_for_answer(wanted, tell, partial(_has_come, wanted, values["directory"]), _dialling(values))
+        return await _wait_for_answer(
+            wanted, report, partial(_has_come, wanted, values["directory"]), _dialling(values)
+        )
 
 
 async def _wait_for_answer(
     wanted: JoinRequest,
-    tell: Callable[[str], None],
+    report: Callable[[str], None],
     has_come: Callable[[], bool] = lambda: False,
     dialling: ssl.SSLContext | None = None,
 ) -> Joined | None:
@@ -222,13 +224,13 @@ async def _wait_for_answer(
     Return None if the lost directory has reappeared, or if the cluster has no place for an obsolete one.
     Raises: ConfigError, if waiting cannot help.
     """
-    told: dict[str, str] = {}
+    reported: dict[str, str] = {}
     diallers = {member: Dialler(*parse_address(member), dialling) for member in wanted.through}
     members, leader = cycle(wanted.through), ""
     clock = asyncio.get_running_loop().time
     lost_at_s = clock() + wanted.delay_s
     if wanted.delay_s:
-        tell(f"waiting to join: the directory is empty, and its disk may be mounted within {wanted.delay_s:g} s")
+        report(f"waiting to join: the directory is empty, and its disk may be mounted within {wanted.delay_s:g} s")
     while not has_come():
         member, leader = leader or next(members), ""
         dialler = diallers.setdefault(member, Dialler(*parse_address(member), dialling))
@@ -245,9 +247,9 @@ async def _wait_for_answer(
                 return None
             if isinstance(error, _NotYet) and error.leader != member:
                 leader = error.leader
-            if not is_early and (problem := in_words(error)) != told.get(member):
-                told[member] = problem
-                tell(f"waiting to join through {member}: {problem}")
+            if not is_early and (problem := in_words(error)) != reported.get(member):
+                reported[member] = problem
+                report(f"waiting to join through {member}: {problem}")
         await asyncio.sleep(RETRY_S)
     return None
 

@@ -91,7 +91,7 @@ async def examine(directory: Path, configuration: Callable[[int], NodeConfig | N
     rules = set()
     for name in (NEWEST, OLDER):
         if name in files:
-            checkpoint, rule = await look_at(checkpoints, name)
+            checkpoint, rule = await examine_checkpoint(checkpoints, name)
             found.checkpoints.append(checkpoint)
             rules.add(rule)
             if checkpoint.problem is not None:
@@ -123,7 +123,7 @@ def _sizes(directory: Path) -> dict[str, int]:
     return {path.name: path.stat().st_size for path in sorted(directory.iterdir()) if path.is_file()}
 
 
-async def look_at(checkpoints: Checkpoints, name: str) -> tuple[CheckpointFound, int | None]:
+async def examine_checkpoint(checkpoints: Checkpoints, name: str) -> tuple[CheckpointFound, int | None]:
     """Verify every piece of a checkpoint; return it, and a digest of the limits under which it was made."""
     reading, slot, problem = Reading(), 0, None
     try:

@@ -33,7 +33,7 @@ async def check_settings(values: Mapping[str, Any]) -> None:
         (await bind(config.listen_client, "clients")).close()
 
 
-async def wait_for_certificates(values: Mapping[str, Any], tell: Callable[[str], None]) -> None:
+async def wait_for_certificates(values: Mapping[str, Any], report: Callable[[str], None]) -> None:
     """Wait until the node's certificates are usable. Raises: ConfigError, if waiting cannot help."""
     terms, problem = _provisional(values).tls, ""
     if terms is None:
@@ -48,7 +48,7 @@ async def wait_for_certificates(values: Mapping[str, Any], tell: Callable[[str],
                 raise ConfigError(f"no TLS: {error}") from None
             if str(error) != problem:
                 problem = str(error)
-                tell(f"waiting to join: no TLS: {problem}")
+                report(f"waiting to join: no TLS: {problem}")
         await asyncio.sleep(RETRY_S)
 
 

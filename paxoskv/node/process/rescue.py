@@ -18,7 +18,14 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.process.offline import CheckpointFound, ReadOnlyFolder, assumed, copy_journal, identity_of, look_at
+from paxoskv.node.process.offline import (
+    CheckpointFound,
+    ReadOnlyFolder,
+    assumed,
+    copy_journal,
+    examine_checkpoint,
+    identity_of,
+)
 from paxoskv.node.state.checkpointer import read
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot
 from paxoskv.storage.checkpoints import NEWEST, OLDER, CheckpointDamaged, Checkpoints
@@ -70,7 +77,7 @@ async def rescue(directory: Path, configuration: Callable[[int], NodeConfig | No
         unread = next((flaw for flaw in flaws if flaw.startswith(f"{directory / WAL_NAME}:")), None)
         identity, config = _identify(directory, copy, configuration, flaws)
         checkpoints = Checkpoints(ReadOnlyFolder(directory))
-        files = [await look_at(checkpoints, name) for name in (NEWEST, OLDER) if (directory / name).exists()]
+        files = [await examine_checkpoint(checkpoints, name) for name in (NEWEST, OLDER) if (directory / name).exists()]
         if {rules for _, rules in files} - {None, digest_of_rules(config.kv_limits)}:
             raise NothingLeft("the node does not use the default limits: pass its configuration with --config")
         found = [one for one, _ in files]

@@ -32,7 +32,7 @@ from paxoskv.node.runtime.host import SPARE, SPARE_OF_PEERS, has_files_left
 
 log = logging.getLogger(__name__)
 
-LOOK_S = 1.0
+CHECK_S = 1.0
 """The interval between checks of the files. They are read once two checks agree, so that none is half written."""
 SOON_S = 14 * 86_400
 """A certificate that expires within this time causes a daily warning."""
@@ -153,7 +153,7 @@ class Credentials:
         timeout_s = ANSWER_S_MAX if whom == "peers" else HANDSHAKE_TIMEOUT_S
         return TlsServer(sock, make, context, backlog, has_room, on_connected, timeout_s)
 
-    async def watch(self, look_s: float = LOOK_S) -> None:
+    async def watch(self, check_s: float = CHECK_S) -> None:
         """Load renewed files, and close connections whose certificates are no longer valid, until cancelled.
 
         Rejected files are read again at every check, because `chmod` or setting the clock can make them valid without a
@@ -161,7 +161,7 @@ class Credentials:
         """
         seen, problem = self._stamp, ""
         while True:
-            await asyncio.sleep(look_s)
+            await asyncio.sleep(check_s)
             stamp = self._stamps()
             if stamp == seen != self._stamp:
                 former, problem = problem, await self._renew()

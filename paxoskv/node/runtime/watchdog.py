@@ -21,7 +21,7 @@ BUDGET_S = 0.1
 """Lateness that counts as a stall: two heartbeats, a quarter of the shortest election timeout."""
 STACK_AFTER_S = 1.0
 """The stack is logged once when a stall has lasted this long."""
-LOOK_S = 0.5
+CHECK_S = 0.5
 """The interval between the thread's checks."""
 
 
@@ -46,8 +46,8 @@ class Watchdog:
         self._budget_s = budget_s
         self._stack_after_s = stack_after_s
         self._clock = clock
-        self._due = self._looked = clock()
-        self._told_of: float | None = None  # the value of `_due` whose stall had its stack logged
+        self._due = self._checked_s = clock()
+        self._reported_due: float | None = None  # the value of `_due` whose stall had its stack logged
 
     async def run(self) -> None:
         """Run the thread until cancelled."""
@@ -74,22 +74,22 @@ class Watchdog:
             self.stall_max_ms = max(self.stall_max_ms, late_ms)
             log.warning("event loop stalled", extra={"stall_ms": round(late_ms, 1), "stalls": self.stalls})
 
-    def look(self, loop_thread: int) -> None:
+    def check(self, loop_thread: int) -> None:
         """Run by the thread: log the stack of the loop's thread, once in a stall that lasts too long."""
         now, due = self._clock(), self._due
-        overslept_s = now - self._looked - LOOK_S
-        self._looked = now
+        overslept_s = now - self._checked_s - CHECK_S
+        self._checked_s = now
         if overslept_s > self._budget_s:
             return  # the whole process was paused (SIGSTOP, a suspended machine), so the stack is of no use
-        if now - due > self._stack_after_s and due != self._told_of:
-            self._told_of = due
+        if now - due > self._stack_after_s and due != self._reported_due:
+            self._reported_due = due
             fields = {"stall_ms": round((now - due) * 1_000, 1), "stack": stack_of(loop_thread)}
             log.warning("event loop is blocked", extra=fields)
 
     def _watch(self, stopping: threading.Event, loop_thread: int) -> None:
-        self._looked = self._clock()
-        while not stopping.wait(LOOK_S):
-            self.look(loop_thread)
+        self._checked_s = self._clock()
+        while not stopping.wait(CHECK_S):
+            self.check(loop_thread)
 
 
 def stack_of(thread_id: int, frames_max: int = 12) -> list[str]:

@@ -53,12 +53,12 @@ class Scrubber:
         await self._mend_facts()
         slot: Slot | None = 1
         while slot is not None:
-            look = await self._journal.inspect(slot)
-            self.rows += look.rows
-            if look.damaged:
-                log.error("records were damaged since they were written", extra={"slots": look.damaged[:ROWS_MAX]})
-                self._on_damaged(look.damaged)
-            slot = look.next_slot
+            inspected = await self._journal.inspect(slot)
+            self.rows += inspected.rows
+            if inspected.damaged:
+                log.error("records were damaged since they were written", extra={"slots": inspected.damaged[:ROWS_MAX]})
+                self._on_damaged(inspected.damaged)
+            slot = inspected.next_slot
             await asyncio.sleep(PAUSE_S)
         self._swept_s = self._clock()
 

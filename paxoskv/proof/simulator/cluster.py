@@ -98,7 +98,7 @@ class Cluster:
             some.config, node=number, join=join, listen_peer=address, listen_client="", advertise_client=""
         )
         node = self._add(config)
-        node.told = None if joined is None else joined.roll
+        node.joined = None if joined is None else joined.roll
         self.on_node(node)
         node.start()
         return node

@@ -51,7 +51,7 @@ class SimulatedNode:
     """A node number, its disk, and the process that runs it now, if one does.
 
     life: how many processes it has had. exit_code: of the last one that ended, KILLED if it did not end by itself.
-    told: the member list that a node received when it joined; None for a founding member.
+    joined: the member list that a node received when it joined; None for a founding member.
     retired: why it is never started again, "" if it may be.
     replica, machine, server: of the current process, None while it starts.
     """
@@ -66,7 +66,7 @@ class SimulatedNode:
         self.exit_code = OK
         self.exit_reason = ""
         self.retired = ""
-        self.told: Roll | None = None
+        self.joined: Roll | None = None
         self.process: Process | None = None
         self.replica: WatchedReplica | None = None
         self.machine: WatchedMachine | None = None
@@ -131,11 +131,11 @@ class SimulatedNode:
         supervisor = Supervisor()
         loop.set_exception_handler(supervisor.on_loop_error)
         config = self.config
-        if config.has_joined and self.told is None:
+        if config.has_joined and self.joined is None:
             through = tuple(config.join.split(","))
             joined = await _wait_for_answer(JoinRequest(config.listen_peer, through, self.node), self._world.tell)
             assert joined is not None, "it had no directory that could come back"
-            self.told = joined.roll
+            self.joined = joined.roll
         connection = Connection(DIRECTORY, cast("aiosqlite.Connection", self.disk.connect(process)))
         journal = await Journal.attach(DIRECTORY, connection, config.cluster_id, config.node)
         if self.on_recovered is not None:
@@ -149,7 +149,7 @@ class SimulatedNode:
         replica = WatchedReplica(*replica_arguments(config, journal), rng, loop.time(), self._watcher)
         stop = asyncio.Event()
         runtime = Runtime(supervisor, Scheduler(loop, loop.time), loop.time, dialler=SimulatedDialler)
-        server = Node(config, Recovered(journal, checkpoints, machine, replica, self.told), runtime)
+        server = Node(config, Recovered(journal, checkpoints, machine, replica, self.joined), runtime)
         server.status.gauges["journal_bytes"] = lambda: 0  # there is no file
         await server.start(_socket(config.listen_client), _socket(config.listen_peer))
         self.replica, self.machine, self.server, self._stop = replica, machine, server, stop

@@ -61,7 +61,7 @@ class Replacement:
     def end(self) -> None:
         """Stop the operator. A new node that has not joined yet is removed."""
         self._process.die()
-        if self._new.node in self._cluster.nodes and self._new.told is None:
+        if self._new.node in self._cluster.nodes and self._new.joined is None:
             self._cluster.vanish(self._new)
 
     def _on_exit(self, error: BaseException | None) -> None:

@@ -12,7 +12,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.rights import ADMIN, READ, WRITE, Action
 from paxoskv.net import protocol
 from paxoskv.node.answers import Caller
-from tests.node.client_port.test_requests import Desk
+from tests.node.client_port.test_requests import RequestsHarness
 from tests.node.lab import Answers
 
 TTL_MS = 5000
@@ -26,18 +26,18 @@ class Somebody(Answers):
         self.caller = Caller("", user)
 
 
-class Town:
+class RightsHarness:
     """A node without users, then with `root`, who is an administrator, and `ana`, who may write `jobs/`."""
 
     def __init__(self) -> None:
-        self.desk = Desk()
+        self.harness = RequestsHarness()
         self.people = {name: Somebody(name) for name in ("root", "ana", None)}
         self.sessions = {name: self.ask(name, commands.open_session())[3] for name in self.people}
         self.seq = dict.fromkeys(self.people, 0)
 
     def ask(self, user: str | None, command: bytes) -> tuple[Any, ...]:
-        self.desk.answers = self.people[user]
-        status, *_, reply = self.desk.ask(protocol.WRITE, command)
+        self.harness.answers = self.people[user]
+        status, *_, reply = self.harness.ask(protocol.WRITE, command)
         assert status == protocol.OK
         return tuple(reply)
 
@@ -72,11 +72,11 @@ class Town:
 
 
 def test_who_had_a_certificate_all_the_time_keeps_his_leases_when_permissions_begin() -> None:
-    town = Town()
-    own, nobodys = town.lock("ana"), town.lock(None, b"jobs/other")
-    town.enforce()
-    assert town.renewed("ana", own, nobodys) == [True, False]
-    assert town.write("ana", commands.put, b"jobs/1", b"x")[0] == 0, "the session goes on as well"
+    harness = RightsHarness()
+    own, nobodys = harness.lock("ana"), harness.lock(None, b"jobs/other")
+    harness.enforce()
+    assert harness.renewed("ana", own, nobodys) == [True, False]
+    assert harness.write("ana", commands.put, b"jobs/1", b"x")[0] == 0, "the session goes on as well"
 
 
 @pytest.mark.parametrize(
@@ -91,24 +91,28 @@ def test_who_had_a_certificate_all_the_time_keeps_his_leases_when_permissions_be
     ids=["user", "last role", "role", "whole role", "right to write"],
 )
 def test_a_lock_ends_when_its_user_may_not_have_it_any_more(taken: list[Action]) -> None:
-    town = Town()
-    town.enforce()
-    lock, other = town.lock("ana"), town.lock("root", b"jobs/other")
-    assert town.renewed("ana", lock) == [True]
-    town.govern(*taken)
-    assert town.renewed("ana", lock) == [False]
-    assert town.renewed("root", lock, other) == [True, True], "administrators go on with any"
-    town.desk.answers = town.people["ana"]
-    assert town.desk.ask(protocol.LEASE, protocol.LINEARIZABLE, lock, b"", 10)[0] == protocol.DENIED
+    harness = RightsHarness()
+    harness.enforce()
+    lock, other = harness.lock("ana"), harness.lock("root", b"jobs/other")
+    assert harness.renewed("ana", lock) == [True]
+    harness.govern(*taken)
+    assert harness.renewed("ana", lock) == [False]
+    assert harness.renewed("root", lock, other) == [True, True], "administrators go on with any"
+    harness.harness.answers = harness.people["ana"]
+    assert harness.harness.ask(protocol.LEASE, protocol.LINEARIZABLE, lock, b"", 10)[0] == protocol.DENIED
 
 
 def test_one_lost_lease_among_others_ends_alone() -> None:
-    town = Town()
-    town.enforce()
-    town.govern((rights.ALLOW, "more", b"more/", b"more0", WRITE), (rights.GIVE, "ana", "more"))
-    lock, more, empty = town.lock("ana"), town.lock("ana", b"more/1"), town.write("ana", commands.grant, TTL_MS)[3]
-    town.govern((rights.TAKE, "ana", "team"))
-    assert town.renewed("ana", more, lock, empty) == [True, False, True]
+    harness = RightsHarness()
+    harness.enforce()
+    harness.govern((rights.ALLOW, "more", b"more/", b"more0", WRITE), (rights.GIVE, "ana", "more"))
+    lock, more, empty = (
+        harness.lock("ana"),
+        harness.lock("ana", b"more/1"),
+        harness.write("ana", commands.grant, TTL_MS)[3],
+    )
+    harness.govern((rights.TAKE, "ana", "team"))
+    assert harness.renewed("ana", more, lock, empty) == [True, False, True]
 
 
 def test_without_users_only_what_begins_something_has_a_name() -> None:

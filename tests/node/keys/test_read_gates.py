@@ -12,7 +12,7 @@ from paxoskv.paxos.messages import Accepted, Heartbeat, ReadAsk
 from tests.node.lab import Answers, Lab
 
 
-class Desk:
+class ReadGateHarness:
     """The read gate of node 1 of a lab. Every read is answered with the applied slot of its moment.
 
     served: how many answers were computed. on_serve: what happens in the middle of that.
@@ -51,189 +51,189 @@ class Desk:
 
 
 def test_a_leader_answers_when_a_quorum_has_confirmed_it() -> None:
-    desk = Desk(3)
-    desk.read(1)
-    desk.lab.end_turn()
-    assert desk.answers.got == {}
-    desk.lab.settle()
-    assert desk.answers.statuses == {1: protocol.OK}
+    harness = ReadGateHarness(3)
+    harness.read(1)
+    harness.lab.end_turn()
+    assert harness.answers.got == {}
+    harness.lab.settle()
+    assert harness.answers.statuses == {1: protocol.OK}
 
 
 def test_all_reads_of_a_turn_share_one_round() -> None:
-    desk = Desk(3)
-    desk.read(*range(1, 1001))
-    desk.lab.end_turn()
-    assert desk.sent(Heartbeat) == 1, "one of the two others is enough"
-    desk.lab.settle()
-    assert len(desk.answers.got) == 1000
+    harness = ReadGateHarness(3)
+    harness.read(*range(1, 1001))
+    harness.lab.end_turn()
+    assert harness.sent(Heartbeat) == 1, "one of the two others is enough"
+    harness.lab.settle()
+    assert len(harness.answers.got) == 1000
 
 
 def test_reads_that_come_during_a_round_share_the_next_one() -> None:
     """The round under way began before they came, so it proves nothing for them."""
-    desk = Desk(3)
-    desk.read(1)
-    desk.lab.end_turn()
+    harness = ReadGateHarness(3)
+    harness.read(1)
+    harness.lab.end_turn()
     for number in (2, 3, 4):
-        desk.read(number)
-        desk.lab.end_turn()
-    assert desk.sent(Heartbeat) == 1
-    desk.lab.settle()
-    assert desk.sent(Heartbeat) == 1
-    assert len(desk.answers.got) == 4
+        harness.read(number)
+        harness.lab.end_turn()
+    assert harness.sent(Heartbeat) == 1
+    harness.lab.settle()
+    assert harness.sent(Heartbeat) == 1
+    assert len(harness.answers.got) == 4
 
 
 def test_a_follower_asks_the_leader_once_for_a_turn_and_answers_itself() -> None:
-    desk = Desk(3, leader=2)
-    desk.read(1, 2, 3)
-    desk.lab.end_turn()
-    assert desk.sent(ReadAsk) == 1
-    desk.lab.settle()
-    assert desk.answers.statuses == dict.fromkeys((1, 2, 3), protocol.OK)
+    harness = ReadGateHarness(3, leader=2)
+    harness.read(1, 2, 3)
+    harness.lab.end_turn()
+    assert harness.sent(ReadAsk) == 1
+    harness.lab.settle()
+    assert harness.answers.statuses == dict.fromkeys((1, 2, 3), protocol.OK)
 
 
 def test_a_follower_waits_until_it_has_applied_what_the_leader_knew() -> None:
-    desk = Desk(3, leader=2)
-    desk.lab.cut.add(1)
+    harness = ReadGateHarness(3, leader=2)
+    harness.lab.cut.add(1)
     for _ in range(3):
-        desk.lab.seats[2].engine.propose(b"")
-        desk.lab.settle()
-    known = desk.lab.seats[2].engine.machine.applied_slot
-    desk.lab.cut.clear()
-    desk.read(1)
-    desk.lab.settle()
-    if not desk.answers.got:  # it still asks for the slots it missed
-        desk.lab.now_s += 0.3
-        desk.lab.seats[2].engine.on_timer()
-        desk.lab.settle()
-    assert desk.answers.got == {1: (protocol.OK, known)}
+        harness.lab.seats[2].engine.propose(b"")
+        harness.lab.settle()
+    known = harness.lab.seats[2].engine.machine.applied_slot
+    harness.lab.cut.clear()
+    harness.read(1)
+    harness.lab.settle()
+    if not harness.answers.got:  # it still asks for the slots it missed
+        harness.lab.now_s += 0.3
+        harness.lab.seats[2].engine.on_timer()
+        harness.lab.settle()
+    assert harness.answers.got == {1: (protocol.OK, known)}
 
 
 def test_a_leader_without_its_quorum_answers_no_read() -> None:
-    desk = Desk(3)
-    desk.lab.cut |= {2, 3}
-    desk.read(1)
-    desk.lab.settle()
-    assert desk.answers.got == {}
-    desk.lab.now_s += 10
-    desk.lab.engine.on_timer()
-    assert desk.answers.statuses == {1: protocol.UNAVAILABLE}
+    harness = ReadGateHarness(3)
+    harness.lab.cut |= {2, 3}
+    harness.read(1)
+    harness.lab.settle()
+    assert harness.answers.got == {}
+    harness.lab.now_s += 10
+    harness.lab.engine.on_timer()
+    assert harness.answers.statuses == {1: protocol.UNAVAILABLE}
 
 
 def test_without_a_leader_a_read_fails_at_once() -> None:
-    desk = Desk(3, leader=None)
-    desk.read(1)
-    desk.lab.end_turn()
-    assert desk.answers.statuses == {1: protocol.UNAVAILABLE}
+    harness = ReadGateHarness(3, leader=None)
+    harness.read(1)
+    harness.lab.end_turn()
+    assert harness.answers.statuses == {1: protocol.UNAVAILABLE}
 
 
 def test_a_read_that_follows_a_write_of_the_same_client_sees_it() -> None:
-    desk = Desk(1)
-    before = desk.lab.engine.machine.applied_slot
-    desk.lab.engine.propose(b"")
-    desk.lab.settle()
-    desk.read(1)
-    desk.lab.settle()
-    assert desk.answers.got == {1: (protocol.OK, before + 1)}
+    harness = ReadGateHarness(1)
+    before = harness.lab.engine.machine.applied_slot
+    harness.lab.engine.propose(b"")
+    harness.lab.settle()
+    harness.read(1)
+    harness.lab.settle()
+    assert harness.answers.got == {1: (protocol.OK, before + 1)}
 
 
 def test_reads_asked_for_while_reads_are_served_get_their_turn() -> None:
     """Serving may bring new reads of the same client at once."""
-    desk = Desk(1)
+    harness = ReadGateHarness(1)
 
     def serve_and_ask(waiter: Waiter) -> None:
         waiter.sink.answer(waiter.number, protocol.OK)
         if waiter.number < 5:
-            desk.gate.submit(serve_and_ask, desk.answers.waiter(waiter.number + 1))
+            harness.gate.submit(serve_and_ask, harness.answers.waiter(waiter.number + 1))
 
-    desk.gate.submit(serve_and_ask, desk.answers.waiter(1))
-    desk.lab.settle()
-    assert set(desk.answers.got) == {1, 2, 3, 4, 5}
+    harness.gate.submit(serve_and_ask, harness.answers.waiter(1))
+    harness.lab.settle()
+    assert set(harness.answers.got) == {1, 2, 3, 4, 5}
 
 
 def test_a_client_that_does_not_read_its_answers_gets_no_more_of_them_made() -> None:
     """H5: what is confirmed waits for room, without taking any."""
-    desk = Desk(1)
-    desk.answers.is_writable = False
-    desk.read(1, 2)
-    desk.lab.settle()
-    assert desk.answers.got == {}
-    for work in desk.answers.held:
+    harness = ReadGateHarness(1)
+    harness.answers.is_writable = False
+    harness.read(1, 2)
+    harness.lab.settle()
+    assert harness.answers.got == {}
+    for work in harness.answers.held:
         work()
-    assert desk.answers.statuses == {1: protocol.OK, 2: protocol.OK}
+    assert harness.answers.statuses == {1: protocol.OK, 2: protocol.OK}
 
 
 LEASE = LeaseTerms(0.3, 0.0)
 
 
 def test_under_a_lease_a_leader_answers_at_once_and_asks_nobody() -> None:
-    desk = Desk(3, lease=LEASE)
-    desk.read_leased(1, 2)
-    assert desk.answers.statuses == {1: protocol.OK, 2: protocol.OK}
-    desk.lab.settle()
-    assert desk.sent(Heartbeat) == 0
+    harness = ReadGateHarness(3, lease=LEASE)
+    harness.read_leased(1, 2)
+    assert harness.answers.statuses == {1: protocol.OK, 2: protocol.OK}
+    harness.lab.settle()
+    assert harness.sent(Heartbeat) == 0
 
 
 def test_a_lease_that_ran_out_is_no_reason_to_fail() -> None:
     """It is confirmed like any other read."""
-    desk = Desk(3, lease=LEASE)
-    desk.lab.now_s += LEASE.length_s
-    desk.read_leased(1)
-    assert (desk.served, desk.answers.got) == (0, {})
-    desk.lab.settle()
-    assert desk.answers.statuses == {1: protocol.OK}
+    harness = ReadGateHarness(3, lease=LEASE)
+    harness.lab.now_s += LEASE.length_s
+    harness.read_leased(1)
+    assert (harness.served, harness.answers.got) == (0, {})
+    harness.lab.settle()
+    assert harness.answers.statuses == {1: protocol.OK}
 
 
 def test_an_answer_is_computed_before_the_lease_is_looked_at() -> None:
     """P24: the process stands still in between, somebody else is elected and writes; what was computed is old."""
-    desk = Desk(3, lease=LEASE)
+    harness = ReadGateHarness(3, lease=LEASE)
 
     def stand_still() -> None:
-        desk.lab.now_s += LEASE.length_s
+        harness.lab.now_s += LEASE.length_s
 
-    desk.on_serve = stand_still
-    desk.read_leased(1)
-    assert desk.answers.got == {}
-    desk.lab.cut |= {2, 3}
-    desk.lab.settle()
-    assert desk.answers.got == {}, "nobody confirms the read"
-    desk.lab.now_s += 10
-    desk.lab.engine.on_timer()
-    assert desk.answers.statuses == {1: protocol.UNAVAILABLE}
+    harness.on_serve = stand_still
+    harness.read_leased(1)
+    assert harness.answers.got == {}
+    harness.lab.cut |= {2, 3}
+    harness.lab.settle()
+    assert harness.answers.got == {}, "nobody confirms the read"
+    harness.lab.now_s += 10
+    harness.lab.engine.on_timer()
+    assert harness.answers.statuses == {1: protocol.UNAVAILABLE}
 
 
 def test_under_a_lease_everything_chosen_is_applied_before_a_read() -> None:
     """A follower that was told of it may have shown it to somebody already, however late we apply."""
-    desk = Desk(3, lease=LEASE)
-    engine = desk.lab.engine
+    harness = ReadGateHarness(3, lease=LEASE)
+    engine = harness.lab.engine
     engine.propose(b"")
-    desk.lab.deliver()
-    for seat in desk.lab.seats.values():
+    harness.lab.deliver()
+    for seat in harness.lab.seats.values():
         seat.disk.sync()
     before = engine.machine.applied_slot
-    engine._unapplied += engine.replica.on_message(2, Accepted(engine.ballot, before + 1), desk.lab.now_s).chosen
+    engine._unapplied += engine.replica.on_message(2, Accepted(engine.ballot, before + 1), harness.lab.now_s).chosen
     assert (engine.replica.log.commit_slot, engine.machine.applied_slot) == (before + 1, before)
-    desk.read_leased(1)
-    assert desk.answers.got == {1: (protocol.OK, before + 1)}
+    harness.read_leased(1)
+    assert harness.answers.got == {1: (protocol.OK, before + 1)}
 
 
 def test_a_follower_has_no_lease_and_asks_the_leader() -> None:
-    desk = Desk(3, leader=2, lease=LEASE)
-    desk.read_leased(1)
-    desk.lab.end_turn()
-    assert desk.sent(ReadAsk) == 1
-    desk.lab.settle()
-    assert desk.answers.statuses == {1: protocol.OK}
+    harness = ReadGateHarness(3, leader=2, lease=LEASE)
+    harness.read_leased(1)
+    harness.lab.end_turn()
+    assert harness.sent(ReadAsk) == 1
+    harness.lab.settle()
+    assert harness.answers.statuses == {1: protocol.OK}
 
 
 def test_lease_reads_stop_for_a_client_that_does_not_read() -> None:
     """H5; and when it reads again, the lease is another one or none."""
-    desk = Desk(3, lease=LEASE)
-    desk.answers.is_writable = False
-    desk.read_leased(1)
-    assert (desk.served, desk.answers.got) == (0, {})
-    desk.lab.now_s += LEASE.length_s
-    desk.answers.held.pop()()
-    assert desk.answers.got == {}
-    desk.answers.is_writable = True
-    desk.lab.settle()
-    assert desk.answers.statuses == {1: protocol.OK}
+    harness = ReadGateHarness(3, lease=LEASE)
+    harness.answers.is_writable = False
+    harness.read_leased(1)
+    assert (harness.served, harness.answers.got) == (0, {})
+    harness.lab.now_s += LEASE.length_s
+    harness.answers.held.pop()()
+    assert harness.answers.got == {}
+    harness.answers.is_writable = True
+    harness.lab.settle()
+    assert harness.answers.statuses == {1: protocol.OK}

@@ -6,16 +6,16 @@ from random import Random
 
 import pytest
 
-from paxoskv.node.keys.revision_times import LOOK_S, PRECISE_S, PRECISION, THIN_EVERY, Times
+from paxoskv.node.keys.revision_times import PRECISE_S, PRECISION, SAMPLE_S, THIN_EVERY, Times
 
 NEW_S = 0.0
 
 
 def test_a_change_is_dated_by_the_look_that_found_it() -> None:
     times = Times()
-    times.look(0, NEW_S, 1000.0)
-    times.look(0, 3600.0, 4600.0)
-    times.look(5, 3601.0, 4601.0)
+    times.record(0, NEW_S, 1000.0)
+    times.record(0, 3600.0, 4600.0)
+    times.record(5, 3601.0, 4601.0)
     assert times.of(3, 4700.0) == 4601.0, "an hour without changes is no doubt about the next one"
     assert times.of(6, 4601.5) == 4601.5, "it came after the last look, a moment ago"
     assert times.since_s == 1000.0
@@ -23,10 +23,10 @@ def test_a_change_is_dated_by_the_look_that_found_it() -> None:
 
 def test_what_came_while_the_node_was_away_has_no_time_until_that_is_long_ago() -> None:
     times = Times()
-    times.look(10, 7200.0, 10_000.0)
-    times.look(20, 7201.0, 10_001.0)
+    times.record(10, 7200.0, 10_000.0)
+    times.record(20, 7201.0, 10_001.0)
     away_s = 600.0
-    times.look(30, 7201.0 + away_s, 10_001.0 + away_s)
+    times.record(30, 7201.0 + away_s, 10_001.0 + away_s)
     assert times.of(10, 20_000.0) is None, "older than the first look"
     assert times.of(25, 11_000.0) is None
     assert times.of(25, 10_001.0 + away_s * (1 + PRECISION)) == 10_001.0 + away_s
@@ -34,7 +34,7 @@ def test_what_came_while_the_node_was_away_has_no_time_until_that_is_long_ago() 
 
 def test_a_new_cluster_knows_all_of_its_times() -> None:
     times = Times()
-    times.look(7, 1.5, 1000.0)
+    times.record(7, 1.5, 1000.0)
     assert times.of(3, 1001.0) == 1000.0
 
 
@@ -42,10 +42,10 @@ def test_a_year_of_changes_takes_little_room_and_stays_as_precise_as_promised() 
     random, times, came = Random(3), Times(), {}
     now_s, revision = 1e9, 0
     for step in range(20_000):
-        now_s += LOOK_S if random.random() < 0.99 else random.uniform(1, 100_000)
+        now_s += SAMPLE_S if random.random() < 0.99 else random.uniform(1, 100_000)
         revision += random.randrange(3)
         came.setdefault(revision, now_s)
-        times.look(revision, now_s - 1e9, now_s)
+        times.record(revision, now_s - 1e9, now_s)
         if not step % 5_000:
             assert all(
                 (told := times.of(one, now_s)) is None or 0 <= told - at_s <= max(PRECISE_S, (now_s - at_s) / PRECISION)
@@ -57,11 +57,11 @@ def test_a_year_of_changes_takes_little_room_and_stays_as_precise_as_promised() 
 
 def test_they_survive_a_restart_and_a_damaged_file_is_refused() -> None:
     times = Times()
-    times.look(0, NEW_S, 1000.0)
-    times.look(5, 1.0, 1001.0)
+    times.record(0, NEW_S, 1000.0)
+    times.record(5, 1.0, 1001.0)
     data = times.dump()
     again = Times.load(data)
-    again.look(6, 9.0, 1010.0)
+    again.record(6, 9.0, 1010.0)
     assert (again.of(4, 1010.0), again.of(6, 1010.0)) == (1001.0, None)
     for at in range(len(data)):
         with pytest.raises(ValueError, match="damaged"):

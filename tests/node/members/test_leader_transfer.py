@@ -19,22 +19,22 @@ from tests.node.lab import TICK_S, Answers, FakeMesh, Lab
 class TransferMesh(FakeMesh):
     """The mesh of one node, for the messages about transfers."""
 
-    def __init__(self, company: Company, node: int) -> None:
-        super().__init__(node, company.lab.seats)
-        self.handshake.understands = lambda peer, feature: feature == features.TRANSFER and peer not in company.old
-        self._company = company
+    def __init__(self, harness: TransfersHarness, node: int) -> None:
+        super().__init__(node, harness.lab.seats)
+        self.handshake.understands = lambda peer, feature: feature == features.TRANSFER and peer not in harness.old
+        self._harness = harness
         self._node = node
 
     @property
     def connected(self) -> Collection[int]:
-        return [node for node in self.links if node not in self._company.lab.cut]
+        return [node for node in self.links if node not in self._harness.lab.cut]
 
     def send(self, to: int, message: TransferRequest | TransferAnswer) -> None:
-        assert to not in self._company.old, "it would close the connection"
-        self._company.said.append((self._node, to, message.successor, getattr(message, "why_not", None)))
+        assert to not in self._harness.old, "it would close the connection"
+        self._harness.said.append((self._node, to, message.successor, getattr(message, "why_not", None)))
 
 
-class Company:
+class TransfersHarness:
     """Some nodes, of which node 1 leads. old: those whose version knows of no transfers. silent: who says nothing."""
 
     def __init__(self, nodes: int = 3) -> None:
@@ -83,7 +83,7 @@ class Company:
 
 @pytest.mark.parametrize("at", [1, 2, 3], ids=["the leader", "the successor", "somebody else"])
 def test_any_node_takes_the_wish(at: int) -> None:
-    c = Company()
+    c = TransfersHarness()
     c.wish(2, at)
     c.settle()
     c.tick(0.1)
@@ -91,8 +91,8 @@ def test_any_node_takes_the_wish(at: int) -> None:
     assert c.answers.got == {1: (protocol.OK, c.lab.seats[2].replica.ballot)}
 
 
-def test_who_leads_already_need_not_be_moved() -> None:
-    c = Company()
+def test_a_transfer_to_the_leader_does_nothing() -> None:
+    c = TransfersHarness()
     c.wish(1)
     c.wish(1, at=3, number=2)
     assert c.answers.statuses == {1: protocol.OK, 2: protocol.OK}
@@ -100,14 +100,14 @@ def test_who_leads_already_need_not_be_moved() -> None:
 
 
 def test_a_node_that_does_not_exist_is_named_with_those_that_do() -> None:
-    c = Company()
+    c = TransfersHarness()
     c.wish(9)
     status, text, *_ = c.answers.got[1]
     assert (status, text) == (protocol.BAD_REQUEST, "node 9 is not a member of this cluster, which has 1, 2, 3")
 
 
 def test_without_a_leader_the_client_may_try_again() -> None:
-    c = Company()
+    c = TransfersHarness()
     c.lab.cut = {1, 2, 3}
     c.tick(1.0)
     c.wish(2, at=3)
@@ -127,7 +127,7 @@ def test_without_a_leader_the_client_may_try_again() -> None:
 )
 async def test_the_client_hears_why_the_leader_leads_on(trouble: str, reason: str, at: int) -> None:
     """P37. Nothing is held up meanwhile: a node that cannot lead is not told to take over."""
-    c = Company()
+    c = TransfersHarness()
     match trouble:
         case "cut":
             c.lab.cut = {2}
@@ -152,7 +152,7 @@ async def test_the_client_hears_why_the_leader_leads_on(trouble: str, reason: st
 
 def test_a_successor_that_dies_in_between_costs_a_moment() -> None:
     """It has said that it could lead."""
-    c = Company()
+    c = TransfersHarness()
     c.wish(2)
     (asked,) = c.said
     assert asked == (1, 2, 2, None)
@@ -166,7 +166,7 @@ def test_a_successor_that_dies_in_between_costs_a_moment() -> None:
 
 
 def test_a_connection_that_ends_takes_its_answer_along() -> None:
-    c = Company()
+    c = TransfersHarness()
     c.wish(2)
     c.wish(2, at=3, number=2)
     c.meshes[1].receive(2, Disconnected())
@@ -175,7 +175,7 @@ def test_a_connection_that_ends_takes_its_answer_along() -> None:
 
 
 def test_one_transfer_at_a_time() -> None:
-    c = Company()
+    c = TransfersHarness()
     c.wish(2)
     c.wish(3, number=2)
     c.wish(2, number=3)
@@ -187,7 +187,7 @@ def test_one_transfer_at_a_time() -> None:
 
 def test_who_is_elected_instead_is_asked_next() -> None:
     """The client tries again, and the new leader hears of it."""
-    c = Company()
+    c = TransfersHarness()
     c.wish(2, at=3)
     c.said.clear()
     c.lab.elect(3)
@@ -195,7 +195,7 @@ def test_who_is_elected_instead_is_asked_next() -> None:
 
 
 def test_a_wish_that_got_lost_is_given_up() -> None:
-    c = Company()
+    c = TransfersHarness()
     c.wish(2, at=3)
     c.said.clear()
     c.tick(WISH_S + 0.1)
@@ -205,7 +205,7 @@ def test_a_wish_that_got_lost_is_given_up() -> None:
 # A node that leaves
 
 
-async def leave(c: Company, node: int = 1) -> None:
+async def leave(c: TransfersHarness, node: int = 1) -> None:
     """Let a node hand over, while time passes."""
     leaving = asyncio.create_task(c.transfers[node].give_away())
     async with asyncio.timeout(10):
@@ -217,7 +217,7 @@ async def leave(c: Company, node: int = 1) -> None:
 
 async def test_who_leaves_hands_over_to_whoever_can_lead() -> None:
     """P37. Node 2 cannot, and node 3 has not the number that comes next."""
-    c = Company()
+    c = TransfersHarness()
     c.lab.seats[2].engine.on_disk_full("no space")
     await leave(c)
     assert c.leaders == [3]
@@ -225,7 +225,7 @@ async def test_who_leaves_hands_over_to_whoever_can_lead() -> None:
 
 
 async def test_who_leaves_tries_the_next_one_if_the_first_does_not_come() -> None:
-    c = Company()
+    c = TransfersHarness()
     leaving = asyncio.create_task(c.transfers[1].give_away())
     await asyncio.sleep(0)
     c.meshes[1].receive(2, TransferAnswer(2, ""))
@@ -239,21 +239,21 @@ async def test_who_leaves_tries_the_next_one_if_the_first_does_not_come() -> Non
 
 
 async def test_who_leaves_waits_for_nobody_where_nobody_can_lead() -> None:
-    c = Company()
+    c = TransfersHarness()
     c.old = {2, 3}
     await leave(c)
     assert c.leaders == [1]
 
 
 async def test_who_does_not_lead_leaves_at_once() -> None:
-    c = Company()
+    c = TransfersHarness()
     await c.transfers[3].give_away()
     assert c.leaders == [1]
 
 
 async def test_a_node_alone_leaves_without_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     """There is nobody who could take over, so nothing is wrong."""
-    c = Company(1)
+    c = TransfersHarness(1)
     await leave(c)
     assert c.leaders == [1]
     assert not caplog.records

@@ -19,7 +19,7 @@ LAST = FIRST_SLOT - 1
 """The last slot of the former members."""
 
 
-class Desk:
+class ChangesHarness:
     """Node 1, which leads, after nodes 1 to 3 were replaced by 1, 4 and 5. What is durable where is up to the test."""
 
     def __init__(self, part: int = VOTER, node: int = 1, fourth: Member | None = None) -> None:
@@ -46,53 +46,53 @@ class Desk:
 
 def test_there_is_no_other_change_before_the_last_one_has_settled() -> None:
     """A quorum of the new members has to know, durably, everything that the former ones chose."""
-    desk = Desk()
-    assert desk.wish() == protocol.UNAVAILABLE
-    desk.journal.commit_slot = LAST
+    harness = ChangesHarness()
+    assert harness.wish() == protocol.UNAVAILABLE
+    harness.journal.commit_slot = LAST
     for peer in (2, 3):
-        desk.mesh.receive(peer, Settled(LAST, wants_reply=0))
-    assert desk.wish() == protocol.UNAVAILABLE, "nodes 2 and 3 decide nothing"
-    desk.mesh.receive(4, Settled(LAST - 1, wants_reply=0))
-    assert desk.wish() == protocol.UNAVAILABLE, "node 4 lacks the last slot"
-    desk.mesh.receive(4, Settled(LAST, wants_reply=0))
-    assert desk.wish() == protocol.BAD_REQUEST, "now the wish is looked at, and makes no sense"
+        harness.mesh.receive(peer, Settled(LAST, wants_reply=0))
+    assert harness.wish() == protocol.UNAVAILABLE, "nodes 2 and 3 decide nothing"
+    harness.mesh.receive(4, Settled(LAST - 1, wants_reply=0))
+    assert harness.wish() == protocol.UNAVAILABLE, "node 4 lacks the last slot"
+    harness.mesh.receive(4, Settled(LAST, wants_reply=0))
+    assert harness.wish() == protocol.BAD_REQUEST, "now the wish is looked at, and makes no sense"
 
 
 @pytest.mark.parametrize("part", [VOTER, FORMER])
 def test_who_was_removed_goes_on_until_then(part: int) -> None:
     """The log is carried on for that, and who has not heard is asked."""
-    desk = Desk(part)
-    desk.changes._look(desk.change)
-    assert (desk.ended, desk.advanced, len(desk.mesh.sent)) == ([], 1, 1)
-    desk.journal.commit_slot = LAST
+    harness = ChangesHarness(part)
+    harness.changes._look(harness.change)
+    assert (harness.ended, harness.advanced, len(harness.mesh.sent)) == ([], 1, 1)
+    harness.journal.commit_slot = LAST
     for peer in (4, 5):
-        desk.mesh.receive(peer, Settled(LAST, wants_reply=0))
-    desk.changes._look(desk.change)
-    assert [type(failure) for failure in desk.ended] == ([Removed] if part == FORMER else [])
-    assert (desk.advanced, len(desk.mesh.sent)) == (1, 1)
+        harness.mesh.receive(peer, Settled(LAST, wants_reply=0))
+    harness.changes._look(harness.change)
+    assert [type(failure) for failure in harness.ended] == ([Removed] if part == FORMER else [])
+    assert (harness.advanced, len(harness.mesh.sent)) == (1, 1)
 
 
 @pytest.mark.parametrize(
     ("old", "new", "once_settled"), [(VOTER, LEARNER, 1), (LEARNER, LEARNER, 1), (FORMER, VOTER, None)]
 )
 def test_a_rejoined_node_has_a_predecessor_until_its_promotion_has_settled(old, new, once_settled):
-    desk = Desk(old, node=4, fourth=Member(4, new, "a:1", ""))
-    assert desk.changes.predecessor == 1
-    desk.journal.commit_slot = LAST
+    harness = ChangesHarness(old, node=4, fourth=Member(4, new, "a:1", ""))
+    assert harness.changes.predecessor == 1
+    harness.journal.commit_slot = LAST
     for peer in (1, 5):
-        desk.mesh.receive(peer, Settled(LAST, wants_reply=0))
-    assert desk.changes.predecessor == once_settled
+        harness.mesh.receive(peer, Settled(LAST, wants_reply=0))
+    assert harness.changes.predecessor == once_settled
 
 
 @pytest.mark.parametrize("node", [1, 5])
 def test_other_members_have_no_predecessor_during_that_change(node):
-    assert Desk(node=node, fourth=Member(4, LEARNER, "a:1", "")).changes.predecessor is None
+    assert ChangesHarness(node=node, fourth=Member(4, LEARNER, "a:1", "")).changes.predecessor is None
 
 
 def test_a_member_that_was_replaced_at_its_own_address_is_quarantined():
     """With exit code 0 no service manager would start it again, and its successor's place would stay empty."""
-    desk = Desk(FORMER, fourth=Member(4, VOTER, "a:1", ""))
+    harness = ChangesHarness(FORMER, fourth=Member(4, VOTER, "a:1", ""))
     for peer in (4, 5):
-        desk.mesh.receive(peer, Settled(LAST, wants_reply=0))
-    desk.changes.look()
-    assert [type(failure) for failure in desk.ended] == [Quarantined]
+        harness.mesh.receive(peer, Settled(LAST, wants_reply=0))
+    harness.changes.look()
+    assert [type(failure) for failure in harness.ended] == [Quarantined]

@@ -16,7 +16,7 @@ from paxoskv.net.peering import InitialState, Life, Refused, Roll, decode_hello
 from paxoskv.node.peers.founders import Founders
 from paxoskv.node.peers.roster import Roster
 from tests.node.lab import configured
-from tests.node.peers.test_handshake import TWO, Desk
+from tests.node.peers.test_handshake import TWO, HandshakeHarness
 
 EMPTY = Founding(0, "e" * 16, is_first=True)
 MONDAY = Founding(544, "a" * 16, is_first=True)
@@ -104,26 +104,26 @@ def test_who_has_no_state_yet_is_taken_but_not_by_the_odd_one() -> None:
 
 async def test_an_odd_founder_ends_nobody_and_changes_nothing() -> None:
     """It remembers an earlier directory of this node, other members, and lives of them that nobody else has met."""
-    desk = Desk()
-    desk.handshake.founders.own = lambda: MONDAY
+    harness = HandshakeHarness()
+    harness.handshake.founders.own = lambda: MONDAY
     roll = Roll(9_000, 9, ((2, 1, "b:2", ""), (9, 1, "b:9", "")))
     known = {1: Life("a former life", 99), 3: Life("life-3b", 99)}
     odd = replace(TWO, founding=InitialState(*LATER), known=known, roll=roll)
     for expected in (None, 2):
-        refused = await desk.refusal(odd, expected)
+        refused = await harness.refusal(odd, expected)
         assert "node 2 began with a backup of slot 802" in str(refused)
         assert "node 1 with a backup of slot 544" in str(refused)
         assert refused.forgotten is None, "it may come back with the right state"
-    assert desk.failures == []
-    assert desk.saved == []
-    assert desk.handshake.roster.latest.slot == 0
-    await desk.handshake.admit(replace(TWO, incarnation="life-2b", founding=InitialState(*MONDAY)))
+    assert harness.failures == []
+    assert harness.saved == []
+    assert harness.handshake.roster.latest.slot == 0
+    await harness.handshake.admit(replace(TWO, incarnation="life-2b", founding=InitialState(*MONDAY)))
 
 
 async def test_a_hello_tells_the_founding_state() -> None:
-    desk = Desk()
-    desk.handshake.founders.own = lambda: OLD_LOG
-    hello = decode_hello(desk.handshake.hello(2).encode())
+    harness = HandshakeHarness()
+    harness.handshake.founders.own = lambda: OLD_LOG
+    hello = decode_hello(harness.handshake.hello(2).encode())
     assert hello.founding == OLD_LOG
     await asyncio.sleep(0)
 

@@ -21,7 +21,7 @@ ME = Identity("c1", 1, "life-1")
 TWO = Hello("c1", 2, "life-2", "127.0.0.1:7302", to_node=1, known={}, seq=20)
 
 
-class Desk(FakeJournal):
+class HandshakeHarness(FakeJournal):
     """Handshake of node 1 of 1, 2 and 3, with a memory that can be looked at.
 
     saved: what became durable, in order. failures: what would have ended the node. disk_full: no more is saved.
@@ -56,53 +56,53 @@ def lives(known: dict[int, str]) -> dict[int, Life]:
 
 
 async def test_a_member_that_was_never_met_is_believed_and_remembered() -> None:
-    desk = Desk()
-    await desk.handshake.admit(TWO)
-    assert desk.saved == [(2, "life-2")]
-    assert desk.handshake.client_endpoints == {1: "127.0.0.1:7301", 2: "127.0.0.1:7302"}
+    harness = HandshakeHarness()
+    await harness.handshake.admit(TWO)
+    assert harness.saved == [(2, "life-2")]
+    assert harness.handshake.client_endpoints == {1: "127.0.0.1:7301", 2: "127.0.0.1:7302"}
     lives = {1: Life("life-1", 10), 2: Life("life-2", 20)}
-    told = desk.handshake.roster.latest
+    told = harness.handshake.roster.latest
     own = Hello("c1", 1, "life-1", "127.0.0.1:7301", 3, lives, seq=10, roll=told, announcements={2: TWO.announcement})
-    assert desk.handshake.hello(3) == own
-    assert decode_hello(desk.handshake.hello(3).encode()) == desk.handshake.hello(3)
+    assert harness.handshake.hello(3) == own
+    assert decode_hello(harness.handshake.hello(3).encode()) == harness.handshake.hello(3)
 
 
 async def test_nobody_is_believed_before_a_write_under_way_is_durable() -> None:
     """P3: the second connection of a new peer finds its life in memory, which a crash would forget."""
-    desk = Desk()
-    first = asyncio.create_task(desk.handshake.admit(TWO))
+    harness = HandshakeHarness()
+    first = asyncio.create_task(harness.handshake.admit(TWO))
     await asyncio.sleep(0)
-    assert desk.memory.incarnation(2) == "life-2"
-    await desk.handshake.admit(TWO, expected=2)
-    assert desk.saved == [(2, "life-2")]
+    assert harness.memory.incarnation(2) == "life-2"
+    await harness.handshake.admit(TWO, expected=2)
+    assert harness.saved == [(2, "life-2")]
     await first
 
 
 async def test_a_member_that_is_known_costs_no_write() -> None:
-    desk = Desk({2: "life-2"})
-    await desk.handshake.admit(TWO)
-    assert desk.saved == []
+    harness = HandshakeHarness({2: "life-2"})
+    await harness.handshake.admit(TWO)
+    assert harness.saved == []
 
 
 async def test_the_lives_that_others_have_met_are_remembered_too() -> None:
     """So a wiped node is recognised even by those who were away while it lived."""
-    desk = Desk()
-    await desk.handshake.admit(replace(TWO, known=lives({1: "life-1", 2: "life-2", 3: "life-3", 9: "no member"})))
-    assert desk.saved == [(2, "life-2"), (3, "life-3")]
+    harness = HandshakeHarness()
+    await harness.handshake.admit(replace(TWO, known=lives({1: "life-1", 2: "life-2", 3: "life-3", 9: "no member"})))
+    assert harness.saved == [(2, "life-2"), (3, "life-3")]
     reborn = replace(TWO, node=3, incarnation="life-3b")
-    assert (await desk.refusal(reborn)).forgotten
+    assert (await harness.refusal(reborn)).forgotten
 
 
 async def test_the_directory_that_has_the_vote_is_the_one_that_the_log_names() -> None:
     """P3: an emptied one may have introduced itself here before this node knew that the other was given a vote."""
-    desk = Desk()
+    harness = HandshakeHarness()
     emptied, voter = replace(TWO, incarnation="life-2b"), TWO
-    await desk.handshake.admit(emptied)
+    await harness.handshake.admit(emptied)
     named = tuple(Member(node, VOTER, f"a:{node}", f"life-{node}") for node in (1, 2, 3))
-    desk.handshake.roster.follow((Change(9, 73, 0, 3, named),))
-    assert (await desk.refusal(emptied)).forgotten
-    await desk.handshake.admit(voter)
-    assert 2 not in desk.handshake.hello(3).known, "others would send the voter away for it"
+    harness.handshake.roster.follow((Change(9, 73, 0, 3, named),))
+    assert (await harness.refusal(emptied)).forgotten
+    await harness.handshake.admit(voter)
+    assert 2 not in harness.handshake.hello(3).known, "others would send the voter away for it"
 
 
 @pytest.mark.parametrize(
@@ -116,29 +116,29 @@ async def test_the_directory_that_has_the_vote_is_the_one_that_the_log_names() -
     ids=["cluster", "own number", "no member", "wrong address"],
 )
 async def test_a_stranger_is_refused_by_name(hello: Hello, reason: str) -> None:
-    desk = Desk()
-    refused = await desk.refusal(hello)
+    harness = HandshakeHarness()
+    refused = await harness.refusal(hello)
     assert reason in str(refused)
     assert not refused.forgotten
-    assert (desk.saved, desk.failures) == ([], [])
+    assert (harness.saved, harness.failures) == ([], [])
 
 
 async def test_somebody_else_at_the_dialled_address_is_refused() -> None:
-    assert "check the addresses" in str(await Desk().refusal(TWO, expected=3))
+    assert "check the addresses" in str(await HandshakeHarness().refusal(TWO, expected=3))
 
 
 async def test_a_node_that_comes_back_in_another_life_is_told_so() -> None:
-    desk = Desk({2: "life-2"})
-    refused = await desk.refusal(replace(TWO, incarnation="life-2b"))
+    harness = HandshakeHarness({2: "life-2"})
+    refused = await harness.refusal(replace(TWO, incarnation="life-2b"))
     assert refused.forgotten
     assert "replace the node" in str(refused)
-    assert desk.failures == [], "the one that remembers goes on"
+    assert harness.failures == [], "the one that remembers goes on"
 
 
 async def test_a_node_that_is_remembered_in_another_life_ends() -> None:
-    desk = Desk()
-    await desk.refusal(replace(TWO, known=lives({1: "an earlier life"})))
-    (failure,) = desk.failures
+    harness = HandshakeHarness()
+    await harness.refusal(replace(TWO, known=lives({1: "an earlier life"})))
+    (failure,) = harness.failures
     assert isinstance(failure, Quarantined)
     assert failure.code == QUARANTINED
     assert "node 2 refuses node 1 of cluster c1: it is known there in another incarnation" in str(failure)
@@ -146,7 +146,7 @@ async def test_a_node_that_is_remembered_in_another_life_ends() -> None:
 
 
 async def test_a_stranger_cannot_end_a_node_by_claiming_to_remember_it() -> None:
-    desk = Desk({2: "life-2"})
+    harness = HandshakeHarness({2: "life-2"})
     lie = replace(TWO, known={1: Life("made up", 99)})
     for hello in (
         replace(lie, cluster="c2"),
@@ -154,30 +154,30 @@ async def test_a_stranger_cannot_end_a_node_by_claiming_to_remember_it() -> None
         replace(lie, to_node=3),
         replace(lie, incarnation="life-2b"),
     ):
-        await desk.refusal(hello)
-    assert desk.failures == []
+        await harness.refusal(hello)
+    assert harness.failures == []
 
 
 async def test_two_lives_of_one_node_at_the_same_time_only_one_is_believed() -> None:
     """Both connect before either is durable."""
-    desk = Desk()
+    harness = HandshakeHarness()
     hellos = [TWO, replace(TWO, incarnation="life-2b")]
-    ends = await asyncio.gather(*(desk.handshake.admit(hello) for hello in hellos), return_exceptions=True)
+    ends = await asyncio.gather(*(harness.handshake.admit(hello) for hello in hellos), return_exceptions=True)
     assert [type(end) for end in ends] == [type(None), Refused]
-    assert desk.saved == [(2, "life-2")]
+    assert harness.saved == [(2, "life-2")]
 
 
 async def test_nobody_is_believed_whom_a_full_disk_cannot_remember() -> None:
     """P9: the node goes on, and admits the peer when there is space again."""
-    desk = Desk()
-    desk.disk_full = True
-    refused = await desk.refusal(TWO)
+    harness = HandshakeHarness()
+    harness.disk_full = True
+    refused = await harness.refusal(TWO)
     assert "cannot save its record of node 2 right now: journal.db cannot grow: disk full" in str(refused)
     assert not refused.forgotten
-    assert desk.handshake.hello(2).known == {1: Life("life-1", 10)}
-    desk.disk_full = False
-    await desk.handshake.admit(TWO)
-    assert desk.saved == [(2, "life-2")]
+    assert harness.handshake.hello(2).known == {1: Life("life-1", 10)}
+    harness.disk_full = False
+    await harness.handshake.admit(TWO)
+    assert harness.saved == [(2, "life-2")]
 
 
 # How far each life had got (P4)
@@ -185,110 +185,110 @@ async def test_nobody_is_believed_whom_a_full_disk_cannot_remember() -> None:
 
 async def test_a_node_that_announces_less_than_it_had_is_refused_and_told_why() -> None:
     """R14: an older copy of its directory was put in its place."""
-    desk = Desk()
-    await desk.handshake.admit(TWO)
-    desk.memory.note(2, 25)
-    refused = await desk.refusal(replace(TWO, seq=24))
+    harness = HandshakeHarness()
+    await harness.handshake.admit(TWO)
+    harness.memory.note(2, 25)
+    refused = await harness.refusal(replace(TWO, seq=24))
     assert refused.forgotten
     assert "node 2 is at transaction 24 of its journal, though it had announced 25" in str(refused)
     assert "put the original directory back, or replace the node" in str(refused)
-    assert desk.failures == []
-    await desk.handshake.admit(replace(TWO, seq=25))
+    assert harness.failures == []
+    await harness.handshake.admit(replace(TWO, seq=25))
 
 
 async def test_a_node_may_have_written_more_than_anybody_saw() -> None:
-    desk = Desk()
-    await desk.handshake.admit(TWO)
-    await desk.handshake.admit(replace(TWO, seq=2000, known={1: Life("life-1", 10)}))
-    assert desk.memory.seen(2) == 2000
+    harness = HandshakeHarness()
+    await harness.handshake.admit(TWO)
+    await harness.handshake.admit(replace(TWO, seq=2000, known={1: Life("life-1", 10)}))
+    assert harness.memory.seen(2) == 2000
 
 
 async def test_a_node_that_others_have_seen_further_on_ends() -> None:
-    desk = Desk(seq=10)
-    await desk.refusal(replace(TWO, known={1: Life("life-1", 11)}))
-    (failure,) = desk.failures
+    harness = HandshakeHarness(seq=10)
+    await harness.refusal(replace(TWO, known={1: Life("life-1", 11)}))
+    (failure,) = harness.failures
     assert isinstance(failure, Quarantined)
     assert "node 1 is at transaction 10 of its journal, though it had announced 11" in str(failure)
 
 
 async def test_what_overtook_a_welcome_is_no_rollback() -> None:
     """Node 2 welcomed us at 20; its Accepted of 21 came on its own connection before the welcome did."""
-    desk = Desk()
-    await desk.handshake.admit(TWO)
-    desk.memory.note(2, 21)
-    await desk.handshake.admit(TWO, expected=2)
-    assert desk.memory.seen(2) == 21
+    harness = HandshakeHarness()
+    await harness.handshake.admit(TWO)
+    harness.memory.note(2, 21)
+    await harness.handshake.admit(TWO, expected=2)
+    assert harness.memory.seen(2) == 21
 
 
 async def test_hearsay_that_overtook_a_hello_is_no_rollback() -> None:
     """Node 2 said hello at 20 and went on; what node 3 has heard of it since is here first."""
-    desk = Desk({2: "life-2"})
+    harness = HandshakeHarness({2: "life-2"})
     three = replace(TWO, node=3, incarnation="life-3", known={2: Life("life-2", 22)})
-    await desk.handshake.admit(three)
-    await desk.handshake.admit(TWO)
-    assert desk.handshake.hello(2).known[2] == Life("life-2", 22), "but node 2 itself will be told"
+    await harness.handshake.admit(three)
+    await harness.handshake.admit(TWO)
+    assert harness.handshake.hello(2).known[2] == Life("life-2", 22), "but node 2 itself will be told"
 
 
 async def test_hearsay_about_another_life_counts_for_nothing() -> None:
-    desk = Desk({2: "life-2"})
-    await desk.handshake.admit(replace(TWO, node=3, incarnation="life-3", known={2: Life("life-2b", 99)}))
-    assert desk.handshake.hello(2).known[2] == Life("life-2", 0)
+    harness = HandshakeHarness({2: "life-2"})
+    await harness.handshake.admit(replace(TWO, node=3, incarnation="life-3", known={2: Life("life-2b", 99)}))
+    assert harness.handshake.hello(2).known[2] == Life("life-2", 0)
 
 
 async def test_what_is_remembered_counts_after_a_restart_whoever_told_it() -> None:
-    desk = Desk({2: "life-2"})
-    await desk.handshake.admit(replace(TWO, node=3, incarnation="life-3", known={2: Life("life-2", 22)}))
-    again = Desk()
-    again.handshake.memory = PeerMemory({2: PeerRecord(*desk.memory.lives()[2])}, again.save_peers)
+    harness = HandshakeHarness({2: "life-2"})
+    await harness.handshake.admit(replace(TWO, node=3, incarnation="life-3", known={2: Life("life-2", 22)}))
+    again = HandshakeHarness()
+    again.handshake.memory = PeerMemory({2: PeerRecord(*harness.memory.lives()[2])}, again.save_peers)
     assert (await again.refusal(TWO)).forgotten
 
 
 async def test_a_feature_may_be_used_once_every_member_has_announced_it() -> None:
     """P35: whoever is away may come back as the version that it was, and would end at what it does not know."""
-    desk = Desk(features={"a", "b"})
+    harness = HandshakeHarness(features={"a", "b"})
     three = replace(TWO, node=3, incarnation="life-3", features=frozenset({"a"}))
-    await desk.handshake.admit(replace(TWO, features=frozenset({"a", "b", "c"})))
-    assert not desk.handshake.all_understand("a"), "node 3 has not said anything yet"
-    await desk.handshake.admit(three)
-    assert [feature for feature in "abc" if desk.handshake.all_understand(feature)] == ["a"]
-    await desk.handshake.admit(replace(three, features=frozenset()))
-    assert not desk.handshake.all_understand("a"), "node 3 runs an older version now"
+    await harness.handshake.admit(replace(TWO, features=frozenset({"a", "b", "c"})))
+    assert not harness.handshake.all_understand("a"), "node 3 has not said anything yet"
+    await harness.handshake.admit(three)
+    assert [feature for feature in "abc" if harness.handshake.all_understand(feature)] == ["a"]
+    await harness.handshake.admit(replace(three, features=frozenset()))
+    assert not harness.handshake.all_understand("a"), "node 3 runs an older version now"
 
 
 async def test_whoever_lacks_a_feature_is_named_unless_it_stands_in_the_log() -> None:
     """P35: then those who are away have understood it, and nobody is asked: one dead node must not stop its use."""
-    desk = Desk(features={"a"})
-    who_lacks = desk.handshake.who_lacks
+    harness = HandshakeHarness(features={"a"})
+    who_lacks = harness.handshake.who_lacks
     assert who_lacks("a") == (2, False)
-    await desk.handshake.admit(replace(TWO, features=frozenset({"a"})))
+    await harness.handshake.admit(replace(TWO, features=frozenset({"a"})))
     assert who_lacks("a") == (3, False)
     three = replace(TWO, node=3, incarnation="life-3")
-    await desk.handshake.admit(three)
+    await harness.handshake.admit(three)
     assert who_lacks("a") == (3, True)
-    await desk.handshake.admit(replace(TWO, features=frozenset()))
+    await harness.handshake.admit(replace(TWO, features=frozenset()))
     assert who_lacks("a") == (2, True), "it was upgraded, and went back"
-    desk.handshake._machine.features = {"a"}
+    harness.handshake._machine.features = {"a"}
     assert who_lacks("a") is None
 
 
 async def test_whoever_could_not_apply_the_log_is_refused_by_name() -> None:
     """P35: a newcomer of an older version, or a member that goes back after the new commands were used."""
-    desk = Desk(features={"a", "b"})
-    desk.handshake._machine.features = {"a", "b"}
-    refused = await desk.refusal(replace(TWO, features=frozenset({"b"})))
+    harness = HandshakeHarness(features={"a", "b"})
+    harness.handshake._machine.features = {"a", "b"}
+    refused = await harness.refusal(replace(TWO, features=frozenset({"b"})))
     assert str(refused).startswith("node 2 runs a version that does not understand a: upgrade it")
     assert refused.forgotten is None, "nothing is wrong with its directory"
-    await desk.handshake.admit(replace(TWO, features=frozenset({"a", "b", "c"})))
+    await harness.handshake.admit(replace(TWO, features=frozenset({"a", "b", "c"})))
 
 
 def test_a_node_announces_what_it_understands() -> None:
-    assert Desk(features={"a"}).handshake.hello(2).features == {"a"}
+    assert HandshakeHarness(features={"a"}).handshake.hello(2).features == {"a"}
 
 
 # What a node remembers of its peers, and when it becomes durable (P3, P4, P9)
 
 
-class Shelf:
+class SavedPeers:
     """Where records become durable: `writes`, one a call."""
 
     def __init__(self) -> None:
@@ -302,17 +302,17 @@ class Shelf:
 
 
 async def test_a_life_is_durable_before_it_is_believed() -> None:
-    shelf = Shelf()
-    memory = PeerMemory({}, shelf.save)
+    saved = SavedPeers()
+    memory = PeerMemory({}, saved.save)
     await memory.meet(2, "life-2")
-    assert shelf.writes == [{2: PeerRecord("life-2", 0)}]
+    assert saved.writes == [{2: PeerRecord("life-2", 0)}]
     assert memory.incarnation(2) == "life-2"
 
 
 async def test_a_life_that_does_not_fit_on_the_disk_is_not_believed() -> None:
-    shelf = Shelf()
-    memory = PeerMemory({}, shelf.save)
-    shelf.error = DiskFull("full")
+    saved = SavedPeers()
+    memory = PeerMemory({}, saved.save)
+    saved.error = DiskFull("full")
     with pytest.raises(DiskFull):
         await memory.meet(2, "life-2")
     assert memory.incarnation(2) is None
@@ -320,11 +320,11 @@ async def test_a_life_that_does_not_fit_on_the_disk_is_not_believed() -> None:
 
 async def test_a_life_becomes_durable_though_its_callers_have_lost_their_patience() -> None:
     """P3: a dialler waits for a second; what only memory knew would be forgotten with the process."""
-    shelf, disk = Shelf(), asyncio.Event()
+    saved, disk = SavedPeers(), asyncio.Event()
 
     async def save_slowly(peers: Mapping[int, PeerRecord]) -> None:
         await disk.wait()
-        await shelf.save(peers)
+        await saved.save(peers)
 
     memory = PeerMemory({}, save_slowly)
     impatient, patient = (asyncio.create_task(memory.meet(2, "life-2")) for _ in range(2))
@@ -337,13 +337,13 @@ async def test_a_life_becomes_durable_though_its_callers_have_lost_their_patienc
     disk.set()
     await patient
     assert memory.has_met(2)
-    assert shelf.writes == [{2: PeerRecord("life-2", 0)}]
+    assert saved.writes == [{2: PeerRecord("life-2", 0)}]
 
 
 async def test_only_what_has_grown_is_written_and_all_of_it_at_once() -> None:
-    shelf = Shelf()
+    saved = SavedPeers()
     memory = PeerMemory(
-        {2: PeerRecord("life-2", 5), 3: PeerRecord("life-3", 5), 4: PeerRecord("life-4", 5)}, shelf.save
+        {2: PeerRecord("life-2", 5), 3: PeerRecord("life-3", 5), 4: PeerRecord("life-4", 5)}, saved.save
     )
     await memory.save()
     memory.note(2, 7)
@@ -352,31 +352,31 @@ async def test_only_what_has_grown_is_written_and_all_of_it_at_once() -> None:
     memory.hear(4, Life("another", 8))
     await memory.save()
     await memory.save()
-    assert shelf.writes == [{2: PeerRecord("life-2", 7), 3: PeerRecord("life-3", 8)}]
+    assert saved.writes == [{2: PeerRecord("life-2", 7), 3: PeerRecord("life-3", 8)}]
 
 
 async def test_a_full_disk_is_no_reason_to_end_and_a_broken_one_is() -> None:
-    shelf = Shelf()
-    memory = PeerMemory({2: PeerRecord("life-2", 5)}, shelf.save)
+    saved = SavedPeers()
+    memory = PeerMemory({2: PeerRecord("life-2", 5)}, saved.save)
     memory.note(2, 7)
-    shelf.error = DiskFull("full")
+    saved.error = DiskFull("full")
     await memory.save()
-    shelf.error = JournalFailed("broken")
+    saved.error = JournalFailed("broken")
     with pytest.raises(JournalFailed):
         await memory.save()
-    shelf.error = None
+    saved.error = None
     await memory.save()
-    assert shelf.writes == [{2: PeerRecord("life-2", 7)}]
+    assert saved.writes == [{2: PeerRecord("life-2", 7)}]
 
 
 async def test_numbers_of_a_node_that_was_never_met_are_kept_in_memory_only() -> None:
-    shelf = Shelf()
-    memory = PeerMemory({}, shelf.save)
+    saved = SavedPeers()
+    memory = PeerMemory({}, saved.save)
     memory.note(2, 7)
     await memory.save()
-    assert shelf.writes == []
+    assert saved.writes == []
     await memory.meet(2, "life-2")
-    assert shelf.writes == [{2: PeerRecord("life-2", 7)}]
+    assert saved.writes == [{2: PeerRecord("life-2", 7)}]
 
 
 # Copies of whole clusters (R37)
@@ -384,59 +384,59 @@ async def test_numbers_of_a_node_that_was_never_met_are_kept_in_memory_only() ->
 
 async def test_a_copy_of_a_member_that_ran_ahead_is_turned_away_and_ends_nobody() -> None:
     """A test system made of copies of all directories takes writes; then one of its nodes reaches the real ones."""
-    desk = Desk()
-    await desk.handshake.admit(replace(TWO, known={1: Life("life-1", 9)}))
-    refused = await desk.refusal(replace(TWO, seq=90, known={1: Life("life-1", 80)}))
+    harness = HandshakeHarness()
+    await harness.handshake.admit(replace(TWO, known={1: Life("life-1", 9)}))
+    refused = await harness.refusal(replace(TWO, seq=90, known={1: Life("life-1", 80)}))
     assert "a copy of node 2" in str(refused)
-    assert desk.failures == []
-    assert desk.memory.seen(2) == 20, "nothing that it says counts"
-    await desk.handshake.admit(replace(TWO, known={1: Life("life-1", 10)}))
+    assert harness.failures == []
+    assert harness.memory.seen(2) == 20, "nothing that it says counts"
+    await harness.handshake.admit(replace(TWO, known={1: Life("life-1", 10)}))
 
 
 async def test_a_copy_at_the_address_of_a_member_ends_nobody_unless_others_agree() -> None:
     """It refuses our hello. So do all members, once this one was removed."""
-    desk = Desk()
+    harness = HandshakeHarness()
     for hello in (TWO, replace(TWO, node=3, incarnation="life-3")):
-        await desk.handshake.admit(replace(hello, known={1: Life("life-1", 9)}))
-    desk.handshake.on_refused(2, "node 1 is at transaction 10 of its journal, though it had announced 80")
-    await desk.handshake.admit(replace(TWO, known={1: Life("life-1", 10)}))
-    desk.handshake.on_refused(3, "the same")
-    assert desk.failures == []
-    desk.handshake.on_refused(2, "it was removed from the cluster")
-    assert [type(failure) for failure in desk.failures] == [Quarantined]
+        await harness.handshake.admit(replace(hello, known={1: Life("life-1", 9)}))
+    harness.handshake.on_refused(2, "node 1 is at transaction 10 of its journal, though it had announced 80")
+    await harness.handshake.admit(replace(TWO, known={1: Life("life-1", 10)}))
+    harness.handshake.on_refused(3, "the same")
+    assert harness.failures == []
+    harness.handshake.on_refused(2, "it was removed from the cluster")
+    assert [type(failure) for failure in harness.failures] == [Quarantined]
 
 
 async def test_a_founder_that_was_replaced_and_is_founded_anew_has_nothing_to_put_back() -> None:
     """Its old configuration is still there, and somebody starts it with --bootstrap: both sides say the same."""
     members = (Member(1, VOTER, "a:1", "life-1"), Member(2, FORMER, "a:2", "life-2"), Member(4, VOTER, "a:4", "life-4"))
-    desk = Desk({2: "life-2"})
-    desk.handshake.roster.follow([Change(9, 73, 0, 4, members)])
-    refused = await desk.refusal(replace(TWO, incarnation="new"))
+    harness = HandshakeHarness({2: "life-2"})
+    harness.handshake.roster.follow([Change(9, 73, 0, 4, members)])
+    refused = await harness.refusal(replace(TWO, incarnation="new"))
     assert "removed from the cluster permanently" in str(refused)
     assert "put the original" not in str(refused)
-    desk = Desk()
+    harness = HandshakeHarness()
     told = Roll(9, 4, ((1, FORMER, "a:1", "old"), (2, VOTER, "a:2", "life-2")))
-    await desk.refusal(replace(TWO, known={1: Life("old", 9)}, roll=told))
-    assert "removed from the cluster permanently" in str(desk.failures[0])
+    await harness.refusal(replace(TWO, known={1: Life("old", 9)}, roll=told))
+    assert "removed from the cluster permanently" in str(harness.failures[0])
 
 
 async def test_who_has_not_found_this_node_sound_is_believed_alone() -> None:
     """P4: perhaps it is the only member that is up."""
-    desk = Desk()
-    desk.handshake.on_refused(2, "node 1 is at transaction 10 of its journal, though it had announced 80")
-    assert [type(failure) for failure in desk.failures] == [Quarantined]
+    harness = HandshakeHarness()
+    harness.handshake.on_refused(2, "node 1 is at transaction 10 of its journal, though it had announced 80")
+    assert [type(failure) for failure in harness.failures] == [Quarantined]
 
 
 async def test_a_member_that_was_away_still_finds_out_what_this_node_has_lost() -> None:
     """P4: another one has found nothing missing, which says nothing of what only the third was told."""
-    desk = Desk()
-    await desk.handshake.admit(replace(TWO, known={1: Life("life-1", 9)}))
-    await desk.refusal(replace(TWO, node=3, incarnation="life-3", known={1: Life("life-1", 11)}))
-    assert [type(failure) for failure in desk.failures] == [Quarantined]
+    harness = HandshakeHarness()
+    await harness.handshake.admit(replace(TWO, known={1: Life("life-1", 9)}))
+    await harness.refusal(replace(TWO, node=3, incarnation="life-3", known={1: Life("life-1", 11)}))
+    assert [type(failure) for failure in harness.failures] == [Quarantined]
 
 
 async def test_a_node_without_a_state_takes_no_members_from_a_stranger():
     """P50: it cannot compare founding states yet, and would drop all its real peers."""
-    desk = Desk({2: "life-2"})
-    await desk.refusal(replace(TWO, incarnation="another", roll=Roll(1 << 40, 99, ((99, VOTER, "b:1", ""),))))
-    assert sorted(desk.handshake.roster.addresses) == [1, 2, 3]
+    harness = HandshakeHarness({2: "life-2"})
+    await harness.refusal(replace(TWO, incarnation="another", roll=Roll(1 << 40, 99, ((99, VOTER, "b:1", ""),))))
+    assert sorted(harness.handshake.roster.addresses) == [1, 2, 3]

@@ -20,7 +20,7 @@ class Links:
         self.redialled.append(peer)
 
 
-class Watch:
+class RedialHarness:
     """A `Redial` of node 1 and its clock. heard: the peers with which round trips come back."""
 
     def __init__(self, heartbeat_s: float = 0.0) -> None:
@@ -40,40 +40,40 @@ class Watch:
 
 def test_a_link_that_brings_no_round_trip_back_is_dialled_anew() -> None:
     """Found by the simulator: a damaged length made a peer wait for megabytes, and deaf for as long."""
-    watch = Watch()
-    watch.heard = {3}
-    watch.pass_time(SILENCE_S * 0.9)
-    assert watch.links.redialled == []
-    watch.pass_time(SILENCE_S * 0.2)
-    assert watch.links.redialled == [2]
-    watch.pass_time(SILENCE_S * 0.7)
-    assert watch.links.redialled == [2], "the new connection has its own time"
-    watch.pass_time(SILENCE_S * 0.5)
-    assert watch.links.redialled == [2, 2]
+    harness = RedialHarness()
+    harness.heard = {3}
+    harness.pass_time(SILENCE_S * 0.9)
+    assert harness.links.redialled == []
+    harness.pass_time(SILENCE_S * 0.2)
+    assert harness.links.redialled == [2]
+    harness.pass_time(SILENCE_S * 0.7)
+    assert harness.links.redialled == [2], "the new connection has its own time"
+    harness.pass_time(SILENCE_S * 0.5)
+    assert harness.links.redialled == [2, 2]
 
 
 def test_links_that_answer_and_links_that_are_down_are_left_alone() -> None:
-    watch = Watch()
-    watch.links.connected = [2]
-    watch.heard = {2}
-    watch.pass_time(SILENCE_S * 5)
-    assert watch.links.redialled == []
+    harness = RedialHarness()
+    harness.links.connected = [2]
+    harness.heard = {2}
+    harness.pass_time(SILENCE_S * 5)
+    assert harness.links.redialled == []
 
 
 def test_a_link_that_has_just_come_up_has_its_time() -> None:
-    watch = Watch()
-    watch.links.connected, watch.heard = [3], {3}
-    watch.pass_time(SILENCE_S * 5)
-    watch.links.connected = [2, 3]
-    watch.pass_time(SILENCE_S * 0.9)
-    assert watch.links.redialled == []
+    harness = RedialHarness()
+    harness.links.connected, harness.heard = [3], {3}
+    harness.pass_time(SILENCE_S * 5)
+    harness.links.connected = [2, 3]
+    harness.pass_time(SILENCE_S * 0.9)
+    assert harness.links.redialled == []
 
 
 def test_a_link_has_time_for_its_first_heartbeat() -> None:
     """Heartbeats every 10 s are allowed, for slow lines: such a link was dialled anew before the first one left."""
-    watch = Watch(heartbeat_s=10)
-    watch.heard = {3}
-    watch.pass_time(20)
-    assert watch.links.redialled == []
-    watch.pass_time(4)
-    assert watch.links.redialled == [2]
+    harness = RedialHarness(heartbeat_s=10)
+    harness.heard = {3}
+    harness.pass_time(20)
+    assert harness.links.redialled == []
+    harness.pass_time(4)
+    assert harness.links.redialled == [2]

@@ -44,7 +44,7 @@ class Server:
         sock = socket.create_server((LOOPBACK, 0))
         self.server = self.credentials.serve("clients", b"", sock, asyncio.Protocol, 100)
         self.port = sock.getsockname()[1]
-        self.watch = asyncio.create_task(self.credentials.watch(look_s=0.01))
+        self.watch = asyncio.create_task(self.credentials.watch(check_s=0.01))
         return self
 
     async def __aexit__(self, *_):

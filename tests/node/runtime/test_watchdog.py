@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from paxoskv.node.runtime.watchdog import LOOK_S, STACK_AFTER_S, Watchdog, stack_of
+from paxoskv.node.runtime.watchdog import CHECK_S, STACK_AFTER_S, Watchdog, stack_of
 from tests.support import Clock, eventually
 
 TICK_S = 0.05
@@ -46,9 +46,9 @@ def test_late_ticks_are_counted_logged_and_the_longest_kept(
 
 def look_for(watchdog: Watchdog, clock: Clock, seconds: float) -> None:
     """Let the thread look as often as it would in `seconds`, while the loop stands still."""
-    for _ in range(int(seconds / LOOK_S)):
-        clock.now_s += LOOK_S
-        watchdog.look(threading.get_ident())
+    for _ in range(int(seconds / CHECK_S)):
+        clock.now_s += CHECK_S
+        watchdog.check(threading.get_ident())
 
 
 def test_a_long_stall_shows_the_stack_of_the_loop_once(
@@ -73,7 +73,7 @@ def test_a_process_that_was_paused_as_a_whole_shows_no_stack(
 ) -> None:
     """After SIGSTOP the thread is late as well: the stack of an innocent loop would mislead. The stall still counts."""
     clock.now_s += 30
-    watchdog.look(threading.get_ident())
+    watchdog.check(threading.get_ident())
     assert caplog.records == []
     watchdog.measure()
     assert watchdog.stalls == 1

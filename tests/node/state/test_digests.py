@@ -15,7 +15,7 @@ from paxoskv.node.state.digests import HEARD_S, Digests, Verdict
 from tests.node.peers.test_founders import reloaded
 
 
-class Desk:
+class DigestsHarness:
     """The digests of node 1; its own are `marks`."""
 
     def __init__(self, members, marks):
@@ -52,71 +52,71 @@ SAME, OTHER, THIRD = {8: "a", 16: "b"}, {8: "a", 16: "x"}, {8: "a", 16: "y"}
     ],
 )
 def test_only_more_than_half_of_all_members_are_right(members, told, groups, majority):
-    verdict = Desk(members, dict(SAME)).judge(**told)
+    verdict = DigestsHarness(members, dict(SAME)).judge(**told)
     assert verdict == (None if groups is None else Verdict(16, groups, majority))
 
 
 def test_an_older_slot_decides_where_not_everybody_has_spoken_of_the_newest():
     """A wrong node that is ahead of one of the others is wrong all the same."""
-    desk = Desk(3, {8: "a", 16: "b"})
-    assert desk.judge(node2={8: "x", 16: "y"}, node3={8: "x"}) == Verdict(8, ((2, 3), (1,)), (2, 3))
+    harness = DigestsHarness(3, {8: "a", 16: "b"})
+    assert harness.judge(node2={8: "x", 16: "y"}, node3={8: "x"}) == Verdict(8, ((2, 3), (1,)), (2, 3))
 
 
 def test_that_all_were_equal_once_does_not_settle_what_differs_now():
-    assert Desk(3, dict(SAME)).judge(node2=OTHER, node3={8: "a"}) == Verdict(16, ((1,), (2,)), ())
+    assert DigestsHarness(3, dict(SAME)).judge(node2=OTHER, node3={8: "a"}) == Verdict(16, ((1,), (2,)), ())
 
 
 def test_who_is_no_member_is_not_counted_and_can_be_wrong():
     """It listens, or was removed: also what it said while it decided."""
-    desk = Desk(3, dict(SAME))
-    desk.replica.members = [2, 3]
-    assert desk.judge(node2=OTHER, node3=OTHER).majority == (2, 3)
-    assert desk.judge(node2=SAME, node3=OTHER) == Verdict(16, ((1, 2), (3,)), ())
-    desk.replica.members = [2]
-    assert desk.judge(node2=OTHER) == Verdict(16, ((2,), (1,)), (2,)), "one that decides alone is a majority"
-    desk.replica.members = [1, 2]
-    assert desk.judge(node2=SAME) is None
+    harness = DigestsHarness(3, dict(SAME))
+    harness.replica.members = [2, 3]
+    assert harness.judge(node2=OTHER, node3=OTHER).majority == (2, 3)
+    assert harness.judge(node2=SAME, node3=OTHER) == Verdict(16, ((1, 2), (3,)), ())
+    harness.replica.members = [2]
+    assert harness.judge(node2=OTHER) == Verdict(16, ((2,), (1,)), (2,)), "one that decides alone is a majority"
+    harness.replica.members = [1, 2]
+    assert harness.judge(node2=SAME) is None
 
 
 def test_who_knows_that_its_state_is_wrong_does_not_count():
     """Also what it said before: or one right node and a wrong one would be nobody's majority for ever."""
-    desk = Desk(3, dict(SAME))
-    assert desk.judge(node2=OTHER) is not None
-    assert desk.judge(node2={}) is None
+    harness = DigestsHarness(3, dict(SAME))
+    assert harness.judge(node2=OTHER) is not None
+    assert harness.judge(node2={}) is None
 
 
 def test_a_slot_is_confirmed_by_any_other_member_and_alone_at_once():
-    desk = Desk(3, {8: "a", 16: "b", 24: "c"})
-    desk.judge(node2={8: "x"}, node3={8: "a", 16: "b", 24: "x"})
-    assert desk.digests.confirmed_slot == 16
-    assert [desk.digests.is_confirmed(slot) for slot in (16, 17)] == [True, False]
-    assert Desk(1, {}).digests.is_confirmed(1_000)
+    harness = DigestsHarness(3, {8: "a", 16: "b", 24: "c"})
+    harness.judge(node2={8: "x"}, node3={8: "a", 16: "b", 24: "x"})
+    assert harness.digests.confirmed_slot == 16
+    assert [harness.digests.is_confirmed(slot) for slot in (16, 17)] == [True, False]
+    assert DigestsHarness(1, {}).digests.is_confirmed(1_000)
 
 
 def test_whoever_asks_or_is_silent_confirms_nothing():
-    desk = Desk(3, {})
-    assert not desk.digests.can_be_confirmed(2)
-    desk.judge(node2=SAME)
-    assert not desk.digests.can_be_confirmed(2)
-    assert desk.digests.can_be_confirmed(3)
-    desk.now_s += HEARD_S
-    assert not desk.digests.can_be_confirmed(3)
+    harness = DigestsHarness(3, {})
+    assert not harness.digests.can_be_confirmed(2)
+    harness.judge(node2=SAME)
+    assert not harness.digests.can_be_confirmed(2)
+    assert harness.digests.can_be_confirmed(3)
+    harness.now_s += HEARD_S
+    assert not harness.digests.can_be_confirmed(3)
 
 
 def test_a_peer_cannot_fill_our_memory():
-    desk = Desk(3, {})
+    harness = DigestsHarness(3, {})
     for slot in range(10 * MARKS_MAX):
-        desk.digests.hear(2, {slot: "a"})
-    assert list(desk.digests._told[2]) == list(range(9 * MARKS_MAX - 1, 10 * MARKS_MAX))
+        harness.digests.hear(2, {slot: "a"})
+    assert list(harness.digests._told[2]) == list(range(9 * MARKS_MAX - 1, 10 * MARKS_MAX))
 
 
 def test_one_that_is_far_behind_is_compared_at_a_slot_of_long_ago():
     """It would answer reads until it has caught up."""
-    desk = Desk(3, {900: "k", 901: "l"})
-    desk.machine.milestones = {256: "a", 512: "x"}
+    harness = DigestsHarness(3, {900: "k", 901: "l"})
+    harness.machine.milestones = {256: "a", 512: "x"}
     others = {256: "a", 512: "b", 65536: "c"}
-    assert desk.judge(node2=others, node3=others) == Verdict(512, ((2, 3), (1,)), (2, 3))
-    assert desk.digests.to_tell() == {256: "a", 512: "x", 900: "k", 901: "l"}
+    assert harness.judge(node2=others, node3=others) == Verdict(512, ((2, 3), (1,)), (2, 3))
+    assert harness.digests.to_tell() == {256: "a", 512: "x", 900: "k", 901: "l"}
 
 
 @pytest.mark.parametrize("apart", [1, 3, 40, 700])
@@ -134,9 +134,9 @@ def test_any_two_that_came_so_far_have_a_milestone_in_common(apart):
 
 def test_what_is_told_is_what_a_peer_takes():
     """One of an earlier version refuses more, and hangs up."""
-    desk = Desk(3, dict.fromkeys(range(10_000, 10_000 + MARKS_MAX), "a"))
-    desk.machine.milestones = dict.fromkeys(range(MARKS_MAX), "a")
-    assert len(desk.digests.to_tell()) == MARKS_MAX
+    harness = DigestsHarness(3, dict.fromkeys(range(10_000, 10_000 + MARKS_MAX), "a"))
+    harness.machine.milestones = dict.fromkeys(range(MARKS_MAX), "a")
+    assert len(harness.digests.to_tell()) == MARKS_MAX
 
 
 def test_milestones_come_with_a_state():
@@ -164,9 +164,9 @@ def test_milestones_come_with_a_state():
     ],
 )
 def test_a_state_is_undisputed_if_a_majority_had_it_or_all_who_differ_later(members, told, undisputed):
-    desk = Desk(members, SAME)
-    desk.judge(**told)
-    assert [slot for slot in SAME if desk.digests.is_undisputed(slot)] == undisputed
+    harness = DigestsHarness(members, SAME)
+    harness.judge(**told)
+    assert [slot for slot in SAME if harness.digests.is_undisputed(slot)] == undisputed
 
 
 def test_a_few_slow_slots_leave_digests_that_all_nodes_have():

@@ -39,7 +39,7 @@ class Rest:
         return self.fields
 
 
-class Patient:
+class HealthHarness:
     """A node 1 of three, with the log it starts with."""
 
     def __init__(self, slots: Log) -> None:
@@ -61,34 +61,34 @@ class Patient:
 
 
 def test_a_sound_node_has_nothing_to_say() -> None:
-    status = Patient(Log()).status()
+    status = HealthHarness(Log()).status()
     assert (status["healthy"], status["error"], status["quarantined"]) == (True, None, False)
     assert (status["repairing"], status["faulty_slots"], status["repaired_rows"]) == (False, [], 0)
 
 
 def test_a_repairing_node_says_what_it_waits_for() -> None:
-    patient = Patient(Log(3, {}, [4, 9], 0, known_slot=4))
-    status = patient.status()
+    harness = HealthHarness(Log(3, {}, [4, 9], 0, known_slot=4))
+    status = harness.status()
     assert (status["healthy"], status["repairing"], status["faulty_slots"]) == (False, True, [4, 9])
     assert "repairing: the chosen value in slot 4 is lost here" in status["error"]
     assert "damaged records: 2;" in status["error"]
-    patient.learn(4)
-    status = patient.status()
+    harness.learn(4)
+    status = harness.status()
     assert (status["healthy"], status["repairing"], status["faulty_slots"]) == (False, False, [9])
     assert "damaged records: 1, from slot 9 on; the next leader will rewrite them" in status["error"]
     assert status["repaired_rows"] == 1
-    patient.replica.on_message(2, Heartbeat(B2, 4, 2, True), 100.0)
-    assert patient.status()["error"] == "damaged records: 1, from slot 9 on; they are being rewritten"
+    harness.replica.on_message(2, Heartbeat(B2, 4, 2, True), 100.0)
+    assert harness.status()["error"] == "damaged records: 1, from slot 9 on; they are being rewritten"
 
 
 def test_a_full_disk_comes_first() -> None:
-    patient = Patient(Log(3, {}, [4], 0, known_slot=4))
-    patient.rest.stalled = "disk full, free space in /data"
-    assert patient.status()["error"] == "disk full, free space in /data"
+    harness = HealthHarness(Log(3, {}, [4], 0, known_slot=4))
+    harness.rest.stalled = "disk full, free space in /data"
+    assert harness.status()["error"] == "disk full, free space in /data"
 
 
 def test_only_the_first_of_many_damaged_slots_are_listed() -> None:
-    status = Patient(Log(0, {}, range(1, 1000), 0, known_slot=999)).status()
+    status = HealthHarness(Log(0, {}, range(1, 1000), 0, known_slot=999)).status()
     assert status["faulty_slots"] == list(range(1, 65))
     assert "damaged records: 999;" in status["error"]
 
@@ -98,10 +98,10 @@ async def test_trouble_and_its_end_are_logged_once_each(
 ) -> None:
     monkeypatch.setattr(health, "WATCH_S", 0.001)
     caplog.set_level("INFO")
-    patient = Patient(Log(3, {}, [4], 0, known_slot=4))
-    watch = asyncio.create_task(patient.health.watch())
+    harness = HealthHarness(Log(3, {}, [4], 0, known_slot=4))
+    watch = asyncio.create_task(harness.health.watch())
     await eventually(lambda: "not healthy" in caplog.messages)
-    patient.learn(4)
+    harness.learn(4)
     await eventually(lambda: "healthy again" in caplog.messages)
     watch.cancel()
     assert caplog.messages == ["not healthy", "healthy again"]

@@ -17,7 +17,7 @@ from tests.storage.journals import B1, Disk, opened, sqlite_error, vote
 from tests.support import eventually
 
 
-class Bench:
+class ScrubberHarness:
     """A scrubber over a journal. reported: slots, in order. now_s: what its clock shows."""
 
     def __init__(self, journal: Journal, interval_s: float = 0.001) -> None:
@@ -40,22 +40,22 @@ def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
 async def test_a_sweep_reports_damage_and_counts_rows(tmp_path: Path) -> None:
     async with opened(tmp_path) as journal:
         await journal.write([vote(slot) for slot in range(1, 101)])
-        bench = Bench(journal)
-        assert (bench.gauge("scrubbed_rows"), bench.gauge("last_scrub_s")) == (0, None)
+        harness = ScrubberHarness(journal)
+        assert (harness.gauge("scrubbed_rows"), harness.gauge("last_scrub_s")) == (0, None)
         await journal._connection.query("UPDATE votes SET value = x'00' WHERE slot IN (5, 77)")
-        await bench.scrubber.sweep()
-        bench.now_s += 7
-        assert bench.reported == [5, 77]
-        assert (bench.gauge("scrubbed_rows"), bench.gauge("last_scrub_s")) == (100, 7.0)
+        await harness.scrubber.sweep()
+        harness.now_s += 7
+        assert harness.reported == [5, 77]
+        assert (harness.gauge("scrubbed_rows"), harness.gauge("last_scrub_s")) == (100, 7.0)
 
 
 async def test_facts_are_mended_and_counted(tmp_path: Path) -> None:
     async with opened(tmp_path) as journal:
         await journal.write([SavePromise(B1)])
         await journal._connection.query("UPDATE meta SET payload = x'00' WHERE name = 'promise'")
-        bench = Bench(journal)
-        await bench.scrubber.sweep()
-        assert (bench.scrubber.mended, bench.reported) == (1, [])
+        harness = ScrubberHarness(journal)
+        await harness.scrubber.sweep()
+        assert (harness.scrubber.mended, harness.reported) == (1, [])
     async with opened(tmp_path) as journal:
         assert journal.recovered.promised == B1
 
@@ -63,9 +63,9 @@ async def test_facts_are_mended_and_counted(tmp_path: Path) -> None:
 async def test_it_sweeps_again_and_again(tmp_path: Path) -> None:
     async with opened(tmp_path) as journal:
         await journal.write([vote(1)])
-        bench = Bench(journal)
-        run = asyncio.create_task(bench.scrubber.run())
-        await eventually(lambda: bench.scrubber.rows >= 3)
+        harness = ScrubberHarness(journal)
+        run = asyncio.create_task(harness.scrubber.run())
+        await eventually(lambda: harness.scrubber.rows >= 3)
         run.cancel()
 
 
@@ -74,7 +74,7 @@ async def test_writes_go_on_while_it_sweeps(tmp_path: Path, monkeypatch: pytest.
     disk = Disk(monkeypatch)
     async with opened(tmp_path) as journal:
         await journal.write([vote(slot) for slot in range(1, 401)])
-        sweep = asyncio.create_task(Bench(journal).scrubber.sweep())
+        sweep = asyncio.create_task(ScrubberHarness(journal).scrubber.sweep())
         await eventually(lambda: sum("FROM votes" in sql for sql in disk.statements) > 2)
         before = len(disk.statements)
         await journal.write([vote(401)])
@@ -89,11 +89,11 @@ async def test_a_full_disk_is_no_reason_to_stop(tmp_path: Path, monkeypatch: pyt
         await journal.write([vote(1)])
         await journal._connection.query("DELETE FROM meta WHERE name = 'promise'")
         disk.errors = [sqlite_error(13, "SQLITE_FULL")]
-        bench = Bench(journal)
-        await bench.scrubber.sweep()
-        assert (bench.scrubber.mended, bench.scrubber.rows) == (0, 1)
-        await bench.scrubber.sweep()
-        assert bench.scrubber.mended == 1
+        harness = ScrubberHarness(journal)
+        await harness.scrubber.sweep()
+        assert (harness.scrubber.mended, harness.scrubber.rows) == (0, 1)
+        await harness.scrubber.sweep()
+        assert harness.scrubber.mended == 1
 
 
 async def test_a_structure_that_cannot_be_read_ends_the_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -107,4 +107,4 @@ async def test_a_structure_that_cannot_be_read_ends_the_node(tmp_path: Path, mon
 
         disk.before = broken
         with pytest.raises(JournalFailed):
-            await Bench(journal).scrubber.sweep()
+            await ScrubberHarness(journal).scrubber.sweep()
