@@ -6,6 +6,9 @@ from collections.abc import Callable
 
 from paxoskv.scheduler import Loop, Timer
 
+COMMANDS_MIN = 3
+"""Two commands are often those of a lock: one releases it, one joins the line. Delaying the first slows all waiters."""
+
 DELAY_S_MAX = 0.006
 COMMAND_S = 0.00025
 """About the time that it takes to answer a command and to read the next one."""
@@ -19,7 +22,7 @@ class CommitDelay:
 
     A slot costs the cluster as much as a few dozen commands in it, and most clients send their next request as soon as
     they are answered. Without a delay they split into two groups, one in flight while the other queues, which doubles
-    the slots for the same commands. PostgreSQL's commit_delay uses the same idea. A lone client never waits.
+    the slots for the same commands. PostgreSQL's commit_delay uses the same idea.
 
     A delay lasts about as long as a slot at most, since a command that misses the batch would wait that long. It has
     paid if its batch holds most of the commands that were active before it, and few others arrive while that batch is
@@ -44,9 +47,9 @@ class CommitDelay:
         active = answered + queued
         if self._active:
             self._judge(answered >= 0.75 * max(self._active, active))
-        if self._skip and active > 1:
+        if self._skip and active >= COMMANDS_MIN:
             self._skip -= 1
-        elif active > 1:
+        elif active >= COMMANDS_MIN:
             self._active, self._wanted = active, active - active // 8
             wait_s = self._clock() - self._proposed_s + active * COMMAND_S + TIMER_S
             self._timer = self._call_later(min(wait_s, DELAY_S_MAX), self._give_up)

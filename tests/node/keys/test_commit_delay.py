@@ -29,7 +29,7 @@ class DelayHarness:
         return self.delay.wants_more(queued)
 
 
-@pytest.mark.parametrize(("clients", "awaited"), [(2, 2), (4, 4), (8, 7), (64, 56)])
+@pytest.mark.parametrize(("clients", "awaited"), [(4, 4), (8, 7), (64, 56)])
 def test_a_batch_waits_for_most_of_the_active_clients(clients: int, awaited: int) -> None:
     harness = DelayHarness()
     harness.run_slot(clients // 2, clients // 2)
@@ -37,15 +37,15 @@ def test_a_batch_waits_for_most_of_the_active_clients(clients: int, awaited: int
     assert not harness.delay.wants_more(awaited)
 
 
-def test_a_lone_client_never_waits() -> None:
+def test_one_or_two_clients_never_wait() -> None:
     harness = DelayHarness()
-    assert not any(harness.run_slot(1) for _ in range(10))
+    assert not any(harness.run_slot(1, queued) for queued in (0, 1, 1, 0))
 
 
-@pytest.mark.parametrize(("slot_s", "wait_s"), [(0.002, 0.002 + 2 * COMMAND_S + TIMER_S), (0.5, DELAY_S_MAX)])
+@pytest.mark.parametrize(("slot_s", "wait_s"), [(0.002, 0.002 + 3 * COMMAND_S + TIMER_S), (0.5, DELAY_S_MAX)])
 def test_a_delay_lasts_about_as_long_as_a_slot_and_times_out_once(slot_s: float, wait_s: float) -> None:
     harness = DelayHarness()
-    harness.run_slot(2, slot_s=slot_s)
+    harness.run_slot(3, slot_s=slot_s)
     harness.lab.let_pass(0.95 * wait_s)
     assert harness.delay.wants_more(1)
     harness.lab.let_pass(0.1 * wait_s)
@@ -68,11 +68,11 @@ def test_a_stream_of_unrelated_clients_is_hardly_ever_delayed() -> None:
     assert all(later - earlier == SKIPPED_MAX + 1 for earlier, later in pairwise(delayed[7:]))
 
 
-def test_an_occasional_second_writer_hardly_ever_delays_a_busy_one() -> None:
+def test_occasional_writers_hardly_ever_delay_a_busy_one() -> None:
     harness = DelayHarness()
     delays = 0
     for _ in range(100):
-        delays += harness.run_slot(1, 1)
+        delays += harness.run_slot(2, 1)
         assert not any(harness.run_slot(1) for _ in range(2 * SKIPPED_MAX))
     assert delays < 10
 
