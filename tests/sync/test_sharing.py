@@ -18,8 +18,13 @@ from tests.client.fake import FakeNode
 from tests.sync.interrupts import await_true, interrupt_when
 
 PATIENCE_S = 60.0
-SHORT_S = 3.0
-"""A lease of such a length is renewed every second. The process of a test may stand still for longer than one."""
+TTL_S = 60.0
+
+
+@pytest.fixture(autouse=True)
+def _frequent_renewals(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Threads end in real time. Renew every 0.2 s, because a short lease would expire on a busy machine."""
+    monkeypatch.setattr("paxoskv.client.transport.keeper.RENEWALS_PER_TTL", 5 * TTL_S)
 
 
 def in_a_thread(work: Callable[[], object]) -> None:
@@ -135,12 +140,12 @@ def test_an_interrupt_of_one_thread_leaves_the_lock_of_another_alone(kv: sync.Cl
 def test_a_lock_ends_with_the_thread_that_forgot_it(
     kv: sync.Client, node: FakeNode, caplog: pytest.LogCaptureFixture
 ) -> None:
-    in_a_thread(lambda: sync.Lock(kv, "name", ttl_s=SHORT_S).acquire())
+    in_a_thread(lambda: sync.Lock(kv, "name", ttl_s=TTL_S).acquire())
     await_true(lambda: "lock 'name' is no longer renewed: the thread that acquired it exited" in caplog.text)
     renewals = len(node.received("keep_alive"))
-    with sync.Lock(kv, "other name", ttl_s=SHORT_S):
+    with sync.Lock(kv, "other name", ttl_s=TTL_S):
         await_true(lambda: len(node.received("keep_alive")) > renewals)
-    node.store.pass_time(SHORT_S + 0.001)
+    node.store.pass_time(TTL_S + 0.001)
     assert sync.Lock(kv, "name").acquire(blocking=False)
 
 
@@ -148,7 +153,7 @@ def test_a_lock_that_nothing_refers_to_lives_as_long_as_its_thread(
     kv: sync.Client, node: FakeNode, caplog: pytest.LogCaptureFixture
 ) -> None:
     """`Lock(kv, "cron").acquire(); main()` is a program that works."""
-    sync.Lock(kv, "cron", ttl_s=SHORT_S).acquire()
+    sync.Lock(kv, "cron", ttl_s=TTL_S).acquire()
     await_true(lambda: len(node.received("keep_alive")) > 1)
     assert not sync.Lock(kv, "cron").acquire(blocking=False)
     (record,) = [record for record in caplog.records if "cron" in record.message]
@@ -160,7 +165,7 @@ def test_a_lock_that_nothing_refers_to_lives_as_long_as_its_thread(
 def test_a_lock_that_others_refer_to_outlives_its_thread(
     kv: sync.Client, node: FakeNode, caplog: pytest.LogCaptureFixture
 ) -> None:
-    lock = sync.Lock(kv, "name", ttl_s=SHORT_S)
+    lock = sync.Lock(kv, "name", ttl_s=TTL_S)
     in_a_thread(lock.acquire)
     await_true(lambda: len(node.received("keep_alive")) > 1)
     assert "the lock 'name' is kept" in caplog.text
@@ -171,19 +176,19 @@ def test_a_lock_that_others_refer_to_outlives_its_thread(
 
 
 def test_a_lease_ends_with_the_thread_that_forgot_it(kv: sync.Client, caplog: pytest.LogCaptureFixture) -> None:
-    in_a_thread(lambda: kv.lease(SHORT_S).__enter__())
+    in_a_thread(lambda: kv.lease(TTL_S).__enter__())
     await_true(lambda: "lease 1 is no longer renewed" in caplog.text)
 
 
 def test_a_service_is_listed_no_more_when_its_thread_forgot_it(
     kv: sync.Client, node: FakeNode, caplog: pytest.LogCaptureFixture
 ) -> None:
-    in_a_thread(lambda: sync.Registration(kv, "web", "me", ttl_s=SHORT_S).__enter__())
+    in_a_thread(lambda: sync.Registration(kv, "web", "me", ttl_s=TTL_S).__enter__())
     assert len(sync.Registration.members(kv, "web")) == 1
     await_true(lambda: "is no longer renewed" in caplog.text)
-    node.store.pass_time(SHORT_S + 0.001)
+    node.store.pass_time(TTL_S + 0.001)
     grants = len(node.received("grant"))
-    with sync.Lock(kv, "name", ttl_s=SHORT_S):
+    with sync.Lock(kv, "name", ttl_s=TTL_S):
         await_true(lambda: len(node.received("keep_alive")) > 1)
     assert sync.Registration.members(kv, "web") == []
     assert len(node.received("grant")) == grants + 1
@@ -208,7 +213,7 @@ def test_a_lock_outlives_the_last_reference_to_its_client(node: FakeNode) -> Non
     before, may_end = set(threading.enumerate()), threading.Event()
 
     def take() -> None:
-        sync.Lock(sync.connect(node.endpoint).open(), "cron", ttl_s=SHORT_S).acquire()
+        sync.Lock(sync.connect(node.endpoint).open(), "cron", ttl_s=TTL_S).acquire()
 
     def work() -> None:
         take()

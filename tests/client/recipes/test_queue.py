@@ -405,7 +405,6 @@ async def test_a_consumer_backs_off_after_a_failed_attempt(
     kv: client.Client, other: client.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """All who wait hear of a value at once: if all asked for it, it would cost an attempt of each."""
-    monkeypatch.setattr(free_items, "_BACKOFF_S_MAX", PATIENCE_S)
     monkeypatch.setattr(free_items._RANDOM, "random", lambda: 1.0)
     queue = Queue(other, "name")
     async with free_items.ItemFinder(Queue(kv, "name")._keys) as finder:
