@@ -34,6 +34,9 @@ BACKLOG_BYTES_MAX = 64 << 20
 
 LOADING = "this node is far behind, and is loading the state of a peer"
 
+PULSE_S = 0.05
+"""The interval between the heartbeats of a leader that applies a long slot."""
+
 _BRINGING_VALUES = (Accept, AcceptAgain, Learn)
 _ROUTINE = (Heartbeat, HeartbeatAck)
 
@@ -99,6 +102,7 @@ class Engine:
         self._to_self: deque[Message] = deque()
         self._unapplied: deque[tuple[Slot, Value]] = deque()
         self._proposed: dict[Slot, tuple[Value, Decoded]] = {}
+        self._began_s = self._pulsed_s = 0.0
         self._stepping = False
         self._members: tuple[Change, ...] = ()
         self.on_busy: Callable[[], None] = lambda: None
@@ -338,12 +342,19 @@ class Engine:
         while self._unapplied:
             slot, value = self._unapplied[0]
             proposed, decoded = self._proposed.pop(slot, _NOTHING)
-            began_s = self.clock()
-            replies = self.machine.apply(slot, value, decoded if proposed is value else None)
-            self.times.record_s(self.clock() - began_s)
+            self._began_s = self._pulsed_s = self.clock()
+            replies = self.machine.apply(slot, value, decoded if proposed is value else None, self._pulse)
+            self.times.record_s(self.clock() - self._began_s)
             self._unapplied.popleft()
             self._events.on_applied(slot, replies)
         self._report_applied()
+
+    def _pulse(self) -> None:
+        """Show the peers that this node is alive, while it applies a slot that takes long."""
+        now = self.clock()
+        if now - self._pulsed_s >= PULSE_S:
+            self._pulsed_s = now
+            self._dispatch(self.replica.on_applying(self._began_s, now))
 
     def _report_applied(self) -> None:
         """Report the applied slot to the core. If that unblocks it, wake the proposals that waited (P17)."""
