@@ -134,7 +134,9 @@ class Context:
         if not isinstance(error, RpcError):
             log.error("a call of etcd's API failed unexpectedly: please report this", exc_info=error)
             error = errors.own(Code.INTERNAL, f"unexpected {type(error).__name__}: see the log of the node")
-        self.count(errors.status_of(error))
+        status = errors.status_of(error)
+        is_over_quota = status == protocol.DISK_FULL and self.machine.usage().is_full  # etcd has one error for both
+        self.count(protocol.NOT_CHANGED if is_over_quota else status)
         self.call.fail(error)
 
     def abort(self, error: RpcError) -> None:

@@ -43,11 +43,12 @@ async def list_members(context: Context, request: m.MemberListRequest) -> bytes:
 
 
 async def status(context: Context, _: object) -> bytes:
-    """Answer Status. The size is that of the keys and their history in memory."""
+    """Answer Status. The size is the use of the quota."""
     backend, machine = context.backend, context.machine
     leadership, health, header = context.node.leadership, context.node.status(), context.header()
-    size_bytes = max(1, machine.store.size_bytes + machine.store.history.size_bytes)
+    size_bytes = max(1, machine.usage().used_bytes)
     problems = [errors.no_leader().message if leadership.leader is None else None, health.error]
+    problems += [f"memberID:{one.memberID} alarm:{m.AlarmType(one.alarm).name} " for one in _alarms(context)]
     response = m.StatusResponse(
         version=VERSION,
         dbSize=size_bytes,
@@ -68,11 +69,17 @@ async def alarm(context: Context, request: m.AlarmRequest) -> m.AlarmResponse:
         raise errors.own(Code.UNIMPLEMENTED, "alarms cannot be raised by hand: `paxoskv doctor` shows what is wrong")
     if request.action != m.AlarmAction.GET:
         return m.AlarmResponse()
+    return m.AlarmResponse(alarms=[one for one in _alarms(context) if request.alarm in (m.AlarmType.NONE, one.alarm)])
+
+
+def _alarms(context: Context) -> list[m.AlarmMember]:
+    """Return the present alarms. That of a full store belongs to the member with the smallest quota."""
     health = context.node.status()
-    alarms = [m.AlarmMember(node, m.AlarmType.NOSPACE) for node in health.full_disks]
+    full = {*health.full_disks, *([context.node.report()["quota_node"]] if context.machine.usage().is_full else [])}
+    alarms = [m.AlarmMember(node, m.AlarmType.NOSPACE) for node in sorted(full)]
     if health.is_distrusted:
         alarms.append(m.AlarmMember(context.node.config.node, m.AlarmType.CORRUPT))
-    return m.AlarmResponse(alarms=[one for one in alarms if request.alarm in (m.AlarmType.NONE, one.alarm)])
+    return alarms
 
 
 async def defragment(context: Context, _: object) -> m.Response:

@@ -44,6 +44,11 @@ class Usage(NamedTuple):
     history_bytes: int
 
     @property
+    def parts(self) -> dict[str, int]:
+        """The size of each part, by its name."""
+        return {name: getattr(self, f"{name}_bytes") for name in ("keys", "leases", "sessions", "history")}
+
+    @property
     def room_bytes(self) -> int:
         """How much keys and leases may still grow. It is 0 or less in a full store."""
         return self.quota_bytes * 7 // 8 - self.keys_bytes - self.leases_bytes

@@ -2,7 +2,7 @@
 
     hello    dialler -> listener    a hello: [PEER_MAGIC, PEER_PROTOCOL, cluster, node, incarnation, client_endpoint,
                                              to_node, known, seq, features, roll,
-                                             founding, etcd_url, is_uniform, announcements]
+                                             founding, etcd_url, is_uniform, announcements, quota_bytes]
     welcome  listener -> dialler    the listener's hello
     refusal  listener -> dialler    [PEER_MAGIC, 0, reason, forgotten]
 
@@ -28,8 +28,10 @@ etcd_url: where the sender serves etcd's API, or "". Earlier versions omit it if
 
 is_uniform: 1 if no node of the cluster is known to have run another version than the sender does, else 0.
 
-announcements: [[node, seq, differences, client_endpoint, etcd_url], ...], from the latest known hello of each other
-member. differences: the features that either it or the sender supports, but not both.
+announcements: [[node, seq, differences, client_endpoint, etcd_url, quota_bytes], ...], from the latest known hello of
+each other member. differences: the features that either it or the sender supports, but not both.
+
+quota_bytes: the sender's own quota, or 0 for none. The smallest one of all members applies.
 
 A node that has no number yet sends a join request instead. It gets an answer or a refusal, and the connection closes:
 
@@ -107,6 +109,7 @@ class Announcement(NamedTuple):
     features: frozenset[str]
     client_endpoint: str
     etcd_url: str
+    quota_bytes: int = 0  # 0 from a version that has no quota
 
 
 class Request(NamedTuple):
@@ -146,11 +149,12 @@ class Hello:
     etcd_url: str = ""
     is_uniform: bool = False
     announcements: Mapping[int, Announcement] = field(default_factory=dict)
+    quota_bytes: int = 0
 
     @property
     def announcement(self) -> Announcement:
         """What the node says about itself."""
-        return Announcement(self.seq, self.features, self.client_endpoint, self.etcd_url)
+        return Announcement(self.seq, self.features, self.client_endpoint, self.etcd_url, self.quota_bytes)
 
     @property
     def life(self) -> Life:
@@ -182,9 +186,17 @@ class Hello:
             self.etcd_url,
             int(self.is_uniform),
             [
-                (node, one.seq, sorted(one.features ^ self.features), one.client_endpoint, one.etcd_url)
+                (
+                    node,
+                    one.seq,
+                    sorted(one.features ^ self.features),
+                    one.client_endpoint,
+                    one.etcd_url,
+                    one.quota_bytes,
+                )
                 for node, one in sorted(announcements.items())
             ],
+            self.quota_bytes,
         )
 
 
@@ -226,6 +238,7 @@ def decode_hello(payload: bytes) -> Hello:
         _name(fields[12], ENDPOINT_CHARS_MAX) if len(fields) > 12 else "",
         len(fields) > 13 and bool(number(fields[13])),
         _announcements(fields[14], features) if len(fields) > 14 else {},
+        number(fields[15]) if len(fields) > 15 else 0,
     )
 
 
@@ -266,12 +279,16 @@ def _features(raw: Any) -> frozenset[str]:
 
 
 def _announcements(raw: Any, own: frozenset[str]) -> dict[int, Announcement]:
-    rows = [items(row, 5) for row in items(raw)]
+    rows = [items(row, 6) for row in items(raw)]
     return {
         number(node): Announcement(
-            number(seq), own ^ _features(names), _name(endpoint, ENDPOINT_CHARS_MAX), _name(url, ENDPOINT_CHARS_MAX)
+            number(seq),
+            own ^ _features(names),
+            _name(endpoint, ENDPOINT_CHARS_MAX),
+            _name(url, ENDPOINT_CHARS_MAX),
+            number(quota_bytes),
         )
-        for node, seq, names, endpoint, url in rows
+        for node, seq, names, endpoint, url, quota_bytes in rows
     }
 
 

@@ -31,6 +31,7 @@ _MISSPELT_CUTOFF = 0.9
 """Allows a typo of one or two letters. Other programs, such as Kubernetes, also set variables with this prefix."""
 ENVELOPE_BYTES_MAX = 1 << 16
 """A generous upper bound on what frame, command and batch headers add to keys and values."""
+QUOTA_BYTES_MIN = 1_000_000
 SMALL_VALUE_BYTES_MAX = 1 << 20
 """The default of `value_bytes_max` if other settings leave no room for more. Configurations of 0.1.0 rely on it."""
 
@@ -246,6 +247,12 @@ class NodeConfig:
             "history_bytes_max", int, "bytes of keys and old values kept in the history", least=1024, most=1 << 40
         ),
     )
+    quota_bytes: int = field(
+        default=0,
+        metadata=_setting(
+            "quota_bytes", int, "memory for the state; 0: about half of what the node may use", least=0, most=1 << 44
+        ),
+    )
     txn_operations_max: int = field(
         default=128,
         metadata=_setting("txn_operations_max", int, "maximum operations per transaction", least=1, most=ITEMS_MAX),
@@ -367,6 +374,7 @@ class NodeConfig:
             leases_max=self.leases_max,
             history_events_max=self.history_events_max,
             history_bytes_max=self.history_bytes_max,
+            quota_bytes=self.quota_bytes or KvLimits().quota_bytes,
         )
 
     @property
@@ -473,6 +481,8 @@ class NodeConfig:
             )
 
     def _check_sizes(self) -> None:
+        if 0 < self.quota_bytes < QUOTA_BYTES_MIN:
+            raise ConfigError(f"quota_bytes {self.quota_bytes} is too small: give at least {QUOTA_BYTES_MIN} bytes")
         command_bytes_max = self.key_bytes_max + self.value_bytes_max + ENVELOPE_BYTES_MAX
         if command_bytes_max > CLIENT_FRAME_BYTES_MAX:
             raise ConfigError(

@@ -67,6 +67,11 @@ def _of_peers(read: Callable[[PeerLink], int]) -> Callable[[Metrics], Any]:
     return lambda source: {(peer,): read(link) for peer, link in source.mesh.links.items()}
 
 
+def _outcome(kind: int, status: int) -> str:
+    is_over_quota = (kind, status) == (protocol.WRITE, protocol.NOT_CHANGED)
+    return "quota_exceeded" if is_over_quota else protocol.STATUSES.get(status, "other")
+
+
 METRICS = (
     Metric(
         "server_has_leader", GAUGE, "Whether this node knows a leader.", lambda source: source.status["leader"] != 0
@@ -126,7 +131,7 @@ METRICS = (
         COUNTER,
         "Client requests answered.",
         lambda source: {
-            (KINDS[kind], protocol.STATUSES.get(status, "other")): count
+            (KINDS[kind], _outcome(kind, status)): count
             for (kind, status), count in source.service.counts.answered.items()
         },
         ("kind", "outcome"),
@@ -151,6 +156,15 @@ METRICS = (
     ),
     Metric("server_sessions", GAUGE, "Open client sessions.", _of_status("sessions")),
     Metric("server_leases", GAUGE, "Active leases.", _of_status("leases")),
+    Metric("server_quota_backend_bytes", GAUGE, "The cluster's quota.", _of_status("quota_bytes")),
+    Metric("server_quota_used_bytes", GAUGE, "How much of the quota is used.", _of_status("quota_used_bytes")),
+    Metric(
+        "server_state_bytes",
+        GAUGE,
+        "Estimated memory of keys, leases, sessions and history.",
+        lambda source: {(part,): size for part, size in source.status["quota_parts"].items()},
+        ("part",),
+    ),
     Metric(
         "disk_wal_fsync_duration_seconds",
         HISTOGRAM,

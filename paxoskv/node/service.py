@@ -75,6 +75,7 @@ class Service:
             "connection_watches": lambda: self.watches.most_on_a_connection,
             "bytes_in_flight": lambda: self.bytes_in_flight,
             **self.upgrade.gauges(),
+            **self.proposals.quota.gauges(),
         }
 
     # Events from the engine
@@ -128,6 +129,7 @@ class Service:
         if now < self._look_s:
             return
         self._look_s = now + LOOK_S
+        self.proposals.quota.look()
         self.freshness.look()
         self._trail.tell()
         self.forwards.on_timer()

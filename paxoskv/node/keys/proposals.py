@@ -17,9 +17,10 @@ from paxoskv.kv.replies import Reply
 from paxoskv.kv.schema import Command
 from paxoskv.kv.weights import WEIGHTY
 from paxoskv.net import protocol
-from paxoskv.node.answers import Sink, Waiter
+from paxoskv.node.answers import Callback, Sink, Waiter
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.commit_delay import CommitDelay
+from paxoskv.node.keys.quota import Quota
 from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.peers.messages import Marked
 from paxoskv.node.replication.engine import Engine
@@ -76,6 +77,7 @@ class Proposals:
     begins with a command that gives the log's age and extends leases, since they could not be renewed without a leader
     (P18).
     times: from the arrival of a command to its answer.
+    quota: checks each batch just before it is proposed, when everything that precedes it is known.
     full_disks: why no quorum can vote, or None (P9).
     """
 
@@ -90,6 +92,7 @@ class Proposals:
         self._log_time = LogTime(engine.machine, mesh, clock)
         self._log_clock = LogClock(engine, clock, self._limits.session_idle_ms)
         self.who_lacks = mesh.handshake.who_lacks
+        self.quota = Quota(config, engine, mesh.handshake)
         self.bytes_in_flight = 0
         self.closing = False
         self.full_disks: str | None = None
@@ -103,6 +106,8 @@ class Proposals:
         self._commit_delay = CommitDelay(scheduler.loop, self._clock, self._flush)
         self._ballot: Ballot | None = None
         self._opening: Slot | None = None
+        self._first_slot = 0
+        self._evictions = 0
         self._is_heavy = False
         self._may_be_heavy = False
         self._was_full = False  # whether the last batch of small commands left some in the queue
@@ -199,6 +204,8 @@ class Proposals:
         """Propose a bare advance of log time when it is due. Without TTLs, an idle log stays idle."""
         self._check_full_disks()
         self._reject_overdue()
+        if self._ballot is not None and not self._evictions and not self.closing:
+            self._evict_sessions()
         if self._queue or self._large:  # the core accepts proposals again after a failed transfer
             self._flush_soon()
         clock, machine = self._log_clock, self._engine.machine
@@ -221,6 +228,21 @@ class Proposals:
         machine = self._engine.machine
         expiry_ms = machine.next_expiry_ms if self._engine.leads else None
         return math.inf if expiry_ms is None else (expiry_ms - machine.now_ms - self._log_clock.elapsed_ms()) / 1000
+
+    def _evict_sessions(self) -> None:
+        """Queue the commands that close sessions. They go first, or the queue could outgrow the quota before them."""
+        waiter, arrived_s = (
+            Waiter(Callback(self._on_evicted)),
+            self._queue[0].arrived_s if self._queue else self._clock(),
+        )
+        for command, fields in self.quota.evictions():
+            self._queue.appendleft(Submitted(command, fields, waiter, arrived_s))
+            self._queue_bytes += len(command)
+            self.bytes_in_flight += len(command)
+            self._evictions += 1
+
+    def _on_evicted(self, *_: object) -> None:
+        self._evictions -= 1
 
     def _check_full_disks(self) -> None:
         """While full disks prevent a quorum, fail the waiting commands and stop log time (P9, P18).
@@ -250,6 +272,7 @@ class Proposals:
         self._ballot = None
         self._log_clock.is_running = False
         self._opening = None
+        self.quota.unchecked_bytes = 0
         pending, self._pending = self._pending, {}
         self._in_flight.clear()
         self._large_in_flight.clear()
@@ -344,7 +367,25 @@ class Proposals:
                 return
             if not has_time and self._log_clock.is_needed_by(one.fields for one in chain(self._queue, self._large)):
                 return  # until the open slots are chosen
-            self._propose(take())
+            batch = take()
+            if self.bytes_in_flight > self.quota.unchecked_bytes:
+                batch = self._within_quota(batch)
+            if batch:
+                self._propose(batch)
+
+    def _within_quota(self, batch: list[Submitted]) -> list[Submitted]:
+        """Refuse the commands that do not fit, and return the others."""
+        if self.quota.recount(self.bytes_in_flight):
+            return batch
+        proposed = [one.fields for commands in self._pending.values() for one in commands]
+        first_slot = self._engine.replica.next_slot if self._ballot is None else self._first_slot
+        is_behind = self._engine.machine.applied_slot + 1 < first_slot
+        refusals = list(self.quota.refusals([one.fields for one in batch], proposed, is_behind))
+        for one, refusal in zip(batch, refusals, strict=True):
+            if refusal is not None:
+                self.bytes_in_flight -= len(one.command)
+                one.waiter.refuse(refusal)
+        return [one for one, refusal in zip(batch, refusals, strict=True) if refusal is None]
 
     def _has_room(self, share: float = 1.0) -> bool:
         """Whether a quorum would get another batch soon. share: the usable part of the links' limit (P46)."""
@@ -406,10 +447,11 @@ class Proposals:
             encoded, fields = [command, *encoded], [decoded_command, *fields]
         elapsed_ms = self._log_clock.advance()
         if self._ballot is None:
-            self._ballot = self._engine.ballot
+            self._ballot, self._first_slot = self._engine.ballot, self._engine.replica.next_slot
         features = self._upgrade.features_for(fields, _features_of(fields))
         value, decoded = encode_batch(elapsed_ms, encoded, features), Decoded(elapsed_ms, fields, features)
         slot = self._engine.replica.next_slot
+        self.quota.unchecked_bytes -= len(value)
         if opening:
             self._opening = slot
         if commands:

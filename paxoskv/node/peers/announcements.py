@@ -1,4 +1,4 @@
-"""What each member has announced about itself: its features and its addresses for clients (P35).
+"""What each member has announced about itself: its features, its addresses for clients and its quota (P35).
 
 A member that is down cannot repeat its announcement. So each node saves the announcements in its journal, and passes
 them on in its hellos. Earlier versions ignore both the row and the field.
@@ -29,6 +29,7 @@ class _SavedMember(msgspec.Struct, array_like=True):
     features: list[str]
     client_endpoint: str
     etcd_url: str
+    quota_bytes: int = 0
 
 
 class _Saved(msgspec.Struct):
@@ -69,7 +70,7 @@ class Announcements:
         is_current = all(seq <= saved.progress.get(node, -1) for node, seq in self._progress.items())
         self.is_uniform = saved.is_uniform and is_current and self.features == set(saved.features)
         for one in saved.members:
-            known = Announcement(one.seq, frozenset(one.features), one.client_endpoint, one.etcd_url)
+            known = Announcement(one.seq, frozenset(one.features), one.client_endpoint, one.etcd_url, one.quota_bytes)
             self.of[one.node] = known if is_current else known._replace(seq=0, features=frozenset())
 
     def hear(self, hello: Hello, others: Set[int]) -> None:
@@ -109,7 +110,7 @@ class Announcements:
 
     async def _save(self) -> None:
         members = [
-            _SavedMember(node, one.seq, sorted(one.features), one.client_endpoint, one.etcd_url)
+            _SavedMember(node, one.seq, sorted(one.features), one.client_endpoint, one.etcd_url, one.quota_bytes)
             for node, one in self.of.items()
         ]
         saved = _Saved(sorted(self.features), self.is_uniform, self._progress, members)

@@ -72,6 +72,7 @@ class Handshake:
         self._machine = machine
         self._supervisor = supervisor
         self._client_endpoint = config.advertise_client
+        self._quota_bytes = config.quota_bytes
         self.cluster = identity.cluster
         self.node = identity.node
         self.roster = Roster(config.cluster, joined)
@@ -119,6 +120,7 @@ class Handshake:
             self.etcd_url,
             self.announcements.is_uniform,
             {node: one for node, one in self.announcements.of.items() if node != to_node},
+            self._quota_bytes,
         )
 
     def all_understand(self, feature: str) -> bool:

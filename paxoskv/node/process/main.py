@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Coroutine, Iterable
+from dataclasses import replace
 from typing import Any, NoReturn
 
 from paxoskv.garbage import collect_seldom
@@ -63,7 +64,7 @@ async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> Non
         loop.add_signal_handler(number, on_signal)
     guard = asyncio.create_task(_guard_memory(logs), name="memory")
     try:
-        await serve(config, stop, on_loaded, doors)
+        await serve(replace(config, quota_bytes=memory.quota(config.quota_bytes)), stop, on_loaded, doors)
     except MemoryError:
         _exit_now(memory.out_of_memory("an allocation has failed"), logs)
     except NodeFailure as failure:

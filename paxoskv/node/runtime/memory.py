@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import resource
 from collections.abc import Iterator
@@ -24,6 +25,8 @@ GROWTH_BYTES_PER_S = 2e9
 """Memory is checked often enough for this rate, but at least every second."""
 
 _RESIDENT, _DATA, _ADDRESSES = "RssAnon", "VmData", "VmSize"
+
+log = logging.getLogger(__name__)
 
 
 class Limit(NamedTuple):
@@ -70,17 +73,19 @@ def _cgroup_files(root: Path) -> Iterator[Path]:
                 yield root / "sys/fs/cgroup/memory" / folder / "memory.limit_in_bytes"
 
 
-def usable_bytes() -> int:
-    """Return the memory that the tightest limit leaves to this process."""
-    return min(limit.usable_bytes for limit in limits())
-
-
-def default_quota(memory_bytes: int) -> int:
-    """Return the quota for a node that may use this much memory.
+def quota(configured_bytes: int) -> int:
+    """Return this node's quota: the configured one, or with 0 the one that its tightest limit allows.
 
     The state may be in memory twice: a checkpoint keeps the old values of the keys that change while it is written.
     """
-    return max(memory_bytes // 8, (memory_bytes - BASE_BYTES) // 2)
+    limit = min(limits(), key=lambda one: one.usable_bytes)
+    safe_bytes = max(limit.usable_bytes // 8, (limit.usable_bytes - BASE_BYTES) // 2)
+    facts = {"quota_bytes": configured_bytes or safe_bytes, "memory_bytes": limit.size_bytes, "limited_by": limit.name}
+    if configured_bytes > safe_bytes:
+        log.warning("with this quota the node may run out of memory", extra={**facts, "safe_bytes": safe_bytes})
+    else:
+        log.info("quota", extra=facts)
+    return configured_bytes or safe_bytes
 
 
 async def exhaustion(found: list[Limit]) -> NodeFailure:

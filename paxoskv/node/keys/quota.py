@@ -1,0 +1,133 @@
+"""Keeps the state within the cluster's quota, which is the smallest that a member has announced (P60).
+
+The leader decides, before a command enters the log. So the quota needs no new kind of command, and also protects
+members that run an earlier release. `paxoskv.kv.quota` says how it is divided.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from paxoskv.kv.commands import NUMBER_MAX, close_session
+from paxoskv.kv.gate import Entry, admit
+from paxoskv.kv.growth import GROWTH_MAX, Growth
+from paxoskv.kv.members import FORMER
+from paxoskv.kv.quota import WARNING_SHARE, megabytes
+from paxoskv.kv.rights import Rights
+from paxoskv.kv.schema import Command
+from paxoskv.net import protocol
+from paxoskv.node.answers import Refusal
+from paxoskv.node.config import NodeConfig
+from paxoskv.node.peers.handshake import Handshake
+from paxoskv.node.replication.engine import Engine
+
+CLOSED_SESSIONS_MAX = 2000
+"""The most sessions that are closed at once."""
+
+LOG_S = 10.0
+"""The shortest time between two log lines about the quota. A store at its limit may cross it with every write."""
+
+log = logging.getLogger(__name__)
+
+
+class Quota:
+    """Decides which writes fit, and which sessions have to go."""
+
+    def __init__(self, config: NodeConfig, engine: Engine, handshake: Handshake) -> None:
+        self._limits = config.kv_limits
+        self._engine = engine
+        self._handshake = handshake
+        self._smallest = engine.replica.node  # the member whose quota applies
+        self._level = logging.INFO
+        self._log_s = 0.0
+        self.unchecked_bytes = 0  # commands of this size in all are sure to fit, and are proposed without a check
+
+    def look(self) -> None:
+        """Follow the announcements of the members, and log when the store fills up or has room again."""
+        machine = self._engine.machine
+        announced, own = self._handshake.announcements.of, (self._limits.quota_bytes, self._engine.replica.node)
+        members = [one.node for one in self._handshake.roster.members if one.part != FORMER and one.node in announced]
+        others = [(announced[node].quota_bytes, node) for node in members if announced[node].quota_bytes]
+        quota_bytes, self._smallest = min([own, *others])
+        if quota_bytes != machine.quota_bytes:
+            machine.quota_bytes, self.unchecked_bytes = quota_bytes, 0
+        usage = machine.usage()
+        level, message = logging.INFO, "the store has room again"
+        if usage.is_full:
+            level, message = logging.ERROR, "the store is full: writes that add data are refused"
+        elif usage.used_bytes >= WARNING_SHARE * quota_bytes:
+            level, message = logging.WARNING, "the store is nearly full"
+        if level != self._level and self._engine.clock() >= self._log_s:
+            self._level, self._log_s = level, self._engine.clock() + LOG_S
+            log.log(level, message, extra={"used_bytes": usage.used_bytes, "quota_bytes": quota_bytes})
+
+    def recount(self, bytes_in_flight: int) -> bool:
+        """Set `unchecked_bytes` from the present state. Return whether all the commands in flight are sure to fit."""
+        self.unchecked_bytes = self._engine.machine.usage().room_bytes // GROWTH_MAX - bytes_in_flight
+        return self.unchecked_bytes > 0
+
+    def refusals(
+        self, batch: Iterable[Command], proposed: Iterable[Command], is_behind: bool
+    ) -> Iterator[Refusal | None]:
+        """Yield for each command of a batch why it is refused, or None.
+
+        proposed: the commands that will be applied before it. is_behind: so will slots of an earlier leader.
+        Only the applied state makes a refusal final. Estimates of what is in flight just make the client try again. A
+        retry is never refused if its first copy is known to have run, or is in flight (P25).
+        """
+        machine = self._engine.machine
+        usage, growth = machine.usage(), Growth(machine.store)
+        room_bytes, admitted = usage.room_bytes, set()
+        for command in proposed:
+            room_bytes -= growth.of(command)
+            admitted.add((command.session, command.seq))
+        for command in batch:
+            size_bytes, numbers = growth.of(command), (command.session, command.seq)
+            if not size_bytes or numbers in admitted or machine.session_table.has_executed(*numbers):
+                yield None
+            elif is_behind or (room_bytes <= 0 and not usage.is_full):
+                yield Refusal(protocol.OVERLOADED, "the writes in flight may use up the quota")
+            elif usage.is_full:
+                why = (
+                    f"not applied, the store is full: it has reached the quota of {megabytes(usage.quota_bytes)} that"
+                    f" node {self._smallest} sets. Delete keys, or give the nodes more memory or a higher quota_bytes"
+                )
+                yield Refusal(protocol.NOT_CHANGED, why, 0, protocol.OVER_QUOTA)
+            else:
+                room_bytes -= size_bytes
+                admitted.add(numbers)
+                yield None
+
+    def evictions(self) -> list[Entry]:
+        """Return the commands that close sessions, if sessions and their replies exceed their room.
+
+        Refusing their growth instead would also refuse deletes, which need a session and have a reply. A client opens
+        another session by itself. To a retry, an early end is the same as an expiry (P25).
+        """
+        machine = self._engine.machine
+        usage, rights = machine.usage(), machine.rights
+        if usage.sessions_bytes <= usage.sessions_room_bytes:
+            return []
+        excess_bytes = usage.sessions_bytes - usage.sessions_room_bytes * 7 // 8
+        closes: list[Entry] = []
+        for session, size_bytes in machine.session_table.largest_idle():
+            owner = rights.owners.get((Rights.SESSION, session))
+            if rights.owns(owner, Rights.SESSION, session):
+                closes.append(admit(close_session(session, NUMBER_MAX, NUMBER_MAX - 1), self._limits, owner))
+                excess_bytes -= size_bytes
+                if excess_bytes <= 0 or len(closes) == CLOSED_SESSIONS_MAX:
+                    break
+        return closes
+
+    def gauges(self) -> dict[str, Callable[[], Any]]:
+        """Return the status fields about the quota."""
+        usage = self._engine.machine.usage
+        return {
+            "quota_bytes": lambda: usage().quota_bytes,
+            "quota_node": lambda: self._smallest,
+            "quota_used_bytes": lambda: usage().used_bytes,
+            "quota_exceeded": lambda: usage().is_full,
+            "quota_parts": lambda: usage().parts,
+        }

@@ -1,0 +1,56 @@
+"""Nodes with little memory: the smallest one sets the quota, and one that runs out says so."""
+
+from contextlib import suppress
+from itertools import count
+
+import pytest
+
+from paxoskv import PaxoskvError, QuotaExceeded
+from paxoskv.client.admin import advice, survey
+from paxoskv.node.runtime.exits import OUT_OF_MEMORY
+from tests.cluster.clusters import Cluster
+from tests.support import eventually
+
+VALUE = bytes(100_000)
+
+
+async def test_the_smallest_quota_applies_while_its_node_is_down_and_a_larger_state_opens_whole(tmp_path, ports):
+    async with Cluster(tmp_path, ports) as cluster, cluster.connect() as kv:
+        for at in range(20):
+            await kv.put(f"k{at}", VALUE)
+        await cluster.agreement()
+        cluster.kill(3)
+        cluster[3].start("--quota-bytes", "1000000")
+
+        async def all_are_full():
+            return all([(await node.status()).get("quota_exceeded") for node in cluster])
+
+        await cluster.all_serve()
+        await eventually(all_are_full)
+        await cluster.agreement()
+        assert (await cluster[3].status())["keys"] == 20
+        for node in cluster:  # an orderly stop, so that the announcement has been saved
+            await node.stop()
+        cluster.start(1, 2)
+        await cluster.leader([1, 2])
+        async with cluster.connect() as new:
+            with pytest.raises(QuotaExceeded, match=r"1\.0 MB that node 3 sets"):
+                await new.put("new", "")
+            seen = await survey.ask_all([cluster[1].endpoint], 60)
+            assert advice.verdict(seen, advice.problems(seen)) == "The store is full"
+            await new.delete_range("k")
+            await new.put("new", "")
+
+
+@pytest.mark.linux
+async def test_a_node_whose_quota_exceeds_its_memory_exits_with_the_cause(tmp_path, ports):
+    cluster = Cluster(tmp_path, ports, count=1, flags=("--quota-bytes", str(1 << 30)))
+    cluster[1].through = ["sh", "-c", 'ulimit -d 130000 && exec "$@"', "sh"]
+    async with cluster, cluster.connect(timeout_s=2) as kv:
+        for at in count():
+            with suppress(PaxoskvError):
+                await kv.put(f"k{at}", VALUE * 5)
+            if not cluster[1].runs:
+                break
+        assert await cluster[1].ended() == OUT_OF_MEMORY
+        assert "out of memory" in cluster[1].tail()

@@ -1,0 +1,158 @@
+"""The leader's quota: what it refuses, what goes on in a full store, and which sessions it closes."""
+
+from itertools import count
+
+import pytest
+
+from paxoskv.kv import commands, operations as ops, replies
+from paxoskv.kv.gate import admit_own
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.rights import Rights
+from paxoskv.net import protocol
+from paxoskv.net.peering import Announcement
+from paxoskv.node.keys.proposals import Proposals
+from paxoskv.node.replication.upgrade import Upgrade
+from tests.node.lab import OPEN, TICK_S, Answers, Lab, configured
+
+QUOTA_BYTES = 1_000_000
+VALUE = bytes(10_000)
+
+
+class Leader:
+    """Node 1 of three, with session 1 open."""
+
+    def __init__(self):
+        limits = KvLimits(quota_bytes=QUOTA_BYTES)
+        self.lab = lab = Lab(3, limits)
+        self.machine = lab.engine.machine
+        self.announced = lab.mesh.handshake.announcements.of = {}
+        upgrade = Upgrade(lab.engine, lab.mesh.handshake)
+        self.proposals = Proposals(configured(kv_limits=limits), lab.engine, lab.mesh, lab.scheduler, upgrade)
+        lab.seat.listeners.append(self.proposals)
+        self.answers, self.numbers, self.seqs = Answers(), count(1), count(1)
+        lab.elect()
+        self.run(OPEN)
+
+    def submit(self, command):
+        """Let a command be proposed in a turn of its own; return the number of its request."""
+        self.proposals.submit(admit_own(command), self.answers.waiter(number := next(self.numbers)))
+        self.lab.end_turn()
+        return number
+
+    def run(self, command):
+        number = self.submit(command)
+        self.settle()
+        return self.answers.got[number]
+
+    def settle(self):
+        while not self.proposals.is_idle:
+            self.lab.let_pass(TICK_S)
+            self.lab.settle()
+
+    def next(self, operation):
+        seq = next(self.seqs)
+        return commands.write(1, seq, max(0, seq - 5), operation)
+
+    def fill(self):
+        """Put new keys until the store is full; return the last command."""
+        while not self.machine.usage().is_full:
+            command = self.next(ops.put(b"%d" % self.machine.keys, VALUE))
+            assert is_applied(self.run(command))
+        return command
+
+
+def is_applied(answer):
+    return answer[0] == protocol.OK and answer[2][0] == replies.APPLIED
+
+
+def is_over_quota(answer):
+    return (answer[0], answer[-1]) == (protocol.NOT_CHANGED, protocol.OVER_QUOTA)
+
+
+@pytest.fixture
+def leader():
+    return Leader()
+
+
+def test_a_full_store_refuses_growth_outside_the_log_until_a_key_is_deleted(leader):
+    leader.fill()
+    slot = leader.lab.engine.replica.next_slot
+    assert is_over_quota(leader.run(leader.next(ops.put(b"new", b""))))
+    assert is_over_quota(leader.run(leader.next(ops.append(b"0", b"more"))))
+    assert is_over_quota(leader.run(commands.grant(1, next(leader.seqs), 0, 60_000)))
+    assert (leader.lab.engine.replica.next_slot, leader.proposals.bytes_in_flight) == (slot, 0)
+    assert is_applied(leader.run(leader.next(ops.delete(b"0"))))
+    assert is_applied(leader.run(leader.next(ops.put(b"new", b""))))
+
+
+def test_a_full_store_takes_new_sessions_overwrites_and_renewals(leader):
+    lease = leader.run(commands.grant(1, next(leader.seqs), 0, 60_000))[2][3]
+    leader.fill()
+    session = leader.run(OPEN)[2][3]
+    assert is_applied(leader.run(commands.put(session, 1, 0, b"0", VALUE)))
+    assert leader.run(commands.keep_alive([lease]))[2][3] == (60_000,)
+
+
+def test_writes_in_flight_count_and_only_make_later_ones_wait(leader):
+    numbers = [leader.submit(leader.next(ops.put(b"%d" % at, bytes(60_000)))) for at in range(30)]
+    leader.settle()
+    statuses = [leader.answers.got[number][0] for number in numbers]
+    assert statuses[:16] == [protocol.OK] * 15 + [protocol.OVERLOADED]
+    assert leader.machine.keys == 15
+
+
+def test_a_retry_of_the_write_that_filled_the_store_gets_its_reply(leader):
+    last = leader.fill()
+    revision = leader.machine.revision
+    leader.run(leader.next(ops.put(b"0", VALUE)))
+    leader.run(leader.next(ops.txn((), [ops.delete(b"%d" % (revision - 1)), ops.put(b"ab", VALUE)])))
+    assert leader.machine.usage().is_full
+    assert leader.run(last)[2][:2] == (replies.APPLIED, revision)
+
+
+def test_a_retry_of_a_write_in_flight_is_not_refused(leader):
+    command = leader.next(ops.put(b"large", bytes(QUOTA_BYTES)))
+    first, second = leader.submit(command), leader.submit(command)
+    leader.settle()
+    assert leader.answers.got[first] == leader.answers.got[second]
+    assert is_applied(leader.answers.got[second])
+
+
+def test_nothing_is_refused_for_good_while_slots_of_an_earlier_leader_are_open(leader):
+    leader.fill()
+    put = admit_own(leader.next(ops.put(b"new", VALUE)))[1]
+    (refusal,) = leader.proposals.quota.refusals([put], [], is_behind=True)
+    assert refusal.status == protocol.OVERLOADED
+
+
+def test_the_smallest_announced_quota_applies_at_once_and_a_released_member_has_none(leader):
+    leader.machine.quota_bytes = 1 << 30
+    assert is_applied(leader.run(leader.next(ops.put(b"a", bytes(50_000)))))
+    leader.announced |= {2: Announcement(1, frozenset(), "", ""), 3: Announcement(1, frozenset(), "", "", 50_000)}
+    leader.announced[9] = Announcement(1, frozenset(), "", "", 1)  # it is no member any more
+    leader.proposals.quota.look()
+    refused = leader.run(leader.next(ops.put(b"b", b"")))
+    assert is_over_quota(refused)
+    assert "0.1 MB that node 3 sets" in refused[1]
+
+
+@pytest.mark.parametrize("user", [None, "ana"])
+def test_the_idlest_sessions_with_large_replies_are_closed_and_their_retries_do_not_run(leader, user):
+    rights, swaps = leader.machine.rights, []
+    for _ in range(40):
+        session = leader.run(OPEN)[2][3]
+        rights.own(user, Rights.SESSION, session)
+        swaps.append(commands.write(session, 1, 0, ops.put_with(b"k", VALUE, options=ops.PREVIOUS)))
+        leader.run(swaps[-1])
+    rights.users, rights.is_enforced = {user: None}, user is not None
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("paxoskv.kv.access.may", lambda *_: True)
+        leader.proposals.on_timer()
+        leader.settle()
+    rights.is_enforced = False
+    usage = leader.machine.usage()
+    assert usage.sessions_room_bytes // 2 < usage.sessions_bytes <= usage.sessions_room_bytes
+    assert leader.run(swaps[1])[2][0] == replies.SESSION_EXPIRED
+    assert leader.run(swaps[-1])[2][:2] == (replies.APPLIED, 40)
+    assert 1 in leader.machine.session_table
+    assert (leader.machine.revision, leader.proposals.bytes_in_flight) == (40, 0)
