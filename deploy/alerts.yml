@@ -83,6 +83,20 @@ groups:
         annotations:
           summary: 'a disk is filling up'
           description: 'Free some space. A node with a full disk accepts no writes.'
+      - alert: PaxoskvStoreFillsUp
+        expr: 'max by (job) (paxoskv_server_quota_used_bytes / paxoskv_server_quota_backend_bytes) >= 0.8'
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'the store uses 80 % of its quota'
+          description: 'Delete keys, or give the nodes more memory or a higher `quota_bytes`. `paxoskv doctor` names the smallest node.'
+      - alert: PaxoskvStoreFull
+        expr: 'max by (job) (paxoskv_server_quota_used_bytes / paxoskv_server_quota_backend_bytes) >= 1'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'the store is full'
+          description: 'Writes that add data are refused. They resume when you delete keys, or raise the memory or `quota_bytes` of the nodes.'
       - alert: PaxoskvCertificateEnds
         expr: 'paxoskv_tls_certificate_end_timestamp_seconds{certificate="node"} - time() < 14 * 86400'
         for: 0s

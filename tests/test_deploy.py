@@ -199,6 +199,31 @@ def test_only_a_node_that_lags_is_reported_as_behind(tmp_path: Path, interval_s:
     promtool("test", "rules", "test.yml", cwd=tmp_path)
 
 
+def test_the_alerts_about_the_quota_fire_at_80_and_at_100_percent(tmp_path: Path) -> None:
+    series = [
+        {"series": 'paxoskv_server_quota_backend_bytes{job="paxoskv"}', "values": "100x12"},
+        {"series": 'paxoskv_server_quota_used_bytes{job="paxoskv"}', "values": "79x2 80x2 100x2 10x2"},
+    ]
+    checks = [
+        {
+            "eval_time": f"{minute}m",
+            "alertname": f"Paxoskv{name}",
+            "exp_alerts": [
+                {"exp_labels": {"job": "paxoskv", "severity": severity}, "exp_annotations": annotations(name)}
+            ]
+            * (minute in firing),
+        }
+        for name, severity, firing in (("StoreFillsUp", "warning", (5, 8)), ("StoreFull", "critical", (8,)))
+        for minute in (2, 5, 8, 11)
+    ]
+    test = {
+        "rule_files": [str(DEPLOY / "alerts.yml")],
+        "tests": [{"interval": "1m", "input_series": series, "alert_rule_test": checks}],
+    }
+    (tmp_path / "test.yml").write_text(yaml.safe_dump(test))
+    promtool("test", "rules", "test.yml", cwd=tmp_path)
+
+
 def annotations(alert: str) -> dict[str, str]:
     """Return what an alarm says."""
     (group,) = yaml.safe_load((DEPLOY / "alerts.yml").read_text(encoding="utf-8"))["groups"]
