@@ -12,8 +12,8 @@ from tests.virtual_time import on_virtual_time
 async def test_a_sleep_ends_exactly_on_time():
     clock = asyncio.get_running_loop().time
     began_s = clock()
-    await asyncio.sleep(3600)
-    assert clock() - began_s == pytest.approx(3600, abs=0.001)
+    await asyncio.sleep(600)
+    assert clock() - began_s == pytest.approx(600, abs=0.001)
 
 
 @on_virtual_time

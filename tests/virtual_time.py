@@ -36,7 +36,7 @@ T = TypeVar("T")
 
 TURN_S = 1e-6
 """A turn of the loop takes this long. Otherwise a wait for the rest of a rounded time could repeat for ever."""
-IDLE_S_MAX = 7200.0
+IDLE_S_MAX = 1000.0
 """A test that has waited this long in all waits for something that will never happen."""
 EPOCH_S = 1_800_000_000
 """The wall clock counts from here, so that no hour or day ends during a test."""

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 import paxoskv.client as client
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
-from tests.client.fake import BALLOT, FakeConnection, FakeNode, Request, serve
+from tests.client.fake import BALLOT, FakeConnection, FakeNode, Request, hold, serve
 
 pytestmark = pytest.mark.usefixtures("each_client")
 
@@ -26,11 +28,12 @@ def serve_twice(connection: FakeConnection, request: Request) -> None:
 async def test_a_refusal_that_comes_twice_is_one_refusal(node: FakeNode) -> None:
     """Counted twice, it would end two pauses, after each of which the request is sent again."""
     async with client.connect(node.endpoint) as kv:
-        node.plan["put"].append(refuse_twice)
-        await kv.put("k", "v")
-        assert len(node.received("put")) == 2, "what is written at once arrives together"
-        await kv.put("k", "w")
-        assert len(node.received("put")) == 3
+        node.plan["put"] += [refuse_twice, hold]
+        put = asyncio.create_task(kv.put("k", "v"))
+        await asyncio.sleep(0.5)
+        assert len(node.received("put")) == 2
+        node.release()
+        await put
 
 
 async def test_an_answer_that_comes_twice_is_one_answer(node: FakeNode) -> None:
