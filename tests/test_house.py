@@ -95,6 +95,17 @@ def test_a_long_function_and_a_long_file_are_seen(tmp_path: Path) -> None:
     assert len(list(long_parts(path))) == 2
 
 
+def test_no_test_file_is_imported_by_another_file() -> None:
+    """What tests share belongs in a helper module or in conftest.py."""
+    imports = re.compile(
+        r"^\s*(?:from|import) tests\b[\w.]*(?:\.| import (?:\([\s\w,]*?|[\w, ]*?))\btest_\w+", re.MULTILINE
+    )
+    sources = sorted((ROOT / "tests").rglob("*.py"))
+    assert [f"{path}: {line}" for path in sources for line in imports.findall(path.read_text("utf-8"))] == []
+    for line in ("from tests.kv.test_txn import cmp", "from tests.kv import logs, test_txn", "import tests.test_life"):
+        assert imports.match(line)
+
+
 def test_every_module_says_what_it_is_for() -> None:
     sources = sorted((ROOT / "paxoskv").rglob("*.py"))
     assert [str(path) for path in sources if not ast.get_docstring(ast.parse(path.read_bytes()))] == []

@@ -268,9 +268,6 @@ LAYERS = {
 }
 """The folders and modules of a package. Each may import only those after it."""
 STILL_UPWARD = {
-    "client: observing -> store",
-    "client: store -> typed",
-    "client: transaction -> store",
     "node: server -> process.joining",
 }
 

@@ -1,10 +1,14 @@
 """A journal in memory, as far as announcements and the handshake need one."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
+from paxoskv.kv.operations import EXPIRING, STRICT_EXPIRY
+from paxoskv.net.peering import Hello, decode_hello
 from paxoskv.node.peers.handshake import Handshake
+from paxoskv.storage.identity import Identity
 from tests.node.lab import configured
 
 
@@ -29,3 +33,24 @@ def handshake_of(identity, journal, features, fail=pytest.fail, client_endpoint=
     config = configured(node=identity.node, cluster={1: "a:1", 2: "a:2", 3: "a:3"}, advertise_client=client_endpoint)
     machine = SimpleNamespace(founding=None, features=frozenset())
     return Handshake(config, journal, machine, SimpleNamespace(fail=fail), supported=features)
+
+
+OLD = frozenset({EXPIRING})
+NEW = OLD | {STRICT_EXPIRY}
+
+
+def started(journal, node=1, features=NEW):
+    """Return the handshake of a process that starts on `journal`."""
+    return handshake_of(Identity("c1", node, f"life-{node}"), journal, features, client_endpoint=f"client:{node}")
+
+
+def hello(node, features=NEW, seq=5, to_node=1):
+    said = Hello("c1", node, f"life-{node}", f"client:{node}", to_node, {}, seq, features)
+    return replace(said, etcd_url=f"http://etcd:{node}", is_uniform=features == NEW)
+
+
+async def heard(handshake, *hellos):
+    for one in hellos:
+        await handshake.admit(decode_hello(one.encode()))
+    await handshake.announcements.save_peers({})
+    return handshake

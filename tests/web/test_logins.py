@@ -17,7 +17,7 @@ from paxoskv.web.logins import LOGIN_S, Logins
 from tests.kv.driver import Driver
 
 
-class Town:
+class LoginsHarness:
     """Two replicas of one cluster. The second catches up with the first only on request."""
 
     def __init__(self) -> None:
@@ -46,64 +46,64 @@ class Town:
 
     def logins(self, machine: Machine) -> Logins:
         """Return what checks cookies on a node."""
-        return Logins(machine, "town", lambda: self.now_s)
+        return Logins(machine, "harness", lambda: self.now_s)
 
 
 @pytest.fixture
-def town() -> Town:
+def harness() -> LoginsHarness:
     """A cluster with the users ana and bob."""
-    return Town()
+    return LoginsHarness()
 
 
-def test_a_login_counts_on_every_node_until_its_lease_ends(town: Town) -> None:
-    here, there = town.logins(town.first.machine), town.logins(town.second.machine)
-    grant = town.as_ana(commands.grant(1, *town.next(), LOGIN_S * 1000))
-    _, _, slot, lease, _ = town.first.one(grant)
-    cookie = here.begin("ana", town.epoch, lease, slot)
+def test_a_login_counts_on_every_node_until_its_lease_ends(harness: LoginsHarness) -> None:
+    here, there = harness.logins(harness.first.machine), harness.logins(harness.second.machine)
+    grant = harness.as_ana(commands.grant(1, *harness.next(), LOGIN_S * 1000))
+    _, _, slot, lease, _ = harness.first.one(grant)
+    cookie = here.begin("ana", harness.epoch, lease, slot)
     told = there.check(cookie)
     assert told is not None, "a node that is behind does not know the lease yet"
     assert told.user == "ana"
-    town.second.one(grant)
+    harness.second.one(grant)
     assert there.check(cookie)
-    town.both(town.as_ana(commands.revoke(1, *town.next(), lease)))
+    harness.both(harness.as_ana(commands.revoke(1, *harness.next(), lease)))
     assert (here.check(cookie), there.check(cookie)) == (None, None)
 
 
-def test_a_login_ends_with_its_password_its_user_and_its_time(town: Town) -> None:
-    here = town.logins(town.first.machine)
-    _, _, slot, lease, _ = town.both(town.as_ana(commands.grant(1, *town.next(), LOGIN_S * 1000)))
-    cookie = here.begin("ana", town.epoch, lease, slot)
-    town.now_s += LOGIN_S
+def test_a_login_ends_with_its_password_its_user_and_its_time(harness: LoginsHarness) -> None:
+    here = harness.logins(harness.first.machine)
+    _, _, slot, lease, _ = harness.both(harness.as_ana(commands.grant(1, *harness.next(), LOGIN_S * 1000)))
+    cookie = here.begin("ana", harness.epoch, lease, slot)
+    harness.now_s += LOGIN_S
     assert here.check(cookie) is None
-    town.now_s -= LOGIN_S
+    harness.now_s -= LOGIN_S
     assert here.check(cookie)
-    checked = town.epoch
-    town.both(commands.govern(1, *town.next(), (rights.SET_USER, "ana", b"w", b"")))
+    checked = harness.epoch
+    harness.both(commands.govern(1, *harness.next(), (rights.SET_USER, "ana", b"w", b"")))
     assert here.check(cookie) is None
     assert here.check(here.begin("ana", checked, lease, slot)) is None, "it was changed while the old one was checked"
-    again = here.begin("ana", town.epoch, lease, slot)
-    town.both(commands.govern(1, *town.next(), (rights.DROP_USER, "ana")))
+    again = here.begin("ana", harness.epoch, lease, slot)
+    harness.both(commands.govern(1, *harness.next(), (rights.DROP_USER, "ana")))
     assert here.check(again) is None
 
 
-def test_a_node_that_does_not_know_a_password_yet_ends_no_login(town: Town) -> None:
+def test_a_node_that_does_not_know_a_password_yet_ends_no_login(harness: LoginsHarness) -> None:
     """Else the browser would forget a cookie that is good on all others."""
-    here, there = town.logins(town.first.machine), town.logins(town.second.machine)
-    missed = [commands.govern(1, *town.next(), (rights.SET_USER, "ana", b"w", b""))]
-    town.first.one(missed[0])
-    missed.append(town.as_ana(commands.grant(1, *town.next(), LOGIN_S * 1000)))
-    _, _, slot, lease, _ = town.first.one(missed[1])
-    cookie = here.begin("ana", town.epoch, lease, slot)
+    here, there = harness.logins(harness.first.machine), harness.logins(harness.second.machine)
+    missed = [commands.govern(1, *harness.next(), (rights.SET_USER, "ana", b"w", b""))]
+    harness.first.one(missed[0])
+    missed.append(harness.as_ana(commands.grant(1, *harness.next(), LOGIN_S * 1000)))
+    _, _, slot, lease, _ = harness.first.one(missed[1])
+    cookie = here.begin("ana", harness.epoch, lease, slot)
     with pytest.raises(web.HTTPServiceUnavailable):
         there.check(cookie)
     for command in missed:
-        town.second.one(command)
+        harness.second.one(command)
     assert there.check(cookie)
 
 
-def test_without_a_leader_a_login_counts_on_one_node(town: Town) -> None:
-    here, there = town.logins(town.first.machine), town.logins(town.second.machine)
-    cookie = here.begin("ana", town.epoch, 0, 0)
+def test_without_a_leader_a_login_counts_on_one_node(harness: LoginsHarness) -> None:
+    here, there = harness.logins(harness.first.machine), harness.logins(harness.second.machine)
+    cookie = here.begin("ana", harness.epoch, 0, 0)
     login = here.check(cookie)
     assert login is not None
     assert there.check(cookie) is None
@@ -111,15 +111,15 @@ def test_without_a_leader_a_login_counts_on_one_node(town: Town) -> None:
     assert here.check(cookie) is None
 
 
-def test_a_cookie_is_worth_nothing_elsewhere_and_cannot_be_made(town: Town) -> None:
-    here = town.logins(town.first.machine)
-    cookie = here.begin("ana", town.epoch, 0, 0)
-    clients = ClientLogins(town.first.machine, None, lambda: town.now_s)
+def test_a_cookie_is_worth_nothing_elsewhere_and_cannot_be_made(harness: LoginsHarness) -> None:
+    here = harness.logins(harness.first.machine)
+    cookie = here.begin("ana", harness.epoch, 0, 0)
+    clients = ClientLogins(harness.first.machine, None, lambda: harness.now_s)
     assert clients.of_token("", TOKEN_PREFIX + cookie).user is None
-    assert here.check(clients._signed("ana", town.epoch, 1 << 40).removeprefix(TOKEN_PREFIX)) is None
+    assert here.check(clients._signed("ana", harness.epoch, 1 << 40).removeprefix(TOKEN_PREFIX)) is None
     forged = [cookie[:at] + ("B" if cookie[at] == "A" else "A") + cookie[at + 1 :] for at in range(len(cookie) - 2)]
     for wrong in (*forged, "", "x", "é", cookie[:-4], "A" * 200):
         assert here.check(wrong) is None, wrong
     request = cast(web.Request, SimpleNamespace(cookies={here.cookie: cookie}))
     assert here.read(request)
-    assert Logins(town.first.machine, "another").cookie != here.cookie, "two clusters on a host share no cookie"
+    assert Logins(harness.first.machine, "another").cookie != here.cookie, "two clusters on a host share no cookie"

@@ -97,14 +97,14 @@ class DiskRoom:
 
     async def _save(self) -> bool:
         """Write a checkpoint. Votes continue meanwhile, but must not use up the room for the next one."""
-        guard = asyncio.create_task(self._guard(), name="room during a checkpoint")
+        guard = asyncio.create_task(self._pause_writes_when_space_runs_low(), name="room during a checkpoint")
         try:
             return await self._checkpointer.save(rest_share=0)
         finally:
             if not guard.cancel():
                 guard.result()
 
-    async def _guard(self) -> None:
+    async def _pause_writes_when_space_runs_low(self) -> None:
         while not self._is_held:
             await self._writer.grown(self._slack_bytes // LOOKS_PER_SLACK)
             if not await self._has_room(0):

@@ -12,7 +12,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.rights import ADMIN, READ, WRITE, Action
 from paxoskv.net import protocol
 from paxoskv.node.answers import Caller
-from tests.node.client_port.test_requests import RequestsHarness
+from tests.node.client_port.harness import RequestsHarness
 from tests.node.lab import Answers
 
 TTL_MS = 5000

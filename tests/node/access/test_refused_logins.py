@@ -14,7 +14,7 @@ from paxoskv.client.admin import users
 from paxoskv.kv import rights
 from paxoskv.net import passwords
 from paxoskv.node.access import logins
-from tests.node.access.test_users import Place, place as place
+from tests.node.access.secured import Place, place as place
 
 
 @pytest.fixture(autouse=True)

@@ -24,7 +24,7 @@ from tests.support import eventually
 CONTENT = bytes(range(256)) * 4
 
 
-class Desk:
+class BackupsHarness:
     """The backups of a node. held: the files of those under way."""
 
     def __init__(self, directory: Path) -> None:
@@ -63,9 +63,9 @@ class Desk:
 
 
 @pytest.fixture
-async def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Desk]:
+async def harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[BackupsHarness]:
     monkeypatch.setattr(backups, "PART_BYTES_MAX", 1000)
-    one = Desk(tmp_path)
+    one = BackupsHarness(tmp_path)
     yield one
     for task in one.tasks:
         task.cancel()
@@ -83,58 +83,62 @@ async def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
     ],
     ids=["lease", "shared lease", "chosen lease", "TTL", "role that backs up"],
 )
-async def test_a_client_that_cannot_read_the_state_is_told_to_upgrade(desk: Desk, command, is_refused) -> None:
-    desk.machine.apply(desk.machine.applied_slot + 1, commands.encode_batch(0, [OPEN, command]))
-    desk.answers.reads_columns = False
-    answer = await desk.answer(protocol.BACKUP, protocol.STALE)
+async def test_a_client_that_cannot_read_the_state_is_told_to_upgrade(
+    harness: BackupsHarness, command, is_refused
+) -> None:
+    harness.machine.apply(harness.machine.applied_slot + 1, commands.encode_batch(0, [OPEN, command]))
+    harness.answers.reads_columns = False
+    answer = await harness.answer(protocol.BACKUP, protocol.STALE)
     assert ("upgrade the client" in str(answer[1])) == is_refused
-    desk.answers.reads_columns = True
-    assert (await desk.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.OK
+    harness.answers.reads_columns = True
+    assert (await harness.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.OK
 
 
-async def test_a_copy_is_sent_in_parts_and_then_forgotten(desk: Desk) -> None:
-    assert await desk.answer(protocol.BACKUP, protocol.STALE) == (protocol.OK, 1, len(CONTENT))
-    assert await desk.answer(protocol.PART, 1, 0) == (protocol.OK, CONTENT[:1000])
-    assert await desk.answer(protocol.PART, 1, 1000) == (protocol.OK, CONTENT[1000:])
-    await desk.tasks[0]
-    assert (await desk.answer(protocol.PART, 1, 0))[:2] == (
+async def test_a_copy_is_sent_in_parts_and_then_forgotten(harness: BackupsHarness) -> None:
+    assert await harness.answer(protocol.BACKUP, protocol.STALE) == (protocol.OK, 1, len(CONTENT))
+    assert await harness.answer(protocol.PART, 1, 0) == (protocol.OK, CONTENT[:1000])
+    assert await harness.answer(protocol.PART, 1, 1000) == (protocol.OK, CONTENT[1000:])
+    await harness.tasks[0]
+    assert (await harness.answer(protocol.PART, 1, 0))[:2] == (
         protocol.UNAVAILABLE,
         "backup 1 is over: it was sent completely, or was idle for 60 s",
     )
 
 
-async def test_a_client_that_does_not_read_is_sent_nothing(desk: Desk) -> None:
-    await desk.answer(protocol.BACKUP, protocol.STALE)
-    desk.answers.is_writable = False
-    asked = [desk.ask(protocol.PART, 1, 0) for _ in range(3)]
-    await eventually(lambda: desk.answers.held)
-    assert not desk.answers.got.keys() & set(asked)
-    desk.answers.make_room()
-    await eventually(lambda: set(asked) <= desk.answers.got.keys())
+async def test_a_client_that_does_not_read_is_sent_nothing(harness: BackupsHarness) -> None:
+    await harness.answer(protocol.BACKUP, protocol.STALE)
+    harness.answers.is_writable = False
+    asked = [harness.ask(protocol.PART, 1, 0) for _ in range(3)]
+    await eventually(lambda: harness.answers.held)
+    assert not harness.answers.got.keys() & set(asked)
+    harness.answers.make_room()
+    await eventually(lambda: set(asked) <= harness.answers.got.keys())
 
 
-async def test_a_client_that_is_gone_costs_nothing_for_long(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_that_is_gone_costs_nothing_for_long(
+    harness: BackupsHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(backups, "PATIENCE_S", 0.01)
-    await desk.answer(protocol.BACKUP, protocol.STALE)
-    await desk.tasks[0]
+    await harness.answer(protocol.BACKUP, protocol.STALE)
+    await harness.tasks[0]
     with pytest.raises(OSError, match="Bad file descriptor"):
-        desk.held[0].close()
+        harness.held[0].close()
 
 
-async def test_so_many_at_a_time(desk: Desk) -> None:
+async def test_so_many_at_a_time(harness: BackupsHarness) -> None:
     for _ in range(BACKUPS_MAX):
-        await desk.answer(protocol.BACKUP, protocol.STALE)
-    assert (await desk.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.OVERLOADED
+        await harness.answer(protocol.BACKUP, protocol.STALE)
+    assert (await harness.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.OVERLOADED
 
 
-async def test_a_full_disk_is_told(desk: Desk) -> None:
-    desk.failure = DiskFull("no room")
-    assert (await desk.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.DISK_FULL
-    desk.failure = None
-    assert (await desk.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.OK
+async def test_a_full_disk_is_told(harness: BackupsHarness) -> None:
+    harness.failure = DiskFull("no room")
+    assert (await harness.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.DISK_FULL
+    harness.failure = None
+    assert (await harness.answer(protocol.BACKUP, protocol.STALE))[0] == protocol.OK
 
 
 @pytest.mark.parametrize("request_", [(protocol.BACKUP,), (protocol.PART, 1), (protocol.PART, "x", 0)])
-async def test_other_shapes_end_the_connection(desk: Desk, request_: tuple[Any, ...]) -> None:
+async def test_other_shapes_end_the_connection(harness: BackupsHarness, request_: tuple[Any, ...]) -> None:
     with pytest.raises(ProtocolError):
-        desk.ask(*request_)
+        harness.ask(*request_)

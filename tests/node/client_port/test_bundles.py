@@ -12,7 +12,7 @@ from paxoskv.net.stream import BUNDLED_BYTES
 from paxoskv.node.answers import Caller
 from paxoskv.node.client_port.clients import ClientStream
 from tests.cluster.wire import plain_client, wire
-from tests.node.client_port.test_clients import REQUESTS_MAX, fill, port as port
+from tests.node.client_port.ports import REQUESTS_MAX, fill, port as port
 from tests.support import LOOPBACK
 
 

@@ -8,7 +8,7 @@ from paxoskv.kv import commands, operations
 from paxoskv.net import protocol
 from paxoskv.node.client_port.clients import PAUSE_BYTES
 from tests.cluster.wire import PlainClient, plain_client
-from tests.node.client_port.test_clients import Port, port as port
+from tests.node.client_port.ports import Port, port as port
 from tests.support import eventually
 
 VALUE = b"v" * 100_000

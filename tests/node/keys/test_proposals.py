@@ -37,7 +37,7 @@ IDLE_MS = 1_000
 FULL = "the disks of nodes 2, 3 are full, so writes have no quorum: free space there"
 
 
-class Desk:
+class ProposalsHarness:
     """Proposals of node 1 of a lab, which leads, and the answers that its clients got.
 
     is_full: the links take nothing. only_small: they have room, but not for large commands.
@@ -141,51 +141,51 @@ class Desk:
 
 
 def test_all_commands_of_a_turn_share_a_slot_and_get_their_own_replies() -> None:
-    desk = Desk()
-    numbers = desk.submit(OPEN, OPEN, OPEN)
-    assert desk.answers.got == {}
-    desk.settle()
-    assert desk.batches() == [3]
-    assert [desk.answers.got[number][2][3] for number in numbers] == [1, 2, 3]
-    assert set(desk.answers.statuses.values()) == {protocol.OK}
+    harness = ProposalsHarness()
+    numbers = harness.submit(OPEN, OPEN, OPEN)
+    assert harness.answers.got == {}
+    harness.settle()
+    assert harness.batches() == [3]
+    assert [harness.answers.got[number][2][3] for number in numbers] == [1, 2, 3]
+    assert set(harness.answers.statuses.values()) == {protocol.OK}
 
 
 def test_what_arrives_while_a_slot_is_in_flight_shares_the_next_one() -> None:
-    desk = Desk()
-    desk.lab.disk.is_quick = False
-    desk.submit(OPEN)
-    desk.settle()
+    harness = ProposalsHarness()
+    harness.lab.disk.is_quick = False
+    harness.submit(OPEN)
+    harness.settle()
     for _ in range(5):
-        desk.submit(OPEN)
-        desk.settle()
-    desk.lab.disk.is_quick = True
-    desk.settle()
-    desk.end_delay()
-    assert desk.batches() == [1, 5]
-    assert len(desk.answers.got) == 6
+        harness.submit(OPEN)
+        harness.settle()
+    harness.lab.disk.is_quick = True
+    harness.settle()
+    harness.end_delay()
+    assert harness.batches() == [1, 5]
+    assert len(harness.answers.got) == 6
 
 
 def test_a_batch_holds_no_more_commands_than_allowed() -> None:
-    desk = Desk(batch_commands_max=4)
-    desk.submit(*[OPEN] * 10)
-    desk.settle()
-    assert desk.batches() == [4, 4, 2]
+    harness = ProposalsHarness(batch_commands_max=4)
+    harness.submit(*[OPEN] * 10)
+    harness.settle()
+    assert harness.batches() == [4, 4, 2]
 
 
 def test_a_batch_holds_no_more_bytes_than_allowed_but_one_large_command_gets_a_slot_of_its_own() -> None:
-    desk = Desk(batch_bytes_max=1_000)
-    session = desk.session()
-    desk.batches()
+    harness = ProposalsHarness(batch_bytes_max=1_000)
+    session = harness.session()
+    harness.batches()
     small, large = b"x" * 300, b"x" * 5_000
-    desk.submit(
+    harness.submit(
         *(
             commands.put(session, seq, 0, b"k", value)
             for seq, value in enumerate([small, small, large, small, small], 1)
         )
     )
-    desk.settle()
-    assert desk.batches() == [2, 1, 2]
-    assert desk.lab.engine.machine.revision == 5
+    harness.settle()
+    assert harness.batches() == [2, 1, 2]
+    assert harness.lab.engine.machine.revision == 5
 
 
 # Large commands (P46)
@@ -196,147 +196,149 @@ def put(session: int, seq: int, size: int) -> bytes:
 
 
 def test_small_commands_pass_large_ones_that_wait_for_the_links() -> None:
-    desk = Desk()
-    session = desk.session()
-    desk.only_small = True
-    (large,) = desk.submit(put(session, 1, LARGE_BYTES))
-    desk.settle()
-    assert large not in desk.answers.got
-    (small,) = desk.submit(put(session, 2, 10))
-    desk.settle()
-    assert desk.answers.got[small][0] == protocol.OK
-    assert large not in desk.answers.got
-    desk.only_small = False
-    desk.mesh.receive(2, Marked(1))
-    desk.settle()
-    assert desk.answers.got[large][0] == protocol.OK
+    harness = ProposalsHarness()
+    session = harness.session()
+    harness.only_small = True
+    (large,) = harness.submit(put(session, 1, LARGE_BYTES))
+    harness.settle()
+    assert large not in harness.answers.got
+    (small,) = harness.submit(put(session, 2, 10))
+    harness.settle()
+    assert harness.answers.got[small][0] == protocol.OK
+    assert large not in harness.answers.got
+    harness.only_small = False
+    harness.mesh.receive(2, Marked(1))
+    harness.settle()
+    assert harness.answers.got[large][0] == protocol.OK
 
 
 @pytest.mark.parametrize("sizes", [(LARGE_BYTES, 10), (10, LARGE_BYTES)])
 def test_commands_keep_their_order_while_the_links_have_room(sizes: tuple[int, int]) -> None:
-    desk = Desk()
-    session = desk.session()
-    desk.batches()
+    harness = ProposalsHarness()
+    session = harness.session()
+    harness.batches()
     numbers = []
     for seq, size in enumerate(sizes, 1):
-        numbers += desk.submit(put(session, seq, size))
-        desk.lab.now_s += 0.001
-    desk.settle()
-    assert desk.batches() == [1, 1]
-    revisions = [desk.answers.got[number][2][1] for number in numbers]
+        numbers += harness.submit(put(session, seq, size))
+        harness.lab.now_s += 0.001
+    harness.settle()
+    assert harness.batches() == [1, 1]
+    revisions = [harness.answers.got[number][2][1] for number in numbers]
     assert revisions == sorted(revisions)
 
 
 def test_nothing_is_proposed_that_the_links_have_no_room_for() -> None:
     """P33: it would be lost on the way, and sent again."""
-    desk = Desk()
-    session = desk.session()
-    desk.batches()
-    desk.is_full = True
-    (number,) = desk.submit(put(session, 1, 10))
-    desk.settle()
-    assert desk.batches() == []
-    desk.is_full = False
-    desk.mesh.receive(2, Marked(1))
-    desk.settle()
-    assert desk.answers.got[number][0] == protocol.OK
+    harness = ProposalsHarness()
+    session = harness.session()
+    harness.batches()
+    harness.is_full = True
+    (number,) = harness.submit(put(session, 1, 10))
+    harness.settle()
+    assert harness.batches() == []
+    harness.is_full = False
+    harness.mesh.receive(2, Marked(1))
+    harness.settle()
+    assert harness.answers.got[number][0] == protocol.OK
 
 
 def test_room_on_the_links_hurries_nobody_who_did_not_wait_for_it() -> None:
     """What arrives in a turn shares a slot, also if a link reports in the middle of it."""
-    desk = Desk()
-    desk.submit(OPEN)
-    desk.mesh.receive(2, Marked(1))
-    desk.submit(OPEN)
-    desk.settle()
-    assert desk.batches() == [2]
+    harness = ProposalsHarness()
+    harness.submit(OPEN)
+    harness.mesh.receive(2, Marked(1))
+    harness.submit(OPEN)
+    harness.settle()
+    assert harness.batches() == [2]
 
 
 def test_who_waits_in_vain_is_told_that_nothing_was_applied() -> None:
     """P33."""
-    desk = Desk()
-    session = desk.session()
-    desk.is_full = True
-    numbers = desk.submit(put(session, 1, LARGE_BYTES), put(session, 2, 10))
-    desk.lab.now_s += WAIT_S_MAX - 0.1
-    desk.proposals.on_timer()
-    assert not desk.answers.got.keys() & set(numbers)
-    desk.lab.now_s += 0.2
-    desk.proposals.on_timer()
-    assert [desk.answers.got[number][0] for number in numbers] == [protocol.OVERLOADED] * 2
-    assert desk.proposals.bytes_in_flight == 0
-    assert desk.proposals.is_idle
+    harness = ProposalsHarness()
+    session = harness.session()
+    harness.is_full = True
+    numbers = harness.submit(put(session, 1, LARGE_BYTES), put(session, 2, 10))
+    harness.lab.now_s += WAIT_S_MAX - 0.1
+    harness.proposals.on_timer()
+    assert not harness.answers.got.keys() & set(numbers)
+    harness.lab.now_s += 0.2
+    harness.proposals.on_timer()
+    assert [harness.answers.got[number][0] for number in numbers] == [protocol.OVERLOADED] * 2
+    assert harness.proposals.bytes_in_flight == 0
+    assert harness.proposals.is_idle
 
 
 def test_a_large_command_that_is_repeated_is_proposed_once() -> None:
     """Its client has lost the connection on which the first copy waits (P25)."""
-    desk = Desk()
-    session = desk.session()
-    desk.batches()
-    desk.is_full = True
-    first, second = desk.submit(put(session, 1, LARGE_BYTES), put(session, 1, LARGE_BYTES))
-    desk.is_full = False
-    desk.settle()
-    assert desk.answers.got[first][0] == protocol.OUTCOME_UNKNOWN
-    assert desk.answers.got[second][0] == protocol.OK
-    assert desk.batches() == [1]
+    harness = ProposalsHarness()
+    session = harness.session()
+    harness.batches()
+    harness.is_full = True
+    first, second = harness.submit(put(session, 1, LARGE_BYTES), put(session, 1, LARGE_BYTES))
+    harness.is_full = False
+    harness.settle()
+    assert harness.answers.got[first][0] == protocol.OUTCOME_UNKNOWN
+    assert harness.answers.got[second][0] == protocol.OK
+    assert harness.batches() == [1]
 
 
 def test_no_large_command_begins_while_one_is_in_flight_for_long_or_the_disk_has_much_to_do() -> None:
-    desk = Desk()
-    session = desk.session()
-    desk.batches()
-    desk.lab.disk.is_quick = False
-    desk.submit(put(session, 1, LARGE_BYTES))
-    desk.settle()
-    desk.lab.now_s += 2 * LARGE_AGE_S
-    desk.submit(put(session, 2, LARGE_BYTES))
-    desk.settle()
-    assert len(desk.proposals._large_in_flight) == 1
-    desk.lab.disk.backlog_bytes = LARGE_BACKLOG_BYTES + 1
-    desk.lab.disk.is_quick = True
-    desk.settle()
-    assert desk.batches() == [1]
-    desk.lab.disk.backlog_bytes = 0
-    desk.mesh.receive(2, Marked(1))
-    desk.settle()
-    assert desk.batches() == [1]
+    harness = ProposalsHarness()
+    session = harness.session()
+    harness.batches()
+    harness.lab.disk.is_quick = False
+    harness.submit(put(session, 1, LARGE_BYTES))
+    harness.settle()
+    harness.lab.now_s += 2 * LARGE_AGE_S
+    harness.submit(put(session, 2, LARGE_BYTES))
+    harness.settle()
+    assert len(harness.proposals._large_in_flight) == 1
+    harness.lab.disk.backlog_bytes = LARGE_BACKLOG_BYTES + 1
+    harness.lab.disk.is_quick = True
+    harness.settle()
+    assert harness.batches() == [1]
+    harness.lab.disk.backlog_bytes = 0
+    harness.mesh.receive(2, Marked(1))
+    harness.settle()
+    assert harness.batches() == [1]
 
 
 def test_commands_that_take_long_to_apply_are_spread_over_slots_that_wait_for_one_another() -> None:
     """P42: a slot is applied in one turn of the loop, and heartbeats wait for it."""
-    desk = Desk(bytes_max=1 << 22)
-    session = desk.session()
-    desk.submit(commands.put(session, 1, 0, b"log", bytes(1_000_000)))
-    desk.settle()
-    desk.batches()
-    numbers = desk.submit(*(commands.write(session, seq, 1, operations.append(b"log", b"")) for seq in range(2, 402)))
-    desk.lab.end_turn()
-    assert len(desk.proposals._in_flight) == 1
+    harness = ProposalsHarness(bytes_max=1 << 22)
+    session = harness.session()
+    harness.submit(commands.put(session, 1, 0, b"log", bytes(1_000_000)))
+    harness.settle()
+    harness.batches()
+    numbers = harness.submit(
+        *(commands.write(session, seq, 1, operations.append(b"log", b"")) for seq in range(2, 402))
+    )
+    harness.lab.end_turn()
+    assert len(harness.proposals._in_flight) == 1
     for _ in range(17):
-        desk.settle()
-        desk.lab.let_pass(DELAY_S_MAX)  # for clients that were answered and might have more
-    assert desk.batches() == [24] * 16 + [16]
-    assert all(desk.answers.got[number][0] == protocol.OK for number in numbers)
+        harness.settle()
+        harness.lab.let_pass(DELAY_S_MAX)  # for clients that were answered and might have more
+    assert harness.batches() == [24] * 16 + [16]
+    assert all(harness.answers.got[number][0] == protocol.OK for number in numbers)
 
 
 @pytest.mark.parametrize("size", [1, LARGE_BYTES])
 def test_commands_that_take_long_each_share_no_slot(size: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Eight of them did: a few transactions that append to a large value held up every node for seconds."""
     monkeypatch.setattr("paxoskv.kv.weights.BYTES_PER_MS", 1)
-    desk = Desk(bytes_max=1 << 22)
-    session = desk.session()
-    desk.submit(commands.put(session, 1, 0, b"log", bytes(60)))
-    desk.settle()
-    desk.batches()
+    harness = ProposalsHarness(bytes_max=1 << 22)
+    session = harness.session()
+    harness.submit(commands.put(session, 1, 0, b"log", bytes(60)))
+    harness.settle()
+    harness.batches()
     operation = operations.txn([], [operations.append(b"log", b""), operations.put(b"k", bytes(size))])
-    desk.submit(*(commands.write(session, seq, 1, operation) for seq in range(2, 7)))
-    desk.lab.end_turn()
-    assert len(desk.proposals._in_flight) + len(desk.proposals._large_in_flight) == 1
+    harness.submit(*(commands.write(session, seq, 1, operation) for seq in range(2, 7)))
+    harness.lab.end_turn()
+    assert len(harness.proposals._in_flight) + len(harness.proposals._large_in_flight) == 1
     for _ in range(5):
-        desk.settle()
-        desk.lab.let_pass(DELAY_S_MAX)
-    assert desk.batches() == [1] * 5
+        harness.settle()
+        harness.lab.let_pass(DELAY_S_MAX)
+    assert harness.batches() == [1] * 5
 
 
 @pytest.mark.parametrize(
@@ -354,34 +356,34 @@ def test_commands_of_many_keys_are_spread_over_slots(
 ) -> None:
     """P42: a lease takes thousands of keys with it, and a transaction has a hundred operations."""
     monkeypatch.setattr("paxoskv.kv.weights.VISITS_PER_MS", 0.1)
-    desk = Desk()
-    session = desk.session()
+    harness = ProposalsHarness()
+    session = harness.session()
     leases = range(1, 21)
-    desk.submit(*(commands.grant(session, lease, 0, 60_000) for lease in leases))
+    harness.submit(*(commands.grant(session, lease, 0, 60_000) for lease in leases))
     puts = [operations.put(b"k%d" % lease, b"v", lease) for lease in leases]
-    desk.submit(*(commands.write(session, seq, 20, put) for seq, put in enumerate(puts, 21)))
-    desk.settle()
-    assert desk.lab.engine.machine.keys == 20
-    desk.batches()
-    desk.submit(*(end(session, 40 + lease, 40, lease) for lease in leases))
+    harness.submit(*(commands.write(session, seq, 20, put) for seq, put in enumerate(puts, 21)))
+    harness.settle()
+    assert harness.lab.engine.machine.keys == 20
+    harness.batches()
+    harness.submit(*(end(session, 40 + lease, 40, lease) for lease in leases))
     for _ in range(4):
-        desk.settle()
-        desk.lab.let_pass(DELAY_S_MAX)  # for clients that were answered and might have more
-    assert desk.batches() == [5, 5, 5, 5]
-    assert desk.lab.engine.machine.keys == 0
+        harness.settle()
+        harness.lab.let_pass(DELAY_S_MAX)  # for clients that were answered and might have more
+    assert harness.batches() == [5, 5, 5, 5]
+    assert harness.lab.engine.machine.keys == 0
 
 
 def test_the_window_is_respected_and_nothing_is_left_behind() -> None:
     """With one command a batch, far more are submitted than may be in flight."""
-    desk = Desk(batch_commands_max=1)
-    desk.lab.disk.is_quick = False
-    desk.submit(*[OPEN] * 500)
-    desk.settle()
-    assert len(desk.lab.disk.waiting) <= 16
-    desk.lab.disk.is_quick = True
-    desk.settle()
-    assert len(desk.answers.got) == 500
-    assert desk.proposals.is_idle
+    harness = ProposalsHarness(batch_commands_max=1)
+    harness.lab.disk.is_quick = False
+    harness.submit(*[OPEN] * 500)
+    harness.settle()
+    assert len(harness.lab.disk.waiting) <= 16
+    harness.lab.disk.is_quick = True
+    harness.settle()
+    assert len(harness.answers.got) == 500
+    assert harness.proposals.is_idle
 
 
 # CommitDelay
@@ -389,73 +391,73 @@ def test_the_window_is_respected_and_nothing_is_left_behind() -> None:
 
 def test_the_next_batch_waits_for_the_clients_of_the_last_one() -> None:
     """Twenty are answered and twenty queue: the slot after holds all who ask again, not two crowds in turn."""
-    desk = Desk()
-    desk.lab.disk.is_quick = False
-    desk.submit(*[OPEN] * 20)
-    desk.lab.end_turn()
-    desk.submit(*[OPEN] * 20)
-    desk.lab.end_turn()
-    desk.lab.disk.sync()
-    desk.lab.end_turn()
-    assert desk.batches() == [20]
-    assert not desk.lab.disk.waiting, "nothing is proposed yet"
-    desk.submit(*[OPEN] * 20)
-    desk.lab.end_turn()
-    desk.lab.disk.sync()
-    assert desk.batches() == [40]
+    harness = ProposalsHarness()
+    harness.lab.disk.is_quick = False
+    harness.submit(*[OPEN] * 20)
+    harness.lab.end_turn()
+    harness.submit(*[OPEN] * 20)
+    harness.lab.end_turn()
+    harness.lab.disk.sync()
+    harness.lab.end_turn()
+    assert harness.batches() == [20]
+    assert not harness.lab.disk.waiting, "nothing is proposed yet"
+    harness.submit(*[OPEN] * 20)
+    harness.lab.end_turn()
+    harness.lab.disk.sync()
+    assert harness.batches() == [40]
 
 
 def test_nobody_waits_long_for_clients_that_stay_away() -> None:
-    desk = Desk()
-    desk.lab.disk.is_quick = False
-    desk.submit(*[OPEN] * 20)
-    desk.lab.end_turn()
-    (late,) = desk.submit(OPEN)
-    desk.lab.disk.sync()
-    desk.lab.end_turn()
-    assert not desk.lab.disk.waiting
-    desk.lab.let_pass(DELAY_S_MAX)
-    desk.lab.disk.sync()
-    assert desk.answers.statuses[late] == protocol.OK
+    harness = ProposalsHarness()
+    harness.lab.disk.is_quick = False
+    harness.submit(*[OPEN] * 20)
+    harness.lab.end_turn()
+    (late,) = harness.submit(OPEN)
+    harness.lab.disk.sync()
+    harness.lab.end_turn()
+    assert not harness.lab.disk.waiting
+    harness.lab.let_pass(DELAY_S_MAX)
+    harness.lab.disk.sync()
+    assert harness.answers.statuses[late] == protocol.OK
 
 
 def test_a_full_batch_waits_for_nobody() -> None:
-    desk = Desk()
-    desk.lab.disk.is_quick = False
-    desk.submit(*[OPEN] * 20)
-    desk.lab.end_turn()
-    desk.submit(*[OPEN] * (PIPELINED_COMMANDS - 1))
-    desk.lab.end_turn()
-    assert len(desk.lab.disk.waiting) == 1
-    desk.submit(OPEN)
-    desk.lab.end_turn()
-    assert len(desk.lab.disk.waiting) == 2
+    harness = ProposalsHarness()
+    harness.lab.disk.is_quick = False
+    harness.submit(*[OPEN] * 20)
+    harness.lab.end_turn()
+    harness.submit(*[OPEN] * (PIPELINED_COMMANDS - 1))
+    harness.lab.end_turn()
+    assert len(harness.lab.disk.waiting) == 1
+    harness.submit(OPEN)
+    harness.lab.end_turn()
+    assert len(harness.lab.disk.waiting) == 2
 
 
 def test_the_next_batch_is_on_its_way_before_the_last_one_is_applied() -> None:
     """It need not wait for the state machine."""
-    desk = Desk(nodes=3)
-    desk.lab.disk.is_quick = False
-    desk.lab.cut.add(3)
-    desk.submit(OPEN)
-    desk.lab.end_turn()
-    desk.submit(*[OPEN] * 8)  # so many that the commit delay does not wait for the first client
-    desk.settle()
-    desk.lab.seat.take()
-    desk.lab.disk.sync()
-    kinds = [event[0] for event in desk.lab.seat.take()]
+    harness = ProposalsHarness(nodes=3)
+    harness.lab.disk.is_quick = False
+    harness.lab.cut.add(3)
+    harness.submit(OPEN)
+    harness.lab.end_turn()
+    harness.submit(*[OPEN] * 8)  # so many that the commit delay does not wait for the first client
+    harness.settle()
+    harness.lab.seat.take()
+    harness.lab.disk.sync()
+    kinds = [event[0] for event in harness.lab.seat.take()]
     assert kinds == ["chosen", "send", "send", "submit", "applied"]
 
 
 def test_a_leadership_that_ends_while_it_gathers_proposes_nothing_more() -> None:
-    desk = Desk(nodes=3)
-    desk.submit(*[OPEN] * 20)
-    desk.settle()
-    (waiting,) = desk.submit(OPEN)
-    desk.lab.end_turn()
-    desk.lab.engine.step_down()
-    desk.lab.let_pass(DELAY_S_MAX)
-    assert desk.answers.statuses[waiting] == protocol.UNAVAILABLE
+    harness = ProposalsHarness(nodes=3)
+    harness.submit(*[OPEN] * 20)
+    harness.settle()
+    (waiting,) = harness.submit(OPEN)
+    harness.lab.end_turn()
+    harness.lab.engine.step_down()
+    harness.lab.let_pass(DELAY_S_MAX)
+    assert harness.answers.statuses[waiting] == protocol.UNAVAILABLE
 
 
 # Limits
@@ -463,117 +465,117 @@ def test_a_leadership_that_ends_while_it_gathers_proposes_nothing_more() -> None
 
 def test_beyond_the_bytes_in_flight_a_node_is_overloaded_and_then_has_room_again() -> None:
     """P33: refused at once, surely not applied, with the advice to come back."""
-    desk = Desk(bytes_max=3 * len(OPEN))
-    numbers = desk.submit(*[OPEN] * 5)
-    statuses = {number: desk.answers.got[number] for number in numbers[3:]}
+    harness = ProposalsHarness(bytes_max=3 * len(OPEN))
+    numbers = harness.submit(*[OPEN] * 5)
+    statuses = {number: harness.answers.got[number] for number in numbers[3:]}
     assert {status for status, *_ in statuses.values()} == {protocol.OVERLOADED}
     assert all(retry_after_ms > 0 for *_, retry_after_ms in statuses.values())
-    desk.settle()
-    assert desk.batches() == [3]
-    assert desk.proposals.bytes_in_flight == 0
-    (later,) = desk.submit(OPEN)
-    desk.settle()
-    desk.end_delay()
-    assert desk.answers.statuses[later] == protocol.OK
+    harness.settle()
+    assert harness.batches() == [3]
+    assert harness.proposals.bytes_in_flight == 0
+    (later,) = harness.submit(OPEN)
+    harness.settle()
+    harness.end_delay()
+    assert harness.answers.statuses[later] == protocol.OK
 
 
 # Log time (P26, P30)
 
 
 def test_log_time_follows_the_leaders_clock() -> None:
-    desk = Desk()
-    desk.submit(OPEN)
-    desk.settle()
-    before_ms = desk.log_ms
-    desk.lab.now_s += 0.25
-    desk.submit(OPEN)
-    desk.settle()
-    assert desk.log_ms - before_ms == 250
+    harness = ProposalsHarness()
+    harness.submit(OPEN)
+    harness.settle()
+    before_ms = harness.log_ms
+    harness.lab.now_s += 0.25
+    harness.submit(OPEN)
+    harness.settle()
+    assert harness.log_ms - before_ms == 250
 
 
 def test_parts_of_milliseconds_add_up() -> None:
-    desk = Desk()
-    desk.submit(OPEN)
-    desk.settle()
-    before_ms = desk.log_ms
+    harness = ProposalsHarness()
+    harness.submit(OPEN)
+    harness.settle()
+    before_ms = harness.log_ms
     for _ in range(100):
-        desk.lab.now_s += 0.0007
-        desk.submit(OPEN)
-        desk.settle()
-    assert 69 <= desk.log_ms - before_ms <= 70
+        harness.lab.now_s += 0.0007
+        harness.submit(OPEN)
+        harness.settle()
+    assert 69 <= harness.log_ms - before_ms <= 70
 
 
 def test_the_first_batch_of_a_leadership_adds_no_time() -> None:
     """However long nobody led, and whatever the new leader's clock says: a failover makes nothing expire early."""
-    desk = Desk()
-    session = desk.session()
-    before_ms = desk.log_ms
-    desk.lab.engine.step_down()
-    desk.settle()
-    desk.lab.now_s += 3_600
-    desk.lab.elect()
-    (number,) = desk.submit(commands.put(session, 1, 0, b"k", b"v"))
-    desk.settle()
-    assert desk.log_ms == before_ms
-    assert desk.answers.got[number][2][0] == 0, "the session has not expired"
+    harness = ProposalsHarness()
+    session = harness.session()
+    before_ms = harness.log_ms
+    harness.lab.engine.step_down()
+    harness.settle()
+    harness.lab.now_s += 3_600
+    harness.lab.elect()
+    (number,) = harness.submit(commands.put(session, 1, 0, b"k", b"v"))
+    harness.settle()
+    assert harness.log_ms == before_ms
+    assert harness.answers.got[number][2][0] == 0, "the session has not expired"
 
 
 def test_an_idle_log_stays_idle_until_a_session_is_due_to_expire() -> None:
-    desk = Desk()
-    desk.session()
-    desk.lab.seat.take()
-    slot = desk.lab.engine.machine.applied_slot
-    desk.lab.now_s += IDLE_MS / 1000 - 0.01
-    desk.on_timer()
-    assert desk.lab.engine.machine.applied_slot == slot
-    desk.lab.now_s += 0.02
-    desk.on_timer()
-    assert desk.lab.engine.machine.applied_slot == slot + 1
-    assert desk.lab.engine.machine.sessions == 0
-    desk.lab.now_s += 3_600
-    desk.on_timer()
-    assert desk.lab.engine.machine.applied_slot == slot + 1
+    harness = ProposalsHarness()
+    harness.session()
+    harness.lab.seat.take()
+    slot = harness.lab.engine.machine.applied_slot
+    harness.lab.now_s += IDLE_MS / 1000 - 0.01
+    harness.on_timer()
+    assert harness.lab.engine.machine.applied_slot == slot
+    harness.lab.now_s += 0.02
+    harness.on_timer()
+    assert harness.lab.engine.machine.applied_slot == slot + 1
+    assert harness.lab.engine.machine.sessions == 0
+    harness.lab.now_s += 3_600
+    harness.on_timer()
+    assert harness.lab.engine.machine.applied_slot == slot + 1
 
 
 def test_a_new_leader_starts_the_clock_of_sessions_that_it_found() -> None:
     """They expire a full idle time after its first look, though nobody writes."""
-    desk = Desk()
-    desk.session()
-    desk.lead_again()
+    harness = ProposalsHarness()
+    harness.session()
+    harness.lead_again()
     for _ in range(3):
-        desk.on_timer()
-        assert desk.lab.engine.machine.sessions == 1
-        desk.lab.now_s += IDLE_MS / 1000 * 0.45
+        harness.on_timer()
+        assert harness.lab.engine.machine.sessions == 1
+        harness.lab.now_s += IDLE_MS / 1000 * 0.45
     for _ in range(3):
-        desk.lab.now_s += IDLE_MS / 1000
-        desk.on_timer()
-    assert desk.lab.engine.machine.sessions == 0
+        harness.lab.now_s += IDLE_MS / 1000
+        harness.on_timer()
+    assert harness.lab.engine.machine.sessions == 0
 
 
-def proposed(desk: Desk) -> list[commands.Batch]:
+def proposed(harness: ProposalsHarness) -> list[commands.Batch]:
     """Return the batches that were sent to node 2 since the last call."""
-    sent = [event[2] for event in desk.lab.seat.take() if event[:2] == ("send", 2)]
+    sent = [event[2] for event in harness.lab.seat.take() if event[:2] == ("send", 2)]
     return [commands.decode_batch(message.value) for message in sent if isinstance(message, Accept)]
 
 
-def submit_after(desk: Desk, seconds: float, command: bytes) -> None:
+def submit_after(harness: ProposalsHarness, seconds: float, command: bytes) -> None:
     """Submit a command and end the turn. No message arrives."""
-    desk.lab.now_s += seconds
-    desk.submit(command)
-    desk.lab.end_turn()
+    harness.lab.now_s += seconds
+    harness.submit(command)
+    harness.lab.end_turn()
 
 
 @pytest.fixture
-def pipelining(monkeypatch: pytest.MonkeyPatch) -> Desk:
+def pipelining(monkeypatch: pytest.MonkeyPatch) -> ProposalsHarness:
     """A leader with session 1, to which every command is worth a slot."""
     monkeypatch.setattr(proposals, "PIPELINED_COMMANDS", 1)
-    desk = Desk(nodes=3)
-    desk.session()
-    proposed(desk)
-    return desk
+    harness = ProposalsHarness(nodes=3)
+    harness.session()
+    proposed(harness)
+    return harness
 
 
-def test_a_batch_behind_an_open_slot_carries_no_time(pipelining: Desk) -> None:
+def test_a_batch_behind_an_open_slot_carries_no_time(pipelining: ProposalsHarness) -> None:
     """I8: another leader may grant a lease in the open slot, and a third may get this batch chosen after it."""
     for seq in (1, 2, 3):
         submit_after(pipelining, 1 / 64, commands.put(1, seq, 0, b"k", b"v"))
@@ -599,7 +601,7 @@ _EXPIRING = operations.put_with(b"k", b"v", 900, operations.EXPIRES)
     ],
     ids=["grant", "chosen lease", "keep alive", "put", "large put", "incr", "transaction"],
 )
-def test_a_ttl_starts_only_after_the_time_before_it_is_in_the_log(pipelining: Desk, command: bytes) -> None:
+def test_a_ttl_starts_only_after_the_time_before_it_is_in_the_log(pipelining: ProposalsHarness, command: bytes) -> None:
     """I8: otherwise the next batch would count that time against it."""
     pipelining.proposals.who_lacks = lambda feature: None
     submit_after(pipelining, 0, commands.put(1, 1, 0, b"k", b"v"))
@@ -610,7 +612,7 @@ def test_a_ttl_starts_only_after_the_time_before_it_is_in_the_log(pipelining: De
     assert [(batch.elapsed_ms, batch.commands) for batch in proposed(pipelining)] == [(31, (command,))]
 
 
-def test_a_full_pipeline_does_not_keep_a_lease_alive(pipelining: Desk) -> None:
+def test_a_full_pipeline_does_not_keep_a_lease_alive(pipelining: ProposalsHarness) -> None:
     """Batches stop following one another when an expiry is due, so that one of them can carry the time."""
     lease = lease_of(pipelining, 1, LATE_MS)
     submit_after(pipelining, 0, commands.put(1, 2, 0, b"k", b"v"))
@@ -619,7 +621,7 @@ def test_a_full_pipeline_does_not_keep_a_lease_alive(pipelining: Desk) -> None:
     assert pipelining.lab.engine.machine.lease(lease) is None
 
 
-def test_a_full_pipeline_does_not_end_the_session_that_fills_it(pipelining: Desk) -> None:
+def test_a_full_pipeline_does_not_end_the_session_that_fills_it(pipelining: ProposalsHarness) -> None:
     """If log time stood still until a session is due, the batch that carries it all would expire the busy ones too."""
     lab = pipelining.lab
     for seq in range(1, 60):
@@ -634,155 +636,155 @@ def test_a_full_pipeline_does_not_end_the_session_that_fills_it(pipelining: Desk
 
 def test_an_idle_leader_writes_the_time_to_the_log_while_there_are_ttls() -> None:
     """A restart or a backup knows only the log, and would give the rest back to every TTL."""
-    desk = Desk()
-    lease = lease_of(desk, desk.session(), 60_000)
-    desk.pass_time(2)
-    machine, slot = desk.lab.engine.machine, desk.lab.engine.machine.applied_slot
-    desk.pass_time(9)
+    harness = ProposalsHarness()
+    lease = lease_of(harness, harness.session(), 60_000)
+    harness.pass_time(2)
+    machine, slot = harness.lab.engine.machine, harness.lab.engine.machine.applied_slot
+    harness.pass_time(9)
     assert 49_000 <= machine.lease(lease).remaining_ms <= 49_000 + RECORD_MS
     assert machine.applied_slot - slot <= 5
 
 
 async def test_a_leader_that_shuts_down_writes_the_time_to_the_log() -> None:
-    desk = Desk()
-    lease = lease_of(desk, desk.session(), 60_000)
-    desk.pass_time(0.5)
-    await desk.proposals.drain()
-    desk.settle()
-    assert desk.lab.engine.machine.lease(lease).remaining_ms == pytest.approx(59_500, abs=2)
+    harness = ProposalsHarness()
+    lease = lease_of(harness, harness.session(), 60_000)
+    harness.pass_time(0.5)
+    await harness.proposals.drain()
+    harness.settle()
+    assert harness.lab.engine.machine.lease(lease).remaining_ms == pytest.approx(59_500, abs=2)
 
 
 # Leases (P18, P26)
 
 
-def lease_of(desk: Desk, session: int, ttl_ms: int = 5_000) -> int:
+def lease_of(harness: ProposalsHarness, session: int, ttl_ms: int = 5_000) -> int:
     """Grant a lease; return its id."""
-    (number,) = desk.submit(commands.grant(session, 1, 0, ttl_ms))
-    desk.settle()
-    lease: int = desk.answers.got[number][2][3]
+    (number,) = harness.submit(commands.grant(session, 1, 0, ttl_ms))
+    harness.settle()
+    lease: int = harness.answers.got[number][2][3]
     return lease
 
 
 def test_a_new_leader_extends_all_leases_with_its_first_batch_and_answers_only_who_asked() -> None:
     """While nobody led, nobody could renew a lease; the time before counts for nothing."""
-    desk = Desk(leases_max=9)
-    session = desk.session()
-    lease = lease_of(desk, session)
-    desk.lab.now_s += 0.9
-    (number,) = desk.submit(commands.put(session, 2, 1, b"k", b"v"))
-    desk.settle()
-    view = desk.lab.engine.machine.lease(lease)
+    harness = ProposalsHarness(leases_max=9)
+    session = harness.session()
+    lease = lease_of(harness, session)
+    harness.lab.now_s += 0.9
+    (number,) = harness.submit(commands.put(session, 2, 1, b"k", b"v"))
+    harness.settle()
+    view = harness.lab.engine.machine.lease(lease)
     assert view is not None
     assert view.remaining_ms == 4_100
-    desk.lead_again()
-    first, second = desk.submit(commands.put(session, 3, 2, b"a", b"v"), commands.delete(session, 4, 2, b"b"))
-    desk.settle()
-    view = desk.lab.engine.machine.lease(lease)
+    harness.lead_again()
+    first, second = harness.submit(commands.put(session, 3, 2, b"a", b"v"), commands.delete(session, 4, 2, b"b"))
+    harness.settle()
+    view = harness.lab.engine.machine.lease(lease)
     assert view is not None
     assert view.remaining_ms == 5_000
-    assert [desk.answers.got[number][2][0] for number in (number, first, second)] == [0, 0, 0]
-    assert desk.answers.got[second][2][3] == 0, "the reply of a delete, not of what stood before it"
-    assert desk.batches()[-1] == 3
-    desk.submit(commands.put(session, 5, 4, b"a", b"v"))
-    desk.settle()
-    desk.end_delay()
-    assert desk.batches()[-1] == 1, "once in a leadership"
+    assert [harness.answers.got[number][2][0] for number in (number, first, second)] == [0, 0, 0]
+    assert harness.answers.got[second][2][3] == 0, "the reply of a delete, not of what stood before it"
+    assert harness.batches()[-1] == 3
+    harness.submit(commands.put(session, 5, 4, b"a", b"v"))
+    harness.settle()
+    harness.end_delay()
+    assert harness.batches()[-1] == 1, "once in a leadership"
 
 
 def test_a_lease_that_nobody_renews_ends_in_time_whoever_leads() -> None:
     """P26: each new leader knows for how long the log had stood still, and goes on from there."""
-    desk = Desk()
-    desk.mesh.handshake.supported.add(features.RESUME)
-    lease = lease_of(desk, desk.session(), 60_000)
-    machine, granted_s = desk.lab.engine.machine, desk.lab.now_s
+    harness = ProposalsHarness()
+    harness.mesh.handshake.supported.add(features.RESUME)
+    lease = lease_of(harness, harness.session(), 60_000)
+    machine, granted_s = harness.lab.engine.machine, harness.lab.now_s
     for failover_s in (10, 30, 59):
-        while desk.lab.now_s < granted_s + failover_s:
-            desk.lab.now_s += 0.1
-            desk.on_timer()
-        desk.lead_again()
-        desk.on_timer()
+        while harness.lab.now_s < granted_s + failover_s:
+            harness.lab.now_s += 0.1
+            harness.on_timer()
+        harness.lead_again()
+        harness.on_timer()
         view = machine.lease(lease)
         assert view is not None
         assert view.remaining_ms == pytest.approx(max(60_000 - failover_s * 1000, 2_000), abs=1_000)
-    slot, elapsed_ms = desk.announced[-1]
+    slot, elapsed_ms = harness.announced[-1]
     assert slot < machine.applied_slot
     assert 0 < elapsed_ms <= RECORD_MS, "its peers know the time since the last batch"
-    desk.lab.now_s += view.remaining_ms / 1000 + 0.1
-    desk.on_timer()
+    harness.lab.now_s += view.remaining_ms / 1000 + 0.1
+    harness.on_timer()
     assert machine.lease(lease) is None
 
 
 def test_a_key_expires_in_time_whoever_leads() -> None:
     """P26: also where there is no lease for whose sake an idle leader would tell how old the log is."""
-    desk = Desk()
-    desk.mesh.handshake.supported.add(features.RESUME)
-    session = desk.session()
-    machine = desk.lab.engine.machine
+    harness = ProposalsHarness()
+    harness.mesh.handshake.supported.add(features.RESUME)
+    session = harness.session()
+    machine = harness.lab.engine.machine
     put = commands.write(session, 1, 0, operations.put_with(b"k", b"v", 60_000, operations.EXPIRES))
-    desk.lab.engine.propose(commands.encode_batch(0, [put]))
-    desk.settle()
+    harness.lab.engine.propose(commands.encode_batch(0, [put]))
+    harness.settle()
     for _ in range(3):
         for _ in range(190):
-            desk.lab.now_s += 0.1
-            desk.on_timer()
-        desk.lead_again()
-        desk.on_timer()
+            harness.lab.now_s += 0.1
+            harness.on_timer()
+        harness.lead_again()
+        harness.on_timer()
     assert machine.keys == 1
-    desk.lab.now_s += 5
-    desk.on_timer()
+    harness.lab.now_s += 5
+    harness.on_timer()
     assert machine.keys == 0
 
 
 def test_an_old_member_hears_of_nothing_new() -> None:
     """P35: neither in the log nor from its peers."""
-    desk = Desk()
-    lease = lease_of(desk, desk.session(), 60_000)
+    harness = ProposalsHarness()
+    lease = lease_of(harness, harness.session(), 60_000)
     for _ in range(30):
-        desk.lab.now_s += 0.1
-        desk.on_timer()
-    desk.lead_again()
-    desk.on_timer()
-    assert desk.announced == []
-    view = desk.lab.engine.machine.lease(lease)
+        harness.lab.now_s += 0.1
+        harness.on_timer()
+    harness.lead_again()
+    harness.on_timer()
+    assert harness.announced == []
+    view = harness.lab.engine.machine.lease(lease)
     assert view is not None
     assert view.remaining_ms == 60_000
 
 
 def test_what_stands_in_the_log_is_understood_by_all_who_are_left() -> None:
     """P35: after a restart, members that are down have announced nothing; an old one would not survive that log."""
-    desk = Desk()
-    lease = lease_of(desk, desk.session(), 60_000)
-    desk.lab.engine.propose(commands.encode_batch(0, [commands.resume(0, 0)]))
-    desk.settle()
-    desk.lab.now_s += 5
-    desk.on_timer()
-    desk.lead_again()
-    desk.on_timer()
-    view = desk.lab.engine.machine.lease(lease)
+    harness = ProposalsHarness()
+    lease = lease_of(harness, harness.session(), 60_000)
+    harness.lab.engine.propose(commands.encode_batch(0, [commands.resume(0, 0)]))
+    harness.settle()
+    harness.lab.now_s += 5
+    harness.on_timer()
+    harness.lead_again()
+    harness.on_timer()
+    view = harness.lab.engine.machine.lease(lease)
     assert view is not None
     assert view.remaining_ms == 55_000
 
 
 def test_no_peer_and_no_clock_brings_more_time_into_the_log_than_it_has_room_for() -> None:
     """P35: a few such words, and no member could write the time into a checkpoint any more."""
-    desk = Desk()
-    desk.mesh.handshake.supported.add(features.RESUME)
-    lease_of(desk, desk.session(), 60_000)
-    desk.mesh.receive(2, Idle(desk.lab.engine.machine.batch_slot, (1 << 63) - 1))
-    desk.lead_again()
-    desk.on_timer()
-    assert desk.log_ms == ELAPSED_MS_MAX
-    desk.session()
-    desk.lab.now_s += 1e16
-    desk.on_timer()
-    assert desk.log_ms == 2 * ELAPSED_MS_MAX
+    harness = ProposalsHarness()
+    harness.mesh.handshake.supported.add(features.RESUME)
+    lease_of(harness, harness.session(), 60_000)
+    harness.mesh.receive(2, Idle(harness.lab.engine.machine.batch_slot, (1 << 63) - 1))
+    harness.lead_again()
+    harness.on_timer()
+    assert harness.log_ms == ELAPSED_MS_MAX
+    harness.session()
+    harness.lab.now_s += 1e16
+    harness.on_timer()
+    assert harness.log_ms == 2 * ELAPSED_MS_MAX
 
 
 def test_a_lease_in_a_recovered_slot_is_extended_too() -> None:
     """The new leader has not applied that slot when it makes its first batch, and knows of no lease (P18)."""
-    desk = Desk(nodes=3)
-    session = desk.session()
-    lab = desk.lab
+    harness = ProposalsHarness(nodes=3)
+    session = harness.session()
+    lab = harness.lab
     lab.engine.step_down()
     lab.settle()
     lab.elect(2)
@@ -798,79 +800,79 @@ def test_a_lease_in_a_recovered_slot_is_extended_too() -> None:
         for seat in lab.seats.values():
             seat.disk.sync()
     assert lab.engine.machine.leases == 0
-    desk.batches()
-    desk.submit(commands.put(session, 2, 0, b"k", b"v"))
+    harness.batches()
+    harness.submit(commands.put(session, 2, 0, b"k", b"v"))
     lab.end_turn()
-    desk.settle()
+    harness.settle()
     assert lab.engine.machine.leases == 1
-    assert desk.batches() == [1, 2], "the grant, then what extends it with the put"
+    assert harness.batches() == [1, 2], "the grant, then what extends it with the put"
 
 
 def test_without_leases_a_leadership_begins_with_what_it_was_asked_for() -> None:
-    desk = Desk()
-    desk.lead_again()
-    desk.batches()
-    desk.submit(OPEN)
-    desk.settle()
-    assert desk.batches() == [1]
+    harness = ProposalsHarness()
+    harness.lead_again()
+    harness.batches()
+    harness.submit(OPEN)
+    harness.settle()
+    assert harness.batches() == [1]
 
 
 def test_a_lease_expires_by_the_log_and_by_nothing_else() -> None:
     """P18, P26: whatever its clock says, a node that cannot write revokes nothing."""
-    desk = Desk(nodes=3)
-    session = desk.session()
-    lease = lease_of(desk, session, 600)
-    machine = desk.lab.engine.machine
-    desk.lab.cut = {1}
-    desk.lab.now_s += 3_600
+    harness = ProposalsHarness(nodes=3)
+    session = harness.session()
+    lease = lease_of(harness, session, 600)
+    machine = harness.lab.engine.machine
+    harness.lab.cut = {1}
+    harness.lab.now_s += 3_600
     for _ in range(3):
-        desk.on_timer()
+        harness.on_timer()
     assert machine.lease(lease) is not None
-    desk.lab.cut = set()
-    desk.lead_again()
-    desk.on_timer()
+    harness.lab.cut = set()
+    harness.lead_again()
+    harness.on_timer()
     assert machine.lease(lease) is not None, "the new leadership begins with the whole time"
     for _ in range(13):
         assert machine.lease(lease) is not None
-        desk.lab.now_s += 0.05
-        desk.lab.engine.on_timer()
-        desk.settle()
-        desk.on_timer()
+        harness.lab.now_s += 0.05
+        harness.lab.engine.on_timer()
+        harness.settle()
+        harness.on_timer()
     assert machine.lease(lease) is None
 
 
 @pytest.mark.parametrize("suspended_s", [0.0, 3_600.0])
 def test_time_in_which_all_stood_still_ends_no_lease(suspended_s: float) -> None:
     """P18: whether a quorum was heard is for the clock of the core to say, also where a machine was suspended."""
-    desk = Desk(nodes=3, suspended_s=suspended_s)
-    session = desk.session()
-    lease = lease_of(desk, session, 600)
-    desk.lab.now_s += 10
-    desk.submit(commands.put(session, 2, 1, b"k", b"the first thing that the leader hears"))
-    desk.settle()
-    assert desk.lab.engine.machine.lease(lease) is not None
+    harness = ProposalsHarness(nodes=3, suspended_s=suspended_s)
+    session = harness.session()
+    lease = lease_of(harness, session, 600)
+    harness.lab.now_s += 10
+    harness.submit(commands.put(session, 2, 1, b"k", b"the first thing that the leader hears"))
+    harness.settle()
+    assert harness.lab.engine.machine.lease(lease) is not None
 
 
 def test_a_lease_counts_the_time_between_stalls_and_not_the_stalls() -> None:
     """P57: the leader stays, so no failover gives the holder time to renew."""
-    desk = Desk(nodes=3)
-    lease = lease_of(desk, desk.session(), 1_000)
+    harness = ProposalsHarness(nodes=3)
+    lease = lease_of(harness, harness.session(), 1_000)
     for _ in range(3):
-        desk.pass_time(0.3)
-        desk.lab.now_s += 1
-        for seat in desk.lab.seats.values():
-            seat.engine.replica.on_stall(1, desk.lab.now_s)
-    desk.pass_time(0.05)
-    assert desk.lab.engine.machine.lease(lease) is not None
-    desk.pass_time(0.15)
-    assert desk.lab.engine.machine.lease(lease) is None
+        harness.pass_time(0.3)
+        harness.lab.now_s += 1
+        for seat in harness.lab.seats.values():
+            seat.engine.replica.on_stall(1, harness.lab.now_s)
+    harness.pass_time(0.05)
+    assert harness.lab.engine.machine.lease(lease) is not None
+    harness.pass_time(0.15)
+    assert harness.lab.engine.machine.lease(lease) is None
 
 
 def test_an_idle_leader_sleeps_until_the_next_expiry() -> None:
-    desk = Desk()
-    lease_of(desk, desk.session(), 1_000)
-    desk.pass_time(0.95)
-    assert desk.proposals.idle_s() == pytest.approx(0.05, abs=0.003)
+    harness = ProposalsHarness()
+    lease_of(harness, harness.session(), 1_000)
+    harness.pass_time(0.95)
+    assert harness.proposals.idle_s() == pytest.approx(0.05, abs=0.003)
 
 
 # What not every version knows
@@ -886,165 +888,165 @@ def newer(monkeypatch: pytest.MonkeyPatch) -> bytes:
 
 def test_a_new_command_waits_until_every_member_understands_it(newer: bytes) -> None:
     """P35: whoever lacks it is named, with what to do; nothing has entered the log, and the same write works later."""
-    desk = Desk()
-    desk.session()
-    slots = desk.lab.engine.machine.applied_slot
+    harness = ProposalsHarness()
+    harness.session()
+    slots = harness.lab.engine.machine.applied_slot
     answers = []
     for lacking in ((3, True), (3, False)):
-        desk.proposals.who_lacks = {"texts": lacking}.get
-        (number,) = desk.submit(newer)
-        answers.append(desk.answers.got[number][:2])
+        harness.proposals.who_lacks = {"texts": lacking}.get
+        (number,) = harness.submit(newer)
+        answers.append(harness.answers.got[number][:2])
     assert answers == [
         (protocol.BAD_REQUEST, "node 3 runs a version that does not understand texts: upgrade it first"),
         (protocol.UNAVAILABLE, "node 3 has not yet announced whether it understands texts: start it, or remove it"),
     ]
-    desk.settle()
-    assert desk.lab.engine.machine.applied_slot == slots
+    harness.settle()
+    assert harness.lab.engine.machine.applied_slot == slots
 
-    desk.proposals.who_lacks = {}.get
-    (number,) = desk.submit(newer)
-    desk.settle()
-    assert desk.answers.statuses[number] == protocol.OK
-    assert desk.lab.engine.machine.features == {"texts"}
+    harness.proposals.who_lacks = {}.get
+    (number,) = harness.submit(newer)
+    harness.settle()
+    assert harness.answers.statuses[number] == protocol.OK
+    assert harness.lab.engine.machine.features == {"texts"}
 
 
 def test_a_leader_that_has_asked_nobody_lets_nothing_new_into_the_log(newer: bytes) -> None:
-    desk = Desk()
-    desk.session()
-    (number,) = desk.submit(newer)
-    assert desk.answers.statuses[number] == protocol.UNAVAILABLE
+    harness = ProposalsHarness()
+    harness.session()
+    (number,) = harness.submit(newer)
+    assert harness.answers.statuses[number] == protocol.UNAVAILABLE
 
 
 # Leadership lost
 
 
 def test_what_was_in_flight_is_unknown_and_what_was_not_is_surely_not_applied() -> None:
-    desk = Desk(nodes=3)
-    desk.lab.cut |= {2, 3}
-    proposed = desk.submit(OPEN, OPEN)
-    desk.lab.end_turn()
-    queued = desk.submit(OPEN)
-    desk.lab.engine.step_down()
-    assert {desk.answers.statuses[number] for number in proposed} == {protocol.OUTCOME_UNKNOWN}
-    assert {desk.answers.statuses[number] for number in queued} == {protocol.UNAVAILABLE}
-    assert desk.proposals.bytes_in_flight == 0
-    assert desk.proposals.is_idle
+    harness = ProposalsHarness(nodes=3)
+    harness.lab.cut |= {2, 3}
+    proposed = harness.submit(OPEN, OPEN)
+    harness.lab.end_turn()
+    queued = harness.submit(OPEN)
+    harness.lab.engine.step_down()
+    assert {harness.answers.statuses[number] for number in proposed} == {protocol.OUTCOME_UNKNOWN}
+    assert {harness.answers.statuses[number] for number in queued} == {protocol.UNAVAILABLE}
+    assert harness.proposals.bytes_in_flight == 0
+    assert harness.proposals.is_idle
 
 
 def test_a_slot_that_is_chosen_after_all_answers_nobody_twice() -> None:
     """The successor finds the vote and has it chosen; those who waited were told long ago."""
-    desk = Desk(nodes=3)
-    desk.lab.disk.is_quick = False
-    desk.lab.cut |= {3}
-    (number,) = desk.submit(OPEN)
-    desk.lab.end_turn()
-    desk.lab.deliver()
-    desk.lab.engine.step_down()
-    assert desk.answers.statuses == {number: protocol.OUTCOME_UNKNOWN}
-    desk.lab.disk.is_quick = True
-    desk.lab.elect(2)
-    assert desk.lab.engine.machine.sessions == 1
-    assert desk.answers.statuses == {number: protocol.OUTCOME_UNKNOWN}
+    harness = ProposalsHarness(nodes=3)
+    harness.lab.disk.is_quick = False
+    harness.lab.cut |= {3}
+    (number,) = harness.submit(OPEN)
+    harness.lab.end_turn()
+    harness.lab.deliver()
+    harness.lab.engine.step_down()
+    assert harness.answers.statuses == {number: protocol.OUTCOME_UNKNOWN}
+    harness.lab.disk.is_quick = True
+    harness.lab.elect(2)
+    assert harness.lab.engine.machine.sessions == 1
+    assert harness.answers.statuses == {number: protocol.OUTCOME_UNKNOWN}
 
 
 def test_where_the_disks_of_a_majority_are_full_everybody_hears_it() -> None:
     """P9: what is new is refused at once; of what was in flight nobody knows, and after a while that is said, too."""
-    desk = Desk(nodes=3)
-    session = desk.session()
-    lease = lease_of(desk, session, 600)
-    desk.fill(2, 3)
-    (proposed,) = desk.submit(commands.put(session, 2, 1, b"k", b"on its way"))
-    desk.settle()
-    (queued,) = desk.submit(commands.put(session, 3, 1, b"k", b"waits for the slot before"))
-    desk.pass_time(0.05)
-    (refused,) = desk.submit(commands.put(session, 4, 1, b"k", b"comes later"))
-    assert desk.answers.statuses.keys() & {proposed, queued, refused} == {queued, refused}
+    harness = ProposalsHarness(nodes=3)
+    session = harness.session()
+    lease = lease_of(harness, session, 600)
+    harness.fill(2, 3)
+    (proposed,) = harness.submit(commands.put(session, 2, 1, b"k", b"on its way"))
+    harness.settle()
+    (queued,) = harness.submit(commands.put(session, 3, 1, b"k", b"waits for the slot before"))
+    harness.pass_time(0.05)
+    (refused,) = harness.submit(commands.put(session, 4, 1, b"k", b"comes later"))
+    assert harness.answers.statuses.keys() & {proposed, queued, refused} == {queued, refused}
     for number in queued, refused:
-        assert desk.answers.got[number][:2] == (protocol.DISK_FULL, FULL)
-    desk.pass_time(WAIT_S_MAX + 0.1)
-    assert desk.answers.got[proposed][:2] == (protocol.OUTCOME_UNKNOWN, FULL)
-    assert desk.proposals.bytes_in_flight == 0
-    desk.pass_time(10.0)
-    desk.fill(2, 3, full=None)
-    desk.pass_time(0.5)
-    (number,) = desk.submit(commands.put(session, 5, 1, b"k", b"there is room"))
-    desk.settle()
-    assert desk.answers.statuses[number] == protocol.OK
-    assert desk.lab.engine.machine.lease(lease) is not None, "nobody could renew it (P18)"
+        assert harness.answers.got[number][:2] == (protocol.DISK_FULL, FULL)
+    harness.pass_time(WAIT_S_MAX + 0.1)
+    assert harness.answers.got[proposed][:2] == (protocol.OUTCOME_UNKNOWN, FULL)
+    assert harness.proposals.bytes_in_flight == 0
+    harness.pass_time(10.0)
+    harness.fill(2, 3, full=None)
+    harness.pass_time(0.5)
+    (number,) = harness.submit(commands.put(session, 5, 1, b"k", b"there is room"))
+    harness.settle()
+    assert harness.answers.statuses[number] == protocol.OK
+    assert harness.lab.engine.machine.lease(lease) is not None, "nobody could renew it (P18)"
 
 
 def test_a_heartbeat_that_changes_nothing_ends_nothing() -> None:
     """`on_role` is also called when somebody else's role changed: a leader that goes on keeps its clients waiting."""
-    desk = Desk(nodes=3)
-    desk.lab.cut |= {2, 3}
-    (number,) = desk.submit(OPEN)
-    desk.lab.end_turn()
-    desk.proposals.on_role()
-    assert desk.answers.got == {}
-    desk.lab.cut.clear()
-    desk.lab.now_s += 0.3
-    desk.lab.engine.on_timer()  # repeats what was lost
-    desk.settle()
-    assert desk.answers.statuses == {number: protocol.OK}
+    harness = ProposalsHarness(nodes=3)
+    harness.lab.cut |= {2, 3}
+    (number,) = harness.submit(OPEN)
+    harness.lab.end_turn()
+    harness.proposals.on_role()
+    assert harness.answers.got == {}
+    harness.lab.cut.clear()
+    harness.lab.now_s += 0.3
+    harness.lab.engine.on_timer()  # repeats what was lost
+    harness.settle()
+    assert harness.answers.statuses == {number: protocol.OK}
 
 
 def test_writes_wait_while_other_members_promise_their_leader_its_ballot() -> None:
     """P17: nobody hears that this node does not lead, for it does again in a moment."""
-    desk = Desk(nodes=3)
-    desk.change_members()
-    assert desk.lab.engine.takes_writes
-    (number,) = desk.submit(OPEN)
-    desk.lab.end_turn()
-    assert desk.answers.got == {}
-    desk.settle()
-    assert desk.answers.statuses == {number: protocol.OK}
+    harness = ProposalsHarness(nodes=3)
+    harness.change_members()
+    assert harness.lab.engine.takes_writes
+    (number,) = harness.submit(OPEN)
+    harness.lab.end_turn()
+    assert harness.answers.got == {}
+    harness.settle()
+    assert harness.answers.statuses == {number: protocol.OK}
 
 
 def test_writes_that_wait_for_promises_are_turned_away_if_none_come() -> None:
-    desk = Desk(nodes=3)
-    desk.change_members()
-    desk.lab.cut |= {2, 3}
-    (number,) = desk.submit(OPEN)
-    desk.lab.now_s += 5.0
-    desk.lab.engine.on_timer()
-    assert not desk.lab.engine.takes_writes
-    assert desk.answers.statuses == {number: protocol.UNAVAILABLE}
-    assert desk.proposals.bytes_in_flight == 0
+    harness = ProposalsHarness(nodes=3)
+    harness.change_members()
+    harness.lab.cut |= {2, 3}
+    (number,) = harness.submit(OPEN)
+    harness.lab.now_s += 5.0
+    harness.lab.engine.on_timer()
+    assert not harness.lab.engine.takes_writes
+    assert harness.answers.statuses == {number: protocol.UNAVAILABLE}
+    assert harness.proposals.bytes_in_flight == 0
 
 
 # Drain (P37)
 
 
 async def test_a_drained_node_takes_nothing_new_and_finishes_what_it_has() -> None:
-    desk = Desk()
-    desk.lab.disk.is_quick = False
-    (old,) = desk.submit(OPEN)
-    desk.settle()
-    drained = asyncio.create_task(desk.proposals.drain())
+    harness = ProposalsHarness()
+    harness.lab.disk.is_quick = False
+    (old,) = harness.submit(OPEN)
+    harness.settle()
+    drained = asyncio.create_task(harness.proposals.drain())
     await asyncio.sleep(0)
-    (new,) = desk.submit(OPEN)
-    assert desk.answers.statuses == {new: protocol.SHUTTING_DOWN}
+    (new,) = harness.submit(OPEN)
+    assert harness.answers.statuses == {new: protocol.SHUTTING_DOWN}
     assert not drained.done()
-    desk.lab.disk.sync()
-    desk.settle()
+    harness.lab.disk.sync()
+    harness.settle()
     async with asyncio.timeout(10):
         await drained
-    assert desk.answers.statuses[old] == protocol.OK
+    assert harness.answers.statuses[old] == protocol.OK
 
 
 async def test_an_idle_node_is_drained_at_once() -> None:
     async with asyncio.timeout(10):
-        await Desk().proposals.drain()
+        await ProposalsHarness().proposals.drain()
 
 
 async def test_a_node_that_loses_its_leadership_is_drained() -> None:
-    desk = Desk(nodes=3)
-    desk.lab.cut |= {2, 3}
-    desk.submit(OPEN)
-    desk.lab.end_turn()
-    drained = asyncio.create_task(desk.proposals.drain())
+    harness = ProposalsHarness(nodes=3)
+    harness.lab.cut |= {2, 3}
+    harness.submit(OPEN)
+    harness.lab.end_turn()
+    drained = asyncio.create_task(harness.proposals.drain())
     await asyncio.sleep(0)
-    desk.lab.engine.step_down()
+    harness.lab.engine.step_down()
     async with asyncio.timeout(10):
         await drained
-    assert desk.proposals.is_idle
+    assert harness.proposals.is_idle

@@ -7,35 +7,13 @@ from dataclasses import replace
 import pytest
 
 from paxoskv.kv.operations import EXPIRING, STRICT_EXPIRY
-from paxoskv.net.peering import Hello, decode_hello
 from paxoskv.node.peers import announcements as module
 from paxoskv.node.peers.announcements import Announcements
 from paxoskv.storage.errors import DiskFull
-from paxoskv.storage.identity import Identity
 from paxoskv.storage.records import ANNOUNCEMENTS, PeerRecord
-from tests.node.announced import FakeJournal, handshake_of
+from tests.node.announced import NEW, OLD, FakeJournal, heard, hello, started
 from tests.storage.journals import opened
 from tests.support import eventually
-
-OLD = frozenset({EXPIRING})
-NEW = OLD | {STRICT_EXPIRY}
-
-
-def started(journal, node=1, features=NEW):
-    """Return the handshake of a process that starts on `journal`."""
-    return handshake_of(Identity("c1", node, f"life-{node}"), journal, features, client_endpoint=f"client:{node}")
-
-
-def hello(node, features=NEW, seq=5, to_node=1):
-    said = Hello("c1", node, f"life-{node}", f"client:{node}", to_node, {}, seq, features)
-    return replace(said, etcd_url=f"http://etcd:{node}", is_uniform=features == NEW)
-
-
-async def heard(handshake, *hellos):
-    for one in hellos:
-        await handshake.admit(decode_hello(one.encode()))
-    await handshake.announcements.save_peers({})
-    return handshake
 
 
 async def test_features_and_addresses_of_a_dead_member_survive_a_restart(tmp_path):

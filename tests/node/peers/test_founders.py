@@ -15,8 +15,9 @@ from paxoskv.kv.snapshot import BadSnapshot
 from paxoskv.net.peering import InitialState, Life, Refused, Roll, decode_hello
 from paxoskv.node.peers.founders import Founders
 from paxoskv.node.peers.roster import Roster
+from tests.node.altered import reloaded
 from tests.node.lab import configured
-from tests.node.peers.test_handshake import TWO, HandshakeHarness
+from tests.node.peers.handshakes import TWO, HandshakeHarness
 
 EMPTY = Founding(0, "e" * 16, is_first=True)
 MONDAY = Founding(544, "a" * 16, is_first=True)
@@ -139,16 +140,3 @@ def test_the_founding_state_stays_what_it_was() -> None:
     assert reloaded(one, without="founding").founding == Founding(3, one.digest(), is_first=False)
     with pytest.raises(BadSnapshot, match="as the state that its cluster began with"):
         reloaded(one, founding=("3", 3, 3))
-
-
-def reloaded(machine: Machine, without: str = "", **changed: object) -> Machine:
-    """Return a new machine with the state of another one, whose head was changed."""
-    snapshot = machine.snapshot()
-    snapshot._head |= changed  # type: ignore[arg-type]
-    snapshot._head.pop(without, None)
-    new = Machine(KvLimits())
-    loading = new.loading()
-    for piece in snapshot:
-        loading.take(piece)
-    new.loaded(loading)
-    return new

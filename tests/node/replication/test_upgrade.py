@@ -14,9 +14,8 @@ from paxoskv.kv.operations import STRICT_EXPIRY
 from paxoskv.net import protocol
 from paxoskv.node.features import FEATURES
 from paxoskv.storage.journal import Journal
-from tests.node.announced import FakeJournal
+from tests.node.announced import FakeJournal, heard, hello, started
 from tests.node.lab import Answers, Lab, do, serve
-from tests.node.peers.test_announcements import heard, hello, started
 from tests.nodes import config_in, running
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
-from functools import partial
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -16,14 +15,12 @@ import pytest
 
 from paxoskv.kv import commands
 from paxoskv.kv.commands import encode_batch
-from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import REPLIES
 from paxoskv.node import features
 from paxoskv.node.peers.messages import StateRequest
 from paxoskv.node.state import checkpointer as module, disk_room
 from paxoskv.node.state.checkpointer import Checkpointer, load
-from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage import checkpoints as files, pieces
 from paxoskv.storage.checkpoints import DRAFT, NEWEST, OLDER, Checkpoints
 from paxoskv.storage.errors import DiskFull, JournalCorrupt, UnknownFormat
@@ -31,35 +28,10 @@ from paxoskv.storage.folder import Folder
 from paxoskv.storage.pieces import Head
 from tests.kv.driver import Driver
 from tests.node.lab import OPEN, FakeMesh, configured
+from tests.node.state.directories import HIGH, directory, new
 from tests.storage.bad_reads import Disk
 from tests.storage.journals import B1, opened, vote, written
 from tests.support import eventually
-
-new = partial(Machine, KvLimits())
-HIGH = Ballot(9, 3)
-
-
-async def state_at(slot: int) -> AsyncIterator[bytes]:
-    """The pieces of a state after so many slots."""
-    machine = new()
-    for one in range(1, slot + 1):
-        machine.apply(one, encode_batch(0, [OPEN]), None)
-    snapshot = machine.snapshot()
-    for piece in snapshot:
-        yield piece
-    snapshot.close()
-
-
-async def directory(path: Path, *, states: tuple[int, ...], trimmed: int = 0) -> Checkpoints:
-    """Slots 1 to 9 are chosen, 10 is open, and `states` were written, one after the other."""
-    checkpoints = Checkpoints(Folder(path))
-    await written(path, *(vote(slot, encode_batch(0, [OPEN]), commit_slot=slot - 1) for slot in range(1, 11)))
-    for slot in states:
-        await checkpoints.save(Head(slot, HIGH), state_at(slot))
-    async with opened(path) as journal:
-        if trimmed:
-            await journal.trim(trimmed)
-    return checkpoints
 
 
 def spoil(path: Path) -> None:

@@ -12,7 +12,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import MARK_SLOTS, MARKS_MAX, Machine
 from paxoskv.kv.snapshot import BadSnapshot
 from paxoskv.node.state.digests import HEARD_S, Digests, Verdict
-from tests.node.peers.test_founders import reloaded
+from tests.node.altered import reloaded
 
 
 class DigestsHarness:

@@ -22,7 +22,7 @@ from paxoskv.storage.errors import JournalFailed
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.pieces import Head
 from tests.node.lab import OPEN, FakeMesh, Lab, configured
-from tests.node.state.test_checkpointer import HIGH, directory, state_at
+from tests.node.state.directories import HIGH, directory, state_at
 from tests.storage.journals import opened
 from tests.support import eventually
 

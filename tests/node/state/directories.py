@@ -1,0 +1,43 @@
+"""Data directories with a journal and checkpoints."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from functools import partial
+from pathlib import Path
+
+from paxoskv.kv.commands import encode_batch
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import Machine
+from paxoskv.paxos.ballot import Ballot
+from paxoskv.storage.checkpoints import Checkpoints
+from paxoskv.storage.folder import Folder
+from paxoskv.storage.pieces import Head
+from tests.node.lab import OPEN
+from tests.storage.journals import opened, vote, written
+
+new = partial(Machine, KvLimits())
+HIGH = Ballot(9, 3)
+
+
+async def state_at(slot: int) -> AsyncIterator[bytes]:
+    """The pieces of a state after so many slots."""
+    machine = new()
+    for one in range(1, slot + 1):
+        machine.apply(one, encode_batch(0, [OPEN]), None)
+    snapshot = machine.snapshot()
+    for piece in snapshot:
+        yield piece
+    snapshot.close()
+
+
+async def directory(path: Path, *, states: tuple[int, ...], trimmed: int = 0) -> Checkpoints:
+    """Slots 1 to 9 are chosen, 10 is open, and `states` were written, one after the other."""
+    checkpoints = Checkpoints(Folder(path))
+    await written(path, *(vote(slot, encode_batch(0, [OPEN]), commit_slot=slot - 1) for slot in range(1, 11)))
+    for slot in states:
+        await checkpoints.save(Head(slot, HIGH), state_at(slot))
+    async with opened(path) as journal:
+        if trimmed:
+            await journal.trim(trimmed)
+    return checkpoints
