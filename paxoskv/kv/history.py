@@ -1,36 +1,57 @@
 """The recent changes of all keys, which serve watches and reads at a past revision.
 
-The history is bounded. Whole revisions are dropped, oldest first, but never those of the last slot, which no watcher
-has received yet. No command's outcome depends on what is kept, so replicas may keep windows of different sizes.
+The history is bounded: see `History.trim`. Whole revisions are dropped, oldest first. No command's outcome depends on
+what is kept, so replicas may keep different amounts.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain
-from operator import itemgetter
-from typing import Any
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from heapq import merge
+from itertools import chain, filterfalse, groupby
+from operator import attrgetter, itemgetter
+from typing import Any, NamedTuple
 
 from sortedcontainers import SortedDict
 
+from paxoskv.kv.deletions import Deletions, spans_of
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.records import Record, as_it_was, header, unpack
+from paxoskv.kv.quota import Usage
+from paxoskv.kv.records import MODIFIED, Record, as_it_was, header, unpack
+from paxoskv.kv.segments import EVENT_BYTES, KeptEvent as KeptEvent, KeyIndex, Segment, is_large
+
+RETENTION_MS = 600_000
+"""How long a change is kept. Kubernetes expects a paged list to stay valid for five minutes."""
+OLD_EVENTS_MAX = 100_000
+OLD_BYTES_MAX = 64 << 20
+"""Older changes stay too while the history is within these amounts."""
+
+_SEGMENTS_MIN = 16
+_SEGMENT_EVENTS_MAX = 4096
+_SEGMENT_BYTES_MAX = 4 << 20
+"""A segment is a small part of the history, and is indexed or dropped within some milliseconds (P42)."""
+
+_KEY = itemgetter(0)
+_FIRST = attrgetter("first")
+
 
 Event = tuple[bytes, Record | None, Record | None]
 """`(key, record, previous)`: the record after the change (None if deleted), and the one before (None if absent)."""
 
-KeptEvent = tuple[bytes, bytes | None, bytes | None]
-"""`(key, packed, before)`: an Event with packed records, which are the store's own objects and not copies."""
 
-Change = tuple[int, tuple[Event, ...]]
-"""`(revision, events)`: the events of a revision, sorted by key, with at most one for each key."""
+class Change(NamedTuple):
+    """The events of a revision, sorted by key, with at most one for each key."""
 
-EVENT_BYTES = 100
-"""The memory of an event besides its key and its previous record."""
+    revision: int
+    events: tuple[Event, ...]
 
-_SEGMENTS = 16
+
+class Forgotten(NamedTuple):
+    """What a snapshot knows about the revisions before its events. See the attributes of `History`."""
+
+    client_compaction: int
+    deletions: Deletions
 
 
 class Compacted(ValueError):
@@ -56,119 +77,57 @@ class FutureRevision(ValueError):
         self.current = current
 
 
-class Segment:
-    """Consecutive revisions, dropped together.
-
-    entries: three items per revision in one flat list, because the main cost of an event is the memory it touches. They
-    are the fields of the event if there is exactly one, and otherwise (events sorted by key, None, None).
-    events: the number of events beyond one per revision, or of all events once the segment is closed.
-    bytes: the size of the keys, counted once per event, and of the previous records.
-    deleted: the key and revision of each deletion.
-
-    The index by key is built by the first read of the past, so that writes pay nothing for it.
-    """
-
-    __slots__ = ("_indexed", "_revisions", "bytes", "deleted", "entries", "events", "first")
-
-    def __init__(self, first: int, entries: Sequence[Any]) -> None:
-        self.first = first
-        self.entries = entries
-        self.deleted: list[tuple[bytes, int]] = []
-        self.events = 0
-        self.bytes = 0
-        self._revisions: defaultdict[bytes, list[int]] = defaultdict(list)
-        self._indexed = 0
-
-    @property
-    def last(self) -> int:
-        """The last revision in it."""
-        return self.first + len(self.entries) // 3 - 1
-
-    @property
-    def is_indexed(self) -> bool:
-        """Whether the index by key is complete."""
-        return self._indexed == len(self.entries)
-
-    def kept(self, revision: int) -> tuple[KeptEvent, ...]:
-        """Return the events of one revision."""
-        at = 3 * (revision - self.first)
-        entry = self.entries[at : at + 3]
-        return ((entry[0], entry[1], entry[2]),) if type(entry[0]) is bytes else entry[0]
-
-    def change_after(self, key: bytes, revision: int) -> KeptEvent | None:
-        """Return the first event that `key` has after a revision, None if it has none in here."""
-        if not self.is_indexed:
-            self.index()
-        revisions = self._revisions.get(key)
-        if revisions is None or revisions[-1] <= revision:
-            return None
-        events = self.kept(revisions[bisect_right(revisions, revision)])
-        return events[bisect_left(events, key, key=_key)]
-
-    def changes_before(self, key: bytes, revision: int) -> Iterator[tuple[int, KeptEvent]]:
-        """Yield the events of `key` below a revision, each with its revision, the latest first."""
-        if not self.is_indexed:
-            self.index()
-        revisions = self._revisions.get(key, [])
-        for at in range(bisect_left(revisions, revision) - 1, -1, -1):
-            events = self.kept(revisions[at])
-            yield revisions[at], events[bisect_left(events, key, key=_key)]
-
-    def index(self) -> None:
-        """Index what was added since the last time."""
-        revisions, first = self._revisions, self.first + self._indexed // 3
-        for revision, entry in enumerate(self.entries[self._indexed :: 3], first):
-            if type(entry) is bytes:
-                revisions[entry].append(revision)
-            else:
-                for event in entry:
-                    revisions[event[0]].append(revision)
-        self._indexed = len(self.entries)
-
-
-def _key(event: KeptEvent) -> bytes:
-    return event[0]
-
-
 class History:
     """The changes of the revisions after `compacted_revision`, up to the present one.
 
-    compacted_revision: the oldest revision whose state can still be read. It only grows.
-    events, bytes: the events in the closed segments, and the size of their keys and superseded records. Current records
-    count for the store.
-    dropped_bytes: the total size of the segments dropped so far.
-    cutoffs: each change of the store's cutoff, and the revision from which it applies.
-
     Every event refers to its key's previous record, which the store already had, so nothing is copied. A key's record
-    at a past revision is the one that its next change replaced. `_tombstones`: absent keys, and when they were deleted.
+    at a past revision is the one that its next change replaced. present: the keys that the store has.
     """
 
-    __slots__ = (
-        "_bytes_max",
-        "_events_max",
-        "_fresh",
-        "_older",
-        "_tail",
-        "_tombstones",
-        "bytes",
-        "compacted_revision",
-        "cutoffs",
-        "dropped_bytes",
-        "events",
-    )
-
-    def __init__(self, limits: KvLimits) -> None:
-        self.compacted_revision = 0
-        self.bytes = 0
+    def __init__(self, limits: KvLimits, present: Container[bytes]) -> None:
+        self.client_compaction = 0
+        """The revision up to which a client has compacted the history. No watch starts at or before it."""
         self.cutoffs: list[tuple[int, int]] = []
+        """Each change of the store's cutoff, and the revision from which it applies."""
         self.dropped_bytes = 0
-        self.events = 0
-        self._events_max = max(1, limits.history_events_max // _SEGMENTS)
-        self._bytes_max = max(1, limits.history_bytes_max // _SEGMENTS)
-        self._older: deque[Segment] = deque()
+        """The total size of the segments dropped so far."""
+        self._limits = limits
+        self._present = present
+        self._fit_segments(limits.quota_bytes // 4)
+        self._begin_after(0, Deletions())
+
+    def _begin_after(self, revision: int, deletions: Deletions) -> None:
+        self.deletions = deletions
+        """The deletions up to `dropped_revision`."""
         self._fresh: list[Any] = []
-        self._tail = Segment(1, self._fresh)
+        self._tail = Segment(revision + 1, self._fresh)
+        self._segments = [self._tail]
+        self._closed_events = self._closed_bytes = self._closed_memory_bytes = 0
+        self._index = KeyIndex()
+        self._large: dict[int, tuple[KeptEvent, ...]] = {}
+        """The large revisions, which have neither tombstones nor entries in the index."""
         self._tombstones: SortedDict = SortedDict()
+        """The absent keys, and when they were deleted."""
+
+    @property
+    def dropped_revision(self) -> int:
+        """The last revision whose events have left the memory. Compacted ones stay while open watches need them."""
+        return self._segments[0].first - 1
+
+    @property
+    def compacted_revision(self) -> int:
+        """The oldest revision whose state can still be read."""
+        return max(self.client_compaction, self.dropped_revision)
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the keys and superseded records. Current records count for the store."""
+        return self._closed_bytes + self._tail.bytes
+
+    @property
+    def memory_bytes(self) -> int:
+        """The estimated memory of the history, which counts for the quota."""
+        return self._closed_memory_bytes + self._tail.memory_bytes + self._index.memory_bytes
 
     # Recording changes
 
@@ -215,7 +174,7 @@ class History:
         priors: the sorted keys, each with its previous record. present: returns the current record of a key.
         """
         kept: list[KeptEvent] = []
-        deleted: list[tuple[bytes, int]] = []
+        deleted: list[bytes] = []
         size_bytes = 0
         for key, before in priors:
             packed = present(key)
@@ -223,103 +182,144 @@ class History:
                 size_bytes += len(key) + len(before)
                 kept.append((key, packed, before))
                 if packed is None:
-                    deleted.append((key, revision))
+                    deleted.append(key)
             elif packed is not None:
                 size_bytes += len(key)
                 kept.append((key, packed, None))
                 self._tombstones.pop(key, None)
-        if deleted:
-            self._tombstones.update(deleted)
-            self._tail.deleted += deleted
-        self._fresh += kept[0] if len(kept) == 1 else (tuple(kept), None, None)
-        self._tail.events += max(0, len(kept) - 1)
+        events = tuple(kept)
+        if is_large(events):
+            self._large[revision] = events
+            self._tail.large += spans_of(deleted, revision)
+        elif deleted:
+            tombstones = [(key, revision) for key in deleted]
+            self._tombstones.update(tombstones)
+            self._tail.deleted += tombstones
+        self._fresh += events[0] if len(events) == 1 else (events, None, None)
+        self._tail.events += max(0, len(events) - 1)
         self._tail.bytes += size_bytes
 
-    def settle(self) -> None:
-        """Keep the window within its bounds; after every slot."""
+    # Forgetting
+
+    def settle(self, now_ms: int) -> bool:
+        """Close the newest segment if it is full, and return whether it was. Call this after every slot."""
         tail = self._tail
-        if tail.bytes > self._bytes_max or len(tail.entries) // 3 + tail.events >= self._events_max:
-            self._begin_segment()
+        if tail.bytes <= self._segment_bytes_max and len(tail.entries) // 3 + tail.events < self._segment_events_max:
+            return False
+        tail.entries = tuple(self._fresh)  # the garbage collector stops looking into a tuple of atoms
+        tail.closed_ms = now_ms
+        tail.deletions = self._deletions_up_to(tail.last)
+        self._count(tail, 1)
+        self._index.on_closed(tail)
+        self._fresh = []
+        self._tail = Segment(tail.last + 1, self._fresh)
+        self._segments.append(self._tail)
+        return True
 
     def compact(self, revision: int) -> None:
-        """Forget all changes up to `revision`: it is the oldest state that can be read from now on."""
-        self.compacted_revision = max(self.compacted_revision, revision)
-        while self._older and self._older[0].last <= revision:
-            self._drop_oldest()
+        """Make `revision` the oldest state that can be read, for a client. `trim` frees the memory."""
+        self.client_compaction = max(self.client_compaction, revision)
 
     def restart(self, revision: int) -> None:
         """Forget all changes, because the store has jumped to `revision`."""
-        self._begin_segment()
         self.compact(revision)
-        self._tail = Segment(revision + 1, self._fresh)
+        self.dropped_bytes += self.size_bytes
+        self._begin_after(revision, Deletions(since=revision))
 
-    def _begin_segment(self) -> None:
-        """Close the newest segment, and make room for another one within the bounds.
+    def make_room(self, usage: Usage) -> None:
+        """Drop what exceeds the settings or the history's share of the quota, even if a watch needs it.
 
-        The closed segment stays until the next one is closed, even if it alone exceeds the bounds. One command may
-        delete more than they allow, and a prompt watcher must not miss that or the events around it (P29).
+        One command may delete more than they allow, and a prompt watcher must not miss that or the events around it
+        (P29). So the segment that was closed last stays, and the largest may exceed the share while the quota has room.
         """
-        full = self._tail
-        full.events += len(full.entries) // 3
-        full.entries = tuple(self._fresh)  # the garbage collector stops looking into a tuple of atoms
-        self._older.append(full)
-        self.events += full.events
-        self.bytes += full.bytes
-        self._fresh = []
-        self._tail = Segment(full.last + 1, self._fresh)
-        events_max, bytes_max = self._events_max * (_SEGMENTS - 1), self._bytes_max * (_SEGMENTS - 1)
-        while len(self._older) > 1 and (self.events > events_max or self.bytes > bytes_max):
+        self._fit_segments(room_bytes := usage.history_room_bytes)
+        if usage.history_bytes > room_bytes:
+            largest_bytes = max(segment.memory_bytes for segment in self._segments)
+            room_bytes = max(room_bytes, min(room_bytes + largest_bytes, usage.history_bytes + usage.free_bytes))
+        while len(self._segments) > 2 and (self.memory_bytes > room_bytes or self._exceeds_settings()):
             self._drop_oldest()
 
+    def trim(self, usage: Usage, now_ms: int, needed: int) -> None:
+        """Drop the oldest segment if it is compacted, too old, or beyond the share of the quota. Call this often.
+
+        needed: the first revision that a watch has yet to receive. Only a quota that is used up overrules it.
+        """
+        oldest = self._segments[0]
+        if oldest is self._tail:
+            return
+        is_unwanted = usage.history_bytes > usage.history_room_bytes or oldest.last <= self.client_compaction
+        if now_ms - oldest.closed_ms > RETENTION_MS:
+            is_unwanted |= self._closed_events > (self._limits.history_events_max or OLD_EVENTS_MAX)
+            is_unwanted |= self._closed_bytes > (self._limits.history_bytes_max or OLD_BYTES_MAX)
+        is_in_the_way = usage.free_bytes < 0 and usage.history_bytes > usage.history_room_bytes
+        if is_in_the_way or (is_unwanted and oldest.last < needed):
+            self._drop_oldest()
+
+    def _fit_segments(self, room_bytes: int) -> None:
+        """Choose the size of the next segments."""
+        events_max = min(self._limits.history_events_max or room_bytes, room_bytes // EVENT_BYTES)
+        bytes_max = min(self._limits.history_bytes_max or room_bytes, room_bytes)
+        self._segment_events_max = max(1, min(_SEGMENT_EVENTS_MAX, events_max // _SEGMENTS_MIN))
+        self._segment_bytes_max = max(1, min(_SEGMENT_BYTES_MAX, bytes_max // _SEGMENTS_MIN))
+
+    def _exceeds_settings(self) -> bool:
+        """Whether the closed segments leave no room for another one within an explicit limit."""
+        events_max, bytes_max = self._limits.history_events_max, self._limits.history_bytes_max
+        if events_max is not None and self._closed_events + self._segment_events_max > events_max:
+            return True
+        return bytes_max is not None and self._closed_bytes + self._segment_bytes_max > bytes_max
+
+    def _count(self, segment: Segment, sign: int) -> None:
+        self._closed_events += sign * segment.event_count
+        self._closed_bytes += sign * segment.bytes
+        self._closed_memory_bytes += sign * segment.memory_bytes
+
     def _drop_oldest(self) -> None:
-        oldest = self._older.popleft()
-        self.events -= oldest.events
-        self.bytes -= oldest.bytes
+        oldest = self._segments.pop(0)
+        self._count(oldest, -1)
+        self._index.remove(oldest)
+        self._large = {revision: events for revision, events in self._large.items() if revision > oldest.last}
         self.dropped_bytes += oldest.bytes
-        self.compacted_revision = max(self.compacted_revision, oldest.last)
+        self.deletions = oldest.deletions
         for key, revision in oldest.deleted:
             if self._tombstones.get(key) == revision:
                 del self._tombstones[key]
         del self.cutoffs[: max(0, self._cutoffs_up_to(self.compacted_revision) - 1)]
 
+    def _deletions_up_to(self, revision: int) -> Deletions:
+        """Return the record of all deletions up to a revision, which is not before `dropped_revision`."""
+        at = max(0, self._place_of(revision))
+        earlier = self._segments[at - 1].deletions if at else self.deletions
+        return earlier.with_spans(self._segments[at].spans_up_to(revision))
+
     # The newest part, for snapshots
 
-    @property
-    def size_bytes(self) -> int:
-        """The size of the history, not counting records that are still current."""
-        return self.bytes + self._tail.bytes
+    def newest(self, events_max: int, bytes_max: int) -> tuple[Forgotten, Iterator[tuple[int, tuple[KeptEvent, ...]]]]:
+        """Return as many of the last revisions as fit, with their events, and what is known about the earlier ones.
 
-    @property
-    def memory_bytes(self) -> int:
-        """The estimated memory of the history, which counts for the quota."""
-        tail = self._tail
-        return self.size_bytes + EVENT_BYTES * (self.events + tail.events + len(tail.entries) // 3)
-
-    def newest(self, events_max: int, bytes_max: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
-        """Yield as many of the last revisions as fit, with their events. Later writes do not affect the result.
-
-        Only the first revision is determined at once. The events are produced lazily (P42).
+        The events are produced lazily (P42). Later writes do not affect them.
         """
-        segments = (*self._older, self._tail)
-        first = self._tail.last + 1
-        entries = chain.from_iterable(reversed(segment.entries) for segment in reversed(segments))
+        first, oldest = self._tail.last + 1, self.compacted_revision + 1
+        entries = chain.from_iterable(reversed(segment.entries) for segment in reversed(self._segments))
         for before, packed, key in zip(entries, entries, entries, strict=True):
             if type(key) is bytes:
                 events_max -= 1
                 bytes_max -= len(key) + len(packed or b"") + len(before or b"")
-            else:
-                events_max -= max(1, len(key))
+            elif (events_max := events_max - max(1, len(key))) >= 0:
                 bytes_max -= sum(len(one) + len(packed or b"") + len(before or b"") for one, packed, before in key)
-            if events_max < 0 or bytes_max < 0 or first == self.compacted_revision + 1:
+            if events_max < 0 or bytes_max < 0 or first == oldest:
                 break
             first -= 1
-        return _between(segments, first, self._tail.last)
+        forgotten = Forgotten(self.client_compaction, self._deletions_up_to(first - 1))
+        return forgotten, self._between(first, self._tail.last)
 
-    def take(self, changes: Sequence[tuple[int, Sequence[KeptEvent]]], revision: int) -> None:
-        """Load these changes, which are the newest ones up to the current revision, `revision`."""
+    def take(
+        self, forgotten: Forgotten | None, changes: Sequence[tuple[int, Sequence[KeptEvent]]], revision: int
+    ) -> None:
+        """Load what `newest` returned at the current revision, `revision`. forgotten: None if nothing is known."""
         first = changes[0][0] if changes else revision + 1
-        self.compacted_revision = first - 1
-        self._tail = Segment(first, self._fresh)
+        self.client_compaction, deletions = forgotten or Forgotten(first - 1, Deletions(since=first - 1))
+        self._begin_after(first - 1, deletions)
         known = dict(changes)
         for one in range(first, revision + 1):
             present = {key: packed for key, packed, _ in known.get(one, ())}
@@ -344,38 +344,50 @@ class History:
 
     def packed_at(self, key: bytes, present: bytes | None, revision: int) -> bytes | None:
         """Return the record of `key` at a revision that passed `check`. present: its current record."""
-        changed = header(present)[2] if present is not None else self._tombstones.get(key, 0)
-        if changed <= revision:
+        if present is not None and header(present)[MODIFIED] <= revision:
             return present
-        changes = (segment.change_after(key, revision) for segment in self._segments_after(revision))
-        following = next(filter(None, changes), None)
-        assert following is not None, f"{key!r} was changed at {changed}, but not since {revision}"
-        before = following[2]
+        changed = self.change_after(key, revision)
+        if changed is None:
+            assert present is None, f"{key!r} was changed after {revision}, but has no such event"
+            return None
+        _, _, before = self._event(key, changed)
         return before if before is None else as_it_was(before)
+
+    def change_after(self, key: bytes, revision: int) -> int | None:
+        """Return the first revision after this one at which `key` changed. Call `prepare` first to make it fast."""
+        if not self._large and key not in self._present and self._tombstones.get(key, 0) <= revision:
+            return None
+        self._index_after(revision)
+        changed = self._index.after(key, revision)
+        for large, events in self._large.items():
+            if large > revision and (changed is None or large < changed) and _find(events, key):
+                return large
+        return changed
 
     def prepare(self, revision: int) -> bool:
         """Index one more segment for reads at a past revision; return whether there was one left.
 
         A read would index all segments itself, which for a large history takes too long for one turn (P42).
         """
-        if revision < self.compacted_revision:
-            return False
-        closed = (segment for segment in self._segments_after(revision) if segment is not self._tail)
-        segment = next((segment for segment in closed if not segment.is_indexed), None)
-        if segment is not None:
-            segment.index()
-        return segment is not None
+        return revision >= self.dropped_revision and self._index.extend(revision)
+
+    def _index_after(self, revision: int) -> None:
+        while self._index.extend(revision):
+            pass
+        if 3 * self._tail.indexed < len(self._fresh):
+            self._index.add(self._tail)
 
     def changes_of(self, key: bytes, before: int) -> Iterator[tuple[int, KeptEvent]]:
         """Yield the changes of a key below a revision, the latest first, as far back as the history goes.
 
         Call `prepare` first to make it fast. Consume the iterator before the next command is applied.
         """
-        for segment in (self._tail, *reversed(self._older)):
-            for revision, event in segment.changes_before(key, before):
-                if revision <= self.compacted_revision:
-                    return
-                yield revision, event
+        self._index_after(oldest := self.compacted_revision)
+        large = [revision for revision, events in self._large.items() if revision < before and _find(events, key)]
+        for revision in merge(self._index.before(key, before), reversed(large), reverse=True):
+            if revision <= oldest:
+                return
+            yield revision, self._event(key, revision)
 
     def changes_below(self, prefix: bytes, first: int, before: int) -> Iterator[tuple[int, KeptEvent]]:
         """Yield the changes of keys with a prefix from one revision up to another, the latest first.
@@ -383,7 +395,7 @@ class History:
         Consume the iterator before the next command is applied.
         """
         first = max(first, self.compacted_revision + 1)
-        for segment in (self._tail, *reversed(self._older)):
+        for segment in reversed(self._segments):
             entries = segment.entries
             for revision in range(min(segment.last, before - 1), max(segment.first, first) - 1, -1):
                 entry = entries[3 * (revision - segment.first)]
@@ -395,29 +407,49 @@ class History:
     def deleted_keys(self, start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
         """Yield the keys of an interval that are absent now, and were deleted within the window."""
         keys: Iterator[bytes] = self._tombstones.irange(start, end or None, (True, False), reverse=descending)
-        return keys
+        if not self._large:
+            return keys
+        large = [_keys_between(events, start, end, descending) for events in self._large.values()]
+        distinct = map(_KEY, groupby(merge(keys, *large, reverse=descending)))
+        return filterfalse(self._present.__contains__, distinct)
 
     def walk(self, first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
         """Yield the revisions from `first` to `last`, as far as they exist, each with all its events (P28, P29).
 
         The events stay packed, so that a caller that needs a few events of a large revision pays only for those (P42).
         Consume the iterator before the next command is applied.
-        Raises: Compacted, at the first step, if `first` is no longer in the window.
+        Raises: Compacted, at the first step, if `first` has left the memory.
         """
-        if first <= self.compacted_revision:
+        if first <= self.dropped_revision:
             raise Compacted(first, self.compacted_revision)
-        yield from filter(itemgetter(1), _between(self._segments_after(first - 1), first, last))
+        yield from filter(itemgetter(1), self._between(first, last))
 
-    def _segments_after(self, revision: int) -> Iterator[Segment]:
-        """Yield the segments that contain a revision later than this one."""
-        return (segment for segment in (*self._older, self._tail) if segment.last > revision)
+    def _between(self, first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
+        """Yield the revisions from `first` to `last` with their events, even if they are dropped meanwhile."""
+        return (
+            (revision, segment.kept(revision))
+            for segment in self._segments[self._place_of(first) : self._place_of(last) + 1]
+            for revision in range(max(first, segment.first), min(last, segment.last) + 1)
+        )
+
+    def _place_of(self, revision: int) -> int:
+        """Return the index of the last segment that begins at or before a revision, or -1."""
+        return bisect_right(self._segments, revision, key=_FIRST) - 1
+
+    def _event(self, key: bytes, revision: int) -> KeptEvent:
+        event = _find(self._segments[self._place_of(revision)].kept(revision), key)
+        assert event is not None, f"{key!r} did not change at {revision}"
+        return event
 
 
-def _between(segments: Iterable[Segment], first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
-    """Yield the revisions from `first` to `last` with their events, as far as they are in these segments."""
-    for segment in segments:
-        for revision in range(max(first, segment.first), min(last, segment.last) + 1):
-            yield revision, segment.kept(revision)
+def _find(events: Sequence[KeptEvent], key: bytes) -> KeptEvent | None:
+    at = bisect_left(events, key, key=_KEY)
+    return events[at] if at < len(events) and events[at][0] == key else None
+
+
+def _keys_between(events: Sequence[KeptEvent], start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
+    places = range(bisect_left(events, start, key=_KEY), bisect_left(events, end, key=_KEY) if end else len(events))
+    return (events[at][0] for at in (reversed(places) if descending else places))
 
 
 def told(kept: KeptEvent) -> Event:

@@ -77,7 +77,8 @@ class KvLimits:
     History, in the memory of a node:
 
     history_events_max, history_bytes_max: changes kept for watches and past reads, their keys and former values. Those
-                              of the last slot are kept for a while even if they alone are more.
+                              of the last slot are kept for a while even if they alone are more. None: time and the
+                              quota decide, see `History.trim`.
 
     quota_bytes:              of the whole state, on this node: see `paxoskv.kv.quota`.
 
@@ -104,13 +105,13 @@ class KvLimits:
     command_keys_max: int = 10_000
     reply_bytes_max: int = 3 << 19
     grown_value_bytes_max: int = 1 << 20
-    history_events_max: int = 100_000
-    history_bytes_max: int = 64 << 20
+    history_events_max: int | None = None
+    history_bytes_max: int | None = None
     quota_bytes: int = 1 << 40
 
     def __post_init__(self) -> None:
         for name, limit in asdict(self).items():
-            if limit < 1:
+            if limit is not None and limit < 1:
                 raise ValueError(f"{name} is {limit}: it must be at least 1")
         for name, most in _READABLE_MAX.items():
             if getattr(self, name) > most:

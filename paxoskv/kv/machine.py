@@ -14,7 +14,7 @@ from paxoskv.kv.commands import EXTEND, KEEP_ALIVE, PUT, RESUME, SHARED
 from paxoskv.kv.execution import cas, execute, plain_transaction
 from paxoskv.kv.founding import Founding, digest_of_rules, founding_of
 from paxoskv.kv.gate import FEATURES, Decoded, read
-from paxoskv.kv.history import Change, KeptEvent, told
+from paxoskv.kv.history import Change, Compacted, KeptEvent, told
 from paxoskv.kv.leases import Leases, LeaseView
 from paxoskv.kv.limits import Caps, KvLimits
 from paxoskv.kv.members import Change as MembersChange, Members
@@ -284,12 +284,18 @@ class Machine:
 
     def events(self, first: int, last: int) -> Iterator[Change]:
         """Yield what the revisions from `first` to `last` changed, see `History.walk`. Raises: Compacted."""
+        if first <= self.compacted_revision:
+            raise Compacted(first, self.compacted_revision)
         for revision, events in self.kept_events(first, last):
-            yield revision, tuple([told(event) for event in events])
+            yield Change(revision, tuple(map(told, events)))
 
     def kept_events(self, first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
-        """Like `events`, but packed, for callers that need only some of the events. Raises: Compacted."""
+        """Like `events`, but packed, and with the compacted ones that are still in memory. Raises: Compacted."""
         return self._store.history.walk(first, last)
+
+    def trim_history(self, needed: int) -> None:
+        """Let the history free some memory, see `History.trim`. No command's result depends on it."""
+        self._store.history.trim(self.usage(), self.now_ms, needed)
 
     def lease(self, lease: int) -> LeaseView | None:
         """Return a view of a lease, or None if it does not exist."""
@@ -371,7 +377,8 @@ class Machine:
             self._keep_up(len(self._store) + len(self._leases) - held)
         if value:
             self.batch_slot = slot
-        self._store.history.settle()
+        if self._store.history.settle(self.now_ms):
+            self._store.history.make_room(self.usage())
         self._store.pulse = None
         self._history = digest.mix(self._history, _checksum(value, replies))
         if not slot % MARK_SLOTS:

@@ -66,6 +66,11 @@ class Usage(NamedTuple):
         return max(with_reserve, data_bytes + self.sessions_bytes + self.history_bytes)
 
     @property
+    def free_bytes(self) -> int:
+        """The part of the quota that nothing occupies. It is negative while a part has yet to give way."""
+        return self.quota_bytes - self.keys_bytes - self.leases_bytes - self.sessions_bytes - self.history_bytes
+
+    @property
     def sessions_room_bytes(self) -> int:
         """The size beyond which the leader closes sessions."""
         return min(self._share(self.keys_bytes + self.leases_bytes), SESSIONS_BYTES_MAX)

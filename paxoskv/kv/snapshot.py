@@ -2,7 +2,7 @@
 
 Each piece is a msgpack array that begins with its kind; the first one is HEAD, the last one END:
 
-    [HEAD, FORMAT, {name: number}]                           what the machine counts, and its digest
+    [HEAD, FORMAT, {name: number}]                           what the machine counts, its digest, and `Forgotten`
     [LEASES, [lease, ttl_ms, expires_ms], ...]               a shared lease has a fourth item, 1
     [SESSIONS, [session, acked, active_ms, [seq, reply], ...], ...]       the one that was idle for longest first
     [REPLIES, part or [session, seq, packed, number, ...], ...]           those with keys or records: see `sessions`
@@ -29,8 +29,10 @@ from enum import Enum
 from typing import Any, Final
 
 import msgpack
+from msgspec import convert
 
 from paxoskv.kv import digest
+from paxoskv.kv.history import Forgotten
 from paxoskv.kv.kept_replies import opened
 from paxoskv.kv.leases import Leases
 from paxoskv.kv.members import Members
@@ -105,7 +107,7 @@ class Snapshot:
         rights: Rights,
         form: Form,
     ) -> None:
-        self._head = dict(head)
+        self._head: dict[str, Any] = dict(head)
         self._store = store
         self._small: list[tuple[int, Iterable[Any]]] = [
             (LEASES, leases.held()),
@@ -114,7 +116,7 @@ class Snapshot:
         ]
         if form is not Form.CONTENTS:
             held = sessions.held(form is Form.OLD)
-            events = store.history.newest(EVENTS_MAX, EVENT_BYTES_MAX)
+            self._head["forgotten"], events = store.history.newest(EVENTS_MAX, EVENT_BYTES_MAX)
             self._small += [(SESSIONS, held.sessions()), (REPLIES, held.replies()), (EVENTS, events)]
         store.begin_walk()
         self._is_open = True
@@ -227,7 +229,7 @@ class Loading:
         self._sessions.taken()
         self._rights.taken()
         self._rights.find_ended({Rights.SESSION: self._sessions, Rights.LEASE: self._leases})
-        store.history.take(self._events, store.revision)
+        store.history.take(convert(head.get("forgotten"), Forgotten | None), self._events, store.revision)
         return head
 
 

@@ -95,8 +95,8 @@ class Store:
         self.revision = 0
         self.contents = 0
         self.size_bytes = 0
-        self.history = History(limits)
         self._packed: dict[bytes, bytes] = {}
+        self.history = History(limits, self._packed)
         self.cutoff = 0
         self.packed: Callable[[bytes], bytes | None] = self._packed.get
         self.pulse: Callable[[], None] | None = None
@@ -485,6 +485,10 @@ class Store:
         """Like `count`, with the overdue keys. It never visits any."""
         stop = self._order.bisect_left(end) if end else len(self._order)
         return max(0, int(stop - self._order.bisect_left(start)))
+
+    def stored(self, key: bytes) -> bytes | None:
+        """Like `packed`, with the overdue keys."""
+        return self._packed.get(key)
 
     def packed_of(self, keys: Sequence[bytes]) -> list[bytes]:
         """Return the packed records of keys that exist."""

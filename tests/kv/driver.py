@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from paxoskv.kv import commands
 from paxoskv.kv.history import Change
 from paxoskv.kv.limits import KvLimits
@@ -12,6 +14,16 @@ from paxoskv.kv.records import Record
 from paxoskv.kv.replies import Reply
 
 RANGE_BYTES_MAX = 1 << 20
+
+
+def restored(pieces: Iterable[bytes], limits: KvLimits | None = None) -> Machine:
+    """Return a machine that has loaded the pieces of a snapshot."""
+    machine = Machine(limits or KvLimits())
+    loading = machine.loading()
+    for piece in pieces:
+        loading.take(piece)
+    machine.loaded(loading)
+    return machine
 
 
 class Driver:

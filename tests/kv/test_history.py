@@ -226,7 +226,7 @@ def test_long_keys_count_as_much_as_long_values(keys: int) -> None:
     changes = d.changes(d.machine.compacted_revision + 1)
     held_bytes = sum(len(key) for _, events in changes for key, _, _ in events)
     assert 70_000 < held_bytes <= 110_000
-    assert sum(len(events) for _, events in d.machine._store.history.newest(99, 50_000)) in (10, 11, 12)
+    assert sum(len(events) for _, events in d.machine._store.history.newest(99, 50_000)[1]) in (10, 11, 12)
 
 
 def test_events_of_a_large_transaction_count_one_by_one() -> None:

@@ -10,9 +10,9 @@ import pytest
 
 from paxoskv.client.client import SILENCE_S_MAX
 from paxoskv.kv import commands, operations, store
-from paxoskv.kv.history import Segment
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import DEADLINE
+from paxoskv.kv.segments import KeyIndex, Segment
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.answers import Waiter
@@ -81,13 +81,13 @@ def test_the_history_is_prepared_a_piece_a_turn(monkeypatch: pytest.MonkeyPatch)
     theatre, answers, indexed = Theatre(KvLimits(history_events_max=160)), Answers(), []
     for number in range(1, 145):
         theatre.put(b"hot", b"%d" % number)
-    index = Segment.index
+    add = KeyIndex.add
 
-    def count(segment: Segment) -> None:
+    def count(index: KeyIndex, segment: Segment) -> None:
         indexed.append(segment.first)
-        index(segment)
+        add(index, segment)
 
-    monkeypatch.setattr(Segment, "index", count)
+    monkeypatch.setattr(KeyIndex, "add", count)
     numbers = [theatre.ask(answers, G, STALE, b"hot", revision) for revision in range(20, 25)]
     turns = 0
     while len(answers.got) < len(numbers):
@@ -95,7 +95,7 @@ def test_the_history_is_prepared_a_piece_a_turn(monkeypatch: pytest.MonkeyPatch)
         turns += 1
         assert len(indexed) <= turns
     assert [answers.got[number][4][0] for number in numbers] == [b"%d" % revision for revision in range(20, 25)]
-    assert indexed == list(range(21, 141, 10))
+    assert sorted(indexed) == list(range(21, 151, 10))
 
 
 # Ranges

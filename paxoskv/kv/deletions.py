@@ -1,0 +1,94 @@
+"""A small, bounded record of where keys were deleted, which outlives the history of those deletions.
+
+A live key knows its last change. With this record, a node can also tell that a range of keys had no deletion, so a
+watch of it can resume from a revision that has left the history (P29). The record may claim a deletion that never
+happened, but it never omits one.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+SPANS_MAX = 2048
+"""The most spans in a record. One that has more is merged to half as many."""
+KEY_BYTES_MAX = 256
+"""Only this many bytes of a key count, so a record takes at most a megabyte."""
+
+
+class Span(NamedTuple):
+    """Keys from `first` up to and including `last` may have been deleted, none of them after `revision`."""
+
+    first: bytes
+    last: bytes
+    revision: int
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether it names one whole key, which was deleted at exactly this revision."""
+        return self.first == self.last and len(self.first) < KEY_BYTES_MAX
+
+
+class Deletions(NamedTuple):
+    """since: the spans cover every deletion after this revision. Nothing is known about earlier changes."""
+
+    since: int = 0
+    spans: tuple[Span, ...] = ()
+
+    def with_spans(self, added: Sequence[Span]) -> Deletions:
+        """Return a record that also covers these spans."""
+        spans = self.spans + tuple(added)
+        if len(spans) > SPANS_MAX:
+            distinct = list({(span.first, span.last): span for span in sorted(spans)}.values())
+            spans = tuple([_merged(distinct[part]) for part in _parts([span.first for span in distinct])])
+        return Deletions(self.since, spans)
+
+    def within(self, start: bytes, end: bytes) -> list[Span]:
+        """Return the spans that may hold a key of `start` <= key < `end`. End b"" is the end of all keys."""
+        start = start[:KEY_BYTES_MAX]
+        return [span for span in self.spans if start <= span.last and (span.first < end or not end)]
+
+
+def span_of(first: bytes, last: bytes, revision: int) -> Span:
+    """Return the span from one deleted key to another."""
+    return Span(first[:KEY_BYTES_MAX], last[:KEY_BYTES_MAX], revision)
+
+
+def spans_of(keys: Sequence[bytes], revision: int) -> list[Span]:
+    """Return a few spans that cover the many sorted keys that one revision has deleted."""
+    return [span_of(keys[part.start], keys[part.stop - 1], revision) for part in _parts(keys)]
+
+
+def _merged(spans: Sequence[Span]) -> Span:
+    return Span(spans[0].first, max([span.last for span in spans]), max([span.revision for span in spans]))
+
+
+def _parts(keys: Sequence[bytes]) -> Iterable[slice]:
+    return _split(keys, 0, len(keys), SPANS_MAX // 2)
+
+
+def _split(keys: Sequence[bytes], start: int, stop: int, parts_max: int) -> Iterator[slice]:
+    """Divide the sorted `keys[start:stop]` into at most `parts_max` runs of keys with a common prefix.
+
+    Keys are split where they first differ, and each side gets half of the parts, however many keys it has. So a million
+    deletions under one prefix do not blur the record of the others. The work depends on the parts, not on the keys.
+    """
+    while stop - start > parts_max:
+        first, last = keys[start], keys[stop - 1]
+        if parts_max == 1 or first == last:
+            yield slice(start, stop)
+            return
+        differing = (at for at, (one, other) in enumerate(zip(first, last, strict=False)) if one != other)
+        at = next(differing, len(first))
+        low, high = first[at] if at < len(first) else -1, last[at]
+        middle = bisect_left(keys, last[:at] + bytes([(low + high + 1) // 2]), start, stop)
+        share = min(parts_max // 2, middle - start, stop - middle)
+        if middle - start <= stop - middle:  # only the smaller side recurses, which bounds the depth
+            yield from _split(keys, start, middle, share)
+            start = middle
+        else:
+            yield from _split(keys, middle, stop, share)
+            stop = middle
+        parts_max -= share
+    yield from map(slice, range(start, stop), range(start + 1, stop + 1))
