@@ -80,6 +80,10 @@ class Service:
 
     # Events from the engine
 
+    def is_state_awaited(self) -> bool:
+        """Whether a watch or a read waits for the next slot to be applied."""
+        return bool(self.watches or self.waits)
+
     def on_role(self) -> None:
         """The role or the known leader changed; called before anything newly chosen is applied."""
         replica = self.engine.replica

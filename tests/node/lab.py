@@ -175,6 +175,9 @@ class Seat:
     def on_members(self) -> None:
         pass
 
+    def is_state_awaited(self) -> bool:
+        return True
+
     def on_chosen(self, slots: list[int]) -> None:
         self.events.append(("chosen", slots))
         for listener in self.listeners:

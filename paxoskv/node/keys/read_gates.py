@@ -102,6 +102,9 @@ class RevisionWaits:
         self._order: list[tuple[int, int]] = []
         """A heap of (revision, number). A number that is no longer in `_open` has timed out."""
 
+    def __len__(self) -> int:
+        return len(self._open)
+
     def submit(self, least: int, serve: Serve, waiter: Waiter) -> None:
         """Call `serve(waiter)` once revision `least` is applied, or fail the waiter."""
         if self._engine.machine.revision >= least:

@@ -5,7 +5,8 @@ on them wait for their ticket. All other messages are sent at once, so heartbeat
 
 Chosen slots are applied as soon as nothing more urgent remains: after the next batch is proposed, and on a follower
 after its vote for the next slot is written, since other nodes wait for these. Reads still see every chosen slot
-applied.
+applied. A follower whose state nobody waits for collects a few small slots, at most until its next tick. Applying them
+together costs much less than waking up cold for each.
 """
 
 from __future__ import annotations
@@ -37,6 +38,10 @@ LOADING = "this node is far behind, and is loading the state of a peer"
 PULSE_S = 0.05
 """The interval between the heartbeats of a leader that applies a long slot."""
 
+COLLECTED_SLOTS_MAX = 16
+COLLECTED_BYTES_MAX = 8 << 10
+"""A follower collects no more slots and no larger ones, so that a vote never waits long while they are applied."""
+
 _BRINGING_VALUES = (Accept, AcceptAgain, Learn)
 _ROUTINE = (Heartbeat, HeartbeatAck)
 
@@ -54,6 +59,9 @@ class Journal(Protocol):
 
 class EngineEvents(Protocol):
     """Receives the results of the engine's steps."""
+
+    def is_state_awaited(self) -> bool:
+        """Whether a watch or a read waits for the next slot to be applied."""
 
     def on_role(self) -> None:
         """The role or the known leader changed; called before anything newly chosen is applied."""
@@ -252,8 +260,13 @@ class Engine:
         self.replica.on_written(ticket, self.clock())
         while self._unsynced and self._unsynced[0][0] <= ticket:
             self._dispatch(self._unsynced.popleft()[1])
-        self._deliver_to_self()
-        self._apply()
+        if self._to_self:
+            self._deliver_to_self()
+        if self._unapplied:
+            _, value = self._unapplied[-1]
+            is_much = len(self._unapplied) > COLLECTED_SLOTS_MAX or len(value) > COLLECTED_BYTES_MAX
+            if is_much or self._events.is_state_awaited():
+                self._apply()
 
     def propose(self, value: bytes, decoded: Decoded | None = None) -> None:
         """Propose `value` in the next slot. The replica must be able to propose.

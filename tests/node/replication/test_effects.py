@@ -9,11 +9,12 @@ from typing import Any, cast
 
 import pytest
 
+from paxoskv.kv import commands
 from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
-from paxoskv.node.replication.engine import Engine
+from paxoskv.node.replication.engine import COLLECTED_BYTES_MAX, Engine
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.effects import Effects, Load, SaveVote, Write
 from paxoskv.paxos.messages import Accepted, Ask, Envelope, Grant, Message
@@ -54,8 +55,12 @@ class Witness:
 
     backlog_bytes = 0
 
-    def __init__(self, done: list[str]) -> None:
+    def __init__(self, done: list[str], is_awaited: bool) -> None:
         self.done = done
+        self.is_awaited = is_awaited
+
+    def is_state_awaited(self) -> bool:
+        return self.is_awaited
 
     def submit(self, ticket: int, writes: list[Write]) -> None:
         self.done.append(f"submit {ticket}")
@@ -73,7 +78,7 @@ class Witness:
         self.done.append(f"reads {ready} {failed}")
 
 
-def engine_of(script: Script) -> Engine:
+def engine_of(script: Script, is_awaited: bool = True) -> Engine:
     """Return an engine around a scripted core."""
 
     def send(to: int, message: Message) -> None:
@@ -85,7 +90,7 @@ def engine_of(script: Script) -> Engine:
     mesh = FakeMesh()
     mesh.send = send
     engine = Engine(cast(Replica, script), Machine(KvLimits()), mesh, lambda: 0.0)
-    witness: Any = Witness(script.done)
+    witness: Any = Witness(script.done, is_awaited)
     engine.connect(witness, witness, load, lambda peer: None)
     return engine
 
@@ -174,6 +179,26 @@ def test_a_follower_votes_before_it_applies() -> None:
     assert script.done == ["submit 1", "chosen [1]", "submit 2"]
     engine.on_written(1)
     assert script.done[3:] == ["written 1", "applied 1"]
+
+
+def test_a_follower_whose_state_nobody_awaits_collects_small_slots_until_its_next_tick() -> None:
+    votes = [Effects(persist=[VOTE], ticket=slot, chosen=[(slot, VALUE)]) for slot in (1, 2)]
+    script = Script(*votes, Effects())
+    engine = engine_of(script, is_awaited=False)
+    for ticket in (1, 2):
+        engine.on_message(2, Ask(1))
+        engine.on_written(ticket)
+    assert engine.machine.applied_slot == 0
+    engine.on_timer()
+    assert engine.machine.applied_slot == 2
+
+
+def test_a_follower_does_not_collect_large_slots() -> None:
+    large = commands.encode_batch(0, [commands.put(1, 1, 0, b"k", bytes(COLLECTED_BYTES_MAX))])
+    engine = engine_of(Script(Effects(persist=[VOTE], ticket=1, chosen=[(1, large)])), is_awaited=False)
+    engine.on_message(2, Ask(1))
+    engine.on_written(1)
+    assert engine.machine.applied_slot == 1
 
 
 def test_a_step_that_writes_nothing_applies_what_was_left() -> None:
