@@ -83,8 +83,11 @@ def _alarms(context: Context) -> list[m.AlarmMember]:
 
 
 async def defragment(context: Context, _: object) -> m.Response:
-    """Answer Defragment. It does nothing: checkpoints free disk space by themselves."""
+    """Answer Defragment. This node frees the disk space of deleted data, which it would otherwise do a little later."""
     context.check_admin()
+    if context.node.leadership.leader is not None:
+        await context.fresh()  # a follower may not have applied the latest deletes
+    await context.node.admin.defragment()
     return m.Response()
 
 

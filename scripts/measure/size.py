@@ -20,6 +20,7 @@ from paxoskv.etcd import messages as m, methods
 from paxoskv.etcd.client import call
 from paxoskv.etcd.methods import Method, Request, Response
 from paxoskv.grpc.client import Channel, connect
+from paxoskv.launcher.process import THIS
 from scripts.cluster import NODES, Cluster, cluster, http_endpoint, wait_for
 from scripts.etcd import servers
 from scripts.etcd.tools import program
@@ -76,7 +77,9 @@ class Run:
         pause_s, disk_mb = self._write(2 * self._keys)
         self.figures["longest pause of writes under overwrites, s"] = pause_s
         self.figures["peak disk under overwrites, times the data"] = disk_mb / self._data_mb
-        self.figures["peak memory under overwrites, MB"] = max(map(self._peak_mb, self._nodes))
+        self.figures["peak memory under overwrites, MB"] = peak_mb = max(map(self._peak_mb, self._nodes))
+        if isinstance(self._made, Cluster):
+            self.figures["the same, share of the planned memory"] = peak_mb * 1e6 / planned_memory_bytes(self._keys)
 
     def _back_up(self) -> None:
         """Take a backup from a follower."""
@@ -224,13 +227,18 @@ class Run:
         return blocks * 512 / 1e6
 
 
+def planned_memory_bytes(keys: int) -> int:
+    """Return the memory that docs/operations.md advises. The nodes of paxoskv are limited to it."""
+    return 3 * keys * (len(PREFIX) + 8 + VALUE_BYTES + 130) + 200_000_000
+
+
 def measure(parent: Path, counts: tuple[int, ...], rounds: int, etcd: str | None) -> Table:
     """Measure a new cluster for each number of keys, side and round. The name of a row ends with its unit."""
     table = Table({OURS: OURS} | ({} if etcd is None else {"etcd": etcd_label(etcd)}))
     program("etcdctl", "etcd-client")  # fails now, and not after the fill
     for keys in counts:
         for side in [*table.labels] * rounds:
-            with _cluster(parent, None if side == OURS else etcd) as made:
+            with _cluster(parent, keys, None if side == OURS else etcd) as made:
                 figures = Run(made, keys).measure()
             for name, value in figures.items():
                 turns = table.rows.setdefault(f"{keys * VALUE_BYTES / 1e6:,g} MB: {name}", {})
@@ -239,9 +247,10 @@ def measure(parent: Path, counts: tuple[int, ...], rounds: int, etcd: str | None
 
 
 @contextmanager
-def _cluster(parent: Path, etcd: str | None) -> Iterator[Cluster | servers.Etcd]:
+def _cluster(parent: Path, keys: int, etcd: str | None) -> Iterator[Cluster | servers.Etcd]:
     if etcd is None:
-        with cluster(parent) as made:
+        limit = program("prlimit", "util-linux"), f"--data={planned_memory_bytes(keys)}"
+        with cluster(parent, build=(*limit, *THIS)) as made:
             yield made
     else:
         with servers.etcd_cluster(parent, etcd, len(NODES), flags=[f"--quota-backend-bytes={8 << 30}"]) as running:

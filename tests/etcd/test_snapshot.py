@@ -1,4 +1,4 @@
-"""Snapshot sends a backup."""
+"""Snapshot sends a backup, and Defragment frees disk space."""
 
 import pytest
 
@@ -43,3 +43,16 @@ async def test_a_snapshot_that_cannot_be_written_fails_with_the_reason(etcd, mon
     for _ in range(BACKUPS_MAX + 1):  # a failed attempt leaves no copy of the state behind
         assert (await error_of(saved(etcd))).endswith(reason)
     assert await etcd.put(b"k")
+
+
+async def test_defragment_frees_the_space_of_deleted_data_before_it_answers(etcd, config):
+    def disk_bytes():
+        return sum(path.stat().st_size for path in config.directory.iterdir() if "ballast" not in path.name)
+
+    for number in range(3):
+        await etcd.put(b"k%d" % number, bytes(600_000))
+    await client.call(etcd.channel, methods.DELETE_RANGE, m.DeleteRangeRequest(b"k", b"l"))
+    await client.call(etcd.channel, methods.COMPACT, m.CompactionRequest(await etcd.put(b"left")))
+    assert disk_bytes() > 1_800_000
+    await client.call(etcd.channel, methods.DEFRAGMENT, m.Empty())
+    assert disk_bytes() < 300_000

@@ -237,6 +237,7 @@ async def test_settings_are_taken_and_read_back(tmp_path: Path) -> None:
         "trusted_schema": 0,
         "secure_delete": 2,
         "mmap_size": 0,
+        "temp_store": 2,
         "wal_autocheckpoint": 0,
     }
 

@@ -177,10 +177,12 @@ class Shrinker:
             since_s, since_slot = clock(), self._machine.applied_slot
 
     async def _serve_requests(self, size: int) -> None:
-        """Rewrite the files, unless that takes long and frees little. Some operators defragment every hour."""
+        """Rewrite the files, unless that frees little. Some operators defragment every hour."""
         requests, self._requests = self._requests, []
         self._is_requested.clear()
-        is_tight = self._checkpointer.checkpoints.is_large and self._largest_bytes < size + size // 8
+        checkpoints = self._checkpointer.checkpoints
+        is_tiny = max(self._largest_bytes, await checkpoints.folder.size(JOURNAL_NAME) or 0) < SHRINK_BYTES_MIN // 4
+        is_tight = is_tiny or (checkpoints.is_large and self._largest_bytes < size + size // 8)
         is_done = is_tight or await self._shrink(rest_share=0)
         for request in requests:
             if not request.done():
