@@ -53,6 +53,7 @@ class Cluster:
     """All nodes and the network between them. Create it with `found`, and end it with `close`.
 
     on_end: called when a node exits unexpectedly. build: the version of nodes that join later.
+    memory_bytes: the resource limit of the nodes that are started from now on, or None.
     """
 
     def __init__(
@@ -60,6 +61,7 @@ class Cluster:
     ) -> None:
         self.network = network
         self.build = THIS
+        self.memory_bytes: int | None = None
         self.on_end: OnEnd = lambda node, code, words: None
         self._members = dict(members)
         self._ports = ports
@@ -190,7 +192,10 @@ class Cluster:
         if member.page is not None:
             environment = self._shim.environment(member.page.path, member.directory, member.durable)
         command = ["--config", str(member.config_file), "--dir", str(member.directory), *arguments]
-        member.process = process = PipedProcess(command, member.log, member.build, environment)
+        build = member.build
+        if self.memory_bytes is not None:
+            build = ("/bin/sh", "-c", f'ulimit -d {self.memory_bytes >> 10} && exec "$@"', "sh", *build)
+        member.process = process = PipedProcess(command, member.log, build, environment)
         member.is_paused = False
         if may_end:
             self._meant.add(process)

@@ -1,0 +1,78 @@
+"""Clients that fill a store, in every way in which they can make a node keep something."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from itertools import count
+from typing import NamedTuple
+
+from paxoskv.client import Client, connect
+from paxoskv.client.transport import answers
+from paxoskv.errors import LeaseNotFound, PaxoskvError, QuotaExceeded
+from paxoskv.kv import commands, operations
+
+PREFIX = b"fill/"
+LEASE_TTL_S = 987_654
+"""It tells the leases of these clients from all others."""
+_PAUSE_S = 0.2
+
+
+class Way(NamedTuple):
+    """A way to fill a store. write: makes the write with a number. writers: how many run at the same time."""
+
+    write: Callable[[Client, int], Awaitable[object]]
+    writers: int
+
+
+async def _leave_session(kv: Client, value_bytes: int) -> None:
+    """Act as a client that is killed after its first write, which asks for the previous value."""
+    send, deadline_s = kv._state.writer.write_freely, kv._deadline_s()
+    _, reply = await send(deadline_s, answers.reply_to(commands.OPEN_SESSION), commands.open_session())
+    put = operations.put_with(PREFIX + b"reply", os.urandom(value_bytes), options=operations.PREVIOUS)
+    await send(deadline_s, answers.write_answer, commands.write(reply[3], 1, 0, put))
+
+
+LARGE_VALUES = Way(lambda kv, at: kv.put(PREFIX + b"large/%d" % at, os.urandom(1 << 20)), 16)
+WAYS = {
+    "large values": LARGE_VALUES,
+    "tiny keys": Way(lambda kv, at: kv.put_many({PREFIX + b"%d/%d" % (at, one): b"" for one in range(100)}), 8),
+    "leases": Way(lambda kv, _: kv.grant(LEASE_TTL_S), 256),
+    "sessions": Way(lambda kv, _: _leave_session(kv, 0), 256),
+    "kept replies": Way(lambda kv, _: _leave_session(kv, 1 << 19), 16),
+    "history": Way(lambda kv, at: kv.put(PREFIX + b"again/%d" % (at % 600), os.urandom(100_000)), 16),
+}
+
+
+async def write_forever(endpoints: Sequence[str], way: Way, is_full: asyncio.Event) -> None:
+    """Write until cancelled, whatever the answers are."""
+    numbers = count()
+
+    async def write(kv: Client) -> None:
+        while True:
+            try:
+                await way.write(kv, next(numbers))
+            except PaxoskvError as error:
+                if isinstance(error, QuotaExceeded):
+                    is_full.set()
+                await asyncio.sleep(_PAUSE_S)
+
+    async with connect(endpoints, wait=False) as kv, asyncio.TaskGroup() as group:
+        for _ in range(way.writers):
+            group.create_task(write(kv))
+
+
+async def empty(kv: Client) -> None:
+    """Delete all that the writers have left."""
+    while (await kv.delete_range(PREFIX, limit=10_000)).more:
+        pass
+    leases = iter([one.lease async for one in kv.leases() if one.ttl_s == LEASE_TTL_S])
+
+    async def revoke() -> None:
+        for lease in leases:
+            with suppress(LeaseNotFound):
+                await kv.revoke(lease)
+
+    await asyncio.gather(*(revoke() for _ in range(256)))

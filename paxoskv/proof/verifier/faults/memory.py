@@ -1,0 +1,78 @@
+"""Fills nodes that have little memory. None may run out of it, and a lock must stay held."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from random import Random
+
+from paxoskv import Lock, connect
+from paxoskv.errors import PaxoskvError
+from paxoskv.launcher.process import THIS
+from paxoskv.proof.testbed import changes
+from paxoskv.proof.testbed.builds import NEXT
+from paxoskv.proof.testbed.fillers import LARGE_VALUES, LEASE_TTL_S, PREFIX, WAYS, Way, empty, write_forever
+from paxoskv.proof.verifier.faults.base import Lane, fault, in_background
+from paxoskv.proof.verifier.stage import CATCH_UP_TIMEOUT_S, Stage
+
+MEMORY_BYTES = 300 << 20
+ALONE_S = 30.0
+"""If a writer has not filled the store by then, large values fill the rest while it continues."""
+LOCK_TTL_S = 30.0
+
+
+@fault(
+    "memory",
+    "writers fill nodes with a memory limit in six ways, while members are killed and one is replaced",
+    "P60 P33",
+    Lane.NODES,
+    is_long=True,
+)
+async def _memory(stage: Stage, random: Random) -> AsyncIterator[str]:
+    cluster = stage.cluster
+    if not cluster.room or not cluster.minority or cluster.build not in (THIS, NEXT):
+        yield ""
+        return
+    cluster.memory_bytes = MEMORY_BYTES
+    for node in cluster.nodes:
+        await _restart(stage, node)
+    name, replacing = "taking a lock", random.choice(list(WAYS))
+    try:
+        async with (
+            connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv,
+            Lock(kv, "memory", ttl_s=LOCK_TTL_S) as lock,
+        ):
+            for name, way in WAYS.items():
+                await _fill(stage, way, random, replaces=name == replacing)
+                await kv.guarded(lock.guard).put(PREFIX, name)
+    except (PaxoskvError, TimeoutError) as error:
+        stage.surprise(f"with a memory limit, during {name}: {type(error).__name__}: {error}")
+    yield f"{MEMORY_BYTES >> 20} MiB, a node replaced during {replacing}"
+    cluster.memory_bytes = None
+
+
+async def _fill(stage: Stage, way: Way, random: Random, replaces: bool) -> None:
+    """Fill the store, kill or replace a node while the writers go on, and empty the store. Raises: PaxoskvError."""
+    cluster, is_full = stage.cluster, asyncio.Event()
+    async with in_background(write_forever(cluster.endpoints, way, is_full)):
+        with suppress(TimeoutError):
+            await asyncio.wait_for(is_full.wait(), ALONE_S)
+        async with in_background(write_forever(cluster.endpoints, LARGE_VALUES, is_full)):
+            await asyncio.wait_for(is_full.wait(), CATCH_UP_TIMEOUT_S)
+            victim = stage.victim(random)
+            if replaces:
+                await cluster.kill(victim)
+                await changes.add(cluster, CATCH_UP_TIMEOUT_S, victim)
+            else:
+                await _restart(stage, victim)
+    async with connect(cluster.endpoints, timeout_s=CATCH_UP_TIMEOUT_S) as kv:  # it has no session yet
+        await empty(kv)
+        await kv.put(PREFIX, bytes(1 << 20))
+        await kv.revoke((await kv.grant(LEASE_TTL_S)).lease)
+
+
+async def _restart(stage: Stage, node: int) -> None:
+    await stage.cluster.kill(node)
+    await stage.bring_back(node)
+    await stage.bring_up_to_date(node)
