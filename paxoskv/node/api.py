@@ -27,6 +27,8 @@ from paxoskv.node.access.logins import (
     TOKEN_PREFIX as TOKEN_PREFIX,
     Login as Login,
     Logins,
+    sign as sign,
+    verified as verified,
 )
 from paxoskv.node.admin import Admin
 from paxoskv.node.answers import Call, Caller, Done, Refusal, Waiter, result_of

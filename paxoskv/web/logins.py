@@ -13,7 +13,6 @@ from __future__ import annotations
 import hmac
 import secrets
 import time
-from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable
 from hashlib import blake2b
 from typing import NamedTuple
@@ -23,8 +22,7 @@ from aiohttp import web
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.rights import Rights
 from paxoskv.node.answers import Caller
-from paxoskv.packing import pack
-from paxoskv.untrusted import unpack
+from paxoskv.node.api import sign, verified
 
 LOGIN_S = 12 * 3600
 LEASE_MS = LOGIN_S * 1000 + 137
@@ -32,8 +30,6 @@ LEASE_MS = LOGIN_S * 1000 + 137
 OWN_MAX = 1000
 """The maximum number of logins that are valid only on this node."""
 _PURPOSE = b"logins on the page"
-_SIGNATURE_BYTES = 32
-_FIELDS = 6
 
 
 class Login(NamedTuple):
@@ -73,8 +69,7 @@ class Logins:
             self._own[nonce] = None
             if len(self._own) > OWN_MAX:
                 del self._own[next(iter(self._own))]
-        claim = pack(Login(user, epoch, int(self._now_s()) + LOGIN_S, lease, slot, nonce))
-        return urlsafe_b64encode(claim + self._signature(claim)).decode()
+        return sign(self._key, Login(user, epoch, int(self._now_s()) + LOGIN_S, lease, slot, nonce))
 
     def read(self, request: web.Request) -> Login | None:
         """Return the login of a request, or None if it has no valid one. Raises: as `check`."""
@@ -85,15 +80,8 @@ class Logins:
 
         Raises: HTTPServiceUnavailable if this node is too far behind to decide.
         """
-        try:
-            raw = urlsafe_b64decode(cookie)
-        except ValueError:
-            return None
-        claim, signature = raw[:-_SIGNATURE_BYTES], raw[-_SIGNATURE_BYTES:]
-        if not self._machine.rights.secret or not hmac.compare_digest(signature, self._signature(claim)):
-            return None
-        login = Login(*unpack(claim, _FIELDS))  # signed, so it is ours
-        return login if self._counts(login) else None
+        claim = verified(self._key, cookie, len(Login._fields))
+        return login if claim is not None and self._counts(login := Login(*claim)) else None
 
     def forget(self, login: Login) -> None:
         """End a login that is valid only on this node."""
@@ -114,8 +102,8 @@ class Logins:
             return True
         return machine.lease(login.lease) is not None and rights.owners.get((Rights.LEASE, login.lease)) == login.user
 
-    def _signature(self, claim: bytes) -> bytes:
-        key = hmac.digest(
-            self._machine.rights.secret, _PURPOSE, "sha256"
-        )  # a separate key: cookies are not valid as tokens
-        return hmac.digest(key, claim, "sha256")
+    @property
+    def _key(self) -> bytes:
+        """A key of its own, so that cookies are not valid as tokens. Empty until there is a user."""
+        secret = self._machine.rights.secret
+        return secret and hmac.digest(secret, _PURPOSE, "sha256")

@@ -65,6 +65,7 @@ from typing import Any
 
 import msgspec
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from paxoskv.kv.commands import GRANT, REVOKE
 from paxoskv.kv.history import Compacted, FutureRevision
@@ -74,12 +75,13 @@ from paxoskv.net.protocol import prefix_end
 from paxoskv.node.answers import Caller, Refusal, result_of
 from paxoskv.node.api import SECRET_CHARS_MAX, Login as Accepted
 from paxoskv.web import edits, history
+from paxoskv.web.edits import Changed
 from paxoskv.web.entries import from_id, identity
 from paxoskv.web.history import NoValue
 from paxoskv.web.logins import LEASE_MS, Login
 from paxoskv.web.node_view import NodeView
 from paxoskv.web.overview import overview
-from paxoskv.web.read_requests import READS, BadParameter
+from paxoskv.web.read_requests import READS, BadParameter, key_in
 from paxoskv.web.reading import ReadRequest, read
 from paxoskv.web.text import name as key_name
 
@@ -87,6 +89,13 @@ INDEX = "index.html"
 TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 
 STATUSES = {protocol.BAD_REQUEST: 400, protocol.TOO_LARGE: 400, protocol.DENIED: 403}
+ERRORS: dict[type[Exception], int] = {
+    BadParameter: 400,
+    FutureRevision: 400,
+    NoValue: 404,
+    Changed: 409,
+    Compacted: 410,
+}
 
 BODY_BYTES_MAX = 1 << 19
 """The size limit of a request. The values that the page can edit are smaller."""
@@ -112,11 +121,11 @@ class Page:
             web.get("/", self._file),
             web.get("/page/overview", self._overview),
             web.get("/page/who", self._who),
-            web.post("/page/login", self._log_in),
+            web.post("/page/login", _explained(self._log_in)),
             web.post("/page/logout", self._log_out),
-            web.post("/page/key", self._change),
-            web.post("/page/folder", self._delete_folder),
-            *(web.get(f"/page/{name}", partial(self._read, name)) for name in READS),
+            web.post("/page/key", _explained(self._change)),
+            web.post("/page/folder", _explained(self._delete_folder)),
+            *(web.get(f"/page/{name}", _explained(partial(self._read, name))) for name in READS),
             web.get("/page/{file}", self._file),
         ]
 
@@ -137,19 +146,10 @@ class Page:
         """Serve a read of keys, leases or locks."""
         caller = self._caller(request)
         try:
-            asked = READS[name](request.query)
             async with asyncio.timeout(READ_S):
-                found = await read(self._view(), caller, asked, request.query.get("seen"))
-        except (BadParameter, FutureRevision) as error:
-            raise web.HTTPBadRequest(text=f"{error}\n") from None
-        except Compacted as error:
-            raise web.HTTPGone(text=f"{error}\n") from None
-        except NoValue as error:
-            raise web.HTTPNotFound(text=f"{error}\n") from None
+                found = await read(self._view(), caller, READS[name](request.query), request.query.get("seen"))
         except TimeoutError:
             raise web.HTTPServiceUnavailable(text="this node is overloaded: try again\n") from None
-        except Refusal as refusal:
-            return _failure(refusal)
         return _file(request, found["value"]) if name == "value" else _json(found)
 
     # Logins
@@ -163,10 +163,7 @@ class Page:
         user, password = sent.get("user"), sent.get("password")
         if not isinstance(user, str) or not isinstance(password, str) or len(password) > SECRET_CHARS_MAX:
             raise web.HTTPBadRequest(text="a login needs a user and a password\n")
-        try:
-            accepted: Accepted = await result_of(partial(view.node.logins.log_in, _address(request), user, password))
-        except Refusal as refusal:
-            return _failure(refusal)
+        accepted: Accepted = await result_of(partial(view.node.logins.log_in, _address(request), user, password))
         lease = slot = 0
         with suppress(Refusal):  # allow the login anyway, so that operators can diagnose the outage
             granted = await edits.write(view.node, accepted.caller, (GRANT, LEASE_MS), LOGIN_WRITE_S)
@@ -227,23 +224,12 @@ class Page:
             raise web.HTTPBadRequest(
                 text="a change needs an id, the revision that was seen, and a value, null, or a revision to restore\n"
             )
-        try:
-            key = from_id(id)
-            data = None if value is None else value.encode()
-            if revision is not None:
-                asked = ReadRequest(key, key + b"\0", history.value(key, revision))
-                data = (await read(self._view(), caller, asked))["value"]
-            return _json({"revision": await edits.change(self._view().node, caller, key, data, modified)})
-        except edits.Changed as changed:
-            raise web.HTTPConflict(text=f"{changed}\n") from None
-        except Compacted as error:
-            raise web.HTTPGone(text=f"{error}\n") from None
-        except NoValue as error:
-            raise web.HTTPNotFound(text=f"{error}\n") from None
-        except (ValueError, OverflowError) as error:
-            raise web.HTTPBadRequest(text=f"invalid key or value: {error}\n") from None
-        except Refusal as refusal:
-            return _failure(refusal)
+        key, data = key_in(sent, "id"), None if value is None else value.encode()
+        if revision is not None:
+            data = (await read(self._view(), caller, ReadRequest(key, key + b"\0", history.value(key, revision))))[
+                "value"
+            ]
+        return _json({"revision": await edits.change(self._view().node, caller, key, data, modified)})
 
     async def _delete_folder(self, request: web.Request) -> web.Response:
         """Delete all keys with a prefix. This needs a login."""
@@ -251,14 +237,7 @@ class Page:
         id, modified = sent.get("id"), sent.get("modified", "")
         if not (id and isinstance(id, str)) or not (modified is None or type(modified) is int):
             raise web.HTTPBadRequest(text="deleting a folder needs its id, and the revision that was seen\n")
-        try:
-            return _json({"revision": await edits.delete_folder(self._view().node, caller, from_id(id), modified)})
-        except edits.Changed as changed:
-            raise web.HTTPConflict(text=f"{changed}\n") from None
-        except (ValueError, OverflowError) as error:
-            raise web.HTTPBadRequest(text=f"invalid folder: {error}\n") from None
-        except Refusal as refusal:
-            return _failure(refusal)
+        return _json({"revision": await edits.delete_folder(self._view().node, caller, key_in(sent, "id"), modified)})
 
     async def _edit(self, request: web.Request) -> tuple[Caller, dict[str, Any]]:
         """Return the sender of a change, and what was sent. Raises: HTTPUnauthorized without a login."""
@@ -266,6 +245,20 @@ class Page:
         if caller.user is None:
             raise web.HTTPUnauthorized(text="log in first: the page is read-only without a login\n")
         return caller, sent
+
+
+def _explained(handler: Handler) -> Handler:
+    """Return a handler that answers the errors of a request with their status, and a line of text."""
+
+    async def answer(request: web.Request) -> web.StreamResponse:
+        try:
+            return await handler(request)
+        except Refusal as refusal:
+            return _failure(refusal)
+        except tuple(ERRORS) as error:
+            return web.Response(status=ERRORS[type(error)], text=f"{error}\n")
+
+    return answer
 
 
 def _address(request: web.Request) -> str:

@@ -21,19 +21,19 @@ class BadParameter(ValueError):
 
 
 def _below(query: Query, work: Callable[[bytes], Work]) -> ReadRequest:
-    prefix = _key(query, "prefix")
+    prefix = key_in(query, "prefix")
     return ReadRequest(prefix, prefix_end(prefix), work(prefix))
 
 
 def _about(query: Query, work: Callable[[bytes], Work]) -> ReadRequest:
-    key = _key(query, "id")
+    key = key_in(query, "id")
     if not key:
         raise BadParameter("id is required")
     return ReadRequest(key, key + b"\0", work(key))
 
 
 def _keys(query: Query) -> ReadRequest:
-    after, text = _key(query, "after"), _text(query)
+    after, text = key_in(query, "after"), _text(query)
     if text:
         return _below(query, lambda prefix: folders.search(prefix, after, text))
     return _below(query, lambda prefix: folders.rows(prefix, after, query.get("flat") == "1"))
@@ -46,11 +46,12 @@ READS: Mapping[str, Callable[[Query], ReadRequest]] = {
     "history": lambda query: _about(query, lambda key: history.changes(key, _number(query, "before"))),
     "recent": lambda query: _below(query, history.recent),
     "leases": lambda query: ReadRequest(b"", b"", holders.leases(_number(query, "after")), is_for_admins=True),
-    "locks": lambda query: _below(query, lambda prefix: holders.locks(prefix, _key(query, "after"), _text(query))),
+    "locks": lambda query: _below(query, lambda prefix: holders.locks(prefix, key_in(query, "after"), _text(query))),
 }
 
 
-def _key(query: Query, name: str) -> bytes:
+def key_in(query: Query, name: str) -> bytes:
+    """Return the key or the prefix in a parameter. Raises: BadParameter."""
     try:
         return from_id(query.get(name, ""))
     except ValueError as error:

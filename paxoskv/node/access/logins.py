@@ -8,7 +8,7 @@ import logging
 import os
 import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from paxoskv.kv.machine import Machine
@@ -168,27 +168,35 @@ class Logins:
         return self._signed(user, epoch, end_s + _LASTING_S)
 
     def _signed(self, user: str, epoch: int, end_s: int) -> str:
-        claim = pack((user, epoch, end_s))
-        return TOKEN_PREFIX + urlsafe_b64encode(claim + self._signature(claim)).decode()
+        return TOKEN_PREFIX + sign(self._machine.rights.secret, (user, epoch, end_s))
 
     def of_token(self, address: str, token: str, may_last: bool = False) -> Caller:
         """Return the caller of a token, who is anonymous if it is invalid or has expired. may_last: see `lasting`."""
-        try:
-            raw = urlsafe_b64decode(token.removeprefix(TOKEN_PREFIX))
-        except ValueError:
-            return Caller(address)
-        claim, signature = raw[:-_SIGNATURE_BYTES], raw[-_SIGNATURE_BYTES:]
         rights = self._machine.rights
-        if not rights.secret or not hmac.compare_digest(signature, self._signature(claim)):
+        if (claim := verified(rights.secret, token.removeprefix(TOKEN_PREFIX), 3)) is None:
             return Caller(address)
-        user, epoch, end_s = unpack(claim, 3)  # signed, so it is ours
+        user, epoch, end_s = claim
         if not may_last:
             end_s %= _LASTING_S
         caller = Caller(address, user, epoch)
         return caller if self._now_s() < end_s and caller.user_in(rights) is not None else Caller(address)
 
-    def _signature(self, claim: bytes) -> bytes:
-        return hmac.digest(self._machine.rights.secret, claim, "sha256")
+
+def sign(key: bytes, claim: Sequence[object]) -> str:
+    """Return a claim with its signature, as text."""
+    packed = pack(claim)
+    return urlsafe_b64encode(packed + hmac.digest(key, packed, "sha256")).decode()
+
+
+def verified(key: bytes, text: str, fields: int) -> Sequence[Any] | None:
+    """Return the claim that `sign` has put into a text, or None. Nothing is valid under an empty key."""
+    try:
+        raw = urlsafe_b64decode(text)
+    except ValueError:
+        return None
+    packed, signature = raw[:-_SIGNATURE_BYTES], raw[-_SIGNATURE_BYTES:]
+    is_ours = key and hmac.compare_digest(signature, hmac.digest(key, packed, "sha256"))
+    return unpack(packed, fields) if is_ours else None
 
 
 def _wrong(message: str) -> Refusal:

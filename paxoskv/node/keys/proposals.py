@@ -7,6 +7,7 @@ import math
 from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import chain, repeat
+from operator import attrgetter
 
 from msgspec import Struct
 
@@ -57,6 +58,8 @@ TIMED_COMMANDS = 4
 
 BATCH_WEIGHT_MS_MAX = 50.0
 """A batch always takes one command, and takes more until applying it would last this long."""
+
+_COMMAND, _FIELDS = attrgetter("command"), attrgetter("fields")
 
 
 class Submitted(Struct, gc=False):
@@ -354,6 +357,8 @@ class Proposals:
     def _flush(self) -> None:
         """Propose what is queued, as far as the window and the links allow."""
         self._flush_is_due = self._waits_for_room = False
+        if not self._queue and not self._large:
+            return
         has_time = self._log_clock.may_advance  # the first batch then carries it for all that follow in this call
         while (self._queue or self._large) and self._engine.replica.can_propose():
             if self._is_heavy and (self._in_flight or self._large_in_flight):
@@ -441,7 +446,7 @@ class Proposals:
         return not self._in_flight and not self._commit_delay.wants_more(len(self._queue))
 
     def _propose(self, commands: list[Submitted]) -> None:
-        encoded, fields = [one.command for one in commands], [one.fields for one in commands]
+        encoded, fields = [*map(_COMMAND, commands)], [*map(_FIELDS, commands)]
         if opening := self._opening_command():
             command, decoded_command = opening
             encoded, fields = [command, *encoded], [decoded_command, *fields]

@@ -112,9 +112,14 @@ class Write(Struct, eq=False):
         """Make an attempt: under its number if it has a session."""
         command, session = self.command, self.session
         head = (command[0], 0, 0, 0) if session is None else (command[0], session.id, self.seq, session.acked)
+        try:
+            encoded = pack(head + command[1:])
+        except OverflowError:
+            self.fail(Refusal(protocol.BAD_REQUEST, "a number in the request has more than 64 bits", 0))
+            return
         if self.retries.is_closed:
             self.fail(Refusal(protocol.SHUTTING_DOWN, "this node has stopped"))
-        elif act := self.retries.prepare(self.caller, pack(head + command[1:]), Waiter(Callback(self._on_answer))):
+        elif act := self.retries.prepare(self.caller, encoded, Waiter(Callback(self._on_answer))):
             act()
 
     def _send_again(self) -> None:

@@ -16,7 +16,6 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from paxoskv.kv import gate
-from paxoskv.kv.commands import CLOSE_SESSION
 from paxoskv.kv.operations import EXPIRING
 from paxoskv.kv.schema import Command, Grant
 from paxoskv.net import protocol
@@ -24,6 +23,8 @@ from paxoskv.node.answers import Done, Refusal
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import Ballot
+
+_GRANTS = frozenset(kind for kind in gate.COMMANDS.values() if issubclass(kind, Grant))
 
 
 class Upgrade:
@@ -59,8 +60,7 @@ class Upgrade:
             return True
         if not self._handshake.announcements.is_uniform:
             return False
-        has_grant = any(command.op > CLOSE_SESSION and isinstance(command, Grant) for command in batch)
-        return has_grant or EXPIRING in needed or machine.has_time_limits
+        return not _GRANTS.isdisjoint(map(type, batch)) or EXPIRING in needed or machine.has_time_limits
 
     def finish(self, is_dry_run: bool, done: Done[bool]) -> bool:
         """Put the missing features into the next batch, and return whether one is due for that.

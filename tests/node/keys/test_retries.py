@@ -29,8 +29,8 @@ class Cluster:
         self.retries = Retries(engine, None, self.lab.scheduler, lambda _, *attempt: self.attempts.append(attempt))
         self.outcomes = []
 
-    def put(self, call=None):
-        command = PUT, b"k", b"v", 0
+    def put(self, call=None, lease=0):
+        command = PUT, b"k", b"v", lease
         self.retries.submit(Write(self.retries, Caller(""), command, call, self.outcomes.append, self.lab.clock()))
 
     def apply(self, after_ms=0, is_answered=True):
@@ -98,6 +98,14 @@ def test_a_write_that_never_got_a_session_was_certainly_not_applied():
     cluster.lab.let_pass(retries.TIMEOUT_S)
     cluster.apply(is_answered=False)
     assert cluster.statuses == [protocol.UNAVAILABLE]
+
+
+def test_a_write_that_cannot_be_encoded_fails_alone():
+    """It is encoded when its session has opened, and an error there would stop the node."""
+    cluster = Cluster()
+    cluster.put(lease=1 << 64)
+    cluster.apply()
+    assert (cluster.statuses, cluster.retries.is_idle) == ([protocol.BAD_REQUEST], True)
 
 
 def test_writes_beyond_the_window_wait_and_cancelled_ones_are_dropped(cluster, monkeypatch):

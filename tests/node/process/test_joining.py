@@ -264,9 +264,9 @@ async def test_systemd_waits_for_the_vote_of_a_rejoined_node_only_with_a_quorum(
     monkeypatch.setenv("NOTIFY_SOCKET", "@nobody")
     monkeypatch.setattr(service_manager, "_is_served", is_served)
     monkeypatch.setattr(service_manager.ServiceManager, "tell", lambda self, **fields: told.extend(fields))
-    engine = SimpleNamespace(replica=SimpleNamespace(leader=None))
-    status = SimpleNamespace(gauges={"predecessor": lambda: predecessors.pop(0)}, engine=engine)
+    node = SimpleNamespace(leadership=SimpleNamespace(leader=None))
+    node.status = lambda: SimpleNamespace(predecessor=predecessors.pop(0))
     async with service_manager.announced(None, None) as on_started:
-        on_started(SimpleNamespace(status=status))
+        on_started(node)
         await eventually(lambda: "READY" in told, 60)
     assert len(predecessors) == 3 - looks
