@@ -25,7 +25,15 @@ from scripts.deploy import files
 DEPLOY = Path(__file__).parents[1] / "deploy"
 EXAMPLE = DEPLOY / "node.example.toml"
 DEFAULT_LINE = re.compile(r"^# (?=(\w+) = )", re.MULTILINE)
-NOT_A_DEFAULT = {"phase2_quorum", "tls_cert", "tls_key", "tls_ca", "tls_client_ca"}
+NOT_A_DEFAULT = {
+    "phase2_quorum",
+    "history_events_max",
+    "history_bytes_max",
+    "tls_cert",
+    "tls_key",
+    "tls_ca",
+    "tls_client_ca",
+}
 """Settings whose line shows a possible value, since TOML cannot write "not set"."""
 
 

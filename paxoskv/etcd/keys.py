@@ -102,9 +102,9 @@ async def _delete_large(context: Context, request: DeleteRangeRequest) -> bytes:
 async def compact(context: Context, request: CompactionRequest) -> bytes:
     """Answer Compact. In etcd, a watch can still begin at the compacted revision, so the store keeps one more."""
     await context.fresh()
-    machine = context.machine
-    if request.revision > machine.revision:
+    compacted = context.machine.store.history.client_compaction
+    if request.revision > context.machine.revision:
         raise errors.future_revision()
-    if request.revision < 0 or (machine.compacted_revision and request.revision <= machine.compacted_revision + 1):
+    if request.revision < 0 or (compacted and request.revision <= compacted + 1):
         raise errors.compacted()
     return context.backend.header((await context.write((COMPACT, max(request.revision - 1, 0)))).revision)

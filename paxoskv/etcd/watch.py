@@ -16,9 +16,7 @@ from paxoskv.etcd.messages import FilterType, WatchCreateRequest, WatchRequest, 
 from paxoskv.etcd.ranges import interval
 from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.status import RpcError
-from paxoskv.kv.lines import etcd_lock_name, is_random
 from paxoskv.kv.queries import emptying
-from paxoskv.kv.records import LEASE
 from paxoskv.kv.rights import BOUND_BYTES_MAX
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal
@@ -114,7 +112,7 @@ class _Stream(Watcher):
         self._number += 1
         request.start_revision = request.start_revision or self.context.machine.revision + 1
         try:
-            self.node.watch(self, self._number, start, end, request.start_revision, options)
+            self.node.watch(self, self._number, start, end, request.start_revision, options | protocol.REPEATS_FIRST)
         except Refusal as refusal:
             if refusal.status == protocol.COMPACTED:
                 self._add(request, protocol.COMPACTED)
@@ -211,17 +209,9 @@ class _Stream(Watcher):
         now_s = monotonic()
         for one in self._by_number.values():
             is_due = now_s - one.told_s >= PROGRESS_S and one.request.start_revision <= revision + 1
-            if is_due and (one.request.progress_notify or self._waits_for_a_lock(one.request)):
+            if is_due and one.request.progress_notify:
                 one.told_s = now_s
                 self._respond(WatchResponse(None, one.id), revision)
-
-    def _waits_for_a_lock(self, request: WatchCreateRequest) -> bool:
-        """Return whether a watch is that of a waiter in Go's lock or election, which does not ask for progress.
-
-        Without it, the waiter would resume from the revision at which it began, and fail if that is compacted.
-        """
-        record = None if request.range_end else self.context.machine.store.lend(request.key)
-        return record is not None and is_random(record[LEASE]) and bool(etcd_lock_name(request.key, record[LEASE]))
 
     # Sending
 

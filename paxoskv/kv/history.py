@@ -36,8 +36,12 @@ _KEY = itemgetter(0)
 _FIRST = attrgetter("first")
 
 
-Event = tuple[bytes, Record | None, Record | None]
-"""`(key, record, previous)`: the record after the change (None if deleted), and the one before (None if absent)."""
+class Event(NamedTuple):
+    """A change of a key. record: None if it was deleted. previous: None if it was absent."""
+
+    key: bytes
+    record: Record | None
+    previous: Record | None
 
 
 class Change(NamedTuple):
@@ -452,8 +456,8 @@ def _keys_between(events: Sequence[KeptEvent], start: bytes, end: bytes, descend
     return (events[at][0] for at in (reversed(places) if descending else places))
 
 
-def told(kept: KeptEvent) -> Event:
+def unpack_event(kept: KeptEvent) -> Event:
     """Return an event with its records unpacked."""
     key, packed, before = kept
     record = unpack(packed) if packed is not None else None
-    return key, record, unpack(before) if before is not None else None
+    return Event(key, record, unpack(before) if before is not None else None)

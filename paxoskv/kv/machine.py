@@ -14,7 +14,7 @@ from paxoskv.kv.commands import EXTEND, KEEP_ALIVE, PUT, RESUME, SHARED
 from paxoskv.kv.execution import cas, execute, plain_transaction
 from paxoskv.kv.founding import Founding, digest_of_rules, founding_of
 from paxoskv.kv.gate import FEATURES, Decoded, read
-from paxoskv.kv.history import Change, Compacted, KeptEvent, told
+from paxoskv.kv.history import Change, Compacted, KeptEvent, unpack_event
 from paxoskv.kv.leases import Leases, LeaseView
 from paxoskv.kv.limits import Caps, KvLimits
 from paxoskv.kv.members import Change as MembersChange, Members
@@ -140,7 +140,7 @@ class Machine:
         return records + min(EVENT_BYTES_MAX, records + self._store.history.size_bytes)
 
     @property
-    def told_bytes(self) -> int:
+    def changed_bytes(self) -> int:
         """A counter that each change raises by at least its size in a snapshot: key, record and previous record."""
         history = self._store.history
         return self._store.size_bytes + 2 * (history.dropped_bytes + history.size_bytes)
@@ -287,7 +287,7 @@ class Machine:
         if first <= self.compacted_revision:
             raise Compacted(first, self.compacted_revision)
         for revision, events in self.kept_events(first, last):
-            yield Change(revision, tuple(map(told, events)))
+            yield Change(revision, tuple(map(unpack_event, events)))
 
     def kept_events(self, first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
         """Like `events`, but packed, and with the compacted ones that are still in memory. Raises: Compacted."""

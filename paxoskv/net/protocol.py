@@ -191,6 +191,11 @@ AT_LEAST = 3
 PREVIOUS = 1
 NO_PUT = 2
 NO_DELETE = 4
+REPEATS_FIRST = 1 << 16
+"""An option of a watch that no client may send. etcd's API sets it, because Go's client resumes a watch at the revision
+that it saw at the start, and so asks for a change that preceded the watch. If that revision has left the history, its
+events are rebuilt without their previous records.
+"""
 
 LINE_SHIFT = 8
 """The options of a RANGE may hold a kind of line above this many bits: 1 for the first of `paxoskv.kv.lines.KINDS`.

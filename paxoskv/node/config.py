@@ -231,18 +231,14 @@ class NodeConfig:
         default=10_000,
         metadata=_setting("watches_per_connection_max", int, "maximum watches per connection", least=1, most=1 << 16),
     )
-    history_events_max: int = field(
-        default=100_000,
+    history_events_max: int | None = field(
+        default=None,
         metadata=_setting(
-            "history_events_max",
-            int,
-            "changes kept in the history, for watches and reads at a revision",
-            least=16,
-            most=1 << 24,
+            "history_events_max", int, "changes kept in the history; by default ten minutes", least=16, most=1 << 24
         ),
     )
-    history_bytes_max: int = field(
-        default=64 << 20,
+    history_bytes_max: int | None = field(
+        default=None,
         metadata=_setting(
             "history_bytes_max", int, "bytes of keys and old values kept in the history", least=1024, most=1 << 40
         ),

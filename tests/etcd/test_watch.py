@@ -1,12 +1,27 @@
 """The Watch service: every change once and in order, and no revision that runs ahead of the events (P29)."""
 
 import asyncio
+from dataclasses import replace
+
+import pytest
 
 from paxoskv.etcd import messages as m, watch
 from paxoskv.etcd.methods import COMPACT, DELETE_RANGE
 from paxoskv.node.keys import watches
 
 PROGRESS = m.WatchRequest(progress_request=m.Empty())
+
+short_history = pytest.mark.parametrize("history_events_max", [16])
+
+
+@pytest.fixture
+def history_events_max():
+    return None
+
+
+@pytest.fixture
+def config(config, history_events_max):
+    return replace(config, history_events_max=history_events_max)
 
 
 async def create(stream, *arguments, **named):
@@ -92,20 +107,43 @@ async def test_an_idle_watch_hears_the_revision_if_it_asked_for_that(etcd, monke
         assert (response.watch_id, response.events) == (1, ())
 
 
-async def test_a_waiter_for_a_lock_hears_the_revision_without_asking(etcd, monkeypatch):
-    """Go's client resumes from there after a restart, and not from a revision that may be compacted by then."""
-    monkeypatch.setattr(watch, "PROGRESS_S", 0)
-    monkeypatch.setattr(watches, "PROGRESS_S", 0)
-    lease = await etcd.grant()
-    await etcd.put(b"door/open", lease=lease)
-    await etcd.put(b"door/%x" % lease, lease=lease)
-    with etcd.watch(b"door/open") as stream:
+async def forget(etcd):
+    """Write other keys until the history has turned over."""
+    for _ in range(20):
+        await etcd.put(b"loud")
+
+
+@short_history
+async def test_a_quiet_watch_resumes_from_a_forgotten_revision_that_can_still_be_compacted(etcd):
+    first = await etcd.put(b"door") + 1
+    await forget(etcd)
+    deleted = (await etcd(DELETE_RANGE, b"door")).header.revision
+    with etcd.watch(b"door", start_revision=first) as stream:
+        assert (await stream.receive()).created
+        assert [one.kv.mod_revision for one in (await stream.receive()).events] == [deleted]
+        await etcd(COMPACT, first + 1)
+        await create(stream, b"door", start_revision=first)
+        assert (await stream.receive()).compact_revision > first
+
+
+@short_history
+async def test_a_watch_resumes_at_the_last_change_before_it_began(etcd):
+    """Go's client resumes a watch from now at the revision of the `created` response, and not after it."""
+    put = await etcd.put(b"a/1", b"1")
+    await etcd.put(b"b/1")
+    deleted = (await etcd(DELETE_RANGE, b"b/1")).header.revision
+    await forget(etcd)
+    with etcd.watch(b"a/", b"a0", put) as stream:
         await stream.receive()
-        await create(stream, b"door/%x" % lease)
-        revision = await etcd.put(b"other")
-        while (response := await stream.receive()).header.revision < revision:
-            assert response.watch_id == 1
-        assert (response.watch_id, response.events) == (1, ())
+        assert (await stream.receive()).events == [m.Event(kv=m.KeyValue(b"a/1", put, put, 1, b"1"))]
+        await create(stream, b"b/", b"b0", deleted)
+        assert (await stream.receive()).events == [
+            m.Event(m.EventType.DELETE, m.KeyValue(b"b/1", mod_revision=deleted))
+        ]
+        await create(stream, b"b/", b"b0", deleted - 1)
+        assert (await stream.receive()).canceled
+        later = await etcd.put(b"a/2")
+        assert [one.kv.mod_revision for one in (await stream.receive()).events] == [later]
 
 
 async def test_a_large_revision_comes_in_one_message_or_in_marked_fragments(etcd):
@@ -122,7 +160,7 @@ async def test_a_large_revision_comes_in_one_message_or_in_marked_fragments(etcd
 async def test_progress_never_falls_back_while_another_watch_catches_up(etcd, monkeypatch):
     monkeypatch.setattr(watch, "PROGRESS_S", 0)
     monkeypatch.setattr(watches, "SYNC_PROGRESS_S", 0)
-    monkeypatch.setattr("paxoskv.node.keys.watch_groups.STRETCH_REVISIONS_MAX", 1)
+    monkeypatch.setattr("paxoskv.node.keys.watch_groups.PAGE_REVISIONS_MAX", 1)
     with etcd.watch(b"k", progress_notify=True) as stream:
         await stream.receive()
         await asyncio.gather(*(etcd.put(b"other") for _ in range(1000)))

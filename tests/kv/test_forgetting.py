@@ -9,7 +9,7 @@ import pytest
 from paxoskv.kv import commands, deletions, gaps, history, operations as ops, segments, snapshot
 from paxoskv.kv.deletions import Deletions, span_of, spans_of
 from paxoskv.kv.gaps import GapSearch
-from paxoskv.kv.history import RETENTION_MS, told
+from paxoskv.kv.history import RETENTION_MS, unpack_event
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query
@@ -70,7 +70,7 @@ def test_a_gap_reaches_from_change_to_change(seed, monkeypatch):
             gap = searched(machine, *keys)
             assert (gap.after, gap.last) == (after, last), f"slot {slot}, {keys}"
             expected = [(name, record, None) for name, record, _ in model.past.events_of(after, keys)] if after else []
-            assert list(map(told, gap.events)) == expected
+            assert list(map(unpack_event, gap.events)) == expected
         past = random.randint(max(1, machine.compacted_revision), max(1, model.revision))
         if model.revision:
             assert machine.query(Query(b"", b"", revision=past)).records == model.past.range_in(past)

@@ -6,5 +6,6 @@ Where to start reading: `routing` and `proposals`.
   `commit_notices`, a follower learns early what was chosen.
 - Reads: `reads`, `read_gates` (what a read waits for), `revision_times`.
 - `retries` repeats writes and reads for callers that never do so themselves.
-- Watches: `watches` (scheduling), `watch_groups` (positions in the history), `watch_index` (lookup by key).
+- Watches: `watches` (scheduling), `watch_groups` (positions in the history), `watch_unsynced` (catching up),
+  `watch_index` (lookup by key).
 """

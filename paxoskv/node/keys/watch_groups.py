@@ -1,43 +1,53 @@
 """Groups watches by their keys and their position in the history, so that each event is encoded once per group.
 
 A watch belongs to its connection (`Subscription`), to the watches of the same keys (`Group`), and to the watches at the
-same position in the history (`Cohort`). Watches that are behind catch up in `UnsyncedWatches`.
+same position in the history (`Cohort`).
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
 from itertools import groupby
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from paxoskv.kv.history import Event, KeptEvent, told
+from paxoskv.kv.history import Event, History, unpack_event
 from paxoskv.kv.machine import Machine
-from paxoskv.kv.records import LEASE, has_expired
+from paxoskv.kv.records import LEASE, VALUE, has_expired
 from paxoskv.net import protocol
 from paxoskv.node.answers import Caller, Receiver, Refusal
 from paxoskv.node.keys.watch_index import WatchIndex
 
-Position = tuple[int, int]
-"""A position in the history: a revision, and the index of one of its events."""
-
-PlacedEvent = tuple[int, int, Event]
-"""An event and its position: revision, index, event."""
-
 T = TypeVar("T")
 
-_REVISION = itemgetter(0)
+PAGE_REVISIONS_MAX = 1_000
+PAGE_BYTES_MAX = 512 << 10
+"""The most bytes of keys and values in a page, which is sent in one turn of the loop and in one frame. A single event
+may be larger. Connections that watch the same keys share this budget, so that a turn stays short (P42)."""
+PAGE_BYTES_MIN = 4 << 10
+"""The smallest share of a connection, because each frame also has a fixed cost."""
+
 _EVENT_BYTES = 48
 """The bytes that an event takes in a frame, apart from its key and values."""
+_REVISION = attrgetter("revision")
 
-STRETCH_REVISIONS_MAX = 1_000
-STRETCH_BYTES_MAX = 512 << 10
-"""The most bytes of keys and values in a stretch, which is sent in one turn of the loop and in one frame. A single
-event may be larger. Connections that watch the same keys share this budget, so that a turn stays short (P42)."""
-STRETCH_BYTES_MIN = 4 << 10
-"""The smallest share of a connection, because each frame also has a fixed cost."""
+
+class Position(NamedTuple):
+    """A position in the history. offset: how many events of the revision precede it."""
+
+    revision: int
+    offset: int = 0
+
+
+class WatchedEvent(NamedTuple):
+    """An event, its position, and the groups that watch its key."""
+
+    revision: int
+    offset: int
+    event: Event
+    groups: list[Group]
 
 
 class Events:
@@ -74,93 +84,69 @@ class Subscriber(Receiver, Protocol):
         """The node has ended a watch, with COMPACTED or DENIED."""
 
 
+@dataclass(slots=True, eq=False)
 class Subscription:
-    """The watches of one connection.
+    """The watches of one connection."""
 
-    watches: by number. behind: how many of them have not caught up. stalled: those that wait for the connection to
-    become writable. syncs: callbacks that wait until all events up to a revision are sent.
-    """
-
-    __slots__ = ("behind", "sink", "stalled", "syncs", "watches")
-
-    def __init__(self, sink: Subscriber) -> None:
-        self.sink = sink
-        self.watches: dict[int, Watch] = {}
-        self.behind = 0
-        self.stalled: dict[Watch, None] = {}
-        self.syncs: list[tuple[int, Callable[[], None]]] = []
+    subscriber: Subscriber
+    watches: dict[int, Watch] = field(default_factory=dict)
+    unsynced: dict[Watch, None] = field(default_factory=dict)  # those that have not caught up with the state
+    stalled: dict[Watch, None] = field(default_factory=dict)  # those that wait for the connection to become writable
+    stalled_s: float = 0.0  # since when
+    syncs: list[tuple[int, Callable[[], None]]] = field(default_factory=list)  # to call once a revision is sent
 
 
+@dataclass(slots=True, eq=False)
 class Watch:
-    """A watch of the keys start <= key < end, on one connection.
+    """A watch of the keys start <= key < end, on one connection."""
 
-    position: no event before it is sent to this watch. cohort, group: where it receives its events, or None while it
-    waits. is_behind: whether it has yet to catch up with the state.
-    """
-
-    __slots__ = ("cohort", "end", "group", "is_behind", "number", "options", "position", "start", "subscription")
-
-    def __init__(
-        self, subscription: Subscription, number: int, start: bytes, end: bytes, options: int, position: Position
-    ) -> None:
-        self.subscription = subscription
-        self.number = number
-        self.start = start
-        self.end = end
-        self.options = options
-        self.position = position
-        self.is_behind = False
-        self.cohort: Cohort | None = None
-        self.group: Group | None = None
+    subscription: Subscription
+    number: int
+    start: bytes
+    end: bytes
+    options: int
+    position: Position  # no earlier event is sent to it
+    cohort: Cohort | None = None  # where it receives its events, or None while it waits
+    group: Group | None = None
 
     @property
-    def place(self) -> Position:
+    def next_position(self) -> Position:
         """The position of the next event. All earlier ones were sent, or were not requested."""
         return self.position if self.cohort is None else max(self.position, self.cohort.position)
 
     @property
-    def sink(self) -> Subscriber:
+    def subscriber(self) -> Subscriber:
         """The connection."""
-        return self.subscription.sink
+        return self.subscription.subscriber
 
 
-class Stretch(NamedTuple):
-    """A piece of the history, from the position `begin` up to but excluding `end`.
-
-    events: those that are watched, each with the groups that watch it.
-    unfinished: the events of the revision of `begin` that were sent earlier, if `end` is beyond that revision.
-    """
+class HistoryPage(NamedTuple):
+    """A piece of the history, from the position `begin` up to but excluding `end`."""
 
     begin: Position
     end: Position
-    events: list[tuple[PlacedEvent, list[Group]]]
-    unfinished: Sequence[KeptEvent] = ()
+    events: list[WatchedEvent]
 
     @property
     def last(self) -> int:
-        """The last revision that is complete once this stretch is sent."""
-        return self.end[0] - 1
+        """The last revision that is complete once this page is sent."""
+        return self.end.revision - 1
 
 
 class Group:
     """The watches of one cohort that have the same keys and options. Each connection gets one message for all of them.
 
-    noted: their events in the stretch that is being sent.
+    pending: their events in the page that is being sent.
     """
 
-    __slots__ = ("connections", "end", "noted", "options", "start")
+    __slots__ = ("connections", "end", "options", "pending", "start")
 
     def __init__(self, start: bytes, end: bytes, options: int) -> None:
         self.start = start
         self.end = end
         self.options = options
         self.connections: dict[Subscription, dict[Watch, None]] = {}
-        self.noted: list[PlacedEvent] = []
-
-    @property
-    def watches(self) -> list[Watch]:
-        """All watches in the group."""
-        return [watch for watches in self.connections.values() for watch in watches]
+        self.pending: list[WatchedEvent] = []
 
     def add(self, watch: Watch) -> None:
         """Add a watch."""
@@ -175,73 +161,65 @@ class Group:
         if not watches:
             del self.connections[watch.subscription]
 
-    def note(self, told: PlacedEvent) -> None:
+    def collect(self, watched: WatchedEvent) -> None:
         """Collect an event of a watched key, unless the options filter out its kind."""
-        unwanted = protocol.NO_DELETE if told[2][1] is None else protocol.NO_PUT
+        unwanted = protocol.NO_DELETE if watched.event.record is None else protocol.NO_PUT
         if not self.options & unwanted:
-            self.noted.append(told)
+            self.pending.append(watched)
 
-    def tell(self, stretch: Stretch, finishes: bool) -> list[Watch]:
+    def send(self, page: HistoryPage, finishes: bool) -> list[Watch]:
         """Send the collected events, and return the watches whose connections are not writable.
 
         finishes: a revision ends here that may have been sent in part, so even an empty message has to be sent (P29).
         """
-        noted, self.noted = self.noted, []
-        fallen: list[Watch] = []
-        if not noted and not finishes:
-            return fallen
-        by_place: dict[Position, Events | None] = {}
+        pending, self.pending = self.pending, []
+        blocked: list[Watch] = []
+        if not pending and not finishes:
+            return blocked
+        messages: dict[Position, Events | None] = {}
         for subscription, watches in self.connections.items():
-            for place, here in _by_place(watches, stretch.begin).items():
-                if place not in by_place:
-                    by_place[place] = self._events_from(place, noted, stretch, finishes)
-                if (events := by_place[place]) is None:
+            for position, here in _by_position(watches, page.begin).items():
+                if position not in messages:
+                    messages[position] = self._message(position, pending, page, finishes)
+                if (events := messages[position]) is None:
                     continue
-                if subscription.sink.is_writable:
-                    subscription.sink.on_events(events, [watch.number for watch in here])
+                if subscription.subscriber.is_writable:
+                    subscription.subscriber.on_events(events, [watch.number for watch in here])
                 else:
-                    fallen += here
-        return fallen
+                    blocked += here
+        return blocked
 
-    def _events_from(
-        self, place: Position, noted: list[PlacedEvent], stretch: Stretch, finishes: bool
+    def _message(
+        self, position: Position, pending: list[WatchedEvent], page: HistoryPage, finishes: bool
     ) -> Events | None:
-        """Return the events for the watches at `place`, which is in or after the stretch, or None to send nothing."""
-        if place >= stretch.end:
+        """Return the events for the watches at a position in or after the page, or None to send nothing."""
+        own = pending if position == page.begin else [one for one in pending if (one.revision, one.offset) >= position]
+        if position >= page.end or not (own or finishes or position.offset):
             return None
-        own = [told for told in noted if told[:2] >= place]
-        is_half_told = place[1] > 0
-        return self._events(own, stretch.last) if own or finishes or is_half_told else None
-
-    def _events(self, noted: list[PlacedEvent], last: int) -> Events:
-        with_previous = self.options & protocol.PREVIOUS
+        with_previous = bool(self.options & protocol.PREVIOUS)
         changes = [
-            (revision, [event if with_previous else _without_previous(event) for _, _, event in events])
-            for revision, events in groupby(noted, _REVISION)
+            (revision, [one.event if with_previous else _without_previous(one.event) for one in events])
+            for revision, events in groupby(own, _REVISION)
         ]
-        return Events(last, changes, bool(with_previous))
+        return Events(page.last, changes, with_previous)
 
 
 def _without_previous(event: Event) -> Event:
     """Strip the previous value from an event, keeping only whether the key expired."""
     key, record, previous = event
-    if record is None and previous is not None and has_expired(previous[LEASE]):
-        return key, None, (b"", *previous[1:])
-    return key, record, None
+    if previous is None:
+        return event
+    if record is None and has_expired(previous[LEASE]):
+        return Event(key, None, (b"", *previous[1:]))
+    return Event(key, record, None)
 
 
-def _by_place(watches: Iterable[Watch], begin: Position) -> dict[Position, list[Watch]]:
-    """Group watches by the position at which they continue in a stretch that starts at `begin`."""
-    places: dict[Position, list[Watch]] = {}
+def _by_position(watches: Iterable[Watch], begin: Position) -> dict[Position, list[Watch]]:
+    """Group watches by the position at which they continue in a page that starts at `begin`."""
+    positions: dict[Position, list[Watch]] = {}
     for watch in watches:
-        places.setdefault(max(watch.position, begin), []).append(watch)
-    return places
-
-
-def event_bytes(event: Event) -> int:
-    """Return the approximate size of an event in a frame."""
-    key, record, previous = event
-    return len(key) + (len(record[0]) if record else 0) + (len(previous[0]) if previous else 0) + _EVENT_BYTES
+        positions.setdefault(max(watch.position, begin), []).append(watch)
+    return positions
 
 
 class Cohort:
@@ -253,184 +231,96 @@ class Cohort:
     def __init__(self, position: Position) -> None:
         self.position = position
         self._index = WatchIndex(Group)
-        self._crowd = 1
+        self._connections_max = 1
 
     def __bool__(self) -> bool:
         return bool(self._index)
-
-    @property
-    def watches(self) -> list[Watch]:
-        """All watches in the cohort."""
-        return [watch for group in self._index.groups() for watch in group.watches]
 
     def join(self, watch: Watch) -> None:
         """Add a watch whose position is not before the cohort's."""
         watch.cohort = self
         group = self._index.group(watch.start, watch.end, watch.options)
         group.add(watch)
-        self._crowd = max(self._crowd, len(group.connections))
+        self._connections_max = max(self._connections_max, len(group.connections))
 
     def leave(self, watch: Watch) -> None:
         """Remove a watch, and set its position to where it has to continue."""
         group = watch.group
         assert group is not None, f"watch {watch.number} is in no cohort"
         group.remove(watch)
-        watch.position = watch.place
+        watch.position = watch.next_position
         watch.cohort = None
         if not group.connections:
             self._index.drop(group)
         if not self._index:
-            self._crowd = 1
+            self._connections_max = 1
 
-    def overtaken(self, compacted_revision: int) -> list[Watch]:
-        """Return the watches that would miss events, because the history starts after `compacted_revision`."""
-        return [watch for watch in self.watches if watch.place[0] <= compacted_revision]
-
-    def tell(self, machine: Machine, last: int) -> list[Watch]:
-        """Send the next stretch of the history, at most up to the revision `last`.
-
-        Return the watches that left because their connections are not writable. Raises: Compacted, if the history
-        starts after the position.
-        """
-        share = max(STRETCH_BYTES_MIN, STRETCH_BYTES_MAX // self._crowd)
-        stretch = cut(machine, self.position, last, min(share, STRETCH_BYTES_MAX), self._index.watching)
-        fallen = [watch for group, finishes in self._note(stretch).items() for watch in group.tell(stretch, finishes)]
-        for watch in fallen:
-            self.leave(watch)
-        self.position = stretch.end
-        return fallen
-
-    def _note(self, stretch: Stretch) -> dict[Group, bool]:
-        """Give each event to the groups that watch its key. Return those groups, each with its value of `finishes`."""
-        touched = dict.fromkeys(self._watching_any(stretch.unfinished), True) if stretch.unfinished else {}
-        for told_now, groups in stretch.events:
-            for group in groups:
-                group.note(told_now)
-                touched.setdefault(group, False)
-        return touched
-
-    def _watching_any(self, events: Sequence[KeptEvent]) -> Iterator[Group]:
-        """Yield the groups that watch any of these sorted events. It visits the groups or the events, if fewer."""
+    def dissolve(self) -> list[Watch]:
+        """Remove all watches, and return them."""
         groups = self._index.groups()
-        if len(events) < len(groups):
-            for key, _, _ in events:
-                yield from self._index.watching(key)
-            return
-        for group in groups:
-            at = bisect_left(events, group.start, key=itemgetter(0))
-            if at < len(events) and (not group.end or events[at][0] < group.end):
-                yield group
+        watches = [watch for group in groups for watches in group.connections.values() for watch in watches]
+        for watch in watches:
+            self.leave(watch)
+        return watches
 
+    def advance(self, machine: Machine, last: int) -> list[Watch]:
+        """Send the next page of the history, at most up to the revision `last`.
 
-def cut(
-    machine: Machine, begin: Position, last: int, bytes_max: int, watching: Callable[[bytes], list[Group]]
-) -> Stretch:
-    """Return the stretch of the history from `begin`, at most up to the revision `last`.
+        Return the watches that had to leave: those that are not writable, or all if the next revision is gone.
+        """
+        history, begin = machine.store.history, self.position
+        if begin.revision <= history.dropped_revision:
+            return self.dissolve()
+        page = self._read(history, min(last, machine.revision, begin.revision + PAGE_REVISIONS_MAX - 1))
+        is_finished = begin.offset and page.end.revision > begin.revision
+        return self._send(page, self._groups_in(history, begin) if is_finished else ())
 
-    bytes_max: as counted by `event_bytes`. The first event may be larger. watching: returns the groups that watch a
-    key.
-    Records that are not watched are not read, because one command may have deleted 50 MB of them (P42). Raises:
-    Compacted.
-    """
-    first = begin[0]
-    last = min(last, machine.revision, first + STRETCH_REVISIONS_MAX - 1)
-    end = (max(first, last + 1), 0)
-    events: list[tuple[PlacedEvent, list[Group]]] = []
-    size_bytes = 0
-    for revision, index, kept in _kept_from(machine, begin, last):
-        groups = watching(kept[0])
-        event = told(kept) if groups else (kept[0], None, None)
-        size_bytes += event_bytes(event)
-        if size_bytes > bytes_max and (revision, index) > begin:
-            end = (revision, index)
-            break
-        if groups:
-            events.append(((revision, index, event), groups))
-    return Stretch(begin, end, events, _unfinished(machine, begin) if end[0] > first else ())
+    def skip(self, events: Sequence[Event], last: int) -> list[Watch]:
+        """Send the next revision's events, and skip the others up to `last`. Return the watches that had to leave."""
+        revision, watching = self.position.revision, self._index.watching
+        watched = [WatchedEvent(revision, offset, one, watching(one.key)) for offset, one in enumerate(events)]
+        return self._send(HistoryPage(self.position, Position(last + 1), watched), ())
 
+    def _read(self, history: History, last: int) -> HistoryPage:
+        """Return the next page. Records that are not watched are not read: a command may have deleted 50 MB (P42)."""
+        begin, watching = self.position, self._index.watching
+        left_bytes = min(max(PAGE_BYTES_MIN, PAGE_BYTES_MAX // self._connections_max), PAGE_BYTES_MAX)
+        watched: list[WatchedEvent] = []
+        for revision, events in history.walk(begin.revision, last):
+            for offset in range(begin.offset if revision == begin.revision else 0, len(events)):
+                key, _, _ = kept = events[offset]
+                left_bytes -= len(key) + _EVENT_BYTES
+                if groups := watching(key):
+                    _, record, previous = event = unpack_event(kept)
+                    left_bytes -= (len(record[VALUE]) if record else 0) + (len(previous[VALUE]) if previous else 0)
+                if left_bytes < 0 and (revision, offset) > begin:
+                    return HistoryPage(begin, Position(revision, offset), watched)
+                if groups:
+                    watched.append(WatchedEvent(revision, offset, event, groups))
+        return HistoryPage(begin, max(begin, Position(last + 1)), watched)
 
-def _kept_from(machine: Machine, begin: Position, last: int) -> Iterator[tuple[int, int, KeptEvent]]:
-    """Yield the events from a position on, each with its position."""
-    first, skipped = begin
-    for revision, events in machine.kept_events(first, last):
-        for index in range(skipped if revision == first else 0, len(events)):
-            yield revision, index, events[index]
+    def _groups_in(self, history: History, end: Position) -> list[Group]:
+        """Return the groups that watch a key of the events that precede a position within its revision."""
+        ((_, events),) = history.walk(end.revision, end.revision)
+        groups = self._index.groups()
+        if end.offset <= len(groups):
+            return [group for key, _, _ in events[: end.offset] for group in self._index.watching(key)]
+        return [  # the revision may have a million events
+            group
+            for group in groups
+            if (at := bisect_left(events, group.start, hi=end.offset, key=itemgetter(0))) < end.offset
+            and (not group.end or events[at][0] < group.end)
+        ]
 
-
-def _unfinished(machine: Machine, begin: Position) -> Sequence[KeptEvent]:
-    """Return the events that precede a position within its revision."""
-    revision, skipped = begin
-    return next((events[:skipped] for _, events in machine.kept_events(revision, revision)), ())
-
-
-class UnsyncedWatches:
-    """The watches that are behind: those that start in the past, and those on connections that read slowly.
-
-    They catch up page by page, in one pass over the history for all of them. A watch whose connection is not writable
-    waits, and holds no memory but its position (P33). cohort: the watches in the current pass.
-    """
-
-    def __init__(self, machine: Machine, step_soon: Callable[[], None]) -> None:
-        """step_soon: schedules a call of `tell`."""
-        self._machine = machine
-        self._step_soon = step_soon
-        self._waiting: dict[Watch, None] = {}
-        self.cohort: Cohort | None = None
-
-    @property
-    def is_idle(self) -> bool:
-        """Whether there is nothing to do until a watch falls behind or a connection becomes writable."""
-        return not self._waiting and self.cohort is None
-
-    def add(self, watch: Watch) -> None:
-        """Add a watch that is behind and in no cohort."""
-        watch.is_behind = True
-        watch.subscription.behind += 1
-        self._waiting[watch] = None
-
-    def remove(self, watch: Watch) -> None:
-        """Remove a watch that has ended or caught up."""
-        watch.is_behind = False
-        watch.subscription.behind -= 1
-        self._waiting.pop(watch, None)
-        watch.subscription.stalled.pop(watch, None)
-        if watch.cohort is not None:
-            watch.cohort.leave(watch)
-
-    def tell(self, level: Cohort) -> None:
-        """Send one page, and move the watches that have caught up to `level`. Raises: Compacted."""
-        if self.cohort is None:
-            self._gather()
-        cohort = self.cohort
-        if not cohort:
-            self.cohort = None
-            return
-        for watch in cohort.tell(self._machine, level.position[0] - 1):
-            self._waiting[watch] = None
-        if cohort.position == level.position:
-            for watch in cohort.watches:
-                self.remove(watch)
-                level.join(watch)
-
-    def _gather(self) -> None:
-        """Start a pass with all watches on writable connections. The others wait until theirs become writable."""
-        waiting, self._waiting = self._waiting, {}
-        ready = [watch for watch in waiting if watch.sink.is_writable]
-        if ready:
-            self.cohort = cohort = Cohort((min(watch.position[0] for watch in ready), 0))
-            for watch in ready:
-                cohort.join(watch)
-        for watch in waiting:
-            if watch.cohort is None:
-                self._stall(watch)
-
-    def _stall(self, watch: Watch) -> None:
-        subscription = watch.subscription
-        if not subscription.stalled:
-            subscription.sink.hold(partial(self._on_room, subscription))
-        subscription.stalled[watch] = None
-
-    def _on_room(self, subscription: Subscription) -> None:
-        self._waiting.update(subscription.stalled)
-        subscription.stalled.clear()
-        self._step_soon()
+    def _send(self, page: HistoryPage, unfinished: Iterable[Group]) -> list[Watch]:
+        """Send a page. unfinished: the groups that may have received a part of the first revision, which ends in it."""
+        touched = dict.fromkeys(unfinished, True)
+        for watched in page.events:
+            for group in watched.groups:
+                group.collect(watched)
+                touched.setdefault(group, False)
+        blocked = [watch for group, finishes in touched.items() for watch in group.send(page, finishes)]
+        for watch in blocked:
+            self.leave(watch)
+        self.position = page.end
+        return blocked

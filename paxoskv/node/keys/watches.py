@@ -1,9 +1,11 @@
 """Feeds the watches of a node from its applied log: in order, without gaps or duplicates, and at little cost to writes.
 
-Most watches are *level*: they are at the end of the history, and together receive the events of each turn of the loop.
-The others catch up with them, see `UnsyncedWatches`. If the history is compacted before a watch has received it, the
-watch ends with COMPACTED (P29). No memory is spent on clients that do not read (P33). Sending leaves half of the loop's
-time to writes, see `Scheduler`. A connection gets one message for all its watches of the same keys, see `Group`.
+Most watches are *synced*: they are at the end of the history, and together receive the events of each turn of the loop.
+The others catch up with them, see `UnsyncedWatches`. A compaction by a client does not affect a watch that is open. If
+a change of its keys leaves the history for lack of room before it was sent, the watch ends with COMPACTED (P29).
+
+No memory is spent on clients that do not read (P33). Sending leaves half of the loop's time to writes, see `Scheduler`.
+A connection gets one message for all its watches of the same keys, see `Group`.
 """
 
 from __future__ import annotations
@@ -18,7 +20,8 @@ from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.answers import Refusal
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.keys.watch_groups import Cohort, Subscriber, Subscription, UnsyncedWatches, Watch
+from paxoskv.node.keys.watch_groups import Cohort, Position, Subscriber, Subscription, Watch
+from paxoskv.node.keys.watch_unsynced import UnsyncedWatches
 from paxoskv.node.replication.freshness import Freshness
 from paxoskv.scheduler import Scheduler
 
@@ -27,6 +30,12 @@ PROGRESS_REVISIONS_MIN = 64
 """The fewest revisions between two progress messages, however short the history is."""
 SYNC_PROGRESS_S = 0.25
 """A client that waits for a sync considers a node dead if it is silent for a second."""
+RECENT_S = 1.0
+"""A change stays in memory for at least this long, for watches that are about to start."""
+STALLED_S = 10.0
+"""A connection that has had no room for this long is not up to date, and the history stops waiting for it."""
+
+MISSED = "the watch is too far behind, and its keys may have changed"
 
 
 class Watches:
@@ -41,13 +50,15 @@ class Watches:
         self._budget = scheduler.watches
         self._subscriptions: dict[Subscriber, Subscription] = {}
         self._syncing: dict[Subscription, None] = {}
-        self._level = Cohort((1, 0))
+        self._synced = Cohort(Position(1))
         self._is_due = False
-        self._late = UnsyncedWatches(machine, self._step_soon)
+        self._unsynced = UnsyncedWatches(machine, self._synced, self._clock, self._step_soon)
         self._count = 0
-        self._marked = self._marked_bytes = 0
-        self._marked_s = 0.0
-        self._reassured_s = 0.0
+        self._progress_revision = self._progress_bytes = 0
+        self._progress_s = 0.0
+        self._sync_progress_s = 0.0
+        self._needed = self._recent = 0  # the first revision that must stay in memory, and the next value for it
+        self._needed_s = 0.0
 
     def __len__(self) -> int:
         return self._count
@@ -55,7 +66,7 @@ class Watches:
     @property
     def behind(self) -> int:
         """The number of watches that have not caught up with the state."""
-        return sum(subscription.behind for subscription in self._subscriptions.values())
+        return sum(len(subscription.unsynced) for subscription in self._subscriptions.values())
 
     @property
     def most_on_a_connection(self) -> int:
@@ -64,39 +75,36 @@ class Watches:
 
     # Requests from connections
 
-    def begin(self, sink: Subscriber, number: int, start: bytes, end: bytes, from_revision: int, options: int) -> None:
+    def begin(
+        self, subscriber: Subscriber, number: int, start: bytes, end: bytes, from_revision: int, options: int
+    ) -> None:
         """Start a watch of start <= key < end at a revision. 0 means the revision after the current one.
 
         Raises: Refusal; ProtocolError if the connection has a watch with this number.
         """
-        subscription = self._subscriptions.get(sink) or Subscription(sink)
+        subscription = self._subscriptions.get(subscriber) or Subscription(subscriber)
         self._check_room(subscription, number)
-        present = self._machine.revision
-        position = (from_revision or present + 1, 0)
-        if position[0] <= self._machine.compacted_revision:
-            raise Refusal.of_revision(Compacted(position[0], self._machine.compacted_revision))
-        self._subscriptions[sink] = subscription
+        position = Position(from_revision or self._machine.revision + 1)
+        if position.revision <= self._machine.store.history.client_compaction:
+            raise Refusal.of_revision(Compacted(position.revision, self._machine.compacted_revision))
+        self._subscriptions[subscriber] = subscription
         watch = subscription.watches[number] = Watch(subscription, number, start, end, options, position)
         self._count += 1
-        if not self._level:
-            self._level.position = (present + 1, 0)
-        if position >= self._level.position:
-            self._level.join(watch)
-        else:
-            self._late.add(watch)
+        self._needed = min(self._needed, position.revision)
+        self._unsynced.add([watch])
         self._step_soon()
 
-    def cancel(self, sink: Subscriber, number: int) -> bool:
+    def cancel(self, subscriber: Subscriber, number: int) -> bool:
         """End a watch; return whether there was one of this number."""
-        subscription = self._subscriptions.get(sink)
+        subscription = self._subscriptions.get(subscriber)
         watch = subscription.watches.get(number) if subscription else None
         if watch is not None:
             self._end(watch)
         return watch is not None
 
-    def sync(self, sink: Subscriber, revision: int, answer: Callable[[], None]) -> None:
+    def sync(self, subscriber: Subscriber, revision: int, answer: Callable[[], None]) -> None:
         """Call `answer` once the watches of a connection have received everything up to `revision`."""
-        subscription = self._subscriptions.get(sink)
+        subscription = self._subscriptions.get(subscriber)
         if subscription is None:
             answer()
             return
@@ -108,21 +116,21 @@ class Watches:
         """End the watches whose users may no longer read all their keys. Call this when users or roles have changed."""
         rights = self._machine.rights
         for subscription in list(self._subscriptions.values()):
-            user = subscription.sink.caller.user_in(rights)
+            user = subscription.subscriber.caller.user_in(rights)
             for watch in list(subscription.watches.values()):
                 if not rights.allows(user, READ, watch.start, watch.end):
                     self._end(watch)
-                    subscription.sink.on_watch_ended(watch.number, Refusal.denied(user))
+                    subscription.subscriber.on_watch_ended(watch.number, Refusal.denied(user))
 
-    def forget(self, sink: Subscriber) -> None:
+    def forget(self, subscriber: Subscriber) -> None:
         """End the watches of a connection that has closed."""
-        subscription = self._subscriptions.get(sink)
+        subscription = self._subscriptions.get(subscriber)
         if subscription is not None:
             self._syncing.pop(subscription, None)
             subscription.syncs.clear()
             for watch in list(subscription.watches.values()):
                 self._end(watch)
-            self._subscriptions.pop(sink, None)
+            self._subscriptions.pop(subscriber, None)
 
     def _check_room(self, subscription: Subscription, number: int) -> None:
         if number in subscription.watches:
@@ -135,29 +143,31 @@ class Watches:
             raise Refusal(protocol.TOO_MANY_WATCHES, text)
 
     def _end(self, watch: Watch) -> None:
-        if watch.is_behind:
-            self._late.remove(watch)
-        elif watch.cohort is not None:
+        if watch.cohort is not None:
             watch.cohort.leave(watch)
+        self._unsynced.remove(watch)
         subscription = watch.subscription
         del subscription.watches[watch.number]
         self._count -= 1
         if not subscription.watches and not subscription.syncs:
-            del self._subscriptions[subscription.sink]
+            del self._subscriptions[subscription.subscriber]
 
     # Sending events
 
     def on_applied(self) -> None:
         """A slot was applied."""
-        if self._count and self._level:
+        if self._count and self._synced:
             self._step_soon()
 
     def on_timer(self) -> None:
         """Some milliseconds have passed."""
-        if self._subscriptions and self._clock() - self._marked_s >= PROGRESS_S:
-            self._mark()
-        if self._syncing and self._clock() - self._reassured_s >= SYNC_PROGRESS_S:
-            self._reassure()
+        if (now_s := self._clock()) - self._needed_s >= RECENT_S:
+            self._needed, self._needed_s, self._recent = self._first_needed(now_s), now_s, self._machine.revision + 1
+        self._machine.trim_history(self._needed)
+        if self._subscriptions and now_s - self._progress_s >= PROGRESS_S:
+            self._send_progress()
+        if self._syncing and now_s - self._sync_progress_s >= SYNC_PROGRESS_S:
+            self._send_sync_progress()
 
     def _step_soon(self) -> None:
         """Request a step. All that happens until it has time is sent in one larger and cheaper step."""
@@ -166,90 +176,77 @@ class Watches:
             self._budget.defer(self._step)
 
     def _step(self) -> None:
-        """Send one page to the level watches, and one to those that are behind."""
+        """Send one page to the synced watches, and one to those that are behind."""
         self._is_due, began_s = False, self._clock()
-        if self._level:
-            self._tell_level()
-        else:
-            self._level.position = (self._machine.revision + 1, 0)
-        if not self._late.is_idle:
-            self._tell_late()
+        self._unsynced.add(self._synced.advance(self._machine, self._machine.revision) if self._synced else ())
+        if not self._unsynced.is_idle:
+            for watch in self._unsynced.step():
+                self._end(watch)
+                error = Compacted(watch.position.revision, self._machine.compacted_revision)
+                refusal = Refusal(protocol.COMPACTED, f"{MISSED}: {error}", 0, error.compacted_revision)
+                watch.subscriber.on_watch_ended(watch.number, refusal)
         for subscription in list(self._syncing):
             self._answer_syncs(subscription)
-        if self._is_mark_due():
-            self._mark()
-        if not self._late.is_idle or (self._level and self._level.position[0] <= self._machine.revision):
+        if self._is_progress_due():
+            self._send_progress()
+        if not self._unsynced.is_idle or (self._synced and self._synced.position.revision <= self._machine.revision):
             self._step_soon()
         self._budget.spend(self._clock() - began_s)
 
-    def _tell_level(self) -> None:
-        try:
-            for watch in self._level.tell(self._machine, self._machine.revision):
-                self._late.add(watch)
-        except Compacted as compacted:
-            self._end_overtaken(self._level, compacted)
-
-    def _tell_late(self) -> None:
-        try:
-            self._late.tell(self._level)
-        except Compacted as compacted:
-            assert self._late.cohort is not None, "nobody was told of anything"
-            self._end_overtaken(self._late.cohort, compacted)
-
-    def _end_overtaken(self, cohort: Cohort, compacted: Compacted) -> None:
-        """End the watches of a cohort that would miss compacted events, and send them COMPACTED."""
-        revision = compacted.compacted_revision
-        refusal = Refusal(protocol.COMPACTED, f"the watch was too slow: {compacted}", 0, revision)
-        for watch in cohort.overtaken(revision):
-            self._end(watch)
-            watch.sink.on_watch_ended(watch.number, refusal)
-        cohort.position = (revision + 1, 0)
+    def _first_needed(self, now_s: float) -> int:
+        """Return the first revision that a watch has yet to receive, not counting connections that are not read."""
+        needed = [self._synced.position.revision] if self._synced else []
+        for subscription in self._subscriptions.values():
+            if not subscription.stalled or now_s - subscription.stalled_s < STALLED_S:
+                needed += [watch.next_position.revision for watch in subscription.unsynced]
+        return min([self._recent, *needed])
 
     # Progress messages
 
-    def _is_told(self, subscription: Subscription, revision: int) -> bool:
-        return not subscription.behind and (not subscription.watches or self._level.position[0] > revision)
+    def _has_received(self, subscription: Subscription, revision: int) -> bool:
+        return not subscription.unsynced and (not subscription.watches or self._synced.position.revision > revision)
 
     def _answer_syncs(self, subscription: Subscription) -> None:
         syncs, subscription.syncs = subscription.syncs, []
         for revision, answer in syncs:
-            if self._is_told(subscription, revision):
+            if self._has_received(subscription, revision):
                 answer()
             else:
                 subscription.syncs.append((revision, answer))
         if not subscription.syncs:
             del self._syncing[subscription]
 
-    def _is_mark_due(self) -> bool:
-        """Return whether the last progress message is as close to the oldest revision in the history as to the newest.
+    def _is_progress_due(self) -> bool:
+        """Return whether a client has compacted the last progress message, or it is halfway out of the history.
 
-        A client that resumes from it would soon find it compacted, although none of its keys has changed (P29). A
+        A watch that resumes from it would then fail after a compaction, or if its filter has hidden a change (P29). A
         restarted node has only the history that is in its snapshot.
         """
-        if self._machine.told_bytes - self._marked_bytes >= EVENT_BYTES_MAX // 4:
+        machine, sent, progress = self._machine, self._synced.position.revision - 1, self._progress_revision
+        if progress < machine.store.history.client_compaction <= sent:
             return True
-        told, compacted = self._level.position[0] - 1, self._machine.compacted_revision
-        return told - self._marked >= max(PROGRESS_REVISIONS_MIN, min(self._marked - compacted, EVENTS_MAX // 4))
+        if machine.changed_bytes - self._progress_bytes >= EVENT_BYTES_MAX // 4:
+            return True
+        margin = min(progress - machine.compacted_revision, EVENTS_MAX // 4)
+        return sent - progress >= max(PROGRESS_REVISIONS_MIN, margin)
 
-    def _mark(self) -> None:
-        """Send a progress message to the connections that are level."""
-        self._marked, self._marked_s = self._level.position[0] - 1, self._clock()
-        self._marked_bytes = self._machine.told_bytes
+    def _send_progress(self) -> None:
+        """Send a progress message to the connections that are synced."""
+        self._progress_revision, self._progress_s = self._synced.position.revision - 1, self._clock()
+        self._progress_bytes = self._machine.changed_bytes
         age_ms = self._freshness.age_ms()
-        for sink, subscription in self._subscriptions.items():
-            if subscription.watches and not subscription.behind and sink.is_writable:
-                sink.on_progress(self._marked, age_ms)
+        for subscriber, subscription in self._subscriptions.items():
+            if subscription.watches and not subscription.unsynced and subscriber.is_writable:
+                subscriber.on_progress(self._progress_revision, age_ms)
 
-    def _reassure(self) -> None:
+    def _send_sync_progress(self) -> None:
         """Send a progress message to the connections that wait for a sync.
 
         A connection that is catching up through a long history with few matching events would otherwise receive
         nothing.
         """
-        self._reassured_s, age_ms = self._clock(), self._freshness.age_ms()
+        self._sync_progress_s, age_ms = self._clock(), self._freshness.age_ms()
         for subscription in self._syncing:
-            if subscription.watches and subscription.sink.is_writable:
-                next_revision, _ = min(
-                    [self._level.position, *[watch.place for watch in subscription.watches.values()]]
-                )
-                subscription.sink.on_progress(next_revision - 1, age_ms)
+            if subscription.watches and subscription.subscriber.is_writable:
+                first = min([self._synced.position, *[watch.next_position for watch in subscription.unsynced]])
+                subscription.subscriber.on_progress(first.revision - 1, age_ms)

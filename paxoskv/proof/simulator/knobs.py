@@ -30,9 +30,9 @@ KNOBS: dict[str, tuple[float, ...]] = {
     "paxoskv.node.replication.engine.BACKLOG_BYTES_MAX": (300, 2_000),
     "paxoskv.node.client_port.reads.PAGE_KEYS_MAX": (1, 3),
     "paxoskv.node.client_port.reads.PAGE_BYTES_MAX": (8, 64),
-    "paxoskv.node.keys.watch_groups.STRETCH_REVISIONS_MAX": (1, 4),
-    "paxoskv.node.keys.watch_groups.STRETCH_BYTES_MAX": (1, 200),
-    "paxoskv.node.keys.watch_groups.STRETCH_BYTES_MIN": (1, 100),
+    "paxoskv.node.keys.watch_groups.PAGE_REVISIONS_MAX": (1, 4),
+    "paxoskv.node.keys.watch_groups.PAGE_BYTES_MAX": (1, 200),
+    "paxoskv.node.keys.watch_groups.PAGE_BYTES_MIN": (1, 100),
     "paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN": (50, 500, 5_000),
     "paxoskv.node.state.checkpointer.PART_BYTES_MAX": (700, 5_000),
     "paxoskv.node.state.checkpointer.VERIFIED_S": (0.1, 3.0),
@@ -78,7 +78,8 @@ _DIALLING = ("node.process.joining", "client.transport.navigator", "client.trans
 
 
 def current_name(saved: str) -> str:
-    """Return the name of a knob in a saved plan. A module may have moved to another folder since the plan was saved."""
+    """Return the name of a knob in a saved plan. It may have been moved or renamed since the plan was saved."""
+    saved = saved.replace(".STRETCH_", ".PAGE_")
     moved = {re.sub(r"^(paxoskv\.\w+)\.\w+(\.\w+\.\w+)$", r"\1\2", name): name for name in KNOBS}
     return moved.get(saved, saved)
 

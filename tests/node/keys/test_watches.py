@@ -125,7 +125,7 @@ def test_the_future_begins_in_the_middle_of_what_a_turn_brings() -> None:
 
 
 def test_a_revision_is_told_whole_even_if_it_is_larger_than_a_frame(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watch_groups, "STRETCH_BYTES_MAX", 200)
+    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 200)
     theatre, audience = Theatre(), Audience()
     everything, few = theatre.watch(audience), theatre.watch(audience, b"k00", b"k02")
     theatre.operate(operations.txn([], [operations.put(b"k%02d" % number, b"v") for number in range(20)]))
@@ -138,7 +138,7 @@ def test_a_revision_is_told_whole_even_if_it_is_larger_than_a_frame(monkeypatch:
 
 def test_a_watch_that_falls_behind_within_a_revision_is_told_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its part was the end of one page; the rest, in which there is nothing for it, did not reach it."""
-    monkeypatch.setattr(watch_groups, "STRETCH_BYTES_MAX", 260)
+    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 260)
     theatre, audience = Theatre(), Audience()
     watch = theatre.watch(audience, *one_key(b"k"))
     audience.is_writable = False
@@ -159,7 +159,7 @@ def test_a_large_revision_is_read_once_and_only_for_those_who_watch_it(
     interval: tuple[bytes, bytes], read_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P42: it is told in many stretches; each costs what it tells, not what the revision has."""
-    monkeypatch.setattr(watch_groups, "STRETCH_BYTES_MAX", 200)
+    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 200)
     theatre, audience = Theatre(), Audience()
     for number in range(60):
         theatre.put(b"k%02d" % number)
@@ -278,7 +278,7 @@ def test_a_watch_that_the_history_has_overtaken_ends_and_says_so() -> None:
     theatre.lab.settle()
     status, message, _, compacted_revision = slow.ended[watch]
     assert (status, compacted_revision) == (protocol.COMPACTED, theatre.machine.compacted_revision)
-    assert "too slow" in message
+    assert "too far behind" in message
     assert slow.told.get(watch) is None
     assert len(theatre.service.watches) == 1
     assert future not in slow.ended
@@ -356,7 +356,7 @@ def test_progress_marks_are_in_the_history_of_a_snapshot(
 
 
 def test_a_sync_is_answered_after_everything_before_it_was_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watch_groups, "STRETCH_REVISIONS_MAX", 1)
+    monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", 1)
     theatre, audience = Theatre(), Audience()
     watch = theatre.watch(audience)
     audience.is_writable = False
@@ -381,7 +381,7 @@ def test_a_sync_is_answered_after_everything_before_it_was_told(monkeypatch: pyt
 
 def test_who_waits_for_a_sync_hears_how_far_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
     """P29: a node that is busy with what others have changed must not be taken for a dead one, and left."""
-    monkeypatch.setattr(watch_groups, "STRETCH_REVISIONS_MAX", 1)
+    monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", 1)
     theatre, audience = Theatre(), Audience()
     for _ in range(6):
         theatre.put(b"loud")
@@ -493,8 +493,8 @@ def test_whatever_happens_every_watch_is_told_exactly_what_it_asked_for(
 ) -> None:
     """Random writes, watches, cancels and connections that do not read, with pages and a history that are tiny."""
     rng = Random(seed)
-    monkeypatch.setattr(watch_groups, "STRETCH_BYTES_MAX", rng.choice([60, 300, 5_000]))
-    monkeypatch.setattr(watch_groups, "STRETCH_REVISIONS_MAX", rng.choice([1, 3, 100]))
+    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", rng.choice([60, 300, 5_000]))
+    monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", rng.choice([1, 3, 100]))
     history = rng.choice([16, 64, 100_000])
     theatre = Theatre(KvLimits(key_bytes_max=LIMITS.key_bytes_max, history_events_max=history))
     audiences = [Audience() for _ in range(4)]
