@@ -36,7 +36,7 @@ EXPIRY_BYTES_MAX = 16 << 20
 """The limit on the size of the records that expire in one slot. The record that exceeds it still expires."""
 
 SKIPPED_KEYS_MAX = 100_000
-"""The most overdue keys that a read of an interval skips. That takes about 50 ms (P42)."""
+"""The most overdue keys that one request skips. That takes about 50 ms (P42)."""
 
 _PULSE_KEYS = 4096
 """Long work calls `Store.pulse` after this many keys, which take some milliseconds."""
@@ -463,7 +463,7 @@ class Store:
         stored = self.stored_count(start, end)
         if not self.cutoff:
             return stored
-        overdue = self._overdue_count()
+        overdue = self.overdue_count()
         if stored < overdue:
             return sum(1 for _ in self.keys_between(start, end))
         keys = (due[_DUE_BYTES:] for due in self.paced(self._deadlines.islice(0, overdue)))
@@ -471,9 +471,10 @@ class Store:
 
     def has_many_overdue(self, start: bytes, end: bytes) -> bool:
         """Whether a read of an interval should wait, because it might have to skip too many overdue keys."""
-        return bool(self.cutoff) and min(self._overdue_count(), self.stored_count(start, end)) > SKIPPED_KEYS_MAX
+        return bool(self.cutoff) and min(self.overdue_count(), self.stored_count(start, end)) > SKIPPED_KEYS_MAX
 
-    def _overdue_count(self) -> int:
+    def overdue_count(self) -> int:
+        """Return how many keys are overdue."""
         return int(self._deadlines.bisect_left(_due(self.cutoff)))
 
     def stored_keys(self, start: bytes, end: bytes, descending: bool = False) -> Iterator[bytes]:

@@ -12,6 +12,7 @@ from typing import Any
 
 from paxoskv.kv import schema
 from paxoskv.kv.commands import GOVERN, KEEP_ALIVE, REVOKE
+from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import (
     APPEND,
     DELETE_RANGE,
@@ -22,7 +23,7 @@ from paxoskv.kv.operations import (
     TXN,
 )
 from paxoskv.kv.queries import Query
-from paxoskv.kv.store import Store
+from paxoskv.kv.store import SKIPPED_KEYS_MAX, Store
 
 COMPARES_PER_MS = 2_000
 VISITS_PER_MS = 300
@@ -35,11 +36,42 @@ RENEWALS_PER_MS = 1_000
 GOVERN_MS = 1.0
 """The time for a change to thousands of users and roles, including the recomputation of permissions."""
 
+_LIMITS = KvLimits()
+"""Those that are used here cannot be configured."""
+
 
 def weight_ms(store: Store, command: schema.Command) -> float:
     """Return the time that a command takes because of the data that it touches. It is 0 for most."""
     weigh = _WEIGHTS.get(command.op)
     return weigh(store, command) if weigh else 0.0
+
+
+def skips_too_many(store: Store, command: schema.Command) -> bool:
+    """Whether a write should wait, because it might have to skip too many overdue keys."""
+    overdue = store.overdue_count()
+    return sum(min(overdue, store.stored_count(*bounds)) for bounds in _intervals(command)) > SKIPPED_KEYS_MAX
+
+
+def is_large(store: Store, command: schema.Command) -> bool:
+    """Whether a write might be refused without LARGE_STORE. The margin is for the writes that are not applied yet."""
+    intervals = _intervals(command)
+    if not intervals:
+        return False
+    if 2 * sum(store.stored_count(*bounds) for bounds in intervals) > _LIMITS.command_keys_max:
+        return True
+    is_paged = isinstance(command, schema.Txn) and any(one.op == RANGE_WITH for one in command.then + command.otherwise)
+    return is_paged and 2 * store.size_bytes > _LIMITS.reply_bytes_max
+
+
+def _intervals(command: schema.Command) -> list[tuple[bytes, bytes]]:
+    """Return the intervals that a command may visit, in any branch."""
+    if not isinstance(command, schema.Txn):
+        return [(command.start, command.end)] if isinstance(command, schema.Range | schema.DeleteRange) else []
+    found = [(start, end) for _, _, start, end, _ in command.compares if end is not None]
+    for step in command.then + command.otherwise:
+        if step.op in _WEIGHTS:
+            found += _intervals(step)
+    return found
 
 
 def _copying(store: Store, operation: schema.Append | schema.PutWith) -> float:

@@ -8,6 +8,15 @@ import pytest
 
 import paxoskv
 from paxoskv.cli.app import run
+from paxoskv.kv import operations, store, weights
+from paxoskv.kv.commands import encode_batch, open_session, write
+from paxoskv.kv.gate import admit
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.records import header
+from paxoskv.net import protocol
+from paxoskv.node.answers import Waiter
+from paxoskv.paxos.messages import Heartbeat
+from tests.node.lab import Answers, Lab, serve
 from tests.nodes import config_in, running
 
 
@@ -55,3 +64,41 @@ async def test_doctor_warns_of_the_limit_of_a_node(config, say):
         async with kv.watch("a"), kv.watch("b"), kv.watch("c"), kv.watch("d"):
             (warning,) = await warnings(say)
         assert warning["what"] == "The limit watches_max is nearly reached: 4 of 5 on node 1"
+
+
+def test_a_leader_sends_heartbeats_while_it_applies_a_long_slot(monkeypatch):
+    lab = Lab(3)
+    lab.elect()
+    puts = [operations.put(b"%d" % number, b"") for number in range(5)]
+    lab.engine.propose(encode_batch(0, [open_session(), write(1, 1, 0, operations.txn([], puts))]))
+    lab.settle()
+
+    def slow_header(packed):
+        lab.now_s += 1
+        return header(packed)
+
+    monkeypatch.setattr(store, "_PULSE_KEYS", 1)
+    monkeypatch.setattr(store, "header", slow_header)
+    lab.seat.take()
+    lab.engine.propose(encode_batch(0, [write(1, 2, 1, operations.delete_range(b"", b""))]))
+    lab.settle()
+    beats = [event[2] for event in lab.seat.take() if event[:2] == ("send", 2) and type(event[2]) is Heartbeat]
+    assert [(beat.commit_slot, beat.connected) for beat in beats[:4]] == [(lab.engine.machine.applied_slot, True)] * 4
+
+
+def test_a_write_over_many_expired_keys_is_refused_until_they_are_removed(monkeypatch):
+    monkeypatch.setattr(weights, "SKIPPED_KEYS_MAX", 2)
+    limits = KvLimits(expiry_keys_max=1)
+    lab, answers = Lab(limits=limits), Answers()
+    service = serve(lab, limits, lambda *_: False)
+    lab.elect()
+    puts = [operations.put_with(b"%d" % number, b"", 10, operations.EXPIRES) for number in range(4)]
+    batch = [open_session(), write(1, 1, 0, operations.txn([], puts))]
+    lab.engine.propose(encode_batch(0, batch, [operations.STRICT_EXPIRY]))
+    for number, value in enumerate((encode_batch(11, []), b"")):
+        lab.engine.propose(value)
+        lab.settle()
+        reading = write(1, 2, 1, operations.txn([], [operations.read_range(b"", b"", 1)]))
+        service.proposals.submit(admit(reading, limits), Waiter(answers, number))
+        lab.settle()
+    assert [answers.got[number][0] for number in range(2)] == [protocol.OVERLOADED, protocol.OK]

@@ -384,12 +384,14 @@ def _is_plain(value: Any) -> bool:
 
 _LIMITS = KvLimits()
 """The limits that the messages below give without a setting's name cannot be configured."""
+_UNTIL_FINISHED = "by default in an upgraded cluster, until `paxoskv upgrade finish`"
 
 REFUSALS: dict[int, tuple[type[Refused | TooLarge], str]] = {
     replies.LEASE_NOT_FOUND: (LeaseNotFound, "the lease does not exist: it expired, was revoked, or never existed"),
     replies.TOO_MANY_LEASES: (
         TooManyLeases,
-        "the number of leases has reached leases_max: revoke some, or raise it with `paxoskv limit set`." + LIFT,
+        f"the number of leases has reached leases_max ({_LIMITS.leases_max:,} {_UNTIL_FINISHED}): revoke some, or"
+        " raise it with `paxoskv limit set`",
     ),
     replies.TOO_MANY_LEASE_KEYS: (
         TooManyLeaseKeys,
@@ -403,7 +405,7 @@ REFUSALS: dict[int, tuple[type[Refused | TooLarge], str]] = {
     ),
     replies.TOO_MANY_KEYS: (
         TooLarge,
-        "the write would examine too many keys: use a limit to split it." + LIFT,
+        f"the write would examine more than {_LIMITS.command_keys_max:,} keys: use a limit to split it." + LIFT,
     ),
     replies.REPLY_TOO_LARGE: (
         TooLarge,
@@ -421,8 +423,8 @@ REFUSALS: dict[int, tuple[type[Refused | TooLarge], str]] = {
 
 CROWDED = {
     replies.TOO_MANY_REPLIES: f"{_LIMITS.session_replies_max:,} writes of this client are unacknowledged",
-    replies.TOO_MANY_SESSIONS: "the number of sessions has reached sessions_max: close clients, or raise it with"
-    " `paxoskv limit set`. Idle sessions expire after session_idle_s." + LIFT,
+    replies.TOO_MANY_SESSIONS: f"the number of sessions has reached sessions_max ({_LIMITS.sessions_max:,}"
+    f" {_UNTIL_FINISHED}): close clients, or raise it with `paxoskv limit set`",
 }
 """Reply code -> why a write has to wait, although the store would allow it."""
 

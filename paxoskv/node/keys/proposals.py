@@ -16,7 +16,7 @@ from paxoskv.kv.commands import CLOSE_SESSION, encode_batch
 from paxoskv.kv.gate import Decoded, Entry, admit_own, features_needed
 from paxoskv.kv.replies import Reply
 from paxoskv.kv.schema import Command
-from paxoskv.kv.weights import WEIGHTY
+from paxoskv.kv.weights import WEIGHTY, skips_too_many
 from paxoskv.net import protocol
 from paxoskv.node.answers import Callback, Sink, Waiter
 from paxoskv.node.config import NodeConfig
@@ -134,6 +134,9 @@ class Proposals:
             return
         command, fields = entry
         if fields.op > CLOSE_SESSION and not self._is_understood(fields, waiter):
+            return
+        if fields.op > CLOSE_SESSION and (store := self._engine.machine.store).cutoff and skips_too_many(store, fields):
+            waiter.fail(protocol.OVERLOADED, "many keys have expired at once, and are being removed: try again")
             return
         size = len(command)
         if self.bytes_in_flight + size > self._bytes_max:

@@ -5,7 +5,8 @@ as STRICT_EXPIRY does. No command needs such a feature, so the leader adds all t
 
 - an operator finishes the upgrade,
 - a command needs a feature that the previous release lacks, which closes the way back anyway, or
-- a cluster that has only ever run this release has a lease or a key with a TTL. Until then it makes no difference.
+- a cluster that has only ever run this release has a lease or a key with a TTL, or comes near a limit that
+  LARGE_STORE lifts. Until then it makes no difference.
 
 In a cluster that was upgraded, no command of the previous release closes the way back.
 """
@@ -16,8 +17,10 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from paxoskv.kv import gate
+from paxoskv.kv.limits import SESSIONS_DEFAULT
 from paxoskv.kv.operations import EXPIRING
-from paxoskv.kv.schema import Command, Grant
+from paxoskv.kv.schema import Command, DeleteRange, Grant, Txn
+from paxoskv.kv.weights import is_large
 from paxoskv.net import protocol
 from paxoskv.node.answers import Done, Refusal
 from paxoskv.node.peers.handshake import Handshake
@@ -25,6 +28,7 @@ from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import Ballot
 
 _GRANTS = frozenset(kind for kind in gate.COMMANDS.values() if issubclass(kind, Grant))
+_RANGED = frozenset(kind for kind in gate.COMMANDS.values() if issubclass(kind, DeleteRange | Txn))
 
 
 class Upgrade:
@@ -60,7 +64,12 @@ class Upgrade:
             return True
         if not self._handshake.announcements.is_uniform:
             return False
-        return not _GRANTS.isdisjoint(map(type, batch)) or EXPIRING in needed or machine.has_time_limits
+        if EXPIRING in needed or machine.has_time_limits or 2 * machine.sessions > SESSIONS_DEFAULT:
+            return True
+        kinds = set(map(type, batch))
+        if not kinds.isdisjoint(_RANGED) and any(is_large(machine.store, command) for command in batch):
+            return True
+        return not kinds.isdisjoint(_GRANTS)
 
     def finish(self, is_dry_run: bool, done: Done[bool]) -> bool:
         """Put the missing features into the next batch, and return whether one is due for that.

@@ -93,3 +93,25 @@ async def test_an_upgrade_is_finished_only_if_all_members_are_upgraded(third, re
 
 def test_the_features_of_the_previous_release_are_all_still_there():
     assert gate.PREVIOUS_FEATURES < gate.FEATURES
+
+
+async def delete_many(kv):
+    await kv.put_all({f"dir/{number}": "" for number in range(10_001)})
+    return await kv.delete_range("dir/")
+
+
+async def test_a_new_cluster_deletes_many_keys_without_any_step(tmp_path, ports):
+    config = replace(config_in(tmp_path, ports), ballast_bytes=0)
+    async with running(config) as node, paxoskv.connect(config.listen_client, timeout_s=60) as kv:
+        await kv.put("small", "")
+        await kv.delete_range("s")
+        assert (await node.status())["can_downgrade"]
+        assert (await delete_many(kv)).deleted == 10_001
+
+
+async def test_an_upgraded_cluster_names_the_step_that_lifts_its_limits(upgraded):
+    async with running(upgraded), paxoskv.connect(upgraded.listen_client, timeout_s=60) as kv:
+        with pytest.raises(paxoskv.TooLarge, match="paxoskv upgrade finish"):
+            await delete_many(kv)
+        assert await asyncio.to_thread(run, ["--endpoints", upgraded.listen_client, "upgrade", "finish"]) == 0
+        assert (await kv.delete_range("dir/")).deleted == 10_001
