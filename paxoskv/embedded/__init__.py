@@ -9,5 +9,5 @@ Where to start reading: `client` (the call).
 - In the application: `attachment` (finds or starts the node, and relays its log).
 - In the node's process: `__main__`, `workers` (the connections), `addresses` (default ports), `identity` (which member
   a directory is), `founding` (the rule for an empty directory), `founding_port` (its connections).
-- In both: `options`, `control` (the socket and its messages).
+- In both: `control` (the options, the socket and its messages).
 """

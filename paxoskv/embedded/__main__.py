@@ -13,9 +13,8 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 from paxoskv.embedded import addresses
-from paxoskv.embedded.control import Greeting, from_json
+from paxoskv.embedded.control import Greeting, Options, from_json
 from paxoskv.embedded.identity import Replica, former_address
-from paxoskv.embedded.options import Options
 from paxoskv.embedded.workers import Workers
 from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig

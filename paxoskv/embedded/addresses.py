@@ -13,7 +13,7 @@ import socket
 import time
 from collections.abc import Collection
 
-from paxoskv.embedded.options import DEFAULT_ADDRESS, Options
+from paxoskv.embedded.control import DEFAULT_ADDRESS, Options
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET, LOOPBACK, PEER_PORT_OFFSET
 from paxoskv.net.addresses import is_wildcard
 from paxoskv.node.config import is_loopback

@@ -20,8 +20,17 @@ from pathlib import Path
 
 import msgspec
 
-from paxoskv.embedded.control import GREETING, LOCK_NAME, SOCKET_NAME, STAYS, Greeting, from_json, socket_path, to_json
-from paxoskv.embedded.options import Options
+from paxoskv.embedded.control import (
+    GREETING,
+    LOCK_NAME,
+    SOCKET_NAME,
+    STAYS,
+    Greeting,
+    Options,
+    from_json,
+    socket_path,
+    to_json,
+)
 from paxoskv.interpreter import module_command
 from paxoskv.launcher.process import Child, NodeProcess
 from paxoskv.node.runtime.exits import BUG, NOT_YET, USAGE, NodeFailure, as_failure

@@ -15,8 +15,7 @@ from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.client import Client, connect
 from paxoskv.client.tls import tls_context
 from paxoskv.embedded.attachment import Attachment
-from paxoskv.embedded.control import STOP_S, Greeting
-from paxoskv.embedded.options import DEFAULT_ADDRESS, Options, to_options
+from paxoskv.embedded.control import DEFAULT_ADDRESS, STOP_S, Greeting, Options, to_options
 from paxoskv.errors import BadRequest
 from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.node.settings import ConfigError

@@ -18,8 +18,8 @@ from typing import Any
 
 import msgspec
 
+from paxoskv.embedded.control import Options
 from paxoskv.embedded.founding import Outcome
-from paxoskv.embedded.options import Options
 from paxoskv.net.node_names import UNKNOWN_NODE
 from paxoskv.net.tls import BadCertificates
 from paxoskv.node.config import NodeConfig, made, settings

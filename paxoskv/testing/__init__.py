@@ -17,7 +17,7 @@ in any event loop. `paxoskv.pytest_plugin` offers them as fixtures.
 Both use only free ports, and write and sync their journals as in production. They leave no process or directory behind.
 On Linux this holds even if the tests are killed, except for the directory of an in-process node.
 
-Where to start reading: `faces` (the public API), `engine` (a cluster), `single` (a node), `context` (`with`).
+Where to start reading: `faces` (the public API), `engine` (a cluster), `single` (a node).
 """
 
 from __future__ import annotations

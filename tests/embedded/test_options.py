@@ -12,7 +12,7 @@ import pytest
 import paxoskv
 from paxoskv.embedded import addresses
 from paxoskv.embedded.attachment import _to_record
-from paxoskv.embedded.options import to_options
+from paxoskv.embedded.control import to_options
 
 A, B = "127.0.0.1:7401", "127.0.0.1:7402"
 TLS = {"tls_ca": "ca.pem", "tls_cert": "node.pem", "tls_key": "node.key"}

@@ -7,10 +7,8 @@ import re
 import msgspec
 import pytest
 
-from paxoskv.proof.report.chart import chart_picture
-from paxoskv.proof.report.document import Chart, Legend, Picture, Plot, Report, Section, Span, Table, Text
-from paxoskv.proof.report.markup import group
-from paxoskv.proof.report.viewer import render
+from paxoskv.proof.report.document import Chart, Legend, Picture, Plot, Report, Section, Span, Table, Text, group
+from paxoskv.proof.report.viewer import chart_picture, render
 from tests.reports import body, text_in
 
 

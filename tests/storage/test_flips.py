@@ -15,7 +15,7 @@ import pytest
 
 from paxoskv.paxos.effects import SavePromise
 from paxoskv.proof.verifier.exhaustive.crash import Files, read_files
-from paxoskv.proof.verifier.exhaustive.opening import Memory, Outcome, compare, open_files
+from paxoskv.proof.verifier.exhaustive.flip import Memory, Outcome, compare, open_files
 from paxoskv.storage.records import PeerRecord
 from tests.storage.journals import B1, B2, CLUSTER, NODE, opened, vote
 

@@ -15,7 +15,7 @@ from paxoskv.cli.common.options import output_option, standard_input
 from paxoskv.cli.common.output import print_document, table
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.proof.checker import BUDGET_STEPS, Counterexample, HistoryError, Operation, Verdict, judge, read_history
-from paxoskv.proof.checker.document import verdict_document
+from paxoskv.proof.checker.judge import verdict_document
 from paxoskv.proof.checker.page import verdict_page
 from paxoskv.proof.checker.words import (
     answers_text,
@@ -63,7 +63,7 @@ def check_command(history: str, html: Path | None, budget: int | None, as_json: 
     \b
     type   invoke, then ok, fail (not applied) or info (outcome unknown)
     f      put, get, delete, cas (value: [expected, new]), append, incr
-           or txn (see paxoskv.proof.checker.txns)
+           or txn (see paxoskv.proof.checker.events)
     time   nanoseconds of one clock
 
     A process runs one operation at a time, and uses a new number after info. Keys start absent; null is the

@@ -13,7 +13,7 @@ from paxoskv.cli.common.output import print_document
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import run_loop
 from paxoskv.proof.verifier.exhaustive import flips, syncs
-from paxoskv.proof.verifier.exhaustive.opening import Outcome
+from paxoskv.proof.verifier.exhaustive.flip import Outcome
 from paxoskv.proof.verifier.run import CannotRun
 
 KINDS = ("syncs", "bytes")

@@ -22,15 +22,11 @@ from paxoskv.cli.common.runner import run_loop
 from paxoskv.cli.proof.exhaustive import KINDS, run_exhaustive
 from paxoskv.launcher.process import THIS
 from paxoskv.proof.testbed.builds import installed_for
-from paxoskv.proof.verifier.evidence import Evidence
 from paxoskv.proof.verifier.faults import FAULTS, Fault
-from paxoskv.proof.verifier.report.document import document_of
-from paxoskv.proof.verifier.report.figures import figures_of
-from paxoskv.proof.verifier.report.page import page_of
-from paxoskv.proof.verifier.report.text import text_of
+from paxoskv.proof.verifier.nemesis import tuning
+from paxoskv.proof.verifier.report import document_of, figures_of, page_of, text_of
 from paxoskv.proof.verifier.run import CannotRun, Options, Run
-from paxoskv.proof.verifier.schedule import tuning
-from paxoskv.proof.verifier.verdict import judge_run
+from paxoskv.proof.verifier.verdict import Evidence, judge_run
 
 PROGRESS_INTERVAL_S = 0.5
 SEED_MAX = 1 << 32

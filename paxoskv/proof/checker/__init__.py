@@ -23,26 +23,21 @@ bugs.
 
 Where to start reading: `judge` (the entry point).
 
-- Histories: `events`, `txns`, `operations`, `history`.
-- Key semantics: `model`, `groups`, `pieces`.
-- The two searches: `wgl`, and `configurations` with `frontier`. `unknowns` prunes them, and `witness` verifies an
-  order.
-- Revision order: `revisions`, `replay`.
-- Explaining a violation: `shrink`, `counterexample`, `causes`, `words`.
-- Output: `page`, `timeline`, `document`.
+- Histories: `events`, `history`.
+- The specification, and the check of a given order: `model`.
+- The two searches: `wgl` and `configurations`. `unknowns` prunes them.
+- Revision order: `revisions`.
+- Explaining a violation: `shrink`, `counterexample`, `words`, `page`.
 """
 
 from __future__ import annotations
 
 from paxoskv.proof.checker.counterexample import Counterexample
-from paxoskv.proof.checker.document import verdict_document
-from paxoskv.proof.checker.events import BadEvent, BadOrder, HistoryError
-from paxoskv.proof.checker.history import HistoryWriter, parse_history, read_history
-from paxoskv.proof.checker.judge import BUDGET_STEPS, KeyVerdict, Verdict, judge
-from paxoskv.proof.checker.operations import Operation
+from paxoskv.proof.checker.events import BadEvent, BadOrder, HistoryError, Step, Txn, TxnOutcome
+from paxoskv.proof.checker.history import HistoryWriter, Operation, parse_history, read_history
+from paxoskv.proof.checker.judge import BUDGET_STEPS, KeyVerdict, Verdict, judge, verdict_document
 from paxoskv.proof.checker.page import verdict_page
 from paxoskv.proof.checker.revisions import RevisionReport
-from paxoskv.proof.checker.txns import Step, Txn, TxnOutcome
 
 __all__ = [
     "BUDGET_STEPS",

@@ -10,11 +10,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from paxoskv.proof.checker.frontier import Frontier
-from paxoskv.proof.checker.groups import Group, model_for
-from paxoskv.proof.checker.model import REFUSED, Outcome, State
-from paxoskv.proof.checker.operations import Operation
-from paxoskv.proof.checker.unknowns import KeyHistory
+from paxoskv.proof.checker.history import Operation
+from paxoskv.proof.checker.model import REFUSED, Group, Outcome, State, model_for
+from paxoskv.proof.checker.unknowns import Frontier, KeyHistory
 
 _Place = tuple[int, State | Group]
 """A bit mask of the open operations that have taken effect, and the state of the key or group of keys."""

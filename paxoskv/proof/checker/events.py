@@ -9,13 +9,22 @@
     cas      [expected, new]            null, or the same again; expected is null for "the key is absent"
     append   the text appended          null, or the same again
     incr     the number added           at ok the number that the key holds now; else null, or the same again
-    txn      see `txns`                 at ok what it was answered; else null, or the same again
+    txn      see below                  at ok what it was answered; else null, or the same again
 
 type: `invoke`, then `ok`, `fail` (surely did not happen) or `info` (unknown). A `fail` of a cas without an `error`
 says that the comparison failed, which is an observation; with an `error` it says that the cas was never executed.
 Numbers stand in quotes, like all values. The key of a txn is null, since it names its keys itself.
 time: nanoseconds of one clock. An event may carry `revision` and `slot`; other fields are ignored.
 Keys and values are text; bytes that are not UTF-8 stand as `key_base64` and `value_base64` instead.
+
+The value of a transaction:
+
+    at the invocation   {"if": [["a", "1"], ["b", null]], "then": [["get", "a"], ["put", "b", "2"]], "else": []}
+    at ok               {"succeeded": true, "results": ["1", null]}
+
+Each pair of `if` names a key and what it has to hold, null for "it is absent". Steps are get, delete, put with a
+value, append with a text and incr with a number in quotes. A result is what a get read or the number that an incr
+left, null for the others. All happens at one moment: if every pair holds the steps of `then`, otherwise of `else`.
 """
 
 from __future__ import annotations
@@ -23,9 +32,8 @@ from __future__ import annotations
 import base64
 import binascii
 import json
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
-
-from paxoskv.proof.checker.txns import Txn, TxnOutcome, number_of, parse_told, parse_txn, shown
 
 INVOKE = "invoke"
 OK = "ok"
@@ -42,13 +50,16 @@ INCR = "incr"
 TXN = "txn"
 FUNCTIONS = (PUT, GET, DELETE, CAS, APPEND, INCR, TXN)
 
-Value = bytes | tuple[bytes | None, bytes] | Txn | TxnOutcome | None
-"""The value of an event, its shape as in the table above; the pair belongs to cas."""
-
 NO_KEY = b""
 """The placeholder for the key of a transaction."""
 
 _LINE_SHOWN_MAX = 80
+
+_ARGUMENTS = {GET: 1, DELETE: 1, PUT: 2, APPEND: 2, INCR: 2}
+_INVOKED, _TOLD = {"if", "then", "else"}, {"succeeded", "results"}
+
+Text = Callable[[Any], bytes | None]
+"""Reads a text from JSON. Raises: ValueError."""
 
 
 class HistoryError(ValueError):
@@ -67,6 +78,39 @@ class BadOrder(HistoryError):
     """An event contradicts earlier ones: two open operations, a completion without invocation, or time going back."""
 
 
+class Step(NamedTuple):
+    """One operation within a transaction. value: None for get and delete."""
+
+    f: str
+    key: bytes
+    value: bytes | None = None
+
+
+class Txn(NamedTuple):
+    """The request of a transaction."""
+
+    compares: tuple[tuple[bytes, bytes | None], ...]
+    then: tuple[Step, ...]
+    otherwise: tuple[Step, ...] = ()
+
+    @property
+    def keys(self) -> list[bytes]:
+        """Every key that it may read or change, sorted."""
+        steps = (*self.then, *self.otherwise)
+        return sorted({*(key for key, _ in self.compares), *(step.key for step in steps)})
+
+
+class TxnOutcome(NamedTuple):
+    """The answer to a transaction."""
+
+    succeeded: bool
+    results: tuple[bytes | None, ...]
+
+
+Value = bytes | tuple[bytes | None, bytes] | Txn | TxnOutcome | None
+"""The value of an event, its shape as in the table above; the pair belongs to cas."""
+
+
 class Event(NamedTuple):
     """The invocation or completion of an operation. value, error, revision, slot: None if absent."""
 
@@ -83,7 +127,14 @@ class Event(NamedTuple):
 
 def parse_event(line: bytes, number: int) -> Event:
     """Return the event on line `number`. Raises: BadEvent."""
-    fields = _fields(line, number)
+    try:
+        fields = json.loads(line)
+    except (ValueError, RecursionError) as error:
+        reason = str(error) if isinstance(error, ValueError) else "nested too deeply"
+        message = f"invalid JSON ({reason}), is the file cut off or damaged? It holds {_shown(line)}"
+        raise BadEvent(message, number) from None
+    if not isinstance(fields, dict):
+        raise BadEvent(f"an event is a JSON object, not {_shown(line)}", number)
     try:
         return _event(fields)
     except ValueError as error:
@@ -104,26 +155,26 @@ def event_line(event: Event) -> str:
 
 def text_field(name: str, value: Value) -> dict[str, Any]:
     """Return `value` as the JSON field `name`, or as `name_base64` if it is not all UTF-8."""
-    if isinstance(value, Txn | TxnOutcome):
-        return _txn_field(name, value)
-    parts = value if isinstance(value, tuple) else (value,)
     try:
-        texts = [None if part is None else part.decode() for part in parts]
+        return {name: _to_json(value, bytes.decode)}
     except UnicodeDecodeError:
-        name = f"{name}_base64"
-        texts = [None if part is None else _as_base64(part) for part in parts]
-    return {name: texts if isinstance(value, tuple) else texts[0]}
+        return {f"{name}_base64": _to_json(value, lambda part: base64.b64encode(part).decode("ascii"))}
 
 
-def _txn_field(name: str, value: Txn | TxnOutcome) -> dict[str, Any]:
-    try:
-        return {name: shown(value, bytes.decode)}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": shown(value, _as_base64)}
-
-
-def _as_base64(part: bytes) -> str:
-    return base64.b64encode(part).decode("ascii")
+def _to_json(value: Value, text: Callable[[bytes], str]) -> object:
+    """text: encodes a byte string, and its errors pass through."""
+    if isinstance(value, TxnOutcome):
+        return {"succeeded": value.succeeded, "results": [_to_json(one, text) for one in value.results]}
+    if isinstance(value, Txn):
+        compares = [[text(key), _to_json(expected, text)] for key, expected in value.compares]
+        then, otherwise = (
+            [[f, text(key)] if argument is None else [f, text(key), text(argument)] for f, key, argument in steps]
+            for steps in (value.then, value.otherwise)
+        )
+        return {"if": compares, "then": then, "else": otherwise}
+    if isinstance(value, tuple):
+        return [_to_json(part, text) for part in value]
+    return None if value is None else text(value)
 
 
 def check_value(f: str, kind: str, value: Value) -> None:
@@ -135,7 +186,10 @@ def check_value(f: str, kind: str, value: Value) -> None:
         allowed, wanted = value is None, "null"
     elif f == TXN:
         shape: type = TxnOutcome if kind == OK else Txn
-        allowed, wanted = isinstance(value, shape) or (kind not in (INVOKE, OK) and value is None), "see `txns`"
+        allowed, wanted = (
+            isinstance(value, shape) or (kind not in (INVOKE, OK) and value is None),
+            "a transaction, or at ok its answer",
+        )
     elif f == INCR:
         is_number = isinstance(value, bytes) and number_of(value) is not None
         allowed, wanted = is_number or (kind not in (INVOKE, OK) and value is None), "a number in quotes"
@@ -144,19 +198,6 @@ def check_value(f: str, kind: str, value: Value) -> None:
         allowed = isinstance(value, shape) or (kind != INVOKE and value is None)
     if not allowed or (f == GET and isinstance(value, tuple)) or (f == CAS and isinstance(value, Txn | TxnOutcome)):
         raise ValueError(f"the value of a {f} at {kind} must be {wanted}")
-
-
-def _fields(line: bytes, number: int) -> dict[str, Any]:
-    try:
-        fields = json.loads(line)
-    except (ValueError, RecursionError) as error:
-        reason = str(error) if isinstance(error, ValueError) else "nested too deeply"
-        raise BadEvent(
-            f"invalid JSON ({reason}), is the file cut off or damaged? It holds {_shown(line)}", number
-        ) from None
-    if not isinstance(fields, dict):
-        raise BadEvent(f"an event is a JSON object, not {_shown(line)}", number)
-    return fields
 
 
 def _event(fields: dict[str, Any]) -> Event:
@@ -179,14 +220,14 @@ def _event(fields: dict[str, Any]) -> Event:
 def _choice(fields: dict[str, Any], name: str, choices: tuple[str, ...]) -> str:
     chosen = fields.get(name)
     if chosen not in choices:
-        raise ValueError(f"{name} is one of {', '.join(choices)}, not {_shown_value(chosen)}")
+        raise ValueError(f"{name} is one of {', '.join(choices)}, not {chosen!r:.40}")
     return str(chosen)
 
 
 def _number(fields: dict[str, Any], name: str) -> int | None:
     number = fields.get(name)
     if number is not None and (type(number) is not int or number < 0):
-        raise ValueError(f"{name} is a whole number from 0, not {_shown_value(number)}")
+        raise ValueError(f"{name} is a whole number from 0, not {number!r:.40}")
     return number
 
 
@@ -218,7 +259,7 @@ def _blob(name: str, raw: Any, is_base64: bool) -> bytes | None:
     if raw is None:
         return None
     if not isinstance(raw, str):
-        raise ValueError(f"{name} holds {_shown_value(raw)}: keys and values must be strings, so put numbers in quotes")
+        raise ValueError(f"{name} holds {raw!r:.40}: keys and values must be strings, so put numbers in quotes")
     try:
         return base64.b64decode(raw, validate=True) if is_base64 else raw.encode()
     except (binascii.Error, UnicodeEncodeError) as error:
@@ -230,5 +271,83 @@ def _shown(line: bytes) -> str:
     return repr(text if len(text) <= _LINE_SHOWN_MAX else text[:_LINE_SHOWN_MAX] + "...")
 
 
-def _shown_value(value: Any) -> str:
-    return f"{value!r:.40}"
+# Transactions in histories: what they compare and do, what they were answered, and their form in JSON
+
+
+def number_of(value: bytes | None) -> int | None:
+    """Return the number that a value represents in canonical decimal form, or None. An absent key is 0."""
+    if value is None:
+        return 0
+    try:
+        number = int(value)
+    except ValueError:
+        return None
+    return number if str(number).encode() == value else None
+
+
+def execute(txn: Txn, held: Mapping[bytes, bytes | None]) -> tuple[dict[bytes, bytes | None], TxnOutcome] | None:
+    """Return what the keys hold after a transaction, and its answer; None if it would be refused."""
+    after = dict(held)
+    succeeded = all(held.get(key) == expected for key, expected in txn.compares)
+    results: list[bytes | None] = []
+    for f, key, value in txn.then if succeeded else txn.otherwise:
+        result: bytes | None = None
+        if f == GET:
+            result = after.get(key)
+        elif f == INCR:
+            number, delta = number_of(after.get(key)), number_of(value)
+            if number is None or delta is None:
+                return None
+            result = after[key] = str(number + delta).encode()
+        else:
+            after[key] = value if f != APPEND else (after.get(key) or b"") + (value or b"")
+        results.append(result)
+    return after, TxnOutcome(succeeded, tuple(results))
+
+
+def parse_txn(raw: Any, text: Text) -> Txn:
+    """Parse the request of a transaction. Raises: ValueError."""
+    if not isinstance(raw, dict) or set(raw) - _INVOKED or "then" not in raw:
+        raise ValueError(f'the value of a txn is {{"if": ..., "then": ..., "else": ...}}, not {raw!r:.60}')
+    compares = tuple(_compare(pair, text) for pair in _array(raw.get("if", [])))
+    then, otherwise = (tuple(_step(step, text) for step in _array(raw.get(name, []))) for name in ("then", "else"))
+    txn = Txn(compares, then, otherwise)
+    if not txn.keys:
+        raise ValueError("a txn names at least one key")
+    return txn
+
+
+def parse_told(raw: Any, text: Text) -> TxnOutcome:
+    """Parse the answer to a transaction. Raises: ValueError."""
+    if not isinstance(raw, dict) or set(raw) != _TOLD or not isinstance(raw["succeeded"], bool):
+        raise ValueError(f'the value of a txn at ok is {{"succeeded": ..., "results": ...}}, not {raw!r:.60}')
+    return TxnOutcome(raw["succeeded"], tuple(text(one) for one in _array(raw["results"])))
+
+
+def _array(raw: Any) -> list[Any]:
+    if not isinstance(raw, list):
+        raise ValueError(f"a txn is made of arrays, not of {raw!r:.60}")
+    return raw
+
+
+def _compare(raw: Any, text: Text) -> tuple[bytes, bytes | None]:
+    if len(_array(raw)) != 2:
+        raise ValueError(f"a compare of a txn is [key, value], not {raw!r:.60}")
+    return _key(raw[0], text), text(raw[1])
+
+
+def _step(raw: Any, text: Text) -> Step:
+    f, *rest = _array(raw) or [None]
+    if f not in _ARGUMENTS or len(rest) != _ARGUMENTS[f]:
+        raise ValueError(f"a step of a txn is get, delete, put, append or incr with a key and its value: {raw!r:.60}")
+    step = Step(f, _key(rest[0], text), text(rest[1]) if len(rest) > 1 else None)
+    if len(rest) > 1 and (step.value is None or (f == INCR and number_of(step.value) is None)):
+        raise ValueError(f"the value of a {f} is {'a number in quotes' if f == INCR else 'a text'}, not {raw!r:.60}")
+    return step
+
+
+def _key(raw: Any, text: Text) -> bytes:
+    key = text(raw)
+    if key is None:
+        raise ValueError("a key must be a string, not null")
+    return key

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from paxoskv.proof.checker import configurations, counterexample, wgl
 from paxoskv.proof.checker.counterexample import Counterexample
-from paxoskv.proof.checker.events import INFO
-from paxoskv.proof.checker.groups import split
-from paxoskv.proof.checker.operations import Operation, end_of
-from paxoskv.proof.checker.revisions import VIOLATED, RevisionReport, check_revisions
+from paxoskv.proof.checker.events import INFO, text_field
+from paxoskv.proof.checker.history import Operation, end_of
+from paxoskv.proof.checker.model import flaw, split
+from paxoskv.proof.checker.revisions import VIOLATED, Disorder, RevisionReport, check_revisions
 from paxoskv.proof.checker.unknowns import settle
-from paxoskv.proof.checker.witness import flaw
 
 BUDGET_STEPS = 2_000_000
 """The default budget for one key, in steps. A step tries one operation."""
@@ -85,8 +84,9 @@ def judge(operations: Iterable[Operation], budget: int | None = None, progress: 
         if progress is not None:
             progress(len(judged), len(by_key))
     every = [op for own in by_key.values() for op in own]
+    known = {one.verdict.linearizable for one in judged}
     return Verdict(
-        linearizable=_all(one.verdict.linearizable for one in judged),
+        linearizable=False if False in known else None if None in known else True,
         revisions=revisions,
         operations=len(every),
         unknown=sum(op.outcome == INFO for op in every),
@@ -126,8 +126,65 @@ def _counterexample(
     return None
 
 
-def _all(verdicts: Iterable[bool | None]) -> bool | None:
-    known = set(verdicts)
-    if False in known:
-        return False
-    return None if None in known else True
+# The verdict as a JSON document, with keys and values as histories write them
+
+
+def verdict_document(verdict: Verdict, wall_s: float) -> dict[str, Any]:
+    """Return what `paxoskv check -o json` prints. wall_s: the duration of the check."""
+    found = verdict.counterexample
+    return {
+        "linearizable": verdict.linearizable,
+        "ops": verdict.operations,
+        "keys": len(verdict.keys),
+        "wall_s": round(wall_s, 3),
+        "counterexample": None if found is None else counterexample_document(found),
+        "acceptable": verdict.acceptable,
+        "unknown": verdict.unknown,
+        "steps": sum(key.steps for key in verdict.keys),
+        "wrong_keys": [_key(key) for key in verdict.keys if key.linearizable is False],
+        "undecided_keys": [_key(key) for key in verdict.keys if key.linearizable is None],
+        "revisions": verdict.revisions.status,
+        "revisions_checked": verdict.revisions.checked,
+        "revision_problems": [_disorder(disorder) for disorder in verdict.revisions.disorders],
+    }
+
+
+def counterexample_document(found: Counterexample) -> dict[str, Any]:
+    """Return a contradiction. `accused` is the index of the operation whose completion revealed it."""
+    return {
+        "kind": found.kind,
+        "why": found.why,
+        **text_field("key", found.accused.key),
+        "operations": [operation_document(op) for op in found.operations],
+        "accused": next(place for place, op in enumerate(found.operations) if op.began == found.accused.began),
+        "right_answers": [text_field("value", answer) for answer in found.right_answers],
+        "context": len(found.context),
+    }
+
+
+def operation_document(operation: Operation) -> dict[str, Any]:
+    """Return an operation. `value` is its argument, and `result` is what a get has read."""
+    return {
+        "line": operation.line,
+        "process": operation.process,
+        "f": operation.f,
+        **text_field("key", operation.key),
+        **text_field("value", operation.value),
+        **text_field("result", operation.result),
+        **({} if operation.txn is None else {**text_field("txn", operation.txn), **text_field("told", operation.told)}),
+        "outcome": operation.outcome,
+        "invoked_ns": operation.invoked_ns,
+        "completed_ns": operation.completed_ns,
+        "revision": operation.revision,
+        "slot": operation.slot,
+        "error": operation.error,
+    }
+
+
+def _key(key: KeyVerdict) -> dict[str, Any]:
+    return {**text_field("key", key.key), "ops": key.operations, "steps": key.steps}
+
+
+def _disorder(disorder: Disorder) -> dict[str, Any]:
+    operations = [operation_document(op) for op in disorder.operations]
+    return {"kind": disorder.kind, "why": disorder.why, "operations": operations}

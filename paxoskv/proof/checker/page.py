@@ -1,23 +1,44 @@
-"""The verdict as a page: an explanation, a timeline, and a table of the operations."""
+"""The verdict as a page: an explanation, a timeline, and a table of the operations.
+
+The picture shows the order of events and is not to scale: milliseconds and seconds would not fit into one picture, and
+only the order matters. The times of the important operations are written below it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from paxoskv.proof.checker.counterexample import Counterexample
+from paxoskv.proof.checker.events import CAS, FAIL, GET, INFO, OK
+from paxoskv.proof.checker.history import Operation
 from paxoskv.proof.checker.judge import KeyVerdict, Verdict
-from paxoskv.proof.checker.operations import Operation
-from paxoskv.proof.checker.timeline import LEGEND, timeline
 from paxoskv.proof.checker.words import (
     answers_text,
     call_text,
     completion_text,
     elapsed_text,
     number_text,
+    operation_text,
     outcome_text,
     value_text,
 )
-from paxoskv.proof.report.document import Block, Legend, Report, Section, Table, Text
+from paxoskv.proof.report.document import (
+    CHARACTER_PX,
+    Block,
+    Element,
+    Legend,
+    Picture,
+    Report,
+    Section,
+    Table,
+    Text,
+    fitted,
+    group,
+    label,
+    line,
+    rect,
+)
 from paxoskv.proof.report.viewer import render
 
 CONTEXT_MAX = 24
@@ -27,6 +48,28 @@ SAMPLE_MAX = 120
 KEYS_MAX = 200
 
 HEADLINES = {True: "Linearizable", False: "Not linearizable", None: "Undecided"}
+
+ROW_PX = 34
+BAR_PX = 22
+STEP_PX = 16
+PADDING_PX = 7
+LEFT_PX = 96
+RIGHT_PX = 34
+WIDTH_PX_MIN = 640
+TOP_PX = 14
+AXIS_ROW_PX = 15
+AXIS_ROWS = 2
+AXIS_PX = AXIS_ROW_PX * AXIS_ROWS + 12
+CONTEXT_LABEL_MAX = 12
+VALUE_LABEL_MAX = 18
+
+LEGEND = {
+    "red strong": "revealed the contradiction",
+    "blue": "part of it: may change the key",
+    "teal": "part of it: only reads the key",
+    "blue pale": "concurrent with one of these",
+    "blue dashed": "outcome unknown: may happen at any later time, or never",
+}
 
 
 def verdict_page(verdict: Verdict, operations: Sequence[Operation], source: str, wall_s: float) -> str:
@@ -111,3 +154,129 @@ def _keys(keys: Sequence[KeyVerdict]) -> Section:
     marked = [number for number, key in enumerate(shown) if not key.linearizable]
     table = Table(("Key", "Operations", "Verdict", "Steps"), rows, ("Operations", "Steps"), marked)
     return Section("Keys", [table], f"the first {KEYS_MAX} of {len(keys):,}" if len(keys) > KEYS_MAX else "")
+
+
+# Lays out operations as bars from invocation to completion, with one row for each process
+
+
+class Bar(NamedTuple):
+    """An operation in the picture. first, last: its columns; last is None if it may still happen."""
+
+    operation: Operation
+    is_context: bool
+    label: str
+    first: int
+    last: int | None
+
+
+def timeline(
+    operations: Sequence[Operation], context: Sequence[Operation] = (), accused: Operation | None = None
+) -> Picture:
+    """Return the picture of `operations`. Those of `context` are drawn pale.
+
+    accused: the operation to highlight. Without one, the picture has no times.
+    """
+    bars = _bars(operations, context)
+    columns = _columns(bars)
+    processes = dict.fromkeys(bar.operation.process for bar in bars)
+    rows = {process: TOP_PX + ROW_PX * (row + 0.5) for row, process in enumerate(processes)}
+    width, height = columns[-1] + RIGHT_PX, TOP_PX + ROW_PX * len(rows)
+    shapes = [line(LEFT_PX - 8, y, width, y, "grid") for y in rows.values()]
+    shapes += [label(f"process {process}", LEFT_PX - 16, y, "grey end") for process, y in rows.items()]
+    if accused is not None:
+        shapes += _axis(bars, columns, height)
+        height += AXIS_PX
+    shapes += [_bar(bar, rows[bar.operation.process], columns, bar.operation is accused) for bar in bars]
+    return Picture("timeline of operations", width, height, shapes)
+
+
+def label_text(operation: Operation, with_key: bool = False) -> str:
+    """Return the text of a bar: `put '1'`, `get → '1'`, `cas '1' → '2' ✗`."""
+    key = f" {_short(operation.key)}" if with_key else ""
+    if operation.txn is not None:
+        return "txn " + " ".join(f"{step.f}{_short(step.key)}" for step in operation.steps)
+    if operation.f == GET:
+        answer = {OK: f" → {_short(operation.result)}", INFO: " → ?", FAIL: " ✗"}[operation.outcome]
+        return f"get{key}{answer}"
+    if isinstance(operation.value, tuple):
+        expected, new = operation.value
+        text = f"{CAS}{key} {_short(expected)} → {_short(new)}"
+    else:
+        text = operation.f + key + ("" if operation.value is None else f" {_short(operation.value)}")
+    return text + {OK: "", INFO: " ?", FAIL: " ✗"}[operation.outcome]
+
+
+def _short(value: bytes | None) -> str:
+    text = value_text(value)
+    return text if len(text) <= VALUE_LABEL_MAX else f"{text[: VALUE_LABEL_MAX - 2]}…'"
+
+
+def _bars(operations: Sequence[Operation], context: Sequence[Operation]) -> list[Bar]:
+    """Return the bars in the order of invocation. Each event that is shown has a column."""
+    shown = sorted([*operations, *context], key=lambda op: op.began)
+    places = {place for op in shown for place in (op.began, op.ended) if place is not None}
+    column = {place: number for number, place in enumerate(sorted(places))}
+    with_key = len({op.key for op in shown}) > 1
+    return [
+        Bar(
+            op,
+            op in context,
+            label_text(op, with_key),
+            column[op.began],
+            None if op.ended is None else column[op.ended],
+        )
+        for op in shown
+    ]
+
+
+def _columns(bars: Sequence[Bar]) -> list[float]:
+    """Return the x of each column, and of the right end: far enough apart for the labels of the bars between them."""
+    count = 1 + max(max(bar.first, bar.last or 0) for bar in bars)
+    spread = [LEFT_PX + float(STEP_PX) * number for number in range(count + 1)]
+    for bar in sorted(bars, key=lambda bar: count if bar.last is None else bar.last):
+        last = count if bar.last is None else bar.last
+        characters = min(len(bar.label), CONTEXT_LABEL_MAX) if bar.is_context else len(bar.label)
+        missing = characters * CHARACTER_PX + 2 * PADDING_PX - (spread[last] - spread[bar.first])
+        if missing > 0:
+            spread[last:] = [place + missing for place in spread[last:]]
+    stretch = max(1.0, WIDTH_PX_MIN / (spread[-1] - LEFT_PX))
+    return [LEFT_PX + (place - LEFT_PX) * stretch for place in spread]
+
+
+def _axis(bars: Sequence[Bar], columns: Sequence[float], bottom: float) -> Iterator[Element]:
+    """Yield guides and times at the events of the operations that matter; times that would overlap change rows."""
+    shown = [bar for bar in bars if not bar.is_context]
+    since_ns = min(bar.operation.invoked_ns for bar in shown)
+    marks = {columns[bar.first]: bar.operation.invoked_ns for bar in shown}
+    for bar in shown:
+        if bar.last is not None and bar.operation.completed_ns is not None:
+            marks[columns[bar.last]] = bar.operation.completed_ns
+    free_from = [0.0] * AXIS_ROWS
+    for x, time_ns in sorted(marks.items()):
+        text = elapsed_text(time_ns, since_ns)
+        row = next((row for row in range(AXIS_ROWS) if free_from[row] <= x), None)
+        yield line(x, TOP_PX, x, bottom + 4, "grid dashed")
+        if row is not None:
+            free_from[row] = x + (len(text) + 1) * CHARACTER_PX
+            yield label(text, x, bottom + AXIS_ROW_PX * (row + 0.8), "grey")
+
+
+def _bar(bar: Bar, y: float, columns: Sequence[float], is_accused: bool) -> Element:
+    x, end = columns[bar.first], columns[-1 if bar.last is None else bar.last]
+    style = "red strong" if is_accused else "teal" if bar.operation.is_observer else "blue"
+    if bar.is_context:
+        style += " pale"
+    if bar.last is None:
+        style += " dashed"
+    text = label(fitted(bar.label, end - x - 2 * PADDING_PX), x + PADDING_PX, y)
+    return group(style, _tooltip(bar.operation), rect(x, y - BAR_PX / 2, end - x, BAR_PX), text)
+
+
+def _tooltip(operation: Operation) -> str:
+    lines = [operation_text(operation), f"invoked at {operation.invoked_ns:,} ns"]
+    if operation.completed_ns is not None:
+        lines.append(f"completed at {operation.completed_ns:,} ns")
+    for name, number in (("revision", operation.revision), ("slot", operation.slot)):
+        if number is not None:
+            lines.append(f"{name} {number}")
+    return "\n".join([*lines, *([operation.error] if operation.error else [])])

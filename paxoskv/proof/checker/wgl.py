@@ -11,11 +11,9 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from paxoskv.proof.checker.events import DELETE, PUT
-from paxoskv.proof.checker.frontier import Frontier
-from paxoskv.proof.checker.groups import AnyModel, Group, model_for
-from paxoskv.proof.checker.model import REFUSED, State
-from paxoskv.proof.checker.operations import Operation, end_of
-from paxoskv.proof.checker.unknowns import KeyHistory
+from paxoskv.proof.checker.history import Operation, end_of
+from paxoskv.proof.checker.model import REFUSED, AnyModel, Group, State, model_for
+from paxoskv.proof.checker.unknowns import Frontier, KeyHistory
 
 
 class Found(NamedTuple):

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from paxoskv.proof.checker.events import CAS, FAIL, GET, INCR, INFO
-from paxoskv.proof.checker.groups import Group
-from paxoskv.proof.checker.model import HIDDEN, State
-from paxoskv.proof.checker.operations import Operation
-from paxoskv.proof.checker.txns import Step
+from paxoskv.proof.checker.events import CAS, FAIL, GET, INCR, INFO, Step
+from paxoskv.proof.checker.history import Operation
+from paxoskv.proof.checker.model import HIDDEN, Group, State
 
 VALUE_SHOWN_MAX = 40
 ANSWERS_SHOWN_MAX = 5

@@ -3,6 +3,5 @@
 A tool describes its result as a `Report`, which is plain data. The viewer turns it into an HTML page that loads no
 other file and can be read without JavaScript. The page also contains the document as JSON.
 
-Where to start reading: `document` (what a report consists of), `viewer` (the page), `chart` (values over time),
-`markup` (elements, and the only place where text is escaped).
+Where to start reading: `document` (the parts of a report, and the only place where text is escaped), `viewer`.
 """

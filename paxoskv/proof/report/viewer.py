@@ -3,16 +3,48 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+import math
+from collections.abc import Callable, Iterator, Sequence
 from importlib.resources import files
+from itertools import groupby
 
 from msgspec import to_builtins
 
-from paxoskv.proof.report.chart import chart_picture
-from paxoskv.proof.report.document import Block, Chart, Legend, Picture, Report, Section, Table, Text
-from paxoskv.proof.report.markup import Element, element, markup, rect
+from paxoskv.proof.report.document import (
+    Block,
+    Chart,
+    Element,
+    Legend,
+    Picture,
+    Plot,
+    Report,
+    Section,
+    Span,
+    Table,
+    Text,
+    element,
+    fitted,
+    group,
+    label,
+    line,
+    markup,
+    rect,
+)
 
 _COLOURS = {True: "green", False: "red", None: "amber"}
+
+LEFT_PX, RIGHT_PX, TOP_PX = 92, 24, 26
+LANE_PX = 24
+PLOT_PX = 120
+TITLE_PX = 36
+AXIS_PX_MIN, AXIS_PX_MAX = 1030, 8000
+LABELLED_SPAN_PX = 70
+"""The time axis grows by this much for each label in its busiest lane."""
+TICK_PX_MIN = 90
+TICKS_S = (1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1800, 3600, 14_400, 86_400)
+DECADES = (0.1, 1.0, 10.0, 100.0, 1_000.0, 10_000.0)
+
+Scale = Callable[[float], float]
 
 
 def render(report: Report) -> str:
@@ -85,3 +117,70 @@ def _picture(picture: Picture) -> Element:
     if not picture.prompt:
         return scrolling
     return element("div", element("p", picture.prompt, style="explanation", aria_live="polite"), scrolling)
+
+
+# Lays out a chart: a time axis at the top, then the lanes, then the plots
+
+
+def chart_picture(chart: Chart) -> Picture:
+    """Return the shapes of a chart."""
+    labels = max((sum(bool(span.label) for span in spans) for spans in chart.lanes.values()), default=0)
+    axis_px = max(AXIS_PX_MIN, min(AXIS_PX_MAX, labels * LABELLED_SPAN_PX))
+    seconds = chart.seconds or 1.0
+    x = _scale(0, seconds, LEFT_PX, LEFT_PX + axis_px)
+    y = TOP_PX
+    shapes: list[Element] = []
+    for name, spans in chart.lanes.items():
+        shapes += _lane(name, spans, x, y)
+        y += LANE_PX
+    for plot in chart.plots:
+        shapes += _plot(plot, x, y + TITLE_PX)
+        y += TITLE_PX + PLOT_PX
+    description = ", ".join([*chart.lanes, *(plot.title for plot in chart.plots)]) + " over time"
+    return Picture(description, x(seconds) + RIGHT_PX, y + 12, [*_time_axis(seconds, x, y), *shapes])
+
+
+def _scale(low: float, high: float, low_px: float, high_px: float) -> Scale:
+    """Return a linear map from values to pixels. Values outside the range are drawn at its edge."""
+    return lambda value: low_px + (high_px - low_px) * (min(max(value, low), high) - low) / (high - low)
+
+
+def _time_axis(seconds: float, x: Scale, bottom: float) -> Iterator[Element]:
+    step = next((step for step in TICKS_S if x(step) - LEFT_PX >= TICK_PX_MIN), TICKS_S[-1])
+    for at_s in range(0, int(seconds) + 1, step):
+        yield line(x(at_s), TOP_PX - 8, x(at_s), bottom, "grid")
+        yield label(f"{at_s // 60} min" if step >= 60 else f"{at_s} s", x(at_s), 8, "grey middle")
+
+
+def _lane(name: str, spans: Sequence[Span], x: Scale, top: float) -> Iterator[Element]:
+    height = LANE_PX - 4
+    yield label(name, LEFT_PX - 10, top + height / 2, "strong end")
+    for span in spans:
+        left, width = x(span.from_s), max(x(span.to_s) - x(span.from_s), 1.5)
+        text = label(fitted(span.label, width - 6), left + 4, top + height / 2)
+        yield group(span.style, span.tooltip, rect(left, top, width, height), text)
+
+
+def _plot(plot: Plot, x: Scale, top: float) -> Iterator[Element]:
+    highest = _round_up(max((value or 0.0 for points in plot.lines.values() for _, value in points), default=0.0))
+    levels = DECADES if plot.is_logarithmic else (0.0, highest / 2, highest)
+
+    def magnitude(value: float) -> float:
+        return math.log10(max(value, levels[0])) if plot.is_logarithmic else value
+
+    y = _scale(magnitude(levels[0]), magnitude(levels[-1]), top + PLOT_PX, top)
+    yield label(plot.title, LEFT_PX + 4, top - 12, "strong")
+    for level in levels:
+        at = y(magnitude(level))
+        yield line(LEFT_PX, at, x(math.inf), at, "grid")
+        yield label(f"{level:,g}", LEFT_PX - 10, at, "grey end")
+    for style, points in plot.lines.items():
+        places = ("" if value is None else f"{x(at_s):.1f},{y(magnitude(value)):.1f}" for at_s, value in points)
+        pieces = ("M" + " ".join(piece) for is_drawn, piece in groupby(places, key=bool) if is_drawn)
+        yield element("path", style=style, d=" ".join(pieces))
+
+
+def _round_up(value: float) -> float:
+    """Return the next of 1, 2, 5, 10, 20, 50, ..."""
+    magnitude: float = 10.0 ** math.floor(math.log10(max(value, 1.0)))
+    return next(factor * magnitude for factor in (1, 2, 5, 10) if factor * magnitude >= value)

@@ -8,8 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from paxoskv.paxos.settings import Role
-from paxoskv.proof.report.document import Picture
-from paxoskv.proof.report.markup import CHARACTER_PX, Element, element, fitted, group, label, line, rect
+from paxoskv.proof.report.document import CHARACTER_PX, Element, Picture, element, fitted, group, label, line, rect
 from paxoskv.proof.simulator.chronicle import Chronicle, Learned, Moment, Passage, Trouble, Turn
 from paxoskv.proof.simulator.lesson import TROUBLE, explain, explain_sign, short_value
 

@@ -11,10 +11,10 @@ once, and never reports a fault as passed if it could not be injected. Its check
 
 Where to start reading: `run` (the steps of a run).
 
-- Faults: `faults` (the kinds), `schedule` and `nemesis` (timing), `stage` (their targets).
-- Recording: `workload` and `recorder` (clients), `watch_recorder` (watches), `observer` (node status).
-- Through etcd's API: `etcd_workload`, `etcd_watch`.
+- Faults: `faults` (the kinds), `nemesis` (timing), `stage` (their targets).
+- Recording: `workload` (clients), `watch_recorder` (watches), `observer` (node status).
+- Through etcd's API: `etcd_workload`.
 - Locks, elections and queues: `recipes`, `recipe_worker`.
-- Results: `evidence`, `verdict`, `report`.
+- Results: `verdict`, `report`.
 - `exhaustive` tests every sync and every byte.
 """

@@ -1,20 +1,23 @@
-"""Clients that use etcd's API. They share their keys and their history with the other clients."""
+"""Clients and watches that use etcd's API. They share their keys and their history with the other clients."""
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator, Sequence
-from itertools import count, islice
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import count, islice, zip_longest
 from random import Random
 
+from paxoskv.client.arguments import interval
 from paxoskv.etcd import messages as m, methods
-from paxoskv.etcd.client import call
+from paxoskv.etcd.client import call, stream
 from paxoskv.etcd.methods import Method, Request, Response
 from paxoskv.grpc.client import Channel, connect
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.proof.checker import Step, Txn, TxnOutcome
+from paxoskv.proof.verifier.watch_recorder import SETTLE_TIMEOUT_S, WatchEvent
 from paxoskv.proof.verifier.workload import OPERATION_TIMEOUTS_S, PAUSE_AFTER_ERROR_S, Workload, accounts_of
 
 STEPS_PER_CONNECTION = 100
@@ -23,6 +26,12 @@ LEASE_TTL_S = 1_000_000_000
 
 _MIX = {"get": 35, "put": 27, "cas": 20, "delete": 3, "transfer": 6, "lease": 3}
 _CAUSED_BY_FAULTS = (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED)
+
+SILENCE_S = 2.0
+MOVE_CHANCE = 0.01
+PROGRESS_CHANCE = 0.1
+"""The probabilities, after each response, of moving to another node and of requesting a progress notification."""
+_PAUSE_S = 0.05
 
 
 def is_surprising(error: OSError | RpcError) -> bool:
@@ -81,23 +90,23 @@ class _Connection:
             if stop.is_set():
                 return
             (kind,) = self._random.choices(list(_MIX), list(_MIX.values()))
-            if kind == "transfer":
-                await self._transfer(self._shared.banks.take(self._random))
-            elif kind == "lease":
-                await self._lease(mark)
-            else:
-                await self._on_key(kind, self._shared.keys.take(self._random), mark)
-
-    async def _on_key(self, kind: str, key: bytes, mark: bytes) -> None:
-        if kind == "get":
-            await self._get(key)
-        elif kind == "put":
-            await self._put(key, mark)
-        elif kind == "cas":
-            await self._cas(key, self._recorder.known.get(key), mark)
-        else:
-            response = await self._recorded("delete", key, None, methods.DELETE_RANGE, m.DeleteRangeRequest(key))
-            self._ok(response)
+            keys = self._shared.keys
+            match kind:
+                case "get":
+                    await self._get(keys.take(self._random))
+                case "put":
+                    await self._put(keys.take(self._random), mark)
+                case "cas":
+                    key = keys.take(self._random)
+                    await self._cas(key, self._recorder.known.get(key), mark)
+                case "delete":
+                    key = keys.take(self._random)
+                    deleted = await self._recorded("delete", key, None, methods.DELETE_RANGE, m.DeleteRangeRequest(key))
+                    self._ok(deleted)
+                case "transfer":
+                    await self._transfer(self._shared.banks.take(self._random))
+                case "lease":
+                    await self._lease(mark)
 
     async def _get(self, key: bytes) -> None:
         response = await self._recorded("get", key, None, methods.RANGE, m.RangeRequest(key))
@@ -199,3 +208,75 @@ def _txn_request(txn: Txn) -> m.TxnRequest:
         for _, key, value in txn.then
     ]
     return m.TxnRequest(compares, steps)
+
+
+# A watch through etcd's API. It has to deliver exactly what our own watches deliver (P29).
+
+
+class EtcdWatch:
+    """The watch of one prefix. It resumes as etcd's Go client does: after the last event or progress notification."""
+
+    def __init__(self, prefix: bytes, seed: int) -> None:
+        self._prefix = prefix
+        self._random = Random(f"{seed} watch {prefix!r}")
+        self._told: dict[bytes, list[WatchEvent]] = {}
+        self._reached = 0
+        self._compacted: list[range] = []
+        self._errors: list[str] = []
+
+    async def run(self, ports: Callable[[], Sequence[int]]) -> None:
+        """Watch until cancelled."""
+        while True:
+            try:
+                async with await connect(LOOPBACK, self._random.choice(ports())) as channel:
+                    await self._watch(channel)
+            except (OSError, RpcError) as error:
+                if is_surprising(error):
+                    self._errors.append(f"a watch through etcd's API received: {error}")
+            await asyncio.sleep(_PAUSE_S)
+
+    async def _watch(self, channel: Channel) -> None:
+        with stream(channel, methods.WATCH) as watch:
+            watch.send(m.WatchRequest(m.WatchCreateRequest(*interval(self._prefix, None, None), self._reached + 1)))
+            while self._random.random() > MOVE_CHANCE:
+                async with asyncio.timeout(SILENCE_S):
+                    response = await watch.receive()
+                self.take(response)
+                if response.canceled:
+                    return
+                if response.created or self._random.random() < PROGRESS_CHANCE:
+                    watch.send(m.WatchRequest(progress_request=m.Empty()))
+
+    def take(self, response: m.WatchResponse) -> None:
+        """Record a response. Raises: RpcError."""
+        if response.compact_revision > self._reached + 1:  # a node that began with a snapshot has no older history
+            self._compacted.append(range(self._reached + 1, response.compact_revision))
+            self._reached = response.compact_revision - 1
+        elif response.canceled:
+            raise RpcError(Code.INTERNAL, f"{response}, after revision {self._reached}")
+        elif not (response.events or response.created):
+            self._reached = revision_of(response)
+        for event in response.events:
+            kv = event.kv or m.KeyValue()
+            self._told.setdefault(kv.key, []).append(WatchEvent(kv.mod_revision, None if event.type else kv.value))
+            self._reached = kv.mod_revision
+
+    async def compare(self, ours: Mapping[bytes, Sequence[WatchEvent]]) -> list[str]:
+        """Wait until the watch has come as far as our own watches. Return the differences, in words."""
+        expected = {key: list(news) for key, news in ours.items() if news and key.startswith(self._prefix)}
+        goal = max((news[-1].revision for news in expected.values()), default=0)
+
+        async def has_arrived() -> bool | None:
+            return self._reached >= goal or None
+
+        await poll(has_arrived, deadline(SETTLE_TIMEOUT_S))
+        return [*self._errors, *self._differences(expected)]
+
+    def _differences(self, expected: Mapping[bytes, Sequence[WatchEvent]]) -> Iterator[str]:
+        for key, news in expected.items():
+            due = [one for one in news if not any(one.revision in gap for gap in self._compacted)]
+            told = [one for one in self._told.get(key, ()) if one.revision <= news[-1].revision]
+            for right, found in zip_longest(due, told):
+                if found != right:
+                    yield f"{key.decode()}: etcd's API delivered {found}, where our own watch delivered {right}"
+                    break

@@ -15,14 +15,13 @@ from paxoskv.proof.checker import HistoryWriter
 from paxoskv.proof.testbed.builds import NEXT
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.shim.compiled import prepare
-from paxoskv.proof.verifier.etcd_watch import EtcdWatch
-from paxoskv.proof.verifier.etcd_workload import EtcdWorkload
-from paxoskv.proof.verifier.evidence import Counter, Evidence, Final
+from paxoskv.proof.verifier.etcd_workload import EtcdWatch, EtcdWorkload
 from paxoskv.proof.verifier.faults import Fault
 from paxoskv.proof.verifier.nemesis import Nemesis, mend, unavailable
 from paxoskv.proof.verifier.observer import Observer
 from paxoskv.proof.verifier.recipes import RecipeWorkers
 from paxoskv.proof.verifier.stage import Stage
+from paxoskv.proof.verifier.verdict import Counter, Evidence, Final
 from paxoskv.proof.verifier.watch_recorder import WatchRecorder, last_changes
 from paxoskv.proof.verifier.workload import CONNECT_TIMEOUT_S, Workload
 
@@ -124,7 +123,7 @@ class Run:
     async def _run_on(
         self, cluster: Cluster, workers: RecipeWorkers | None, faults: list[Fault], reasons: dict[str, str]
     ) -> Evidence:
-        await _start(cluster)
+        await start_all(cluster)
         self._observer = observer = Observer(cluster)
         stage = Stage(cluster, observer, workers)
         self._nemesis = nemesis = Nemesis(stage, faults, self._options.seed)
@@ -232,14 +231,13 @@ class Run:
         return Counter(self._workload.added.get(key, 0), self._workload.perhaps_added.get(key, 0))
 
 
-async def _start(cluster: Cluster) -> None:
+async def start_all(cluster: Cluster) -> None:
     """Start all nodes. Raises: CannotRun if one of them does not answer."""
     for node in cluster.nodes:
         await cluster.start(node)
     for node in cluster.nodes:
         if not await cluster.wait_until_it_answers(node, START_TIMEOUT_S):
-            process = cluster.member(node).process
-            raise CannotRun(f"node {node} does not start: {process.last_words() if process else 'no process'}")
+            raise CannotRun(f"node {node} does not start: {cluster.member(node).last_words()}")
 
 
 async def agree(cluster: Cluster, within_s: float = AGREE_TIMEOUT_S) -> dict[int, tuple[int, str]] | None:

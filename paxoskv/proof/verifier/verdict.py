@@ -1,4 +1,4 @@
-"""Checks the evidence of a run with several independent methods."""
+"""The data recorded in a run, and its checks by several independent methods."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from paxoskv.proof.checker import Operation, Verdict as HistoryVerdict, judge
-from paxoskv.proof.verifier.evidence import Counter, Evidence, Final
-from paxoskv.proof.verifier.watch_recorder import unseen
+from paxoskv.proof.checker.unknowns import product
+from paxoskv.proof.verifier.nemesis import Injection
+from paxoskv.proof.verifier.observer import Sample
+from paxoskv.proof.verifier.watch_recorder import WatchEvent, unseen
 from paxoskv.proof.verifier.workload import counter_number
 
 CHANGES = ("put", "cas")
@@ -15,6 +17,60 @@ CHANGES = ("put", "cas")
 
 LASTING = (*CHANGES, "incr", "append", "txn")
 """The operations that change a key at their own revision. Transactions here either move amounts or only read."""
+
+
+@dataclass(frozen=True, slots=True)
+class Final:
+    """A key's value after all faults were healed. modified: the revision of its last change, or 0 if it is absent."""
+
+    value: bytes | None
+    modified: int
+
+
+@dataclass(frozen=True, slots=True)
+class Counter:
+    """The additions to a counter that were acknowledged, and those of unknown outcome."""
+
+    added: int
+    perhaps_added: int
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence:
+    """Everything that was recorded in a run. Times are nanoseconds of the monotonic clock.
+
+    settings: those of all nodes, apart from their addresses.
+    began_ns, ended_ns: the period of faults. The clients start a little earlier and stop a little later.
+    states: node -> (applied_slot, digest) once all nodes were at the same slot. None if they never were.
+    news: key -> the events of its watch. unbalanced: a message for each bank whose accounts did not add up.
+    disagreements, surprises: messages. Any of them fails the run.
+    not_run: kind of fault -> why it was not injected. links: the proxies' counts, by direction and kind.
+    etcd_operations: how many were answered through etcd's API. etcd_unseen: the errors of its watches.
+    recipe_writes: how many the workers of recipes had acknowledged. None without them. recipe_flaws: their errors.
+    """
+
+    nodes: int
+    clients: int
+    seed: int
+    settings: Mapping[str, object]
+    began_ns: int
+    ended_ns: int
+    operations: Sequence[Operation]
+    injections: Sequence[Injection]
+    samples: Sequence[Sample]
+    states: Mapping[int, tuple[int, str]] | None
+    disagreements: Sequence[str]
+    surprises: Sequence[str]
+    finals: Mapping[bytes, Final]
+    counters: Mapping[bytes, Counter]
+    not_run: Mapping[str, str]
+    links: Mapping[str, Mapping[str, int]]
+    news: Mapping[bytes, Sequence[WatchEvent]]
+    unbalanced: Sequence[str]
+    etcd_operations: int = 0
+    etcd_unseen: Sequence[str] = ()
+    recipe_writes: int | None = None
+    recipe_flaws: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +161,7 @@ def _lost(by_key: Mapping[bytes, Sequence[Operation]], finals: Mapping[bytes, Fi
         for op in operations:
             lasts = op.f in LASTING and op.surely_changes
             if lasts and op.outcome == "ok" and op.revision is not None and op.revision > final.modified:
-                written = f"{op.f} of {_new(op) or op.txn!r} at revision {op.revision}"
+                written = f"{op.f} of {product(op) or op.txn!r} at revision {op.revision}"
                 yield f"{key.decode()}: {written}, but the key's final revision is {final.modified}"
 
 
@@ -117,8 +173,8 @@ def _phantoms(by_key: Mapping[bytes, Sequence[Operation]]) -> Iterator[str]:
     for key, operations in by_key.items():
         if any(op.f in ("incr", "append", "txn") for op in operations):
             continue
-        begun = {_new(op): op.began for op in operations if op.f in CHANGES and op.outcome != "fail"}
-        failed = {_new(op) for op in operations if op.f in CHANGES and op.outcome == "fail"}
+        begun = {product(op): op.began for op in operations if op.f in CHANGES and op.outcome != "fail"}
+        failed = {product(op) for op in operations if op.f in CHANGES and op.outcome == "fail"}
         for op in operations:
             if op.result is None or op.ended is None or begun.get(op.result, op.ended) < op.ended:
                 continue
@@ -134,9 +190,3 @@ def _wrong_counters(counters: Mapping[bytes, Counter], finals: Mapping[bytes, Fi
                 f"{key.decode()} is {counter_number(finals[key].value)} after {counter.added} acknowledged "
                 f"additions and {counter.perhaps_added} of unknown outcome"
             )
-
-
-def _new(operation: Operation) -> bytes | None:
-    """Return the value that an operation of CHANGES writes."""
-    value = operation.value
-    return value[1] if isinstance(value, tuple) else value

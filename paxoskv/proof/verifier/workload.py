@@ -7,13 +7,14 @@ fresh one after a few hundred operations, so that histories stay short enough to
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+import time
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import count, islice
 from random import Random
+from typing import TypeVar
 
-from paxoskv import Client, PaxoskvError, Unavailable, connect
-from paxoskv.proof.checker import HistoryWriter
-from paxoskv.proof.verifier.recorder import Recorder, leaves_open
+from paxoskv import BadRequest, Client, GetResult, Overloaded, PaxoskvError, Unavailable, connect, ops
+from paxoskv.proof.checker import HistoryWriter, Step, Txn, TxnOutcome
 
 KEYS_HOT = 6
 COUNTERS_HOT = 2
@@ -41,6 +42,10 @@ OPERATIONS_PER_TEXT = 60
 
 COUNTER_PREFIX = b"counter-"
 
+_Result = TypeVar("_Result")
+
+_SURELY_NOT_APPLIED = (Unavailable, Overloaded, BadRequest)
+
 
 def counter_number(value: bytes | None) -> int:
     """Return the number in a counter, or 0 if it is absent. Its values are `number/mark`, with a unique mark."""
@@ -59,7 +64,6 @@ class Rotation:
         self.all: list[bytes] = []
         self.prefix = prefix
         self._operations = operations
-        self._left: list[int] = []
         self._hot = [self.fresh() for _ in range(hot)]
         self._left = [operations] * hot
 
@@ -131,40 +135,30 @@ class Workload:
                 await asyncio.sleep(PAUSE_AFTER_ERROR_S)
 
     async def _do(self, kind: str, process: int, kv: Client, mark: bytes, random: Random) -> None:
-        if kind == "count":
-            await self._count(process, kv, self.counters.take(random), mark)
-            return
-        if kind in ("incr", "append", "transfer", "look"):
-            await self._add(kind, process, kv, mark, random)
-            return
-        key = self.keys.take(random)
-        if kind == "get":
-            await self.recorder.get(process, kv, key)
-        elif kind == "put":
-            await self.recorder.put(process, kv, key, mark)
-        elif kind == "delete":
-            await self.recorder.delete(process, kv, key)
-        else:
-            await self.recorder.cas(process, kv, key, self.recorder.known.get(key), mark)
-
-    async def _add(self, kind: str, process: int, kv: Client, mark: bytes, random: Random) -> None:
-        """Run an operation that has its own kind of key."""
-        if kind == "incr":
-            await self.recorder.incr(process, kv, self.tallies.take(random), random.choice((1, 1, 3, -2)))
-        elif kind == "append":
-            await self.recorder.append(process, kv, self.texts.take(random), b"%s," % mark)
-        else:
-            bank = self.banks.take(random)
-            await self._use_bank(kind, process, kv, bank, random)
-
-    async def _use_bank(self, kind: str, process: int, kv: Client, bank: bytes, random: Random) -> None:
-        if kind == "transfer":
-            giver, taker = random.sample(accounts_of(bank), 2)
-            await self.recorder.transfer(process, kv, giver, taker, random.randrange(1, 100))
-            return
-        total = await self.recorder.look(process, kv, accounts_of(bank))
-        if total:
-            self.unbalanced.append(f"the accounts of {bank.decode()} held {total} together")
+        recorder = self.recorder
+        match kind:
+            case "get":
+                await recorder.get(process, kv, self.keys.take(random))
+            case "put":
+                await recorder.put(process, kv, self.keys.take(random), mark)
+            case "delete":
+                await recorder.delete(process, kv, self.keys.take(random))
+            case "cas":
+                key = self.keys.take(random)
+                await recorder.cas(process, kv, key, recorder.known.get(key), mark)
+            case "count":
+                await self._count(process, kv, self.counters.take(random), mark)
+            case "incr":
+                await recorder.incr(process, kv, self.tallies.take(random), random.choice((1, 1, 3, -2)))
+            case "append":
+                await recorder.append(process, kv, self.texts.take(random), b"%s," % mark)
+            case "transfer":
+                giver, taker = random.sample(accounts_of(self.banks.take(random)), 2)
+                await recorder.transfer(process, kv, giver, taker, random.randrange(1, 100))
+            case "look":
+                bank = self.banks.take(random)
+                if total := await recorder.look(process, kv, accounts_of(bank)):
+                    self.unbalanced.append(f"the accounts of {bank.decode()} held {total} together")
 
     async def _count(self, process: int, kv: Client, key: bytes, mark: bytes) -> None:
         """Add one to a counter, unless another client changes it first."""
@@ -176,3 +170,111 @@ class Workload:
         except PaxoskvError as error:
             self.perhaps_added[key] = self.perhaps_added.get(key, 0) + leaves_open(error)
             raise
+
+
+def leaves_open(error: PaxoskvError) -> bool:
+    """Whether a write that ended with `error` may have been applied, or may still be."""
+    return not isinstance(error, _SURELY_NOT_APPLIED)
+
+
+class Recorder:
+    """Runs single operations and records them in the history.
+
+    known: the last value of each key that any client saw. operations: how many were started. unknown: how many of them
+    have an unknown outcome. Every method re-raises a PaxoskvError after recording it.
+    """
+
+    def __init__(self, history: HistoryWriter) -> None:
+        self.history = history
+        self.known: dict[bytes, bytes | None] = {}
+        self.operations = 0
+        self.unknown = 0
+
+    async def get(self, process: int, kv: Client, key: bytes) -> GetResult:
+        """Read a key."""
+        self.operations += 1
+        self.history.invoke(process, "get", key, time_ns=time.monotonic_ns())
+        try:
+            result = await kv.get(key)
+        except PaxoskvError as error:  # a read without an answer certainly had no effect
+            self.history.fail(process, time_ns=time.monotonic_ns(), error=_name(error))
+            raise
+        self.history.ok(process, result.value, time_ns=time.monotonic_ns(), revision=result.revision, slot=result.slot)
+        self.known[key] = result.value
+        return result
+
+    async def put(self, process: int, kv: Client, key: bytes, value: bytes) -> None:
+        """Write a value."""
+        self.history.invoke(process, "put", key, value, time_ns=time.monotonic_ns())
+        result = await self._settled(process, kv.put(key, value))
+        self.history.ok(process, time_ns=time.monotonic_ns(), revision=result.revision, slot=result.slot)
+        self.known[key] = value
+
+    async def delete(self, process: int, kv: Client, key: bytes) -> None:
+        """Remove a key."""
+        self.history.invoke(process, "delete", key, time_ns=time.monotonic_ns())
+        result = await self._settled(process, kv.delete(key))
+        self.history.ok(process, time_ns=time.monotonic_ns(), revision=result.revision, slot=result.slot)
+        self.known[key] = None
+
+    async def cas(self, process: int, kv: Client, key: bytes, expected: bytes | None, value: bytes) -> bool:
+        """Write a value if the key holds `expected`, None for absent; return whether it did."""
+        self.history.invoke(process, "cas", key, (expected, value), time_ns=time.monotonic_ns())
+        attempt = kv.cas(key, value, absent=True) if expected is None else kv.cas(key, value, expect=expected)
+        result = await self._settled(process, attempt)
+        done_ns = time.monotonic_ns()
+        if result.succeeded:
+            self.history.ok(process, time_ns=done_ns, revision=result.revision, slot=result.slot)
+            self.known[key] = value
+        else:
+            self.history.fail(process, time_ns=done_ns, revision=result.revision, slot=result.slot)
+            self.known[key] = None if result.current is None else result.current.value
+        return result.succeeded
+
+    async def incr(self, process: int, kv: Client, key: bytes, delta: int) -> None:
+        """Add to the number that a key holds."""
+        self.history.invoke(process, "incr", key, b"%d" % delta, time_ns=time.monotonic_ns())
+        result = await self._settled(process, kv.incr(key, delta))
+        number, done_ns = b"%d" % result.value, time.monotonic_ns()
+        self.history.ok(process, number, time_ns=done_ns, revision=result.revision, slot=result.slot)
+
+    async def append(self, process: int, kv: Client, key: bytes, text: bytes) -> None:
+        """Add to the end of the text that a key holds."""
+        self.history.invoke(process, "append", key, text, time_ns=time.monotonic_ns())
+        result = await self._settled(process, kv.append(key, text))
+        self.history.ok(process, time_ns=time.monotonic_ns(), revision=result.revision, slot=result.slot)
+
+    async def transfer(self, process: int, kv: Client, giver: bytes, taker: bytes, amount: int) -> None:
+        """Move an amount from one account to another, in one transaction."""
+        give, take = ops.incr(giver, -amount), ops.incr(taker, amount)
+        asked = Txn((), (Step("incr", giver, b"%d" % -amount), Step("incr", taker, b"%d" % amount)))
+        self.history.invoke(process, "txn", b"", asked, time_ns=time.monotonic_ns())
+        result = await self._settled(process, kv.txn(then=[give, take]))
+        told = TxnOutcome(result.succeeded, (b"%d" % result.of(give), b"%d" % result.of(take)))
+        self.history.ok(process, told, time_ns=time.monotonic_ns(), revision=result.revision, slot=result.slot)
+
+    async def look(self, process: int, kv: Client, accounts: list[bytes]) -> int:
+        """Read accounts in one transaction, and return their sum."""
+        reads = [ops.get(account) for account in accounts]
+        asked = Txn((), tuple(Step("get", account) for account in accounts))
+        self.history.invoke(process, "txn", b"", asked, time_ns=time.monotonic_ns())
+        result = await self._settled(process, kv.txn(then=reads))
+        values = [None if entry is None else entry.value for entry in map(result.of, reads)]
+        told = TxnOutcome(result.succeeded, tuple(values))
+        self.history.ok(process, told, time_ns=time.monotonic_ns(), revision=result.revision, slot=result.slot)
+        return sum(int(value or 0) for value in values)
+
+    async def _settled(self, process: int, write: Awaitable[_Result]) -> _Result:
+        """Return the result of a write, or record why there is none."""
+        self.operations += 1
+        try:
+            return await write
+        except PaxoskvError as error:
+            self.unknown += leaves_open(error)
+            record = self.history.info if leaves_open(error) else self.history.fail
+            record(process, time_ns=time.monotonic_ns(), error=_name(error))
+            raise
+
+
+def _name(error: PaxoskvError) -> str:
+    return f"{type(error).__name__}: {error}"

@@ -8,8 +8,7 @@ import pytest
 
 from paxoskv.proof.checker import Counterexample, Operation, judge
 from paxoskv.proof.checker.events import APPEND, CAS, GET, INFO, OK, PUT
-from paxoskv.proof.checker.pieces import Counts, Pieces
-from paxoskv.proof.checker.shrink import known_at, weaken
+from paxoskv.proof.checker.shrink import Counts, Pieces, known_at, weaken
 from tests.proof.checker.brute import brute_force
 from tests.proof.checker.pictures import calls_of, drawn, words_of
 from tests.proof.checker.small import small_history

@@ -24,11 +24,13 @@ from paxoskv.proof.checker.events import (
     TXN,
     TYPES,
     Event,
+    Step,
+    Txn,
+    TxnOutcome,
     Value,
     event_line,
     parse_event,
 )
-from paxoskv.proof.checker.txns import Step, Txn, TxnOutcome
 
 GOOD = {"process": 3, "type": "invoke", "f": "put", "key": "a", "value": "17", "time": 123456789}
 

@@ -4,8 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from paxoskv.proof.checker.model import HIDDEN, INITIAL, REFUSED, Mark, Model, step
+from paxoskv.proof.checker.model import HIDDEN, INITIAL, REFUSED, Mark, Model, flaw, step
 from tests.proof.checker.pictures import drawn
+
+PICTURE = """
+        [put 1]  [put 2   ]
+                    [get 2]       [get 2]
+                              [put 3 ?
+        """
 
 
 def test_a_key_starts_absent() -> None:
@@ -70,3 +76,34 @@ def test_an_optional_operation_that_serves_no_purpose_is_not_tried() -> None:
     assert Model([put, read]).spend(put, b"1") is REFUSED
     assert Model([put, read, unseen]).spend(unseen, None) is REFUSED
     assert Model([put, read, unseen, failed]).spend(unseen, b"1") is HIDDEN
+
+
+# An order is a proof only if it is one: each way in which it may not be
+
+
+@pytest.mark.parametrize(
+    ("order", "reason"),
+    [
+        ("put 1, put 2, get 2, get 2'", None),
+        ("put 1, put 2, get 2', get 2", "invoked only after the completion"),
+        ("put 1, put 2, get 2, get 2', put 3", None),
+        ("put 1, put 2, get 2, put 3, get 2'", "the stored value is b'3'"),
+        ("put 2, put 1, get 2, get 2'", "invoked only after"),
+        ("put 1, get 2, put 2, get 2'", "the stored value is b'1'"),
+        ("put 1, put 2, get 2", "is missing from the order"),
+        ("put 1, put 2, get 2, get 2, get 2'", "twice"),
+    ],
+)
+def test_an_order_is_checked(order: str, reason: str | None) -> None:
+    first, second, read, later, unknown = drawn(PICTURE)[0], *sorted(drawn(PICTURE)[1:], key=lambda op: op.began)
+    if later.f == "put":
+        later, unknown = unknown, later
+    names = {"put 1": first, "put 2": second, "get 2": read, "get 2'": later, "put 3": unknown}
+    found = flaw(drawn(PICTURE), [names[name] for name in order.split(", ")])
+    assert (found is None) is (reason is None)
+    assert reason is None or (found is not None and reason in found)
+
+
+def test_an_operation_of_another_history_is_none_of_this_one() -> None:
+    operations = drawn("[put 1]  [get 1]")
+    assert "not in the history" in (flaw(operations[:1], operations) or "")

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from paxoskv.proof.checker import Operation, judge, verdict_page
-from paxoskv.proof.checker.page import SAMPLE_MAX
-from paxoskv.proof.checker.timeline import label_text
+from paxoskv.proof.checker.page import SAMPLE_MAX, label_text
 from paxoskv.proof.checker.words import answers_text, elapsed_text, operation_text, value_text
 from tests.proof.checker.bad_histories import BAD, Bad
 from tests.proof.checker.pictures import drawn

@@ -6,11 +6,10 @@ import random
 
 import pytest
 
-from paxoskv.proof.checker import Operation, judge, replay
+from paxoskv.proof.checker import Operation, judge, revisions
 from paxoskv.proof.checker.events import APPEND, CAS, DELETE, GET, OK, PUT
-from paxoskv.proof.checker.groups import split
+from paxoskv.proof.checker.model import flaw, split
 from paxoskv.proof.checker.revisions import ABSENT, UNDECIDED, VIOLATED, RevisionReport, check_revisions
-from paxoskv.proof.checker.witness import flaw
 from tests.proof.checker.pictures import calls_of
 from tests.proof.checker.worlds import EVERYTHING, Call, Mix, random_calls, record
 
@@ -212,7 +211,7 @@ def test_too_many_unknown_outcomes_are_no_verdict(monkeypatch: pytest.MonkeyPatc
     picture = f"{unknown}          {reads}"
     stamps: list[Stamp] = [(None, None)] * 5 + [(revision, None) for revision in (2, 4, 6, 8, 10)]
     assert report(picture, *stamps).status == "ok"
-    monkeypatch.setattr(replay, "WAYS_MAX", 3)
+    monkeypatch.setattr(revisions, "WAYS_MAX", 3)
     assert report(picture, *stamps).status == UNDECIDED
 
 

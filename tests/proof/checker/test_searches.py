@@ -10,9 +10,8 @@ from hypothesis import given, settings, strategies as st
 
 from paxoskv.proof.checker import Operation, configurations, wgl
 from paxoskv.proof.checker.events import APPEND, CAS, DELETE, GET, OK, PUT
-from paxoskv.proof.checker.groups import split
+from paxoskv.proof.checker.model import flaw, split
 from paxoskv.proof.checker.unknowns import settle
-from paxoskv.proof.checker.witness import flaw
 from tests.proof.checker.brute import brute_force
 from tests.proof.checker.pictures import drawn
 from tests.proof.checker.small import SMALL_HISTORIES, small_history

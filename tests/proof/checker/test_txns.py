@@ -23,7 +23,7 @@ from paxoskv.proof.checker import (
     verdict_document,
 )
 from paxoskv.proof.checker.events import DELETE, GET, INCR, INFO, OK, PUT, TXN
-from paxoskv.proof.checker.groups import split
+from paxoskv.proof.checker.model import split
 from paxoskv.proof.checker.page import verdict_page
 from tests.proof.checker.ledgers import KEYS, Deed, explained, random_value, right_deeds, transfer, written
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from paxoskv.proof.checker.frontier import Frontier
-from paxoskv.proof.checker.unknowns import settle
+from paxoskv.proof.checker.unknowns import Frontier, settle
 from tests.proof.checker.pictures import drawn, words_of
 
 

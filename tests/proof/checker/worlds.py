@@ -9,8 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from paxoskv.proof.checker import HistoryWriter, Operation
-from paxoskv.proof.checker.events import APPEND, CAS, DELETE, FAIL, GET, INFO, OK, PUT, Value
-from paxoskv.proof.checker.txns import Txn, TxnOutcome
+from paxoskv.proof.checker.events import APPEND, CAS, DELETE, FAIL, GET, INFO, OK, PUT, Txn, TxnOutcome, Value
 
 EVERYTHING = (PUT, GET, DELETE, CAS, APPEND)
 

@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 from paxoskv.proof.checker import HistoryWriter, Operation
-from paxoskv.proof.verifier.evidence import Counter, Evidence, Final
 from paxoskv.proof.verifier.nemesis import Injection
 from paxoskv.proof.verifier.observer import Sample
+from paxoskv.proof.verifier.verdict import Counter, Evidence, Final
 from paxoskv.proof.verifier.watch_recorder import WatchEvent
 
 MS = 1_000_000

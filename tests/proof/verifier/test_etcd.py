@@ -6,7 +6,7 @@ import pytest
 
 from paxoskv.cli.app import run
 from paxoskv.etcd import messages as m
-from paxoskv.proof.verifier.etcd_watch import EtcdWatch
+from paxoskv.proof.verifier.etcd_workload import EtcdWatch
 from paxoskv.proof.verifier.watch_recorder import WatchEvent
 
 

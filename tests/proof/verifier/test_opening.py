@@ -11,9 +11,8 @@ import pytest
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.effects import SaveVote
 from paxoskv.proof.verifier.exhaustive.crash import Files, read_files
-from paxoskv.proof.verifier.exhaustive.flip import Batch, Flip, Found
+from paxoskv.proof.verifier.exhaustive.flip import Batch, Flip, Found, Memory, Outcome, compare, difference, open_files
 from paxoskv.proof.verifier.exhaustive.flips import sample_of
-from paxoskv.proof.verifier.exhaustive.opening import Memory, Outcome, compare, difference, open_files
 from paxoskv.proof.workers import WorkerDied, in_workers
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.identity import Identity

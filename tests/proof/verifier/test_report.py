@@ -8,12 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.proof.verifier.evidence import Evidence
-from paxoskv.proof.verifier.report.document import document_of
-from paxoskv.proof.verifier.report.figures import figures_of, longest_gap_ns, percentile
-from paxoskv.proof.verifier.report.page import page_of
-from paxoskv.proof.verifier.report.text import text_of
-from paxoskv.proof.verifier.verdict import judge_run
+from paxoskv.proof.verifier.report import document_of, figures_of, longest_gap_ns, page_of, percentile, text_of
+from paxoskv.proof.verifier.verdict import Evidence, judge_run
 from tests.proof.verifier.evidences import MS, History, evidence
 from tests.reports import body, text_in
 

@@ -8,8 +8,7 @@ import pytest
 
 from paxoskv.node.config import load
 from paxoskv.proof.verifier.faults import FAULTS, Lane, Need
-from paxoskv.proof.verifier.nemesis import unavailable
-from paxoskv.proof.verifier.schedule import plan, tuning
+from paxoskv.proof.verifier.nemesis import plan, tuning, unavailable
 
 ALL = list(FAULTS.values())
 REQUIRED = {

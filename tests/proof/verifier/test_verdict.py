@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 
 from paxoskv.proof.checker import judge
-from paxoskv.proof.verifier.evidence import Counter, Final
-from paxoskv.proof.verifier.verdict import Verdict, judge_run
+from paxoskv.proof.verifier.verdict import Counter, Final, Verdict, judge_run
 from paxoskv.proof.verifier.watch_recorder import WatchEvent, last_changes
 from tests.proof.verifier.evidences import History, evidence, sound_history
 

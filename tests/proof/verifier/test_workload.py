@@ -29,8 +29,7 @@ from paxoskv.client import Entry
 from paxoskv.errors import InternalError, PaxoskvError
 from paxoskv.kv import operations
 from paxoskv.proof.checker import HistoryWriter, judge
-from paxoskv.proof.verifier.recorder import Recorder, leaves_open
-from paxoskv.proof.verifier.workload import Rotation, Workload, accounts_of, counter_number
+from paxoskv.proof.verifier.workload import Recorder, Rotation, Workload, accounts_of, counter_number, leaves_open
 from tests.support import eventually
 
 BALLOT = (1, 1)

@@ -1,7 +1,7 @@
 """Flips a bit in every byte of every file of a stopped node, one at a time.
 
 A small cluster takes a few writes. Then node 1 is killed or stopped gracefully, and the others are stopped. Each flip
-is tested by opening the directory without starting a node (`flip`, `opening`). A sample of the flips of each outcome is
+is tested by opening the directory without starting a node (`flip`). A sample of the flips of each outcome is
 also tested with real nodes. Either node 1 must exit with code 5, or all three must reach the same state with all the
 written data.
 """
@@ -20,10 +20,9 @@ from paxoskv import PaxoskvError, connect
 from paxoskv.node.runtime.exits import QUARANTINED
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.shim.compiled import Shim
-from paxoskv.proof.verifier.exhaustive.crash import Files, read_files, write_files as put_files
-from paxoskv.proof.verifier.exhaustive.flip import Batch, Flip, Found
-from paxoskv.proof.verifier.exhaustive.opening import Outcome
-from paxoskv.proof.verifier.run import CannotRun, agree
+from paxoskv.proof.verifier.exhaustive.crash import Files, read_files, write_files
+from paxoskv.proof.verifier.exhaustive.flip import Batch, Flip, Found, Outcome
+from paxoskv.proof.verifier.run import agree, start_all
 from paxoskv.proof.workers import in_workers
 
 VICTIM = 1
@@ -35,7 +34,6 @@ REAL_STARTS_PER_KIND = 6
 """The real starts per outcome and file, spread evenly over its flips."""
 
 BATCH = 200
-ANSWER_TIMEOUT_S = 120.0
 READ_TIMEOUT_S = 60.0
 AGREE_TIMEOUT_S = 300.0
 """A correct cluster needs a second. The timeout is long so that an overloaded machine causes no violation."""
@@ -98,14 +96,14 @@ class FlipRun:
     async def _live(self) -> None:
         """Write a few keys, and save the directories after a kill and after a graceful stop of the victim."""
         cluster = self._cluster
-        await self._serve()
+        await start_all(cluster)
         async with connect(cluster.endpoints, timeout_s=READ_TIMEOUT_S) as kv:
             for place in range(WRITES):
                 await kv.put(f"key-{place}", f"value {place}")
         await asyncio.sleep(QUIET_S)
         await cluster.kill(VICTIM)
         await self._take("killed")
-        await self._serve()
+        await start_all(cluster)
         await asyncio.sleep(QUIET_S)
         await cluster.terminate(VICTIM)
         await self._take("stopped")
@@ -118,14 +116,6 @@ class FlipRun:
             await cluster.terminate(node)
         self._left[how] = read_files(cluster.member(VICTIM).directory)
         self._others[how] = {node: read_files(cluster.member(node).directory) for node in others}
-
-    async def _serve(self) -> None:
-        """Start all nodes that do not run. Raises: CannotRun if one of them does not answer."""
-        for node in self._cluster.nodes:
-            await self._cluster.start(node)
-        for node in self._cluster.nodes:
-            if not await self._cluster.wait_until_it_answers(node, ANSWER_TIMEOUT_S):
-                raise CannotRun(f"node {node} does not start: its log is {self._cluster.member(node).log}")
 
     # Flips without a node
 
@@ -161,9 +151,9 @@ class FlipRun:
     async def _start_really(self, flip: Flip, expected: Outcome) -> None:
         """Start the three nodes with one bit flipped. The result must agree with that of opening the directory."""
         cluster = self._cluster
-        put_files(cluster.member(VICTIM).directory, flip.apply(self._left[flip.how]))
+        write_files(cluster.member(VICTIM).directory, flip.apply(self._left[flip.how]))
         for node, files in self._others[flip.how].items():
-            put_files(cluster.member(node).directory, files)
+            write_files(cluster.member(node).directory, files)
         victim = await cluster.start(VICTIM, may_end=True)
         for node in self._others[flip.how]:
             await cluster.start(node)
