@@ -225,10 +225,10 @@ async def test_a_plain_get_is_as_short_as_ever(node: FakeNode) -> None:
     ("code", "error", "told"),
     [
         (replies.LEASE_NOT_FOUND, LeaseNotFound, "does not exist"),
-        (replies.TOO_MANY_LEASES, TooManyLeases, r"leases_max \(50,000 "),
+        (replies.TOO_MANY_LEASES, TooManyLeases, "reached leases_max"),
         (replies.TOO_MANY_LEASE_KEYS, TooManyLeaseKeys, "maximum of 4,096 keys"),
         (replies.VALUE_TOO_LARGE, TooLarge, "beyond 1,048,576 bytes"),
-        (replies.TOO_MANY_KEYS, TooLarge, "more than 10,000 keys"),
+        (replies.TOO_MANY_KEYS, TooLarge, "too many keys"),
         (replies.REPLY_TOO_LARGE, TooLarge, "reply limit of 1,572,864 bytes"),
     ],
 )

@@ -85,7 +85,7 @@ class Audience(Answers):
         return bool(self._parts.get(watch))
 
 
-class Theatre:
+class WatchHarness:
     """Node 1 of a lab, which leads, with a session; everything that happens to the store is in `events`."""
 
     def __init__(

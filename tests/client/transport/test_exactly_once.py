@@ -410,7 +410,7 @@ async def test_more_writes_at_once_than_a_session_keeps_replies_for(node: FakeNo
 async def test_state_machine_that_stays_without_room_is_overloaded(node: FakeNode, name: str, code: int) -> None:
     node.always[name] = reply(code)
     async with client.connect(node.endpoint, timeout_s=1.0) as kv:
-        with pytest.raises(Overloaded, match="1,024 writes" if name == "put" else r"sessions_max \(10,000 "):
+        with pytest.raises(Overloaded, match="1,024 writes" if name == "put" else "reached sessions_max"):
             await kv.put("k", "v")
 
 

@@ -91,7 +91,7 @@ async def test_gets_are_answered_and_counted_together_as_they_are_one_by_one(por
     await fill(port, 2, 10)
     port.lab.engine.machine.rights.is_enforced = trouble == "rights"
     if trouble == "distrust":
-        port.lab.engine.distrusted = "the state is wrong"
+        port.lab.engine.distrust("the state is wrong")
     if trouble == "no leader":
         port.lab.engine.read = lambda token: port.service.gate.on_reads([], [token])
     gets, before = [get(1, b"k0001"), get(2), last], port.service.counts.answered

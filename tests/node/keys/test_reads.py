@@ -25,62 +25,62 @@ from paxoskv.node.service import Service
 from paxoskv.paxos.lease import LeaseTerms
 from paxoskv.scheduler import Scheduler
 from tests.node.lab import TIMING, Answers, Lab, configured, do, serve
-from tests.node.watching import LIMITS, Theatre
+from tests.node.watching import LIMITS, WatchHarness
 
 G, R, L, LS = protocol.GET, protocol.RANGE, protocol.LEASE, protocol.LEASES
 LIN, STALE, AT_LEAST = protocol.LINEARIZABLE, protocol.STALE, protocol.AT_LEAST
 OK = protocol.OK
 
 
-def ask(theatre: Theatre, kind: int, *fields: Any) -> tuple[Any, ...]:
+def ask(harness: WatchHarness, kind: int, *fields: Any) -> tuple[Any, ...]:
     """Ask, let the lab settle, and return the answer, () if there is none."""
     answers = Answers()
-    number = theatre.ask(answers, kind, *fields)
-    theatre.lab.settle()
+    number = harness.ask(answers, kind, *fields)
+    harness.lab.settle()
     return answers.got.get(number, ())
 
 
-def filled(keys: int, limits: KvLimits = LIMITS) -> Theatre:
+def filled(keys: int, limits: KvLimits = LIMITS) -> WatchHarness:
     """A node with keys k00, k01 ..., each put at the revision after its number."""
-    theatre = Theatre(limits)
+    harness = WatchHarness(limits)
     for number in range(keys):
-        theatre.put(b"k%02d" % number, b"v%d" % number)
-    return theatre
+        harness.put(b"k%02d" % number, b"v%d" % number)
+    return harness
 
 
 # The past
 
 
 def test_a_get_at_a_past_revision() -> None:
-    theatre = filled(2)
-    theatre.put(b"k00", b"new")
-    theatre.delete(b"k01")
-    assert ask(theatre, G, LIN, b"k00", 1)[4] == (b"v0", 1, 1, 1, 0)
-    assert ask(theatre, G, LIN, b"k00", 4)[4] == (b"new", 1, 3, 2, 0)
-    assert ask(theatre, G, LIN, b"k01", 3)[4] == (b"v1", 2, 2, 1, 0)
-    assert ask(theatre, G, LIN, b"k01", 4)[4] is None
-    assert ask(theatre, G, LIN, b"k01", 1)[4] is None
-    assert ask(theatre, G, LIN, b"k00", 1)[2] == 4, "the revision of an answer is that of the store"
+    harness = filled(2)
+    harness.put(b"k00", b"new")
+    harness.delete(b"k01")
+    assert ask(harness, G, LIN, b"k00", 1)[4] == (b"v0", 1, 1, 1, 0)
+    assert ask(harness, G, LIN, b"k00", 4)[4] == (b"new", 1, 3, 2, 0)
+    assert ask(harness, G, LIN, b"k01", 3)[4] == (b"v1", 2, 2, 1, 0)
+    assert ask(harness, G, LIN, b"k01", 4)[4] is None
+    assert ask(harness, G, LIN, b"k01", 1)[4] is None
+    assert ask(harness, G, LIN, b"k00", 1)[2] == 4, "the revision of an answer is that of the store"
 
 
 @pytest.mark.parametrize(("kind", "fields"), [(G, (b"k00",)), (R, (b"", b"", 0, 0))], ids=str)
 def test_what_cannot_be_read_any_more_or_not_yet_is_told_with_what_can(kind: int, fields: tuple[Any, ...]) -> None:
-    theatre = filled(9)
-    theatre.compact(5)
-    assert ask(theatre, kind, LIN, *fields, 5)[0] == OK
-    status, message, retry_after_ms, compacted_revision = ask(theatre, kind, LIN, *fields, 4)
+    harness = filled(9)
+    harness.compact(5)
+    assert ask(harness, kind, LIN, *fields, 5)[0] == OK
+    status, message, retry_after_ms, compacted_revision = ask(harness, kind, LIN, *fields, 4)
     assert (status, retry_after_ms, compacted_revision) == (protocol.COMPACTED, 0, 5)
     assert message
-    status, message, retry_after_ms, current = ask(theatre, kind, STALE, *fields, 10)
+    status, message, retry_after_ms, current = ask(harness, kind, STALE, *fields, 10)
     assert (status, current) == (protocol.FUTURE_REVISION, 9)
     assert retry_after_ms > 0
 
 
 def test_the_history_is_prepared_a_piece_a_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """P42: the first reads of the past do not hold up the node while it indexes all of its history."""
-    theatre, answers, indexed = Theatre(KvLimits(history_events_max=160)), Answers(), []
+    harness, answers, indexed = WatchHarness(KvLimits(history_events_max=160)), Answers(), []
     for number in range(1, 145):
-        theatre.put(b"hot", b"%d" % number)
+        harness.put(b"hot", b"%d" % number)
     add = KeyIndex.add
 
     def count(index: KeyIndex, segment: Segment) -> None:
@@ -88,10 +88,10 @@ def test_the_history_is_prepared_a_piece_a_turn(monkeypatch: pytest.MonkeyPatch)
         add(index, segment)
 
     monkeypatch.setattr(KeyIndex, "add", count)
-    numbers = [theatre.ask(answers, G, STALE, b"hot", revision) for revision in range(20, 25)]
+    numbers = [harness.ask(answers, G, STALE, b"hot", revision) for revision in range(20, 25)]
     turns = 0
     while len(answers.got) < len(numbers):
-        theatre.lab.end_turn()
+        harness.lab.end_turn()
         turns += 1
         assert len(indexed) <= turns
     assert [answers.got[number][4][0] for number in numbers] == [b"%d" % revision for revision in range(20, 25)]
@@ -101,36 +101,38 @@ def test_the_history_is_prepared_a_piece_a_turn(monkeypatch: pytest.MonkeyPatch)
 # Ranges
 
 
-def pages(theatre: Theatre, start: bytes, end: bytes, limit: int, options: int, *more: int) -> list[tuple[Any, ...]]:
+def pages(
+    harness: WatchHarness, start: bytes, end: bytes, limit: int, options: int, *more: int
+) -> list[tuple[Any, ...]]:
     """Read a range to its end, at the revision of its first page; return (records, count) of every page."""
     found, revision = [], more[0] if more else 0
     while True:
         _, _, revision, _, records, count, resume, *_ = ask(
-            theatre, R, LIN, start, end, limit, options, revision, *more[1:]
+            harness, R, LIN, start, end, limit, options, revision, *more[1:]
         )
         found.append((records, count))
         if resume is None:
             return found
         start, end = (start, resume) if options & operations.DESCENDING else (resume, end)
-        theatre.put(b"k05", b"changed meanwhile")
+        harness.put(b"k05", b"changed meanwhile")
 
 
 @pytest.mark.parametrize("options", [0, operations.DESCENDING])
 @pytest.mark.parametrize("limit", [1, 4, 7, 0])
 def test_all_pages_are_one_state_though_it_changes_meanwhile(limit: int, options: int) -> None:
-    theatre = filled(20)
-    told = [record for records, _ in pages(theatre, b"k", b"k19", limit, options) for record in records]
+    harness = filled(20)
+    told = [record for records, _ in pages(harness, b"k", b"k19", limit, options) for record in records]
     keys = [b"k%02d" % number for number in range(19)]
     assert [key for key, _ in told] == (keys[::-1] if options else keys)
     assert dict(told)[b"k05"][0] == b"v5"
 
 
 def test_keys_only_and_count_only() -> None:
-    theatre = filled(20)
-    records, count, resume = ask(theatre, R, LIN, b"k1", b"", 0, operations.KEYS_ONLY)[4:7]
+    harness = filled(20)
+    records, count, resume = ask(harness, R, LIN, b"k1", b"", 0, operations.KEYS_ONLY)[4:7]
     assert [(key, record[0]) for key, record in records] == [(b"k1%d" % number, b"") for number in range(10)]
     assert (count, resume) == (10, None)
-    assert ask(theatre, R, LIN, b"k1", b"", 3, operations.COUNT_ONLY)[4:7] == ([], 10, None)
+    assert ask(harness, R, LIN, b"k1", b"", 3, operations.COUNT_ONLY)[4:7] == ([], 10, None)
 
 
 @pytest.mark.parametrize(
@@ -144,41 +146,41 @@ def test_keys_only_and_count_only() -> None:
     ],
 )
 def test_filters_on_revisions(bounds: tuple[int, ...], expected: list[int]) -> None:
-    theatre = filled(8)
-    records = ask(theatre, R, LIN, b"", b"", 0, 0, 0, 0, *bounds)[4]
+    harness = filled(8)
+    records = ask(harness, R, LIN, b"", b"", 0, 0, 0, 0, *bounds)[4]
     assert [key for key, _ in records] == [b"k%02d" % number for number in expected]
 
 
 def test_a_filter_that_nothing_passes_looks_at_a_page_of_keys_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """H17: an empty page that is not the last."""
     monkeypatch.setattr(reads, "PAGE_KEYS_MAX", 8)
-    theatre = filled(20)
-    assert ask(theatre, R, LIN, b"", b"", 0, 0, 0, 0, 99)[4:7] == ([], 0, b"k08")
-    assert pages(theatre, b"", b"", 0, 0, 0, 0, 99) == [([], 0)] * 3
+    harness = filled(20)
+    assert ask(harness, R, LIN, b"", b"", 0, 0, 0, 0, 99)[4:7] == ([], 0, b"k08")
+    assert pages(harness, b"", b"", 0, 0, 0, 0, 99) == [([], 0)] * 3
 
 
 def test_scans_share_a_turn_up_to_a_bound_and_then_wait_for_the_next(monkeypatch: pytest.MonkeyPatch) -> None:
     """P42: a thousand ranges that one client asks for at once do not stop the node."""
     monkeypatch.setattr(read_gates, "TURN_KEYS_MAX", 50)
-    theatre, answers = filled(20), Answers()
-    numbers = [theatre.ask(answers, R, STALE, b"", b"", 0, 0) for _ in range(7)]
+    harness, answers = filled(20), Answers()
+    numbers = [harness.ask(answers, R, STALE, b"", b"", 0, 0) for _ in range(7)]
     done = []
     while len(answers.got) < len(numbers):
-        theatre.lab.end_turn()
+        harness.lab.end_turn()
         done.append(len(answers.got))
     assert done == [3, 6, 7]
     assert list(answers.got) == numbers, "first come, first served"
 
 
 def test_a_scan_for_a_client_that_does_not_read_waits_for_it_and_for_nobody_else() -> None:
-    theatre, slow, quick = filled(3), Answers(), Answers()
-    theatre.ask(slow, R, STALE, b"", b"", 0, 0)
+    harness, slow, quick = filled(3), Answers(), Answers()
+    harness.ask(slow, R, STALE, b"", b"", 0, 0)
     slow.is_writable = False
-    theatre.ask(quick, R, STALE, b"", b"", 0, 0)
-    theatre.lab.settle()
+    harness.ask(quick, R, STALE, b"", b"", 0, 0)
+    harness.lab.settle()
     assert (len(slow.got), len(quick.got)) == (0, 1)
     slow.make_room()
-    theatre.lab.settle()
+    harness.lab.settle()
     assert len(slow.got) == 1
 
 
@@ -186,29 +188,29 @@ def test_a_scan_for_a_client_that_does_not_read_waits_for_it_and_for_nobody_else
 
 
 def test_a_read_waits_until_a_revision_is_applied() -> None:
-    theatre, answers = filled(1), Answers()
-    number = theatre.ask(answers, G, AT_LEAST, b"k00", 0, 2)
-    at_once = theatre.ask(answers, G, AT_LEAST, b"k00", 0, 1)
-    counted = theatre.ask(answers, R, AT_LEAST, b"", b"", 0, operations.COUNT_ONLY, 0, 3)
+    harness, answers = filled(1), Answers()
+    number = harness.ask(answers, G, AT_LEAST, b"k00", 0, 2)
+    at_once = harness.ask(answers, G, AT_LEAST, b"k00", 0, 1)
+    counted = harness.ask(answers, R, AT_LEAST, b"", b"", 0, operations.COUNT_ONLY, 0, 3)
     assert list(answers.got) == [at_once]
-    theatre.put(b"k00", b"mine")
+    harness.put(b"k00", b"mine")
     assert answers.got[number][4][0] == b"mine"
     assert counted not in answers.got
-    theatre.put(b"k01", b"more")
+    harness.put(b"k01", b"more")
     assert answers.got[counted][5] == 2
 
 
 def test_a_node_that_does_not_get_there_in_time_says_so() -> None:
-    theatre, answers = filled(1), Answers()
-    first = theatre.ask(answers, G, AT_LEAST, b"k00", 0, 5)
-    theatre.lab.now_s += TIMEOUT_S / 2
-    second = theatre.ask(answers, G, AT_LEAST, b"k00", 0, 4)
-    theatre.lab.now_s += TIMEOUT_S / 2 + 0.001
-    theatre.service.waits.on_timer()
+    harness, answers = filled(1), Answers()
+    first = harness.ask(answers, G, AT_LEAST, b"k00", 0, 5)
+    harness.lab.now_s += TIMEOUT_S / 2
+    second = harness.ask(answers, G, AT_LEAST, b"k00", 0, 4)
+    harness.lab.now_s += TIMEOUT_S / 2 + 0.001
+    harness.service.waits.on_timer()
     assert answers.got[first][:2] == (protocol.UNAVAILABLE, "this node has applied revision 1 and not yet 5")
     assert second not in answers.got
     for _ in range(4):
-        theatre.put(b"k00")
+        harness.put(b"k00")
     assert answers.got[second][0] == OK
     assert len(answers.got) == 2, "what was given up is not answered again"
 
@@ -222,17 +224,17 @@ def test_a_mode_that_is_not_known_is_a_mistake(mode: Any) -> None:
 
 
 def test_answers_of_a_node_that_asked_nobody_carry_their_age() -> None:
-    theatre = filled(1)
-    assert len(ask(theatre, G, LIN, b"k00")) == 5
-    assert ask(theatre, G, STALE, b"k00")[5] == 0, "a cluster of one knows everything"
+    harness = filled(1)
+    assert len(ask(harness, G, LIN, b"k00")) == 5
+    assert ask(harness, G, STALE, b"k00")[5] == 0, "a cluster of one knows everything"
     for request in ((R, STALE, b"", b"", 0, 0), (L, STALE, 1), (LS, STALE, 0, 0), (R, AT_LEAST, b"", b"", 0, 0)):
-        assert ask(theatre, *request)[-1] == 0
+        assert ask(harness, *request)[-1] == 0
 
 
 def test_a_follower_counts_from_the_last_word_of_its_leader_that_it_has_applied() -> None:
-    theatre = Theatre(nodes=3)
-    lab, engine = theatre.lab, theatre.lab.engine
-    freshness = theatre.service.freshness
+    harness = WatchHarness(nodes=3)
+    lab, engine = harness.lab, harness.lab.engine
+    freshness = harness.service.freshness
     assert freshness.age_ms() is not None
     engine.step_down()
     lab.settle()
@@ -247,26 +249,26 @@ def test_a_follower_counts_from_the_last_word_of_its_leader_that_it_has_applied(
     for sender, to, message in lab.wire:
         if to == 1:
             lab.mesh.receive(sender, message)
-    assert theatre.machine.applied_slot < lab.seats[2].engine.machine.applied_slot
+    assert harness.machine.applied_slot < lab.seats[2].engine.machine.applied_slot
     assert freshness.age_ms() == age_ms + round(TIMING.heartbeat_s * 1000), "heard of, and not applied yet"
     lab.settle()
-    assert theatre.machine.applied_slot == lab.seats[2].engine.machine.applied_slot
+    assert harness.machine.applied_slot == lab.seats[2].engine.machine.applied_slot
     assert freshness.age_ms() == 0
     lab.now_s += 0.25
     assert freshness.age_ms() == 250
 
 
 def test_a_leader_whose_peers_are_gone_counts_from_when_it_last_reached_them() -> None:
-    theatre = Theatre(nodes=3)
-    lab, freshness = theatre.lab, theatre.service.freshness
-    theatre.service.on_timer()
+    harness = WatchHarness(nodes=3)
+    lab, freshness = harness.lab, harness.service.freshness
+    harness.service.on_timer()
     lab.now_s += 0.2
     lab.mesh.receive(2, Gone())
     lab.mesh.receive(3, Gone())
     age_ms = freshness.age_ms()
     assert age_ms is not None
     assert age_ms >= 200
-    assert ask(theatre, G, STALE, b"k")[5] == age_ms
+    assert ask(harness, G, STALE, b"k")[5] == age_ms
 
 
 def test_what_a_leader_has_not_applied_yet_makes_it_no_fresher() -> None:
@@ -315,65 +317,65 @@ def test_reads_that_were_given_up_leave_nothing_behind() -> None:
 # Leases
 
 
-def grant(theatre: Theatre, ttl_ms: int = 5_000) -> int:
-    lease: int = theatre.write(commands.grant(*theatre.header(), ttl_ms))[3]
+def grant(harness: WatchHarness, ttl_ms: int = 5_000) -> int:
+    lease: int = harness.write(commands.grant(*harness.header(), ttl_ms))[3]
     return lease
 
 
 def test_a_lease_and_its_keys() -> None:
-    theatre = Theatre()
-    lease = grant(theatre)
+    harness = WatchHarness()
+    lease = grant(harness)
     for number in range(5):
-        theatre.operate(operations.put(b"k%d" % number, b"v", lease))
-    assert ask(theatre, L, LIN, lease)[4:] == ((lease, 5_000, 5_000, 5), [], 0)
-    assert ask(theatre, L, LIN, lease, b"", 3)[5:] == ([b"k0", b"k1", b"k2"], 1)
-    assert ask(theatre, L, LIN, lease, b"k2", 9)[5:] == ([b"k3", b"k4"], 0)
-    assert ask(theatre, L, LIN, 77, b"", 9)[4:] == (None, [], 0)
+        harness.operate(operations.put(b"k%d" % number, b"v", lease))
+    assert ask(harness, L, LIN, lease)[4:] == ((lease, 5_000, 5_000, 5), [], 0)
+    assert ask(harness, L, LIN, lease, b"", 3)[5:] == ([b"k0", b"k1", b"k2"], 1)
+    assert ask(harness, L, LIN, lease, b"k2", 9)[5:] == ([b"k3", b"k4"], 0)
+    assert ask(harness, L, LIN, 77, b"", 9)[4:] == (None, [], 0)
 
 
 def test_leases_in_pages() -> None:
-    theatre = Theatre()
-    leases = [grant(theatre, 1_000 * number) for number in range(1, 6)]
-    views, more = ask(theatre, LS, LIN, 0, 3)[4:]
+    harness = WatchHarness()
+    leases = [grant(harness, 1_000 * number) for number in range(1, 6)]
+    views, more = ask(harness, LS, LIN, 0, 3)[4:]
     assert ([view[0] for view in views], more) == (leases[:3], 1)
-    views, more = ask(theatre, LS, LIN, leases[2], 0)[4:]
+    views, more = ask(harness, LS, LIN, leases[2], 0)[4:]
     assert ([view[:2] for view in views], more) == ([(leases[3], 4_000), (leases[4], 5_000)], 0)
 
 
 def test_what_remains_of_a_lease_shrinks_though_the_log_is_idle() -> None:
     """Log time stands still without writes; a person who looks at a lease wants to see it pass."""
-    theatre = Theatre()
-    lease = grant(theatre)
-    theatre.lab.now_s += 2
-    assert ask(theatre, L, LIN, lease)[4] == (lease, 5_000, 3_000, 0)
-    theatre.lab.now_s += 20
-    assert ask(theatre, LS, LIN, 0, 0)[4][0] == (lease, 5_000, 0, 0)
+    harness = WatchHarness()
+    lease = grant(harness)
+    harness.lab.now_s += 2
+    assert ask(harness, L, LIN, lease)[4] == (lease, 5_000, 3_000, 0)
+    harness.lab.now_s += 20
+    assert ask(harness, LS, LIN, 0, 0)[4][0] == (lease, 5_000, 0, 0)
 
 
 def test_a_range_does_not_skip_more_overdue_keys_than_a_turn_allows(monkeypatch: pytest.MonkeyPatch) -> None:
     """P42: the client asks again, and the keys are gone by then."""
     monkeypatch.setattr(store, "SKIPPED_KEYS_MAX", 2)
-    theatre = Theatre(replace(LIMITS, expiry_keys_max=1))
+    harness = WatchHarness(replace(LIMITS, expiry_keys_max=1))
     puts = [operations.put_with(b"k%d" % number, b"v", 10, operations.EXPIRES) for number in range(4)]
-    session = theatre.lab.engine.machine.sessions + 1
+    session = harness.lab.engine.machine.sessions + 1
     batch = [commands.open_session(), commands.write(session, 1, 0, operations.txn([], puts))]
     statuses = []
     for value in (commands.encode_batch(0, batch, [operations.STRICT_EXPIRY]), commands.encode_batch(11, []), b""):
-        theatre.lab.engine.propose(value)
-        theatre.lab.settle()
-        statuses.append([ask(theatre, R, LIN, start, b"", 0, 0)[0] for start in (b"k", b"k3")])
+        harness.lab.engine.propose(value)
+        harness.lab.settle()
+        statuses.append([ask(harness, R, LIN, start, b"", 0, 0)[0] for start in (b"k", b"k3")])
     assert statuses == [[OK, OK], [protocol.OVERLOADED, OK], [OK, OK]]
 
 
 def test_the_ttl_of_a_key_is_not_reported_as_over_while_the_key_exists() -> None:
-    theatre = Theatre()
-    now_ms = theatre.lab.engine.machine.now_ms
-    theatre.lab.now_s += 20
-    remaining_ms = [ask(theatre, L, LIN, DEADLINE + now_ms + more_ms)[4][2] for more_ms in (0, 5_000)]
+    harness = WatchHarness()
+    now_ms = harness.lab.engine.machine.now_ms
+    harness.lab.now_s += 20
+    remaining_ms = [ask(harness, L, LIN, DEADLINE + now_ms + more_ms)[4][2] for more_ms in (0, 5_000)]
     assert remaining_ms == [1, 1]
-    theatre.lab.engine.propose(commands.encode_batch(1, []))
-    theatre.lab.settle()
-    assert ask(theatre, L, LIN, DEADLINE + now_ms)[4][2] == 0
+    harness.lab.engine.propose(commands.encode_batch(1, []))
+    harness.lab.settle()
+    assert ask(harness, L, LIN, DEADLINE + now_ms)[4][2] == 0
 
 
 # Under a lease of the leader

@@ -17,7 +17,7 @@ from paxoskv.node.keys import watch_groups, watches
 from paxoskv.node.keys.watches import PROGRESS_S, SYNC_PROGRESS_S
 from paxoskv.paxos.lease import LeaseTerms
 from tests.node.lab import TIMING, do
-from tests.node.watching import LIMITS, Audience, Theatre, one_key
+from tests.node.watching import LIMITS, Audience, WatchHarness, one_key
 
 OK = protocol.OK
 
@@ -26,46 +26,46 @@ OK = protocol.OK
 
 
 def test_a_watch_is_told_what_comes_after_its_answer() -> None:
-    theatre, audience = Theatre(), Audience()
-    theatre.put(b"a")
-    watch = theatre.watch(audience)
-    assert audience.got[watch] == (OK, theatre.lab.engine.ballot, 1, theatre.machine.applied_slot)
-    theatre.put(b"a", b"w")
-    theatre.delete(b"a")
+    harness, audience = WatchHarness(), Audience()
+    harness.put(b"a")
+    watch = harness.watch(audience)
+    assert audience.got[watch] == (OK, harness.lab.engine.ballot, 1, harness.machine.applied_slot)
+    harness.put(b"a", b"w")
+    harness.delete(b"a")
     assert audience.told[watch] == [(2, b"a", (b"w", 1, 2, 2, 0), None), (3, b"a", None, None)]
     assert audience.last[watch] == 3
 
 
 def test_watches_of_the_same_keys_share_their_frames_and_others_do_not() -> None:
     """A connection is told once for all that it watches; who began elsewhere in the history is told apart."""
-    theatre, audience, other = Theatre(), Audience(), Audience()
-    theatre.put(b"a")
-    same = [theatre.watch(audience) for _ in range(3)]
-    future = theatre.watch(audience, from_revision=4)
-    alone, elsewhere = theatre.watch(audience, *one_key(b"a")), theatre.watch(other)
+    harness, audience, other = WatchHarness(), Audience(), Audience()
+    harness.put(b"a")
+    same = [harness.watch(audience) for _ in range(3)]
+    future = harness.watch(audience, from_revision=4)
+    alone, elsewhere = harness.watch(audience, *one_key(b"a")), harness.watch(other)
     audience.frames = other.frames = 0
-    theatre.put(b"a", b"w")
+    harness.put(b"a", b"w")
     assert (audience.frames, other.frames) == (2, 1)
     assert all(len(audience.told[watch]) == 1 for watch in (*same, alone))
     assert len(other.told[elsewhere]) == 1
     assert future not in audience.told
-    theatre.ask(audience, protocol.CANCEL, same[0])
-    theatre.put(b"b")
-    theatre.put(b"b")
+    harness.ask(audience, protocol.CANCEL, same[0])
+    harness.put(b"b")
+    harness.put(b"b")
     assert [len(audience.told[watch]) for watch in (*same, future, alone)] == [1, 3, 3, 1, 1]
 
 
 @pytest.mark.parametrize("options", range(8))
 def test_filters_and_previous_records(options: int) -> None:
-    theatre, audience = Theatre(), Audience()
-    watch = theatre.watch(audience, b"a", b"c", options=options)
+    harness, audience = WatchHarness(), Audience()
+    watch = harness.watch(audience, b"a", b"c", options=options)
     for key in (b"a", b"b", b"c", b"a"):
-        theatre.put(key)
-    theatre.delete(b"a")
-    theatre.operate(
+        harness.put(key)
+    harness.delete(b"a")
+    harness.operate(
         operations.txn([], [operations.put(b"b", b"w"), operations.delete(b"c"), operations.put(b"d", b"")])
     )
-    assert audience.told.get(watch, []) == theatre.expected(b"a", b"c", options=options)
+    assert audience.told.get(watch, []) == harness.expected(b"a", b"c", options=options)
 
 
 @pytest.mark.parametrize(
@@ -83,55 +83,55 @@ def test_filters_and_previous_records(options: int) -> None:
     ids=str,
 )
 def test_an_interval_of_any_kind_has_its_keys_and_no_others(start: bytes, end: bytes) -> None:
-    theatre, audience = Theatre(), Audience()
-    watch = theatre.watch(audience, start, end)
+    harness, audience = WatchHarness(), Audience()
+    watch = harness.watch(audience, start, end)
     for key in (b"a", b"b", b"b\0", b"bb", b"b\xff", b"b\xff\xff", b"c", b"\xff", b"\xff\xff"):
-        theatre.put(key)
-    assert theatre.expected(start, end), "a test that tells nothing shows nothing"
-    assert audience.told.get(watch, []) == theatre.expected(start, end)
+        harness.put(key)
+    assert harness.expected(start, end), "a test that tells nothing shows nothing"
+    assert audience.told.get(watch, []) == harness.expected(start, end)
 
 
 def test_a_watch_from_the_past_is_told_all_since_and_goes_on() -> None:
-    theatre, audience = Theatre(), Audience()
+    harness, audience = WatchHarness(), Audience()
     for number in range(10):
-        theatre.put(b"k%d" % (number % 3))
-    watch = theatre.watch(audience, from_revision=4)
-    theatre.put(b"k1")
-    assert audience.told[watch] == theatre.expected(first=4)
+        harness.put(b"k%d" % (number % 3))
+    watch = harness.watch(audience, from_revision=4)
+    harness.put(b"k1")
+    assert audience.told[watch] == harness.expected(first=4)
     assert audience.last[watch] == 11
 
 
 def test_a_watch_from_the_future_is_told_nothing_before() -> None:
     """P29 (etcd #20221); so a resumed watch does not travel in time when its new node is behind (#15271)."""
-    theatre, audience = Theatre(), Audience()
-    watch = theatre.watch(audience, from_revision=3)
-    theatre.put(b"a")
-    theatre.put(b"a")
+    harness, audience = WatchHarness(), Audience()
+    watch = harness.watch(audience, from_revision=3)
+    harness.put(b"a")
+    harness.put(b"a")
     assert audience.told.get(watch) is None
-    theatre.put(b"a")
-    theatre.put(b"a")
-    assert audience.told[watch] == theatre.expected(first=3)
+    harness.put(b"a")
+    harness.put(b"a")
+    assert audience.told[watch] == harness.expected(first=3)
 
 
 def test_the_future_begins_in_the_middle_of_what_a_turn_brings() -> None:
-    theatre, audience = Theatre(), Audience()
-    theatre.lab.disk.is_quick = False
-    watch, other = theatre.watch(audience, from_revision=2), theatre.watch(audience)
-    theatre.operate(operations.txn([], [operations.put(b"a", b"1")]))
-    theatre.put(b"b")
-    theatre.put(b"c")
-    assert audience.told[watch] == theatre.expected(first=2)
-    assert audience.told[other] == theatre.expected()
+    harness, audience = WatchHarness(), Audience()
+    harness.lab.disk.is_quick = False
+    watch, other = harness.watch(audience, from_revision=2), harness.watch(audience)
+    harness.operate(operations.txn([], [operations.put(b"a", b"1")]))
+    harness.put(b"b")
+    harness.put(b"c")
+    assert audience.told[watch] == harness.expected(first=2)
+    assert audience.told[other] == harness.expected()
 
 
 def test_a_revision_is_told_whole_even_if_it_is_larger_than_a_frame(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 200)
-    theatre, audience = Theatre(), Audience()
-    everything, few = theatre.watch(audience), theatre.watch(audience, b"k00", b"k02")
-    theatre.operate(operations.txn([], [operations.put(b"k%02d" % number, b"v") for number in range(20)]))
-    theatre.put(b"z")
-    assert audience.told[everything] == theatre.expected()
-    assert audience.told[few] == theatre.expected(b"k00", b"k02")
+    harness, audience = WatchHarness(), Audience()
+    everything, few = harness.watch(audience), harness.watch(audience, b"k00", b"k02")
+    harness.operate(operations.txn([], [operations.put(b"k%02d" % number, b"v") for number in range(20)]))
+    harness.put(b"z")
+    assert audience.told[everything] == harness.expected()
+    assert audience.told[few] == harness.expected(b"k00", b"k02")
     assert not audience.is_half_told(few), "its end was told though nothing more of it was for this watch"
     assert audience.last[few] >= 1
 
@@ -139,19 +139,19 @@ def test_a_revision_is_told_whole_even_if_it_is_larger_than_a_frame(monkeypatch:
 def test_a_watch_that_falls_behind_within_a_revision_is_told_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its part was the end of one page; the rest, in which there is nothing for it, did not reach it."""
     monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 260)
-    theatre, audience = Theatre(), Audience()
-    watch = theatre.watch(audience, *one_key(b"k"))
+    harness, audience = WatchHarness(), Audience()
+    watch = harness.watch(audience, *one_key(b"k"))
     audience.is_writable = False
-    theatre.put(b"k", b"v" * 60)
-    theatre.operate(operations.txn([], [operations.put(key, b"") for key in (b"k", b"y", b"z")]))
+    harness.put(b"k", b"v" * 60)
+    harness.operate(operations.txn([], [operations.put(key, b"") for key in (b"k", b"y", b"z")]))
     audience.make_room()
     audience.frames_left = 1
-    theatre.lab.settle()
+    harness.lab.settle()
     assert (audience.last[watch], audience.is_half_told(watch)) == (1, True)
     audience.make_room()
-    theatre.lab.settle()
+    harness.lab.settle()
     assert (audience.last[watch], audience.is_half_told(watch)) == (2, False)
-    assert audience.told[watch] == theatre.expected(*one_key(b"k"))
+    assert audience.told[watch] == harness.expected(*one_key(b"k"))
 
 
 @pytest.mark.parametrize(("interval", "read_max"), [(one_key(b"quiet"), 0), ((b"", b""), 2 * 60)], ids=["none", "all"])
@@ -160,12 +160,12 @@ def test_a_large_revision_is_read_once_and_only_for_those_who_watch_it(
 ) -> None:
     """P42: it is told in many stretches; each costs what it tells, not what the revision has."""
     monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 200)
-    theatre, audience = Theatre(), Audience()
+    harness, audience = WatchHarness(), Audience()
     for number in range(60):
-        theatre.put(b"k%02d" % number)
-    watch = theatre.watch(audience, *interval)
-    theatre.submit(commands.put(*theatre.header(), b"quiet", b""))
-    theatre.submit(commands.write(*theatre.header(), operations.delete_range(b"k", b"l")))
+        harness.put(b"k%02d" % number)
+    watch = harness.watch(audience, *interval)
+    harness.submit(commands.put(*harness.header(), b"quiet", b""))
+    harness.submit(commands.write(*harness.header(), operations.delete_range(b"k", b"l")))
     read: list[bytes] = []
 
     def count(packed: bytes) -> Record:
@@ -173,39 +173,39 @@ def test_a_large_revision_is_read_once_and_only_for_those_who_watch_it(
         return unpack(packed)
 
     monkeypatch.setattr("paxoskv.kv.history.unpack", count)
-    theatre.lab.settle()
-    assert audience.told[watch] == theatre.expected(*interval, first=61)
+    harness.lab.settle()
+    assert audience.told[watch] == harness.expected(*interval, first=61)
     assert len(read) <= read_max + 1
 
 
 def test_a_compacted_revision_is_refused_with_what_is_left() -> None:
-    theatre, audience = Theatre(), Audience()
+    harness, audience = WatchHarness(), Audience()
     for _ in range(9):
-        theatre.put(b"a")
-    theatre.compact(5)
-    watch = theatre.watch(audience, from_revision=5)
+        harness.put(b"a")
+    harness.compact(5)
+    watch = harness.watch(audience, from_revision=5)
     status, message, retry_after_ms, compacted_revision = audience.got[watch]
     assert (status, retry_after_ms, compacted_revision) == (protocol.COMPACTED, 0, 5)
     assert "reads go back to 5" in message
-    watch = theatre.watch(audience, from_revision=6)
-    theatre.lab.settle()
-    assert audience.told[watch] == theatre.expected(first=6)
-    assert len(theatre.service.watches) == 1
+    watch = harness.watch(audience, from_revision=6)
+    harness.lab.settle()
+    assert audience.told[watch] == harness.expected(first=6)
+    assert len(harness.service.watches) == 1
 
 
 def test_deletions_by_expiry_and_by_revocation_are_told() -> None:
     """P29 (etcd #18089): nothing that happens to a key is hidden from who watches it."""
-    theatre, audience = Theatre(), Audience()
-    watch = theatre.watch(audience)
-    leases = [theatre.write(commands.grant(*theatre.header(), 1_000))[3] for _ in "12"]
+    harness, audience = WatchHarness(), Audience()
+    watch = harness.watch(audience)
+    leases = [harness.write(commands.grant(*harness.header(), 1_000))[3] for _ in "12"]
     for lease in leases:
-        theatre.operate(operations.put(b"k%d" % lease, b"v", lease))
-    theatre.write(commands.revoke(*theatre.header(), leases[0]))
+        harness.operate(operations.put(b"k%d" % lease, b"v", lease))
+    harness.write(commands.revoke(*harness.header(), leases[0]))
     assert audience.told[watch][-1][:3] == (3, b"k1", None)
-    theatre.lab.let_pass(1.5)
+    harness.lab.let_pass(1.5)
     for _ in range(3):
-        theatre.service.on_timer()
-        theatre.lab.settle()
+        harness.service.on_timer()
+        harness.lab.settle()
     assert audience.told[watch][-1][:3] == (4, b"k2", None)
 
 
@@ -213,29 +213,29 @@ def test_deletions_by_expiry_and_by_revocation_are_told() -> None:
 
 
 def test_after_the_answer_to_a_cancel_nothing_comes() -> None:
-    theatre, audience = Theatre(), Audience()
-    watch = theatre.watch(audience)
-    assert audience.got[theatre.ask(audience, protocol.CANCEL, watch)] == (OK, 1)
-    theatre.put(b"a")
+    harness, audience = WatchHarness(), Audience()
+    watch = harness.watch(audience)
+    assert audience.got[harness.ask(audience, protocol.CANCEL, watch)] == (OK, 1)
+    harness.put(b"a")
     assert audience.told == {}
-    assert audience.got[theatre.ask(audience, protocol.CANCEL, watch)] == (OK, 0)
+    assert audience.got[harness.ask(audience, protocol.CANCEL, watch)] == (OK, 0)
     stranger = Audience()
-    assert stranger.got[theatre.ask(stranger, protocol.CANCEL, 99)] == (OK, 0)
-    assert len(theatre.service.watches) == 0
+    assert stranger.got[harness.ask(stranger, protocol.CANCEL, 99)] == (OK, 0)
+    assert len(harness.service.watches) == 0
 
 
 def test_a_connection_that_is_gone_leaves_nothing() -> None:
-    theatre, audience = Theatre(), Audience()
-    theatre.watch(audience)
-    theatre.watch(audience, from_revision=1)
-    theatre.watch(audience, *one_key(b"a"))
+    harness, audience = WatchHarness(), Audience()
+    harness.watch(audience)
+    harness.watch(audience, from_revision=1)
+    harness.watch(audience, *one_key(b"a"))
     audience.is_writable = False
-    theatre.put(b"a")
-    theatre.service.watches.forget(audience)
+    harness.put(b"a")
+    harness.service.watches.forget(audience)
     audience.make_room()
-    theatre.put(b"a")
+    harness.put(b"a")
     assert audience.frames == 0
-    assert (len(theatre.service.watches), theatre.service.watches.behind) == (0, 0)
+    assert (len(harness.service.watches), harness.service.watches.behind) == (0, 0)
 
 
 # Those who do not read
@@ -243,58 +243,58 @@ def test_a_connection_that_is_gone_leaves_nothing() -> None:
 
 def test_a_slow_connection_costs_nothing_but_its_place_and_misses_nothing() -> None:
     """P33: what it has not read is not kept for it; it is read from the history when there is room."""
-    theatre, slow, quick = Theatre(), Audience(), Audience()
-    watches = [theatre.watch(audience, b"a", b"b") for audience in (slow, quick)]
+    harness, slow, quick = WatchHarness(), Audience(), Audience()
+    watches = [harness.watch(audience, b"a", b"b") for audience in (slow, quick)]
     slow.is_writable = False
     for number in range(50):
-        theatre.put(b"a%d" % number)
+        harness.put(b"a%d" % number)
     assert slow.frames == 0
-    assert quick.told[watches[1]] == theatre.expected()
-    assert theatre.service.watches.behind == 1
+    assert quick.told[watches[1]] == harness.expected()
+    assert harness.service.watches.behind == 1
     assert len(slow.held) == 1, "one request for room, however much there is to tell"
     slow.make_room()
-    theatre.lab.settle()
-    assert slow.told[watches[0]] == theatre.expected()
-    assert theatre.service.watches.behind == 0
+    harness.lab.settle()
+    assert slow.told[watches[0]] == harness.expected()
+    assert harness.service.watches.behind == 0
 
 
 def test_quiet_watches_of_a_slow_connection_stay_level() -> None:
-    theatre, slow = Theatre(), Audience()
-    theatre.watch(slow, *one_key(b"quiet"))
-    theatre.watch(slow, *one_key(b"loud"))
+    harness, slow = WatchHarness(), Audience()
+    harness.watch(slow, *one_key(b"quiet"))
+    harness.watch(slow, *one_key(b"loud"))
     slow.is_writable = False
-    theatre.put(b"loud")
-    assert theatre.service.watches.behind == 1
+    harness.put(b"loud")
+    assert harness.service.watches.behind == 1
 
 
 def test_a_watch_that_the_history_has_overtaken_ends_and_says_so() -> None:
     """P29 (etcd #17529): dropped with an error, not skipped."""
-    theatre, slow = Theatre(KvLimits(history_events_max=32)), Audience()
-    watch, future = theatre.watch(slow), theatre.watch(slow, from_revision=500)
+    harness, slow = WatchHarness(KvLimits(history_events_max=32)), Audience()
+    watch, future = harness.watch(slow), harness.watch(slow, from_revision=500)
     slow.is_writable = False
     for _ in range(100):
-        theatre.put(b"a")
+        harness.put(b"a")
     slow.make_room()
-    theatre.lab.settle()
+    harness.lab.settle()
     status, message, _, compacted_revision = slow.ended[watch]
-    assert (status, compacted_revision) == (protocol.COMPACTED, theatre.machine.compacted_revision)
+    assert (status, compacted_revision) == (protocol.COMPACTED, harness.machine.compacted_revision)
     assert "too far behind" in message
     assert slow.told.get(watch) is None
-    assert len(theatre.service.watches) == 1
+    assert len(harness.service.watches) == 1
     assert future not in slow.ended
 
 
 def test_a_level_watch_is_told_all_of_a_slot_that_exceeds_the_history() -> None:
     """P29: nobody could have been told before it ended."""
-    theatre, audience = Theatre(KvLimits(history_events_max=16)), Audience()
-    watch = theatre.watch(audience)
-    theatre.lab.disk.is_quick = False
+    harness, audience = WatchHarness(KvLimits(history_events_max=16)), Audience()
+    watch = harness.watch(audience)
+    harness.lab.disk.is_quick = False
     numbers = list(range(1_000, 1_100))
     for number in numbers:
-        put = commands.put(*theatre.header(), b"a", b"v")
-        do(theatre.service.requests.parse((protocol.WRITE, number, put), theatre.desk))
-    theatre.lab.disk.is_quick = True
-    theatre.lab.settle()
+        put = commands.put(*harness.header(), b"a", b"v")
+        do(harness.service.requests.parse((protocol.WRITE, number, put), harness.desk))
+    harness.lab.disk.is_quick = True
+    harness.lab.settle()
     assert audience.ended == {}
     assert len(audience.told[watch]) == 100
 
@@ -304,32 +304,32 @@ def test_a_level_watch_is_told_all_of_a_slot_that_exceeds_the_history() -> None:
 
 def test_progress_marks_come_with_time_and_never_before_the_events() -> None:
     """P29 (etcd #15220)."""
-    theatre, audience, slow, stranger = Theatre(), Audience(), Audience(), Audience()
-    theatre.watch(audience, *one_key(b"quiet"))
-    theatre.watch(slow)
+    harness, audience, slow, stranger = WatchHarness(), Audience(), Audience(), Audience()
+    harness.watch(audience, *one_key(b"quiet"))
+    harness.watch(slow)
     slow.is_writable = False
     for _ in range(5):
-        theatre.put(b"loud")
-    theatre.service.on_timer()
+        harness.put(b"loud")
+    harness.service.on_timer()
     assert audience.marks in ([], [5])
-    theatre.lab.now_s += PROGRESS_S
-    theatre.service.on_timer()
+    harness.lab.now_s += PROGRESS_S
+    harness.service.on_timer()
     assert audience.marks[-1] == 5
     assert slow.marks == stranger.marks == []
     slow.is_writable = True
-    theatre.service.on_timer()
-    theatre.lab.now_s += PROGRESS_S
-    theatre.service.on_timer()
+    harness.service.on_timer()
+    harness.lab.now_s += PROGRESS_S
+    harness.service.on_timer()
     assert slow.marks == [], "it is behind still"
 
 
 def test_progress_marks_come_before_the_last_one_is_compacted() -> None:
     """Who watches a quiet key can resume, however fast the history turns over (etcd #20262)."""
-    theatre, audience = Theatre(KvLimits(history_events_max=640)), Audience()
-    theatre.watch(audience, *one_key(b"quiet"))
+    harness, audience = WatchHarness(KvLimits(history_events_max=640)), Audience()
+    harness.watch(audience, *one_key(b"quiet"))
     for _ in range(3_000):
-        theatre.put(b"loud")
-        assert (audience.marks or [0])[-1] >= theatre.machine.compacted_revision
+        harness.put(b"loud")
+        assert (audience.marks or [0])[-1] >= harness.machine.compacted_revision
     assert len(audience.marks) < 40
 
 
@@ -341,14 +341,14 @@ def test_progress_marks_are_in_the_history_of_a_snapshot(
     for module in (snapshot, watches):
         monkeypatch.setattr(module, "EVENT_BYTES_MAX", 100_000)
         monkeypatch.setattr(module, "EVENTS_MAX", 400)
-    theatre, audience = Theatre(), Audience()
-    theatre.watch(audience, *one_key(b"quiet"))
+    harness, audience = WatchHarness(), Audience()
+    harness.watch(audience, *one_key(b"quiet"))
     for number in range(2_000):
-        theatre.put(b"loud", bytes(value_bytes))
+        harness.put(b"loud", bytes(value_bytes))
         if number % 50 == 0:
             machine = Machine(KvLimits())
             loading = machine.loading()
-            for piece in theatre.machine.snapshot():
+            for piece in harness.machine.snapshot():
                 loading.take(piece)
             machine.loaded(loading)
             assert (audience.marks or [0])[-1] >= machine.compacted_revision
@@ -357,59 +357,59 @@ def test_progress_marks_are_in_the_history_of_a_snapshot(
 
 def test_a_sync_is_answered_after_everything_before_it_was_told(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", 1)
-    theatre, audience = Theatre(), Audience()
-    watch = theatre.watch(audience)
+    harness, audience = WatchHarness(), Audience()
+    watch = harness.watch(audience)
     audience.is_writable = False
     for _ in range(5):
-        theatre.put(b"b")
-    sync = theatre.ask(audience, protocol.SYNC, protocol.STALE)
-    theatre.lab.settle()
+        harness.put(b"b")
+    sync = harness.ask(audience, protocol.SYNC, protocol.STALE)
+    harness.lab.settle()
     assert sync not in audience.got
     audience.make_room()
     while sync not in audience.got:
-        theatre.lab.end_turn()
+        harness.lab.end_turn()
     assert audience.got[sync][2] == audience.last[watch] == 5
-    theatre.put(b"b")
-    sync = theatre.ask(audience, protocol.SYNC, protocol.LINEARIZABLE)
-    theatre.lab.settle()
+    harness.put(b"b")
+    sync = harness.ask(audience, protocol.SYNC, protocol.LINEARIZABLE)
+    harness.lab.settle()
     assert audience.got[sync][2] == audience.last[watch] == 6
     alone = Audience()
-    sync = theatre.ask(alone, protocol.SYNC, protocol.LINEARIZABLE)
-    theatre.lab.settle()
+    sync = harness.ask(alone, protocol.SYNC, protocol.LINEARIZABLE)
+    harness.lab.settle()
     assert alone.got[sync][:1] == (OK,)
 
 
 def test_who_waits_for_a_sync_hears_how_far_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
     """P29: a node that is busy with what others have changed must not be taken for a dead one, and left."""
     monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", 1)
-    theatre, audience = Theatre(), Audience()
+    harness, audience = WatchHarness(), Audience()
     for _ in range(6):
-        theatre.put(b"loud")
-    theatre.watch(audience, *one_key(b"quiet"), from_revision=2)
-    theatre.watch(audience, from_revision=50)
-    sync = theatre.ask(audience, protocol.SYNC, protocol.STALE)
+        harness.put(b"loud")
+    harness.watch(audience, *one_key(b"quiet"), from_revision=2)
+    harness.watch(audience, from_revision=50)
+    sync = harness.ask(audience, protocol.SYNC, protocol.STALE)
     while sync not in audience.got:
-        theatre.lab.now_s += SYNC_PROGRESS_S
-        theatre.service.watches.on_timer()
-        theatre.lab.end_turn()
+        harness.lab.now_s += SYNC_PROGRESS_S
+        harness.service.watches.on_timer()
+        harness.lab.end_turn()
     assert audience.marks[:5] == [1, 2, 3, 4, 5]
     assert max(audience.marks) <= 6
 
 
 def test_a_sync_under_a_lease_is_confirmed_by_others() -> None:
     """P24: its answer may wait for the connection, longer than any lease; without leases it is refused as any read."""
-    theatre, audience = Theatre(lease=LeaseTerms(0.3, 0.0), nodes=3), Audience()
-    theatre.lab.now_s += TIMING.heartbeat_s
-    theatre.lab.engine.on_timer()
-    theatre.lab.settle()
-    assert theatre.lab.engine.has_lease()
-    sync = theatre.ask(audience, protocol.SYNC, protocol.LEASE_READ)
+    harness, audience = WatchHarness(lease=LeaseTerms(0.3, 0.0), nodes=3), Audience()
+    harness.lab.now_s += TIMING.heartbeat_s
+    harness.lab.engine.on_timer()
+    harness.lab.settle()
+    assert harness.lab.engine.has_lease()
+    sync = harness.ask(audience, protocol.SYNC, protocol.LEASE_READ)
     assert sync not in audience.got
-    theatre.lab.end_turn()
-    theatre.lab.settle()
+    harness.lab.end_turn()
+    harness.lab.settle()
     assert audience.got[sync][0] == OK
     elsewhere = Audience()
-    refused = Theatre().ask(elsewhere, protocol.SYNC, protocol.LEASE_READ)
+    refused = WatchHarness().ask(elsewhere, protocol.SYNC, protocol.LEASE_READ)
     assert elsewhere.got[refused][0] == protocol.BAD_REQUEST
 
 
@@ -417,14 +417,14 @@ def test_a_sync_under_a_lease_is_confirmed_by_others() -> None:
 
 
 def test_watches_beyond_the_limits_are_refused() -> None:
-    theatre = Theatre(watches_max=7, watches_per_connection_max=5)
+    harness = WatchHarness(watches_max=7, watches_per_connection_max=5)
     first, second = Audience(), Audience()
-    numbers = [theatre.watch(first) for _ in range(6)]
+    numbers = [harness.watch(first) for _ in range(6)]
     assert [first.got[number][0] for number in numbers] == [OK] * 5 + [protocol.TOO_MANY_WATCHES]
-    numbers = [theatre.watch(second) for _ in range(3)]
+    numbers = [harness.watch(second) for _ in range(3)]
     assert [second.got[number][0] for number in numbers] == [OK] * 2 + [protocol.TOO_MANY_WATCHES]
-    theatre.service.watches.forget(first)
-    assert second.got[theatre.watch(second)][0] == OK
+    harness.service.watches.forget(first)
+    assert second.got[harness.watch(second)][0] == OK
 
 
 @pytest.mark.parametrize(
@@ -439,11 +439,11 @@ def test_watches_beyond_the_limits_are_refused() -> None:
     ids=str,
 )
 def test_a_wrong_watch_is_answered_once_and_for_all(fields: tuple[Any, ...], status: int) -> None:
-    theatre, audience = Theatre(), Audience()
-    told, message, retry_after_ms = audience.got[theatre.ask(audience, protocol.WATCH, *fields)]
+    harness, audience = WatchHarness(), Audience()
+    told, message, retry_after_ms = audience.got[harness.ask(audience, protocol.WATCH, *fields)]
     assert (told, retry_after_ms) == (status, 0)
     assert message
-    assert len(theatre.service.watches) == 0
+    assert len(harness.service.watches) == 0
 
 
 @pytest.mark.parametrize(
@@ -466,17 +466,17 @@ def test_a_wrong_watch_is_answered_once_and_for_all(fields: tuple[Any, ...], sta
     ids=str,
 )
 def test_a_request_of_another_shape_is_a_fault_of_the_connection(kind: int, fields: tuple[Any, ...]) -> None:
-    theatre, audience = Theatre(), Audience()
+    harness, audience = WatchHarness(), Audience()
     with pytest.raises(ProtocolError):
-        theatre.ask(audience, kind, *fields)
-    assert len(theatre.service.watches) == 0
+        harness.ask(audience, kind, *fields)
+    assert len(harness.service.watches) == 0
 
 
 def test_the_number_of_a_watch_is_taken_as_long_as_it_stands() -> None:
-    theatre, audience = Theatre(), Audience()
-    watch = theatre.watch(audience)
+    harness, audience = WatchHarness(), Audience()
+    watch = harness.watch(audience)
     with pytest.raises(ProtocolError, match="is already in use"):
-        do(theatre.service.requests.parse((protocol.WATCH, watch, b"", b"", 0, 0), audience))
+        do(harness.service.requests.parse((protocol.WATCH, watch, b"", b"", 0, 0), audience))
 
 
 # Everything at once
@@ -496,18 +496,18 @@ def test_whatever_happens_every_watch_is_told_exactly_what_it_asked_for(
     monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", rng.choice([60, 300, 5_000]))
     monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", rng.choice([1, 3, 100]))
     history = rng.choice([16, 64, 100_000])
-    theatre = Theatre(KvLimits(key_bytes_max=LIMITS.key_bytes_max, history_events_max=history))
+    harness = WatchHarness(KvLimits(key_bytes_max=LIMITS.key_bytes_max, history_events_max=history))
     audiences = [Audience() for _ in range(4)]
     asked: Asked = {}
     for _ in range(300):
-        _act(rng, theatre, audiences, asked)
+        _act(rng, harness, audiences, asked)
     for audience in audiences:
         audience.make_room()
-    theatre.lab.settle()
-    assert theatre.service.watches.behind == 0
+    harness.lab.settle()
+    assert harness.service.watches.behind == 0
     told = 0
     for (index, watch), (start, end, first, options) in asked.items():
-        audience, expected = audiences[index], theatre.expected(start, end, first, options)
+        audience, expected = audiences[index], harness.expected(start, end, first, options)
         got = audience.told.get(watch, [])
         if watch in audience.ended:
             assert audience.ended[watch][0] == protocol.COMPACTED
@@ -520,35 +520,35 @@ def test_whatever_happens_every_watch_is_told_exactly_what_it_asked_for(
     assert told
 
 
-def _act(rng: Random, theatre: Theatre, audiences: list[Audience], asked: Asked) -> None:
+def _act(rng: Random, harness: WatchHarness, audiences: list[Audience], asked: Asked) -> None:
     index = rng.randrange(len(audiences))
     audience = audiences[index]
     match rng.choices(list(ACTS), list(ACTS.values()))[0]:
         case "put":
-            write = theatre.write if rng.random() < 0.5 else theatre.submit
-            write(commands.put(*theatre.header(), _key(rng), b"v" * rng.randrange(40)))
+            write = harness.write if rng.random() < 0.5 else harness.submit
+            write(commands.put(*harness.header(), _key(rng), b"v" * rng.randrange(40)))
         case "delete":
-            theatre.delete(_key(rng))
+            harness.delete(_key(rng))
         case "txn":
             keys = [_key(rng) for _ in range(rng.randrange(1, 9))]
-            theatre.operate(operations.txn([], [operations.put(key, b"t") for key in keys]))
+            harness.operate(operations.txn([], [operations.put(key, b"t") for key in keys]))
         case "range":
-            theatre.operate(operations.delete_range(b"a", b"b"))
+            harness.operate(operations.delete_range(b"a", b"b"))
         case "watch":
             start, end = sorted((_key(rng), _key(rng)))
             kind = rng.randrange(4)
             interval = [(start, end + b"\0"), one_key(start), (b"", b""), (b"a", b"b")][kind]
-            present = theatre.machine.revision
+            present = harness.machine.revision
             first = rng.choice([0, present + 1, present + 9, max(1, present - rng.randrange(40))])
             options = rng.choice([0, 0, 1, 2, 4, 5])
-            watch = theatre.watch(audience, *interval, first, options)
+            watch = harness.watch(audience, *interval, first, options)
             if audience.got[watch][0] == OK:
                 asked[index, watch] = (*interval, first or present + 1, options)
         case "cancel":
             mine = [watch for owner, watch in asked if owner == index and watch not in audience.ended]
             if mine:
                 watch = rng.choice(mine)
-                theatre.ask(audience, protocol.CANCEL, watch)
+                harness.ask(audience, protocol.CANCEL, watch)
                 del asked[index, watch]
         case "block":
             audience.frames_left = rng.randrange(4)
@@ -556,7 +556,7 @@ def _act(rng: Random, theatre: Theatre, audiences: list[Audience], asked: Asked)
         case "free":
             audience.make_room()
         case "turn":
-            theatre.lab.end_turn()
+            harness.lab.end_turn()
 
 
 def _key(rng: Random) -> bytes:
