@@ -8,7 +8,7 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client import Cache, Counter, Registration
-from paxoskv.errors import NotANumber, Unavailable
+from paxoskv.errors import Compacted, NotANumber, Unavailable
 from paxoskv.kv import replies
 from paxoskv.net import protocol
 from tests.client.fake import Action, FakeNode, refuse, reply
@@ -130,6 +130,31 @@ async def test_changes_are_told_from_the_call_on_with_what_was_there_before(
         assert gone.previous.value == b"10.0.0.7:80"
         assert (come.value, come.previous) == (b"10.0.0.8:80", None)
         await changes.aclose()
+
+
+@pytest.mark.parametrize("is_read_first", [False, True])
+async def test_changes_outlive_a_compaction_of_other_keys(node, kv, other, is_read_first):
+    async with Cache(kv, "a/") as cache:
+        await eventually(lambda: any(one.watches for one in node.connections), PATIENCE_S)
+        changes = cache.changes()
+        await other.compact((await other.put("b", "x")).revision)
+        if is_read_first:
+            first = asyncio.ensure_future(anext(changes))
+            await eventually(lambda: len(node.received("watch")) == 2, PATIENCE_S)
+        await other.put("a/1", "x")
+        await cache.refreshed()
+        assert (await asyncio.wait_for(first if is_read_first else anext(changes), PATIENCE_S)).key == b"a/1"
+        await changes.aclose()
+
+
+async def test_changes_do_not_skip_a_change_that_was_compacted(kv, other):
+    async with Cache(kv, "a/") as cache:
+        changes = cache.changes()
+        written = await other.put("a/1", "x")
+        await cache.refreshed()
+        await other.compact(written.revision)
+        with pytest.raises(Compacted):
+            await anext(changes)
 
 
 async def test_a_cache_that_was_left_behind_begins_anew(
