@@ -120,7 +120,7 @@ class Api:
         self.grpc = Server(self.dispatch, streaming, node.backlog)
         self._node = node
         self.grpc.refuse = self.refuse
-        self._backend = Backend(node, self.grpc.pacer)
+        self._backend = Backend(node, self.grpc.pacer, self._run)
         self._deadlines = Deadlines(self._expire)
         self._refusal = refusal
         self._is_ready = False
@@ -155,7 +155,10 @@ class Api:
             context.fail(error)
             return
         if work is not None:
-            self._tasks[asyncio.create_task(self._answer(context, work), name="etcd call")] = context
+            self._run(context, work)
+
+    def _run(self, context: Context, work: Awaitable[Response | bytes | None]) -> None:
+        self._tasks[asyncio.create_task(self._answer(context, work), name="etcd call")] = context
 
     def refuse(self, call: Call, error: RpcError) -> None:
         """End a call that does not get as far as its handler, unless it has ended."""

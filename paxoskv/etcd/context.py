@@ -64,9 +64,11 @@ class Backend:
 
     term: the round of the latest leader, as the last header told it.
     lock_waiters: functions that make the calls that wait for a lock read their queue again.
+    run: continues a call in a task.
     """
 
-    def __init__(self, node: NodeApi, pacer: Pacer) -> None:
+    def __init__(self, node: NodeApi, pacer: Pacer, run: Callable[[Context, Awaitable[bytes]], None]) -> None:
+        self.run = run
         self.node = node
         self.pacer = pacer
         self.large_scans, self.small_scans = asyncio.Semaphore(SCANS_MAX), asyncio.Semaphore(SCANS_MAX)

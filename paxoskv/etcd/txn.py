@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Iterator, Sequence
 from typing import Any
 
 from paxoskv.etcd import errors, responses
@@ -19,12 +19,15 @@ from paxoskv.kv.gate import decode_command
 from paxoskv.kv.limits import BULK_KEYS_MAX
 from paxoskv.kv.replies import APPLIED, DENIED, KEY_NOT_FOUND
 from paxoskv.net import protocol
+from paxoskv.node.answers import Refusal
 from paxoskv.node.api import WriteResult
 from paxoskv.packing import pack
 
 OPERATIONS_MAX = 128
 """In the longest list of a transaction. A nested transaction has what is left."""
 
+_PLAIN_OPERATIONS_MAX = 4
+"""The response to so few is encoded in one step, whatever the size of their values."""
 _OPERATION_S = 10e-6
 _TARGETS = (ops.VERSION, ops.CREATED, ops.MODIFIED, ops.VALUE, ops.LEASE)
 _RELATIONS = (ops.EQUAL, ops.GREATER, ops.LESS, ops.NOT_EQUAL)
@@ -34,9 +37,32 @@ _RANGE, _PUT, _DELETE, _TXN = range(1, 5)
 Interval = tuple[bytes, bytes]
 
 
-async def transact(context: Context, request: TxnRequest) -> bytes:
-    """Answer Txn."""
+def transact(context: Context, request: TxnRequest) -> Awaitable[bytes] | None:
+    """Answer Txn. One that only puts and gets single keys needs no task, which is costly."""
     operations = list(_operations(request))
+    if len(operations) > _PLAIN_OPERATIONS_MAX or not _are_plain(operations):
+        return _transact(context, request, operations)
+    command = translate(request)
+    _written(request)
+
+    def answer(outcome: WriteResult | Refusal) -> None:
+        if isinstance(outcome, Refusal):
+            context.fail(outcome)
+        elif outcome.code == APPLIED:
+            context.finish(b"".join(_response(context, request, outcome, {})))
+        else:
+            context.backend.run(context, _conclude(context, request, command, outcome, {}))
+
+    context.node.write(context.caller, command, context.call, answer)
+    return None
+
+
+def _are_plain(operations: list[RequestOp]) -> bool:
+    gets = [one.request_range for one in operations if not one.request_put]
+    return len(gets) < len(operations) and all(get and is_plain_get(get) for get in gets)
+
+
+async def _transact(context: Context, request: TxnRequest, operations: list[RequestOp]) -> bytes:
     if len(operations) > OPERATIONS_MAX:  # with nesting there may be thousands
         await context.backend.pacer.reserve(len(operations) * _OPERATION_S)
     command = translate(request)
@@ -47,14 +73,16 @@ async def transact(context: Context, request: TxnRequest) -> bytes:
         return await _read(context, request, compares, ranges)
     _written(request)
     past = await _read_past(context, [one for one in ranges if one.revision > 0])
-    reply = await context.attempt(command)
+    return await _conclude(context, request, command, await context.attempt(command), past)
+
+
+async def _conclude(
+    context: Context, request: TxnRequest, command: ops.Operation, reply: WriteResult, past: dict[int, bytes]
+) -> bytes:
     if reply.code != APPLIED:
-        puts = [one.request_put for one in operations if one.request_put]
+        puts = [one.request_put for one in _operations(request) if one.request_put]
         reply = await _try_without_ended_leases(context, command, reply, puts)
-    revision, (succeeded, results, *_) = reply.revision, reply.values
-    before = revision - _has_written(request, succeeded, results)
-    response = _Response(before, revision, past)
-    return await joined(response.build(context.backend.header(revision), request, succeeded, results))
+    return await joined(_response(context, request, reply, past))
 
 
 def _operations(request: TxnRequest) -> Iterator[RequestOp]:
@@ -229,6 +257,12 @@ def _keys_of_all(context: Context, ranges: list[RangeRequest]) -> int:
 
 
 # The response
+
+
+def _response(context: Context, request: TxnRequest, reply: WriteResult, past: dict[int, bytes]) -> list[bytes]:
+    revision, (succeeded, results, *_) = reply.revision, reply.values
+    before = revision - _has_written(request, succeeded, results)
+    return _Response(before, revision, past).build(context.backend.header(revision), request, succeeded, results)
 
 
 def _has_written(request: TxnRequest, succeeded: int, results: Sequence[Any]) -> bool:
