@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from hashlib import blake2b
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from paxoskv.etcd import errors
 from paxoskv.etcd.messages import ResponseHeader
@@ -19,7 +19,7 @@ from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.operations import Operation
 from paxoskv.kv.replies import APPLIED, DENIED
 from paxoskv.net import protocol
-from paxoskv.node.answers import Caller, Refusal, result_of
+from paxoskv.node.answers import Caller, Done, Refusal, result_of
 from paxoskv.node.api import NodeApi, WriteResult
 
 log = logging.getLogger(__name__)
@@ -28,6 +28,8 @@ FIELDS_MAX = 20_000
 """Fields in one request. The largest transaction has a few thousand; this many take some milliseconds (P42)."""
 SCANS_MAX = 4
 """Large reads at the same time, and as many small ones. Each holds its whole response in memory."""
+
+T = TypeVar("T")
 
 _UNIDENTIFIED = Caller("")
 
@@ -219,3 +221,13 @@ class Context:
         if result.code != APPLIED:
             raise self.denial() if result.code == DENIED else errors.of_reply(result.code)
         return result
+
+    async def administer(self, request: Callable[[Done[T]], None]) -> T:
+        """Return the result of a request to `NodeApi.admin`. A refusal keeps its reason. Raises: RpcError."""
+        try:
+            return await result_of(request)
+        except Refusal as refusal:
+            if refusal.status == protocol.DENIED:
+                raise self.denial() from None
+            is_final = refusal.status in (protocol.BAD_REQUEST, protocol.NOT_CHANGED)
+            raise errors.own(Code.FAILED_PRECONDITION if is_final else Code.UNAVAILABLE, refusal.message) from None

@@ -14,7 +14,6 @@ from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.members import FORMER, LEARNER
 from paxoskv.kv.queries import Query
-from paxoskv.node.answers import Refusal, result_of
 
 VERSION = "3.5.30"
 """The version of etcd that clients are told. kubeadm requires 3.5.24.
@@ -121,10 +120,7 @@ async def move_leader(context: Context, request: m.MoveLeaderRequest) -> m.Respo
     context.check_admin()
     if not any(request.targetID == member.ID and not member.isLearner for member in _members(context)):
         raise errors.bad_transferee()
-    try:
-        await result_of(partial(context.node.admin.transfer, context.caller, request.targetID))
-    except Refusal as refusal:
-        raise errors.own(Code.UNAVAILABLE, refusal.message) from None
+    await context.administer(partial(context.node.admin.transfer, context.caller, request.targetID))
     return m.Response()
 
 

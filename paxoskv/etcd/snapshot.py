@@ -19,7 +19,6 @@ from paxoskv.grpc.status import Code
 from paxoskv.interpreter import module_command
 from paxoskv.net import protocol
 from paxoskv.node.admin import PATIENCE_S, Backup
-from paxoskv.node.answers import Refusal, result_of
 
 log = logging.getLogger(__name__)
 
@@ -38,10 +37,6 @@ async def save(context: Context, _: object) -> None:
         try:
             await _write(context, path)
             await _send(context, path)
-        except Refusal as refusal:
-            if refusal.status == protocol.DENIED:
-                raise
-            raise errors.own(Code.UNAVAILABLE, refusal.message) from None
         except TimeoutError:
             raise errors.own(Code.UNAVAILABLE, f"the client has read nothing for {PATIENCE_S:g} s") from None
         except OSError as error:
@@ -58,13 +53,13 @@ def _check_permission(context: Context) -> None:
 
 
 async def _write(context: Context, path: Path) -> None:
-    """Write the backup. Raises: Refusal, OSError."""
+    """Write the backup. Raises: RpcError, OSError."""
     node, caller = context.node, context.caller
     command = module_command("paxoskv.backup.convert")
     arguments = str(path), node.cluster, str(node.config.node)
     process = await asyncio.create_subprocess_exec(*command, *arguments, stdin=PIPE, stdout=DEVNULL, stderr=PIPE)
     try:
-        backup: Backup = await result_of(partial(node.admin.begin_backup, caller, protocol.STALE))
+        backup: Backup = await context.administer(partial(node.admin.begin_backup, caller, protocol.STALE))
         size = backup.size_bytes
         if (await asyncio.to_thread(disk_usage, path.parent)).free < 2 * size:  # the journal must not run out of room
             raise OSError(f"it needs {2 * size} free bytes in {path.parent}. Use `paxoskv backup`, or free some space")
@@ -85,7 +80,9 @@ async def _feed(process: Process, context: Context, backup: Backup) -> None:
     assert process.stdin is not None, "it is a pipe"
     at = 0
     while at < backup.size_bytes and not process.stdin.is_closing():
-        data: bytes = await result_of(partial(context.node.admin.read_backup, context.caller, backup.number, at, None))
+        data: bytes = await context.administer(
+            partial(context.node.admin.read_backup, context.caller, backup.number, at, None)
+        )
         at += len(data)
         process.stdin.write(data)
         await process.stdin.drain()

@@ -109,7 +109,7 @@ class Gateway:
     async def _read(self, request: web.Request, body: bytearray) -> None:
         inflater = _inflater(request.headers["Content-Encoding"]) if "Content-Encoding" in request.headers else None
         try:
-            async with asyncio.timeout(BODY_S):
+            async with asyncio.timeout(None if request.content.is_eof() else BODY_S):  # a timer is costly
                 async for received in request.content.iter_any():
                     chunk = received
                     if inflater is not None and not inflater.eof:

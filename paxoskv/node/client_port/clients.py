@@ -71,7 +71,11 @@ class ClientStream(FrameStream):
         if self._bundled_bytes and (gets := shapes.GETS.read(payload)):
             return self._on_same_shape(gets, self._clients.bundles.parse_gets)
         if self._bundled_bytes and (writes := shapes.WRITES.read(payload)):
-            return self._on_same_shape(writes, self._clients.bundles.parse_writes)
+            if len(writes) > 1 or self._in_flight >= self._clients.requests_max:
+                return self._on_same_shape(writes, self._clients.bundles.parse_writes)
+            self._in_flight += 1
+            [(_, number, command)] = writes  # the shape has validated it
+            return self._clients.api.prepare_write(self.caller, command, Waiter(self, number))
         fields = protocol.decode(payload, protocol.REQUEST_ITEMS_MAX)
         if not self._welcomed:
             self._on_hello(fields)

@@ -241,8 +241,11 @@ class Session:
 
     def settle(self, seq: int) -> None:
         """A write has ended, and will not be sent again."""
-        self._ended.add(seq)
-        while self.acked + 1 in self._ended:
+        if seq == self.acked + 1:
+            self.acked = seq
+        else:
+            self._ended.add(seq)
+        while self._ended and self.acked + 1 in self._ended:
             self.acked += 1
             self._ended.remove(self.acked)
         if self._queue and not self._is_due:

@@ -146,6 +146,12 @@ async def test_a_node_that_takes_no_more_refuses_puts_in_a_bundle(port, client, 
     assert [answer[1] for answer in await answers_to(client, *puts)] == statuses
 
 
+async def test_writes_in_frames_of_their_own_count_against_the_limit(client):
+    puts = await puts_of(client, *[b"v"] * (REQUESTS_MAX + 1))
+    client.write(b"".join(frame(protocol.encode(*put)) for put in puts))
+    assert (await client.receive())[:2] == (REQUESTS_MAX + 1, protocol.OVERLOADED)
+
+
 async def test_puts_in_a_bundle_are_audited(port, client, caplog):
     puts = await puts_of(client, b"a", b"b")
     port.service.api.config.audit_writes = True
