@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
-from typing import Any
+from typing import Any, NoReturn
 
 from zlib_ng.zlib_ng import crc32
 
@@ -53,6 +53,14 @@ BULK_MIN = 3
 
 SESSION, LEASE = Rights.SESSION, Rights.LEASE
 _COUNTED = ("applied_slot", "batch_slot", "has_resumed", "now_ms")
+
+
+class _DroppedStore(Store):
+    READS = ("packed", "packed_at", "packed_of", "stored", "stored_keys", "stored_count", "leased", "leased_from")
+
+
+class _DroppedLeases(Leases):
+    READS = ("view", "ids_after", "etcd_waiters")
 
 
 class Machine:
@@ -243,19 +251,23 @@ class Machine:
             self.milestones = milestones.of(head)
             self._store.take_cutoffs(head.get("cutoffs", ()))
 
-    def drop_contents(self) -> None:
-        """Free the keys, history, leases and sessions. Only `adopt` may follow; the machine must not be read.
+    def drop_contents(self, refuse: Callable[..., NoReturn]) -> None:
+        """Free the keys, history, leases and sessions. Only `adopt` may follow.
 
         The counters, the digest, the members and the users stay, so the node can report them and check logins.
+        refuse: replaces all reads of keys and leases. One that began earlier must not take them for absent.
         """
         store, leases, sessions = self._store, self._leases, self._sessions
-        self._store = Store(self._limits)
+        self._store = _DroppedStore(self._limits)
         self._store.revision, self._store.contents = store.revision, store.contents
         self._store.history.restart(store.revision)
-        self._leases = Leases(self._store, partial(self.rights.end, LEASE))
+        self._leases = _DroppedLeases(self._store, partial(self.rights.end, LEASE))
         self._leases.granted, self._leases.contents = leases.granted, leases.contents
         self._sessions = Sessions(self._limits, partial(self.rights.end, SESSION))
         self._sessions.opened = sessions.opened
+        for part, names in ((self._store, _DroppedStore.READS), (self._leases, _DroppedLeases.READS)):
+            for name in names:
+                setattr(part, name, refuse)
 
     def adopt(self, other: Machine) -> None:
         """Take over the state of another machine, which must not be used afterwards."""

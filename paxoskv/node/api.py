@@ -221,7 +221,7 @@ class NodeApi:
         """Return how this node is doing."""
         engine, replica = self._engine, self._engine.replica
         full_disks = sorted({*replica.starved_by, *([replica.node] if engine.disk_full else [])})
-        gauges, is_distrusted = self._service.status.gauges, engine.distrusted is not None
+        gauges, is_distrusted = self._service.status.gauges, engine.is_wrong
         return NodeStatus(
             replica.log.commit_slot, gauges["error"](), is_distrusted, full_disks, gauges["predecessor"]()
         )

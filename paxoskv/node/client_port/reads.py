@@ -45,6 +45,7 @@ class Connection(Sink, Subscriber, Protocol):
     """The connection of a client."""
 
     reads_columns: bool
+    reads_crc: bool
 
 
 class ReadRequests:

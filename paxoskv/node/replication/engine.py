@@ -13,14 +13,15 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection
-from typing import Protocol
+from typing import NoReturn, Protocol
 
 from paxoskv.histogram import Histogram
 from paxoskv.kv.gate import Decoded
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import Change
 from paxoskv.kv.replies import Reply
-from paxoskv.net import codec
+from paxoskv.net import codec, protocol
+from paxoskv.node.answers import Refusal
 from paxoskv.node.peers.mesh import Gone, Mesh
 from paxoskv.node.peers.messages import Piece
 from paxoskv.node.replication.membership import configurations
@@ -46,6 +47,10 @@ _BRINGING_VALUES = (Accept, AcceptAgain, Learn)
 _ROUTINE = (Heartbeat, HeartbeatAck)
 
 _NOTHING = None, None
+
+
+def _refuse_while_loading(*_: object, **__: object) -> NoReturn:
+    raise Refusal(protocol.UNAVAILABLE, LOADING)
 
 
 class Journal(Protocol):
@@ -137,6 +142,11 @@ class Engine:
         return self._why_wrong or (LOADING if self.is_loading else None)
 
     @property
+    def is_wrong(self) -> bool:
+        """Whether this node's state differs from that of the majority."""
+        return self._why_wrong is not None
+
+    @property
     def leads(self) -> bool:
         """Whether this node is the leader."""
         return self.replica.role is Role.LEADER
@@ -207,7 +217,7 @@ class Engine:
         self._apply()
         self.is_loading = True
         self.distrust(self._why_wrong)
-        self.machine.drop_contents()
+        self.machine.drop_contents(_refuse_while_loading)
 
     def _adopt(self, machine: Machine) -> None:
         self._unapplied.clear()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,8 @@ from msgspec.structs import replace
 from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
+from paxoskv.kv.queries import Query
+from paxoskv.node.answers import Refusal
 from paxoskv.node.peers.messages import CopyProgress, StatePart, StateRequest
 from paxoskv.node.replication.engine import LOADING
 from paxoskv.node.state import state_transfer
@@ -299,8 +302,13 @@ async def test_a_dropped_state_is_not_served_changed_or_saved_until_the_next_is_
     before = machine.applied_slot, machine.digest()
     assert machine.sessions
     async with returning.transferring():
-        await returning.is_waiting.wait()
+        await eventually(returning.is_waiting.is_set)
         assert (machine.sessions, engine.distrusted) == (0, LOADING)
+        assert not engine.is_wrong
+        everything = Query(b"", b"", limit=10)
+        for read in (partial(machine.get, b"k"), partial(machine.query, everything), partial(machine.lease, 1)):
+            with pytest.raises(Refusal, match=LOADING):  # a read that passed its checks before the drop
+                read()
         assert returning.checkpoints.saving.locked()
         assert engine.replica._election.is_barred
         if learns_meanwhile:
@@ -333,7 +341,7 @@ async def test_a_state_is_not_dropped_for_one_that_cannot_be_loaded(returning, c
 async def test_a_node_ends_and_keeps_its_own_checkpoints_if_the_disk_fails_after_the_drop(returning):
     await returning.checkpoints.save(Head(5, HIGH), state_at(5))
     async with returning.transferring() as task:
-        await returning.is_waiting.wait()
+        await eventually(returning.is_waiting.is_set)
         fetched = returning.checkpoints.folder.directory / FETCHED
         fetched.write_bytes(fetched.read_bytes()[:-1])
         returning.may_load.set()
