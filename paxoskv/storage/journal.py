@@ -338,10 +338,10 @@ class Journal:
         used_bytes = int(await self._connection.pragma("page_count")) * PAGE_BYTES - await self.spare_bytes()
         if used_bytes <= VACUUM_BYTES_MAX:
             await self._connection.query("VACUUM")
-            await self.checkpoint()
-            # The next write cuts the log. wal_checkpoint(TRUNCATE) would empty it, which a start takes for a loss.
+            # The first write after the checkpoint cuts the log. An empty one would count as lost at the next start.
             await self._connection.query("PRAGMA journal_size_limit = 0")
             try:
+                await self.checkpoint()
                 await self._connection.query("PRAGMA user_version = 0")
             finally:
                 await self._connection.query("PRAGMA journal_size_limit = -1")

@@ -185,7 +185,7 @@ class Requests:
         _, _, mode = items(request, 3)
         is_old = not connection.reads_columns  # columns came with the first release that reads every state
         done: Done[Backup] = _answering(waiter, lambda backup: (protocol.OK, backup.number, backup.size_bytes))
-        return partial(self._api.admin.begin_backup, connection.caller, mode, done, is_old, False)
+        return partial(self._api.admin.begin_backup, connection.caller, mode, done, is_old, connection.reads_crc)
 
     def _read_backup(self, request: Request, waiter: Waiter, connection: Connection) -> Act:
         _, _, backup, offset = items(request, 4)
