@@ -316,7 +316,7 @@ class NodeConfig:
         return Quorums.of(self.cluster, self.phase2_quorum)
 
     @property
-    def birth(self) -> dict[str, Any]:
+    def cluster_settings(self) -> dict[str, Any]:
         """The cluster-wide settings, by key. A member that joins later must use them too."""
         agreed: dict[str, Any] = {
             "cluster": ",".join(f"{node}={address}" for node, address in sorted(self.cluster.items())),

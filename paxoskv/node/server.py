@@ -117,7 +117,7 @@ async def serve(
             started_on = directory_id(config.directory)
             client_socket = stack.enter_context(await bind(config.listen_client, "clients"))
             peer_socket = stack.enter_context(await bind(config.listen_peer, "peers"))
-            to_tell = [await stack.enter_async_context(door(config, credentials)) for door in doors]
+            on_built = [await stack.enter_async_context(door(config, credentials)) for door in doors]
             opener = Journal.create if config.bootstrap or config.has_joined else Journal.open
             journal = await opener(config.directory, config.cluster_id, config.node, config.ballast_bytes)
             stack.push_async_callback(journal.close)
@@ -129,8 +129,8 @@ async def serve(
             recovered = Recovered(journal, checkpoints, machine, replica, None if joined is None else joined.roll)
             node = Node(config, recovered, Runtime(supervisor, scheduler, core_clock, credentials))
             stack.push_async_callback(node.close)
-            for tell in to_tell:
-                tell(node.api)
+            for listener in on_built:
+                listener(node.api)
             await node.start(client_socket, peer_socket)
             supervisor.inform(node.watchdog.run, "watchdog")
             supervisor.inform(node.recent.run, "samples")
@@ -218,8 +218,8 @@ class Node:
         self.status.gauges.update(clients=self._clients.__len__, journal_bytes=journal.file_bytes)
 
         self._ticker = Ticker(engine, service, self.watchdog, scheduler.loop, TICK_S)
-        self._ticker.every(redial.LOOK_S, redial.Redial(config, engine, mesh).look)
-        self._ticker.every(member_changes.LOOK_S, self.changes.look)
+        self._ticker.every(redial.CHECK_S, redial.Redial(config, engine, mesh).check)
+        self._ticker.every(member_changes.CHECK_S, self.changes.advance)
         self._ticker.every(SIGN_OF_LIFE_S, self._clients.reassure)
         self._ticker.every(BACKLOG_CHECK_S, self.api.backlog.check)
         self._ticker.every(VIEW_S, views.send)
@@ -249,8 +249,8 @@ class Node:
         if self._config.scrub_s:
             self._supervisor.spawn(self._scrubber.run(), "scrubber")
         log.info("serving", extra={"clients": self._config.listen_client, "peers": self._config.listen_peer})
-        for tell in self.api.on_serving:
-            tell()
+        for listener in self.api.on_serving:
+            listener()
 
     async def _listen(self, make: Callable[[], FrameStream], sock: socket.socket, address: str, whom: str) -> None:
         """Open a bound port. Raises: NodeFailure, if another process has opened it since."""

@@ -27,7 +27,7 @@ from paxoskv.node.status.report import Status
 from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.scheduler import Scheduler
 
-LOOK_S = 0.05
+CHECK_S = 0.05
 """The interval between checks of timeouts that last tenths of a second or more."""
 
 log = logging.getLogger(__name__)
@@ -42,7 +42,7 @@ class Service:
         self.scheduler = scheduler
         self.status = status
         self._leader: NodeId | None = None
-        self._look_s = 0.0
+        self._check_s = 0.0
         self.on_leader: list[Callable[[], None]] = []  # the known leader or the members have changed
         self.on_rights: list[Callable[[], None]] = []  # users or roles have changed
         self.counts = Counts(engine, mesh)
@@ -130,12 +130,12 @@ class Service:
         self.transfers.on_timer()
         self.proposals.on_timer()
         now = self.engine.clock()
-        if now < self._look_s:
+        if now < self._check_s:
             return
-        self._look_s = now + LOOK_S
+        self._check_s = now + CHECK_S
         self.proposals.quota.look()
-        self.freshness.look()
-        self._trail.tell()
+        self.freshness.update()
+        self._trail.flush()
         self.forwards.on_timer()
         self.waits.on_timer()
         self.watches.on_timer()

@@ -29,7 +29,7 @@ async def members(
 ) -> AsyncIterator[dict[int, Running]]:
     """Three nodes that write a checkpoint every 20 kB, and remember four slots beside it."""
     monkeypatch.setattr(checkpointer, "GROWTH_BYTES_MIN", 20_000)
-    monkeypatch.setattr(checkpointer, "LOOK_S", 0.02)
+    monkeypatch.setattr(checkpointer, "CHECK_S", 0.02)
     monkeypatch.setattr(log, "TAIL_SLOTS", 4)
     cluster = {node: f"{LOOPBACK}:{port}" for node, port in enumerate(ports.take(3), 1)}
     members = {

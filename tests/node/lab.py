@@ -92,10 +92,10 @@ class FakeHandshake:
         self.roster = Roster({node: f"host{node}:1" for node in members})
         self.announcements = SimpleNamespace(is_uniform=False, of={})
 
-    def all_understand(self, feature: str) -> bool:
+    def all_support(self, feature: str) -> bool:
         return feature in self.supported
 
-    def understands(self, node: int, feature: str) -> bool:
+    def supports(self, node: int, feature: str) -> bool:
         return feature in self.supported
 
     def who_lacks(self, feature: str) -> tuple[int, bool] | None:

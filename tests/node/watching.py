@@ -1,4 +1,4 @@
-"""What tests of watches share: one node that serves watches, and an audience that believes nothing unproved."""
+"""What tests of watches share: one node that serves watches, and an watcher that believes nothing unproved."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ Told = tuple[int, bytes, Any, Any]
 """Revision, key, record, previous record."""
 
 
-class Audience(Answers):
+class Watcher(Answers):
     """One connection with watches. told: watch -> what it was told, whole revisions only; marks: of PROGRESS.
 
     Every frame is checked on arrival: revisions ascend, keys within a revision too, nothing comes twice or after the
@@ -142,17 +142,17 @@ class WatchHarness:
     def compact(self, revision: int) -> None:
         self.write(commands.compact(*self.header(), revision))
 
-    def ask(self, audience: Answers, kind: int, *fields: Any) -> int:
+    def ask(self, watcher: Answers, kind: int, *fields: Any) -> int:
         """Have a connection ask something; return the number of the request."""
         number = next(self._numbers)
-        do(self.service.requests.parse((kind, number, *fields), audience))
+        do(self.service.requests.parse((kind, number, *fields), watcher))
         return number
 
     def watch(
-        self, audience: Answers, start: bytes = b"", end: bytes = b"", from_revision: int = 0, options: int = 0
+        self, watcher: Answers, start: bytes = b"", end: bytes = b"", from_revision: int = 0, options: int = 0
     ) -> int:
         """Begin a watch; return its number."""
-        return self.ask(audience, protocol.WATCH, start, end, from_revision, options)
+        return self.ask(watcher, protocol.WATCH, start, end, from_revision, options)
 
     def expected(self, start: bytes = b"", end: bytes = b"", first: int = 1, options: int = 0) -> list[Told]:
         """Return what a watch has to be told."""

@@ -71,7 +71,7 @@ async def test_it_lives_on_with_checkpoints_and_still_knows_its_replies(
 ) -> None:
     """P25: a client of that time repeats its writes, before the first checkpoint and after the journal is trimmed."""
     monkeypatch.setattr(checkpointer, "GROWTH_BYTES_MIN", 1_000)
-    monkeypatch.setattr(checkpointer, "LOOK_S", 0.01)
+    monkeypatch.setattr(checkpointer, "CHECK_S", 0.01)
     port = int(config.listen_client.rpartition(":")[2])
     for _ in range(2):
         async with running(config) as node, plain_client(port) as client:

@@ -257,7 +257,7 @@ async def fill(target: Path, config: NodeConfig) -> list[list[Any]]:
 async def main(target: Path) -> None:
     """Write a directory and a backup of a node, what the node held at the end, and what peers say."""
     data, lease = target / "data", PortLease()
-    checkpointer.GROWTH_BYTES_MIN, checkpointer.LOOK_S = 1_000, 0.01
+    checkpointer.GROWTH_BYTES_MIN, checkpointer.CHECK_S = 1_000, 0.01
     client_port, peer_port = lease.take(2)
     config = NodeConfig(
         node=1,

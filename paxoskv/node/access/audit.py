@@ -75,14 +75,14 @@ _WORDS = {
 _REPLIES = {APPLIED: "ok", COMPARE_FAILED: "compare_failed", DENIED: "denied", NO_SUCH_USER: "not_found"}
 """The names of reply codes. All other codes are logged as "refused"."""
 
-_UNTOLD = (OPEN_SESSION, CLOSE_SESSION, KEEP_ALIVE, FIRST_REVISION, GOVERN)
+_UNAUDITED = (OPEN_SESSION, CLOSE_SESSION, KEEP_ALIVE, FIRST_REVISION, GOVERN)
 """Commands that change no user data, or that are logged separately."""
 
 
-LEVEL_MS = 1_000
+CURRENT_MS = 1_000
 """A node whose state is at most this old counts as caught up, so the changes that it applies are recent."""
 
-UNTOLD_MAX = 1_000
+UNLOGGED_MAX = 1_000
 
 LINE_CHARS_MAX = 16 << 10
 """The most characters of keys in one line, unless a single key is longer. The rest goes into further lines."""
@@ -102,29 +102,29 @@ class RightsAudit:
     def __init__(self, machine: Machine, age_ms: Callable[[], int | None]) -> None:
         self._machine = machine
         self._age_ms = age_ms
-        self._untold: deque[tuple[int, str | None, Action, int]] = deque()
+        self._unlogged: deque[tuple[int, str | None, Action, int]] = deque()
         machine.rights.trail.clear()  # changes replayed from the journal were logged before the restart
 
     def on_applied(self) -> None:
         """Record the changes that were attempted in the slot that was just applied."""
         trail = self._machine.rights.trail
         while trail:
-            self._untold.append((self._machine.now_ms, *trail.popleft()))
-        self.tell()
+            self._unlogged.append((self._machine.now_ms, *trail.popleft()))
+        self.flush()
 
-    def tell(self) -> None:
+    def flush(self) -> None:
         """Log the recorded changes, unless the node is still catching up."""
-        age_ms = self._age_ms() if self._untold else None
-        if (age_ms is None or age_ms > LEVEL_MS) and len(self._untold) < UNTOLD_MAX:
+        age_ms = self._age_ms() if self._unlogged else None
+        if (age_ms is None or age_ms > CURRENT_MS) and len(self._unlogged) < UNLOGGED_MAX:
             return
-        while self._untold:
-            then_ms, user, action, code = self._untold.popleft()
-            told = {"by": user, "change": _WORDS[action[0]], "on": Untruncated(map(_text, _harmless(action)))}
-            told["result"] = "done" if code == APPLIED else "refused"
-            if (ago_ms := self._machine.now_ms - then_ms) > LEVEL_MS:
+        while self._unlogged:
+            then_ms, user, action, code = self._unlogged.popleft()
+            entry = {"by": user, "change": _WORDS[action[0]], "on": Untruncated(map(_text, _harmless(action)))}
+            entry["result"] = "done" if code == APPLIED else "refused"
+            if (ago_ms := self._machine.now_ms - then_ms) > CURRENT_MS:
                 then = datetime.now(UTC) - timedelta(milliseconds=ago_ms)
-                told["at_latest"] = then.isoformat(timespec="seconds")
-            log.info("rights", extra=told)
+                entry["at_latest"] = then.isoformat(timespec="seconds")
+            log.info("rights", extra=entry)
 
 
 def _harmless(action: Action) -> list[Any]:
@@ -155,7 +155,9 @@ def writing(user: str | None, address: str, waiter: Waiter, command: bytes) -> W
         fields = decode_command(command)
     except BadCommand:
         return _logging(waiter, _logger(user, address, "write", ()))
-    return waiter if fields.op in _UNTOLD else _logging(waiter, _logger(user, address, fields.name, _written(fields)))
+    return (
+        waiter if fields.op in _UNAUDITED else _logging(waiter, _logger(user, address, fields.name, _written(fields)))
+    )
 
 
 def _logging(waiter: Waiter, log_outcome: Callable[[str], None]) -> Waiter:

@@ -34,7 +34,7 @@ WRITE_BYTES_MAX = 16 << 20
 PAUSE_BYTES = 1 << 20
 """While more bytes of answers wait for a client, its reads are held back and its connection is not read (H5)."""
 
-ENDPOINTS_TOLD_MAX = 12
+ENDPOINTS_SENT_MAX = 12
 """This many endpoints of any length fit into the first frame that a client accepts."""
 
 SIGN_OF_LIFE_S = 0.25
@@ -311,7 +311,7 @@ class Clients:
         """Return the leader or 0, its client endpoint, and the client endpoints of all members (P17)."""
         leader, known = self.api.leadership.leader or 0, self.api.endpoints
         everywhere = [endpoint for member in self.api.members if (endpoint := known.get(member.node))]
-        return leader, known.get(leader, ""), everywhere[:ENDPOINTS_TOLD_MAX]
+        return leader, known.get(leader, ""), everywhere[:ENDPOINTS_SENT_MAX]
 
     def _notify_all(self, payload: bytes) -> None:
         for stream in list(self._streams):

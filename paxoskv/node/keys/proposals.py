@@ -133,7 +133,7 @@ class Proposals:
             waiter.fail(protocol.DISK_FULL, self.full_disks)
             return
         command, fields = entry
-        if fields.op > CLOSE_SESSION and not self._is_understood(fields, waiter):
+        if fields.op > CLOSE_SESSION and not self._is_supported(fields, waiter):
             return
         if fields.op > CLOSE_SESSION and (store := self._engine.machine.store).cutoff and skips_too_many(store, fields):
             waiter.fail(protocol.OVERLOADED, "many keys have expired at once, and are being removed: try again")
@@ -168,7 +168,7 @@ class Proposals:
         if not self._flush_is_due:
             self._flush_soon()
 
-    def _is_understood(self, fields: Command, waiter: Waiter) -> bool:
+    def _is_supported(self, fields: Command, waiter: Waiter) -> bool:
         """Whether all members can apply a command. If not, the waiter is failed with the remedy (P35)."""
         for feature in sorted(features_needed(fields)):
             if lacking := self.who_lacks(feature):

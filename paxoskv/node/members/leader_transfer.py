@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 ANSWER_S = 0.5
 """A peer that does not say within this time whether it could lead is not chosen as successor."""
 
-WISH_S = 3.0
+REQUEST_S = 3.0
 """A request fails after this time, and the client may repeat it. A message may have been lost."""
 
 
@@ -63,7 +63,7 @@ class Transfers:
         self._engine = engine
         self._mesh = mesh
         self._clock = clock
-        self._wishes: list[_Request] = []
+        self._requests: list[_Request] = []
         self._asking: dict[NodeId, set[NodeId]] = {}
         self._attempt: _Attempt | None = None
         self._settled = asyncio.Event()
@@ -93,7 +93,7 @@ class Transfers:
         elif not self._engine.leads and (why_not := self._why_not_asked(leader)):
             done(Refusal(protocol.UNAVAILABLE, f"node {leader} leads, and cannot be asked to hand over: {why_not}"))
         else:
-            self._wishes.append(_Request(successor, leader, done, self._clock() + WISH_S))
+            self._requests.append(_Request(successor, leader, done, self._clock() + REQUEST_S))
             if self._engine.leads:
                 self._begin([successor])
             else:
@@ -129,8 +129,8 @@ class Transfers:
     def _on_disconnected(self, peer: NodeId, _: Disconnected) -> None:
         """A connection with `peer` ended: its answer may be lost."""
         self._on_answer(peer, TransferAnswer(peer, "its connection has just ended"))
-        for wish in self._take(lambda wish: wish.leader == peer):
-            wish.done(Refusal(protocol.UNAVAILABLE, f"the connection with node {peer}, which leads, has just ended"))
+        for request in self._take(lambda request: request.leader == peer):
+            request.done(Refusal(protocol.UNAVAILABLE, f"the connection with node {peer}, which leads, has just ended"))
 
     # Local events
 
@@ -144,21 +144,23 @@ class Transfers:
         if leader is None:
             return
         self._settled.set()
-        for wish in self._take(lambda wish: wish.leader != leader):
-            if wish.successor == leader:
-                wish.done(replica.ballot)
+        for request in self._take(lambda request: request.leader != leader):
+            if request.successor == leader:
+                request.done(replica.ballot)
             else:
-                wish.done(Refusal(protocol.UNAVAILABLE, f"node {leader} was elected meanwhile"))
+                request.done(Refusal(protocol.UNAVAILABLE, f"node {leader} was elected meanwhile"))
 
     def on_timer(self) -> None:
         """Some milliseconds have passed."""
         if self._attempt is not None:
             self._go_on(self._attempt)
-        if self._wishes:
+        if self._requests:
             now = self._clock()
-            for wish in self._take(lambda wish: wish.until_s < now):
-                wish.done(
-                    Refusal(protocol.UNAVAILABLE, f"no news of the transfer to node {wish.successor} for {WISH_S:g} s")
+            for request in self._take(lambda request: request.until_s < now):
+                request.done(
+                    Refusal(
+                        protocol.UNAVAILABLE, f"no news of the transfer to node {request.successor} for {REQUEST_S:g} s"
+                    )
                 )
 
     async def give_away(self) -> None:
@@ -181,7 +183,7 @@ class Transfers:
         """Ask the successors whether they could lead. Only one attempt runs at a time."""
         if self._attempt is not None:
             others = [successor for successor in successors if not self._attempt.may_bring(successor)]
-            self._end_wishes(dict.fromkeys(others, "another node is taking over just now"))
+            self._fail_requests(dict.fromkeys(others, "another node is taking over just now"))
             return
         self._attempt = attempt = _Attempt(successors, self._clock() + ANSWER_S)
         for successor in successors:
@@ -207,10 +209,10 @@ class Transfers:
             attempt.why_not.update(dict.fromkeys(attempt.asked, "it does not answer"))
             self._attempt = None
             log.warning("no node takes over", extra={"reasons": attempt.why_not})
-            self._end_wishes(attempt.why_not)
+            self._fail_requests(attempt.why_not)
             self._settled.set()
 
-    def _end_wishes(self, why_not: dict[NodeId, str]) -> None:
+    def _fail_requests(self, why_not: dict[NodeId, str]) -> None:
         """Fail the local and forwarded requests for these successors, each with its reason."""
         for successor, reason in why_not.items():
             self._refuse(successor, self._engine.replica.node, reason)
@@ -219,20 +221,20 @@ class Transfers:
 
     def _refuse(self, successor: NodeId, leader: NodeId, why_not: str) -> None:
         """Fail the requests of this node's clients that asked `leader` to hand over to `successor`."""
-        for wish in self._take(lambda wish: (wish.successor, wish.leader) == (successor, leader)):
+        for request in self._take(lambda request: (request.successor, request.leader) == (successor, leader)):
             text = f"node {successor} cannot take over: {why_not}. Node {leader} remains the leader"
-            wish.done(Refusal(protocol.NOT_TRANSFERRED, text, 0))
+            request.done(Refusal(protocol.NOT_TRANSFERRED, text, 0))
 
     def _take(self, is_due: Callable[[_Request], bool]) -> list[_Request]:
         """Remove and return the requests that match."""
-        due = [wish for wish in self._wishes if is_due(wish)]
-        self._wishes = [wish for wish in self._wishes if not is_due(wish)]
+        due = [request for request in self._requests if is_due(request)]
+        self._requests = [request for request in self._requests if not is_due(request)]
         return due
 
     def _why_not_asked(self, peer: NodeId) -> str:
         """Return why a peer cannot be asked for anything, "" if it can."""
         if peer not in self._mesh.connected:
             return "it is not connected"
-        if not self._mesh.handshake.understands(peer, features.TRANSFER):
+        if not self._mesh.handshake.supports(peer, features.TRANSFER):
             return "its version does not support transfers: upgrade it"
         return ""

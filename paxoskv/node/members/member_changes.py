@@ -47,7 +47,7 @@ from paxoskv.storage.journal import Journal
 
 log = logging.getLogger(__name__)
 
-LOOK_S = 0.1
+CHECK_S = 0.1
 
 COPY_SILENCE_S = 30.0
 """A copy of the state counts as over after this long without news, because the message about its end can get lost."""
@@ -111,12 +111,11 @@ class MemberChanges:
 
     # The progress of a change
 
-    def look(self) -> None:
-        """Advance the latest change. To be called every LOOK_S."""
-        if changes := self._engine.machine.members:
-            self._look(changes[-1])
-
-    def _look(self, last: Change) -> None:
+    def advance(self) -> None:
+        """Advance the latest change. To be called every CHECK_S."""
+        if not self._engine.machine.members:
+            return
+        last = self._engine.machine.members[-1]
         own = next((member for member in last.members if member.node == self._engine.replica.node), None)
         if not self._has_settled(last):
             self._mesh.broadcast(Settled(self._journal.commit_slot, wants_reply=1))
@@ -129,14 +128,14 @@ class MemberChanges:
                 self._supervisor.fail(Removed(f"node {own.node} was removed from the cluster"))
         elif self._engine.leads and not self._is_asking:
             able = {member.node for member in last.members if is_able(self._engine, member.node)}
-            if wish := tidying(last.members, able):
+            if request := tidying(last.members, able):
                 former = self._why_refused
-                self._ask(wish)
+                self._ask(request)
                 if (why_not := self._why_refused) not in ("", former):
                     log.warning("two members still share an address", extra={"reason": why_not})
 
     def _on_newcomer(self, _: NodeId, newcomer: Newcomer) -> None:
-        newcomers.answer(newcomer.inbound, newcomer.request, self._handshake, self._config.birth, self.renew)
+        newcomers.answer(newcomer.inbound, newcomer.request, self._handshake, self._config.cluster_settings, self.renew)
 
     def renew(self, node: NodeId) -> tuple[str, NodeId]:
         """Replace `node` with a new member, because the process at its address has lost its directory.
@@ -165,14 +164,14 @@ class MemberChanges:
         has_settled = bool(changes) and changes[-1].slot == roll.slot and self._has_settled(changes[-1])
         return next((member.node for member in earlier if member.part != FORMER or not has_settled), None)
 
-    def _ask(self, wish: ChangeRequest) -> None:
+    def _ask(self, request: ChangeRequest) -> None:
         """Request a change as a client would."""
 
         def done(outcome: MemberList | Refusal) -> None:
             self._is_asking, self._why_refused = False, outcome.message if isinstance(outcome, Refusal) else ""
 
         self._is_asking, self._why_refused = True, ""
-        self.request(wish, False, done)
+        self.request(request, False, done)
 
     def _has_settled(self, last: Change) -> bool:
         replica = self._engine.replica
@@ -241,10 +240,10 @@ class MemberChanges:
 
     # Changing the members
 
-    def request(self, wish: ChangeRequest, is_dry_run: bool, done: Done[MemberList]) -> None:
+    def request(self, request: ChangeRequest, is_dry_run: bool, done: Done[MemberList]) -> None:
         """Check a change, and propose it unless this is a dry run."""
         engine, changes = self._engine, self._engine.machine.members
-        if wish.kind in (ADD, MOVE) and (why_not := why_no_address(wish.address)):
+        if request.kind in (ADD, MOVE) and (why_not := why_no_address(request.address)):
             done(Refusal(protocol.BAD_REQUEST, why_not, 0))
             return
         if not engine.leads:
@@ -257,15 +256,15 @@ class MemberChanges:
             return
         known = self._known()
         try:
-            planned = plan(known, wish)
+            planned = plan(known, request)
         except Refused as refused:
             done(Refusal(protocol.BAD_REQUEST, str(refused), 0))
             return
         if (planned.phase2, planned.members) == (known.phase2, known.members):
             done(self._listed(planned, has_settled=True))
-        elif why_not := self._why_not_yet(known, wish):
+        elif why_not := self._why_not_yet(known, request):
             done(Refusal(protocol.UNAVAILABLE, why_not))
-        elif why_not := self._why_not(known, wish, planned):
+        elif why_not := self._why_not(known, request, planned):
             done(Refusal(protocol.NOT_CHANGED, why_not, 0))
         elif is_dry_run:
             done(self._listed(planned, has_settled=False))
@@ -295,21 +294,21 @@ class MemberChanges:
 
         self._proposals.submit(entry, Waiter(Callback(on_answer)))
 
-    def _why_not_yet(self, known: Membership, wish: ChangeRequest) -> str | None:
+    def _why_not_yet(self, known: Membership, request: ChangeRequest) -> str | None:
         """Return a reason to retry that may pass soon. A node that has just joined or died may not be noticed yet."""
-        at_its_place = any(one.node == wish.other and one.address == wish.address for one in known.members)
-        if wish.kind == ADD and at_its_place and is_heard(self._engine, wish.other):
-            return f"node {wish.other} is itself running at {wish.address}: stop it first, or use another address"
+        at_its_place = any(one.node == request.other and one.address == request.address for one in known.members)
+        if request.kind == ADD and at_its_place and is_heard(self._engine, request.other):
+            return f"node {request.other} is itself running at {request.address}: stop it first, or use another address"
         parts = {member.node: member.part for member in known.members}
-        if wish.kind != PROMOTE or parts[wish.node] != LEARNER or is_able(self._engine, wish.node):
+        if request.kind != PROMOTE or parts[request.node] != LEARNER or is_able(self._engine, request.node):
             return None
-        behind = self._engine.replica.behind(wish.node)
+        behind = self._engine.replica.behind(request.node)
         how = "has not joined yet, or cannot be reached" if behind is None else f"is {behind} slots behind"
-        return f"node {wish.node} {how}: it can become a voter once it has caught up"
+        return f"node {request.node} {how}: it can become a voter once it has caught up"
 
-    def _why_not(self, known: Membership, wish: ChangeRequest, planned: PlannedChange) -> str | None:
+    def _why_not(self, known: Membership, request: ChangeRequest, planned: PlannedChange) -> str | None:
         """Return why a valid change would stop the cluster, or None if it would not."""
-        if (node := self._who_may_not_follow(known, wish)) is not None:
+        if (node := self._who_may_not_follow(known, request)) is not None:
             return (
                 f"node {node} has not yet announced support for membership changes: start it with this version, or"
                 " replace it"
@@ -317,7 +316,7 @@ class MemberChanges:
         able = {member.node for member in planned.members if is_able(self._engine, member.node)}
         return why_not_able(planned, able)
 
-    def _who_may_not_follow(self, known: Membership, wish: ChangeRequest) -> NodeId | None:
+    def _who_may_not_follow(self, known: Membership, request: ChangeRequest) -> NodeId | None:
         """Return a member that may not support membership changes, or None if the first change is safe (P35).
 
         Several members may be gone permanently, and none could be replaced if all others had to announce support. So a
@@ -326,12 +325,12 @@ class MemberChanges:
         """
         if self._engine.machine.members:  # an earlier change proves that all support it
             return None
-        handshake, about = self._handshake, (wish.node, wish.other)
+        handshake, about = self._handshake, (request.node, request.other)
         nodes = [member.node for member in known.members]
         is_repair = any(node in about and not handshake.has_spoken(node) for node in nodes)
         for node in nodes:
             may_wait = is_repair and not handshake.has_spoken(node)
-            if node not in about and not may_wait and not handshake.understands(node, features.MEMBERS):
+            if node not in about and not may_wait and not handshake.supports(node, features.MEMBERS):
                 return node
         return None
 

@@ -123,12 +123,12 @@ class Handshake:
             self._quota_bytes,
         )
 
-    def all_understand(self, feature: str) -> bool:
+    def all_support(self, feature: str) -> bool:
         """Return whether every member has announced `feature` in its latest known hello (P35).
 
         Only then may the feature be used in the log, because a member that is down may come back with its old version.
         """
-        return all(self.understands(member.node, feature) for member in self.roster.members)
+        return all(self.supports(member.node, feature) for member in self.roster.members)
 
     def who_lacks(self, feature: str) -> Lacking | None:
         """Return a member that has not announced `feature`, by preference one that has spoken. None if all have.
@@ -139,7 +139,7 @@ class Handshake:
         """
         if feature in self._machine.features:
             return None
-        lacking = [member.node for member in self.roster.members if not self.understands(member.node, feature)]
+        lacking = [member.node for member in self.roster.members if not self.supports(member.node, feature)]
         if self.announcements.is_uniform and feature in gate.PREVIOUS_FEATURES:
             lacking = [node for node in lacking if self.incarnation(node) is not None]
         node = max(lacking, key=self.has_spoken, default=None)
@@ -149,7 +149,7 @@ class Handshake:
         """Return whether a member has sent a hello to this process."""
         return node in self._spoken
 
-    def understands(self, node: int, feature: str) -> bool:
+    def supports(self, node: int, feature: str) -> bool:
         """Whether a member has announced `feature` in its latest known hello."""
         if node == self.node:
             return feature in self.announcements.features

@@ -199,7 +199,7 @@ class Mesh:
             self._send_promise(link, cut(codec.encode(message, self.handshake.seq())))
         elif type(message) in codec.ANNOUNCING:
             link.send_at_once(frame(codec.encode(message, self.handshake.seq())))
-        elif (feature := _NEEDED.get(type(message))) is not None and not self.handshake.understands(to, feature):
+        elif (feature := _NEEDED.get(type(message))) is not None and not self.handshake.supports(to, feature):
             return  # the peer would treat it as damage and close the connection (P35)
         else:
             link.send_at_once(self._parcel(message)[0])
@@ -212,7 +212,7 @@ class Mesh:
             self._send_own(link, message)
 
     def _send_own(self, link: PeerLink, message: PeerMessage) -> None:
-        if message.feature and not self.handshake.understands(link.peer, message.feature):
+        if message.feature and not self.handshake.supports(link.peer, message.feature):
             return
         if type(message) is StatePart:
             link.send_bulk(cut(pack(message)))

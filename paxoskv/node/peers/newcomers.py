@@ -18,7 +18,9 @@ OnLost = Callable[[NodeId], tuple[str, NodeId]]
 """Replaces a member whose directory is lost. See `MemberChanges.renew`."""
 
 
-def answer(inbound: Inbound, request: Request, handshake: Handshake, birth: Mapping[str, Any], on_lost: OnLost) -> None:
+def answer(
+    inbound: Inbound, request: Request, handshake: Handshake, cluster_settings: Mapping[str, Any], on_lost: OnLost
+) -> None:
     """Send a new member its identity, or refuse it.
 
     A voter is never new. A node that starts afresh under a voter's number would have forgotten its votes (P3).
@@ -31,7 +33,7 @@ def answer(inbound: Inbound, request: Request, handshake: Handshake, birth: Mapp
     elif stranger := inbound.is_not(member.node):
         inbound.refuse_peer(stranger)
     else:
-        inbound.send(protocol.encode(PEER_MAGIC, JOIN, member.node, json.dumps(birth), roster.latest))
+        inbound.send(protocol.encode(PEER_MAGIC, JOIN, member.node, json.dumps(cluster_settings), roster.latest))
         inbound.close(f"node {member.node} was sent its identity")
 
 

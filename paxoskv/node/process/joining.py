@@ -45,10 +45,10 @@ RETRY_S = 0.5
 
 
 class Joined(NamedTuple):
-    """The answer to a new member. birth: the cluster-wide settings, by key. roll: the members at that time."""
+    """The answer to a new member: its number, the cluster-wide settings by key, and the members at that time."""
 
     node: int
-    birth: dict[str, Any]
+    cluster_settings: dict[str, Any]
     roll: Roll
 
 
@@ -185,7 +185,7 @@ def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dic
         values["routes"] = {node: address for node, address in values["routes"].items() if node != joined.node}
     assigned = {"node": joined.node}
     names = {setting.key: name for name, setting in settings.items()}
-    for key, value in joined.birth.items():
+    for key, value in joined.cluster_settings.items():
         if key not in names:
             raise ConfigError(f"the cluster uses the setting {key!r:.40}, which this version does not know: upgrade it")
         assigned[names[key]] = settings[names[key]].from_toml(value)
@@ -336,7 +336,7 @@ async def _ask_as_known(member: Dialler, wanted: JoinRequest, is_secure: bool) -
     if len(own) > 1:
         raise Refused(f"{' and '.join(own)} both lead to this machine: set listen_peer to the address of this node")
     if not own:
-        port = parse_address(wanted.address)[1]
+        port = parse_address(wanted.address).port
         raise Refused(f"{NO_MEMBER} an address of this machine: `paxoskv member add HOST:{port}` adds it")
     try:
         return await _ask(member, wanted._replace(address=own[0]), is_secure)
@@ -382,8 +382,8 @@ class _JoinConnection(FrameStream):
             if fields[:2] != (PEER_MAGIC, JOIN):
                 decode_hello(payload)
                 raise ProtocolError("unexpected message")
-            _, _, node, birth, roll = items(fields, 5)
-            settings = json.loads(text(birth))
+            _, _, node, cluster_settings, roll = items(fields, 5)
+            settings = json.loads(text(cluster_settings))
             if type(settings) is not dict:
                 raise ProtocolError("the cluster's settings are not a table")
             self.joined.set_result(Joined(number(node), settings, decode_roll(roll)))

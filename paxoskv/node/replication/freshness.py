@@ -40,7 +40,7 @@ class Freshness:
         """A slot was applied."""
         self._applied_s = self._clock()
 
-    def look(self) -> None:
+    def update(self) -> None:
         """Update the time of freshness. Call this periodically, because a leader forgets peers that are gone."""
         applied_slot = self._engine.machine.applied_slot
         while self._beats and self._beats[0][0] <= applied_slot:
@@ -51,7 +51,7 @@ class Freshness:
 
     def age_ms(self) -> int | None:
         """Return how long ago the applied state was last complete, or None if it has not been since the start."""
-        self.look()
+        self.update()
         return None if self._fresh_s is None else max(0, int((self._clock() - self._fresh_s) * 1000))
 
     def since_applied_ms(self) -> int:

@@ -133,4 +133,4 @@ class LogTime:
 
     def _is_supported(self) -> bool:
         """Once RESUME is in the log, a member without the feature has stopped, so those that are down do not count."""
-        return self._machine.has_resumed or self._mesh.handshake.all_understand(features.RESUME)
+        return self._machine.has_resumed or self._mesh.handshake.all_support(features.RESUME)

@@ -71,7 +71,7 @@ def _quorums(phase2: int, named: Iterable[Member]) -> Quorums:
     return Quorums.of([member.node for member in named if member.part == VOTER], phase2 or None)
 
 
-def plan(known: Membership, wish: ChangeRequest) -> PlannedChange:
+def plan(known: Membership, request: ChangeRequest) -> PlannedChange:
     """Return the members after a change, which are unchanged if it has been made already. Raises: Refused.
 
     Members that were removed earlier are dropped from the list. A member that is removed now stays in it, so that it
@@ -79,24 +79,24 @@ def plan(known: Membership, wish: ChangeRequest) -> PlannedChange:
     cause a second change.
     """
     now = {member.node: member for member in known.members if member.part != FORMER}
-    phase2, node = known.phase2, wish.node
-    if wish.kind == ADD:
-        node = _add(now, known.highest, wish)
-    elif wish.kind == QUORUM:
-        phase2, node = wish.node, 0
+    phase2, node = known.phase2, request.node
+    if request.kind == ADD:
+        node = _add(now, known.highest, request)
+    elif request.kind == QUORUM:
+        phase2, node = request.node, 0
     elif node not in now:
-        if wish.kind == REMOVE and node <= known.highest:
+        if request.kind == REMOVE and node <= known.highest:
             return PlannedChange(phase2, known.members, node)
         _check_there(now, node)
-    elif wish.kind == PROMOTE:
-        _promote(now, known.highest, wish)
-    elif wish.kind == REMOVE:
+    elif request.kind == PROMOTE:
+        _promote(now, known.highest, request)
+    elif request.kind == REMOVE:
         now[node] = now[node]._replace(part=FORMER)
-    elif wish.kind == MOVE:
-        _check_free(now, wish.address)
-        now[node] = now[node]._replace(address=wish.address)
+    elif request.kind == MOVE:
+        _check_free(now, request.address)
+        now[node] = now[node]._replace(address=request.address)
     else:
-        raise Refused(f"unknown kind of membership change {wish.kind}: upgrade all nodes")
+        raise Refused(f"unknown kind of membership change {request.kind}: upgrade all nodes")
     planned = PlannedChange(phase2, tuple(now[number] for number in sorted(now)), node)
     if (phase2, planned.members) == (known.phase2, tuple(one for one in known.members if one.part != FORMER)):
         return planned._replace(members=known.members)
@@ -104,17 +104,17 @@ def plan(known: Membership, wish: ChangeRequest) -> PlannedChange:
     return planned
 
 
-def _add(now: dict[int, Member], highest: int, wish: ChangeRequest) -> int:
+def _add(now: dict[int, Member], highest: int, request: ChangeRequest) -> int:
     """Add a learner unless it exists, and return its number."""
-    here = [member.node for member in now.values() if member.address == wish.address]
+    here = [member.node for member in now.values() if member.address == request.address]
     there = max(here, default=None)
-    if there is None or there != wish.other:
-        if there is not None and wish.node in (0, there):
+    if there is None or there != request.other:
+        if there is not None and request.node in (0, there):
             return there
-        if wish.other:  # add no member for a replacement that cannot be completed
-            _check_there(now, wish.other)
-        _check_free(now, wish.address)
-    node = wish.node or highest + 1
+        if request.other:  # add no member for a replacement that cannot be completed
+            _check_there(now, request.other)
+        _check_free(now, request.address)
+    node = request.node or highest + 1
     if node <= highest:
         raise Refused(
             f"node {node} is or was a member, and numbers are never reused: use {highest + 1}, or omit the number"
@@ -123,13 +123,13 @@ def _add(now: dict[int, Member], highest: int, wish: ChangeRequest) -> int:
         raise Refused(f"a cluster has {MEMBERS_MAX} members at most, with numbers up to {NODE_MAX}")
     if len(here) > 1 and now[here[-1]].part == LEARNER:  # repeated losses must not fill up the cluster
         now[here[-1]] = now[here[-1]]._replace(part=FORMER)
-    now[node] = Member(node, LEARNER, wish.address, "")
+    now[node] = Member(node, LEARNER, request.address, "")
     return node
 
 
-def _promote(now: dict[int, Member], highest: int, wish: ChangeRequest) -> None:
+def _promote(now: dict[int, Member], highest: int, request: ChangeRequest) -> None:
     """Make a learner a voter, replacing another node if one is named. Both may have happened already."""
-    node, other = wish.node, wish.other
+    node, other = request.node, request.other
     if other == node:
         raise Refused(f"node {node} cannot replace itself: add a new node first")
     if other in now:

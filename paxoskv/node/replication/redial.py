@@ -13,7 +13,7 @@ from paxoskv.node.replication.engine import Engine
 SILENCE_S = 3.0
 """A link is redialled after this time, plus two heartbeat intervals, without an answer to a heartbeat."""
 
-LOOK_S = 0.5
+CHECK_S = 0.5
 
 
 class Redial:
@@ -25,8 +25,8 @@ class Redial:
         self._silence_s = SILENCE_S + 2 * config.heartbeat_s
         self._fine_s: dict[int, float] = {}
 
-    def look(self) -> None:
-        """Redial the links that have been connected and silent for too long. To be called every LOOK_S."""
+    def check(self) -> None:
+        """Redial the links that have been connected and silent for too long. To be called every CHECK_S."""
         now, connected = self._engine.clock(), self._mesh.connected
         self._fine_s = {peer: self._fine_s.get(peer, now) for peer in self._mesh.links}
         for peer, fine_s in self._fine_s.items():

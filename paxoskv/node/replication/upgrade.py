@@ -56,7 +56,7 @@ class Upgrade:
         if not self._missing or not self._is_due(batch, needed):
             return needed
         self._asked_in = None
-        return tuple(sorted({*needed, *filter(self._handshake.all_understand, self._missing)}))
+        return tuple(sorted({*needed, *filter(self._handshake.all_support, self._missing)}))
 
     def _is_due(self, batch: Iterable[Command], needed: tuple[str, ...]) -> bool:
         machine = self._engine.machine
@@ -92,7 +92,7 @@ class Upgrade:
         """Return which member prevents the end of the upgrade, or None."""
         handshake = self._handshake
         for node in (member.node for member in handshake.roster.members):
-            if not all(handshake.understands(node, feature) for feature in self._missing):
+            if not all(handshake.supports(node, feature) for feature in self._missing):
                 if handshake.has_spoken(node):
                     return f"node {node} runs an older version: upgrade it first"
                 return f"node {node} is not known to run this version: start it with this version, or remove it"

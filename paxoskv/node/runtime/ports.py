@@ -46,7 +46,7 @@ async def bind(address: str, whom: str) -> socket.socket:
 async def is_local(address: str) -> bool:
     """Return whether the host of an address is this machine. A host that cannot be looked up is not."""
     with suppress(OSError, ConfigError):
-        for target in await look_up(parse_address(address)[0], 0):
+        for target in await look_up(parse_address(address).host, 0):
             with suppress(OSError), socket.socket(target.family, socket.SOCK_STREAM) as sock:
                 sock.bind(target.address)
                 return True

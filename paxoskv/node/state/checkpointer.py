@@ -31,7 +31,7 @@ OLD_FORM_BYTES_MAX = 16 << 20
 stay possible until a new feature is used, and the checkpoint may be the only copy of the trimmed state.
 """
 
-LOOK_S = 0.5
+CHECK_S = 0.5
 
 GROWTH_BYTES_MIN = 32 << 20
 """The next checkpoint is due after this many bytes, or after half the size of the last one if that is more. This bounds
@@ -158,19 +158,19 @@ class Checkpointer:
 
     async def run(self) -> None:
         """Write and verify checkpoints when they are due, until cancelled. Raises: StorageError."""
-        pause_s = LOOK_S
+        pause_s = CHECK_S
         while True:
             before_bytes = self.written_bytes
             await asyncio.sleep(pause_s)
-            bytes_per_look = (self.written_bytes - before_bytes) * LOOK_S / pause_s if pause_s else 0
+            bytes_per_check = (self.written_bytes - before_bytes) * CHECK_S / pause_s if pause_s else 0
             await self._confirm()
             if self._is_verify_due:
                 await self.verify()
             if not self.digests.is_suspect and self._clock() >= self._not_before_s:
                 await self._do_what_is_due()
             # The journal of a large state must not outgrow its share of the disk between two checks.
-            is_near = self.checkpoints.is_large and self.written_bytes + bytes_per_look > self._interval_bytes
-            pause_s = LOOK_S / 10 if is_near else LOOK_S
+            is_near = self.checkpoints.is_large and self.written_bytes + bytes_per_check > self._interval_bytes
+            pause_s = CHECK_S / 10 if is_near else CHECK_S
 
     async def _do_what_is_due(self) -> None:
         if self.written_bytes >= self._interval_bytes or self._is_needed:
@@ -308,7 +308,7 @@ class Checkpointer:
 
     def _form(self) -> Form:
         is_costly = self._engine.machine.reply_bytes > OLD_FORM_BYTES_MAX
-        return Form.WHOLE if is_costly and self._mesh.handshake.all_understand(features.REPLIES_APART) else Form.OLD
+        return Form.WHOLE if is_costly and self._mesh.handshake.all_support(features.REPLIES_APART) else Form.OLD
 
     def _begin(self, form: Form) -> tuple[Head, Snapshot]:
         machine, replica = self._engine.machine, self._engine.replica

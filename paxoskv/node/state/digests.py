@@ -17,7 +17,7 @@ from paxoskv.paxos.ballot import NodeId, Slot
 HEARD_S = 5.0
 """A peer that has sent no digests for this long is not expected to confirm a state soon."""
 
-TOLD_MAX = 16
+RECENT_MAX = 16
 """The number of recent digests in one message. They cover the last few seconds."""
 
 Marks = Mapping[Slot, str]
@@ -50,7 +50,7 @@ class Digests:
         self._replica = engine.replica
         self._machine = engine.machine
         self._clock = clock
-        self._told: dict[NodeId, dict[Slot, str]] = {}
+        self._received: dict[NodeId, dict[Slot, str]] = {}
         self._heard_s: dict[NodeId, float] = {}
 
     def hear(self, peer: NodeId, marks: Marks) -> None:
@@ -58,8 +58,8 @@ class Digests:
 
         A peer that sends no digests knows that its state is wrong, so all its earlier digests are discarded.
         """
-        before = self._told.get(peer, {}) if marks else {}
-        self._told[peer] = {**{slot: before[slot] for slot in sorted(before)[-MARKS_MAX:]}, **marks}
+        before = self._received.get(peer, {}) if marks else {}
+        self._received[peer] = {**{slot: before[slot] for slot in sorted(before)[-MARKS_MAX:]}, **marks}
         self._heard_s[peer] = self._clock()
 
     @property
@@ -67,10 +67,10 @@ class Digests:
         """The digests that this node's state machine still holds."""
         return {**self._machine.milestones, **self._machine.marks}
 
-    def to_tell(self) -> Marks:
+    def to_send(self) -> Marks:
         """Return the digests to send: the recent ones, and as many old ones as a peer accepts."""
-        milestones, marks = self._machine.milestones, list(self._machine.marks.items())[-TOLD_MAX:]
-        return {**dict(sorted(milestones.items())[TOLD_MAX - MARKS_MAX :]), **dict(marks)}
+        milestones, marks = self._machine.milestones, list(self._machine.marks.items())[-RECENT_MAX:]
+        return {**dict(sorted(milestones.items())[RECENT_MAX - MARKS_MAX :]), **dict(marks)}
 
     def can_be_confirmed(self, asker: NodeId = 0) -> bool:
         """Return whether a member other than `asker` has sent digests recently, and so may soon confirm a new state."""
@@ -106,25 +106,25 @@ class Digests:
         agreeing = {one for one in members if one == self._node or self.agreed_slot(one) >= slot}
         if 2 * len(agreeing) > len(members):
             return True
-        told = {peer: self._told.get(peer, {}) for peer in members - agreeing}
-        is_disputed = any(own.get(at, mark) != mark for marks in told.values() for at, mark in marks.items())
+        received = {peer: self._received.get(peer, {}) for peer in members - agreeing}
+        is_disputed = any(own.get(at, mark) != mark for marks in received.values() for at, mark in marks.items())
         return bool(agreeing - {self._node}) and not is_disputed
 
     def agreed_slot(self, peer: NodeId) -> Slot:
         """Return the last slot at which a peer is known to have had the same state as this node, or 0."""
         own = self.own
-        return max((slot for slot, mark in self._told.get(peer, {}).items() if own.get(slot) == mark), default=0)
+        return max((slot for slot, mark in self._received.get(peer, {}).items() if own.get(slot) == mark), default=0)
 
     def _confirm(self) -> None:
-        self.confirmed_slot = max(self.confirmed_slot, *map(self.agreed_slot, self._told), 0)
+        self.confirmed_slot = max(self.confirmed_slot, *map(self.agreed_slot, self._received), 0)
 
     def _verdict(self, slot: Slot, own: str) -> Verdict:
         """Compare the digests of a slot. A non-member can differ from the majority, but never counts towards it."""
         members = set(self._replica.members)
         by_digest: dict[str, list[NodeId]] = {own: [self._node]}
-        for peer, told in sorted(self._told.items()):
-            if slot in told and peer in members:
-                by_digest.setdefault(told[slot], []).append(peer)
+        for peer, received in sorted(self._received.items()):
+            if slot in received and peer in members:
+                by_digest.setdefault(received[slot], []).append(peer)
         groups = [tuple(sorted(nodes)) for nodes in by_digest.values()]
         groups.sort(key=lambda group: len(members.intersection(group)), reverse=True)
         most = len(members.intersection(groups[0]))

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import suppress
-from typing import Protocol
 
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.state.checkpointer import REST_SHARE, Checkpointer
@@ -18,9 +17,10 @@ from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.folder import Folder
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.precheck import JOURNAL_NAME, WAL_NAME
+from paxoskv.storage.writer import JournalWriter
 
-LOOK_S = 1.0
-LOOKS_PER_SLACK = 4
+CHECK_S = 1.0
+CHECKS_PER_SLACK = 4
 """The disk is checked at least this many times while one slack's worth of bytes is written."""
 
 SLACK_SHARE = 16
@@ -51,20 +51,10 @@ CONFIRMATION_S = 3.0
 log = logging.getLogger(__name__)
 
 
-class Writer(Protocol):
-    """The part of the journal's writer that this module uses."""
-
-    def hold_back(self, reason: str | None) -> None:
-        """Stop votes for this reason, or with None allow them again."""
-
-    async def grown(self, size_bytes: int) -> None:
-        """Wait until `size_bytes` more have been written."""
-
-
 class DiskRoom:
     """Checks the free space periodically, and more often the faster the disk fills."""
 
-    def __init__(self, folder: Folder, journal: Journal, checkpointer: Checkpointer, writer: Writer) -> None:
+    def __init__(self, folder: Folder, journal: Journal, checkpointer: Checkpointer, writer: JournalWriter) -> None:
         self._folder = folder
         self._journal = journal
         self._checkpointer = checkpointer
@@ -75,11 +65,11 @@ class DiskRoom:
     async def run(self) -> None:
         """Keep checking until cancelled. Raises: StorageError."""
         while True:
-            await self.look()
+            await self.check()
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._writer.grown(self._slack_bytes // LOOKS_PER_SLACK), LOOK_S)
+                await asyncio.wait_for(self._writer.grown(self._slack_bytes // CHECKS_PER_SLACK), CHECK_S)
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Stop votes or allow them, depending on the free space. Raises: StorageError.
 
         If a checkpoint would not fit once the journal has grown again by as much as since the last one, up to two are
@@ -106,7 +96,7 @@ class DiskRoom:
 
     async def _pause_writes_when_space_runs_low(self) -> None:
         while not self._is_held:
-            await self._writer.grown(self._slack_bytes // LOOKS_PER_SLACK)
+            await self._writer.grown(self._slack_bytes // CHECKS_PER_SLACK)
             if not await self._has_room(0):
                 self._hold_back()
 
@@ -164,7 +154,7 @@ class Shrinker:
         since_s, since_slot = clock(), self._machine.applied_slot
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_S):
+                async with asyncio.timeout(CHECK_S):
                     await self._is_requested.wait()
             size = self._machine.snapshot_bytes
             self._largest_bytes = max(self._largest_bytes, size)

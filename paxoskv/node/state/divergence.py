@@ -25,7 +25,7 @@ from paxoskv.paxos.ballot import NodeId
 from paxoskv.storage.directory import quarantine
 from paxoskv.storage.errors import DiskFull
 
-TELL_S = 1.0
+COMPARE_S = 1.0
 
 DISPUTE_S = 5.0
 """A disagreement without a majority is reported as an error after this time."""
@@ -60,7 +60,7 @@ class Divergence:
         self._is_apart = False
         self._dispute: Verdict | None = None
         self._disputed_s = 0.0
-        self._told: tuple[NodeId, ...] = ()
+        self._logged_wrong: tuple[NodeId, ...] = ()
         self._right: Collection[NodeId] = ()
         self._wrong_slot = 0
         self._turn = 0
@@ -97,7 +97,7 @@ class Divergence:
     async def run(self) -> None:
         """Compare the states periodically, until cancelled. Raises: StorageError."""
         while True:
-            await asyncio.sleep(TELL_S)
+            await asyncio.sleep(COMPARE_S)
             if self._engine.is_loading or self._stands_apart():
                 continue
             if self._engine.distrusted is None:
@@ -125,7 +125,7 @@ class Divergence:
     def _compare(self) -> None:
         """Send this node's digests, and compare them with those received."""
         self._engine.machine.mark()
-        self._mesh.broadcast(StateDigests(tuple(sorted(self._digests.to_tell().items())), 0))
+        self._mesh.broadcast(StateDigests(tuple(sorted(self._digests.to_send().items())), 0))
         verdict, me = self._digests.judge(), self._engine.replica.node
         founding = self._founders.agreed(self._digests.agreed_slot)
         if founding is not None:
@@ -138,7 +138,7 @@ class Divergence:
         if verdict is None or not verdict.majority:
             return
         if me in verdict.majority:
-            self._tell_of_others(verdict)
+            self._log_wrong_members(verdict)
             return
         self._right = verdict.majority
         self._withdraw(
@@ -146,11 +146,11 @@ class Divergence:
             " no reads and does not lead until it has loaded theirs"
         )
 
-    def _tell_of_others(self, verdict: Verdict) -> None:
+    def _log_wrong_members(self, verdict: Verdict) -> None:
         wrong = tuple(node for group in verdict.groups[1:] for node in group)
-        if wrong != self._told:
+        if wrong != self._logged_wrong:
             log.error("the state of other members is wrong", extra={"nodes": wrong, "slot": verdict.slot})
-        self._told = wrong
+        self._logged_wrong = wrong
 
     def _withdraw(self, reason: str) -> None:
         """Take this node out of service."""

@@ -41,8 +41,8 @@ KNOBS: dict[str, tuple[float, ...]] = {
     "paxoskv.node.state.disk_room.SHRINK_BYTES_MIN": (1, 200),
     "paxoskv.node.state.disk_room.SHRINK_DELAY_S": (0.0, 1.0),
     "paxoskv.kv.machine.MARK_SLOTS": (1, 7, 64),
-    "paxoskv.node.state.divergence.TELL_S": (0.05, 0.3),
-    "paxoskv.node.state.disk_room.LOOK_S": (0.05, 0.2),
+    "paxoskv.node.state.divergence.COMPARE_S": (0.05, 0.3),
+    "paxoskv.node.state.disk_room.CHECK_S": (0.05, 0.2),
     "paxoskv.kv.snapshot.PIECE_ITEMS": (1, 4),
     "paxoskv.kv.snapshot.PIECE_BYTES": (50, 500),
     "paxoskv.kv.sessions.SESSION_BYTES_MAX": (1, 200),
@@ -79,7 +79,7 @@ _DIALLING = ("node.process.joining", "client.transport.navigator", "client.trans
 
 def current_name(saved: str) -> str:
     """Return the name of a knob in a saved plan. It may have been moved or renamed since the plan was saved."""
-    saved = saved.replace(".STRETCH_", ".PAGE_")
+    saved = saved.replace(".STRETCH_", ".PAGE_").replace(".TELL_S", ".COMPARE_S").replace(".LOOK_S", ".CHECK_S")
     moved = {re.sub(r"^(paxoskv\.\w+)\.\w+(\.\w+\.\w+)$", r"\1\2", name): name for name in KNOBS}
     return moved.get(saved, saved)
 

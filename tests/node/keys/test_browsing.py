@@ -121,6 +121,12 @@ async def _is_gone(kv, key):
 async def test_times_survive_a_restart_of_a_node_without_an_http_port(node, kv, monkeypatch):
     monkeypatch.setattr("paxoskv.node.keys.revision_times.PRECISE_S", 600)  # however slow this machine is
     monkeypatch.setattr("paxoskv.node.keys.revision_times.AGE_MS_MAX", 600_000)
+
+    async def is_sampling():
+        return (await kv.history("first")).changes[0].time_s is not None
+
+    await kv.put("first", "v")
+    await eventually(is_sampling, 60)  # a node that stops before its first sample saves no times
     began_s = time.time()
     await kv.put("k", "v")
     await node.end()

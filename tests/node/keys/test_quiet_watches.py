@@ -8,7 +8,7 @@ from paxoskv.net import protocol
 from paxoskv.node.keys import watch_groups, watch_unsynced
 from paxoskv.node.keys.watches import RECENT_S, STALLED_S
 from tests.kv.driver import restored
-from tests.node.watching import Audience, WatchHarness, one_key
+from tests.node.watching import Watcher, WatchHarness, one_key
 
 SHORT = KvLimits(history_events_max=32)
 PREFIX = (b"p/", b"p0")
@@ -30,7 +30,7 @@ def wait(node, seconds):
 def test_a_watch_resumes_exactly_if_its_keys_did_not_change_in_what_is_forgotten(is_restarted, monkeypatch):
     monkeypatch.setattr(gaps, "STEP_KEYS_MAX", 1)
     monkeypatch.setattr(snapshot, "EVENTS_MAX", 5)
-    node, client = WatchHarness(SHORT), Audience()
+    node, client = WatchHarness(SHORT), Watcher()
     for key in (b"p/a", b"p/b", b"p/c"):
         node.put(key)
     deleted = node.delete(b"p/b")[1]
@@ -54,7 +54,7 @@ def test_a_watch_resumes_exactly_if_its_keys_did_not_change_in_what_is_forgotten
 
 
 def test_a_quiet_watch_does_not_start_where_a_client_has_compacted():
-    node, client = WatchHarness(SHORT), Audience()
+    node, client = WatchHarness(SHORT), Watcher()
     flood(node)
     node.compact(2)
     refused, resumed = node.watch(client, *PREFIX, 2), node.watch(client, *PREFIX, 3)
@@ -65,7 +65,7 @@ def test_a_quiet_watch_does_not_start_where_a_client_has_compacted():
 
 def test_an_open_watch_outlives_a_state_that_is_far_ahead_unless_its_keys_changed(monkeypatch):
     monkeypatch.setattr(snapshot, "EVENTS_MAX", 5)
-    node, ahead, client = WatchHarness(), WatchHarness(), Audience()
+    node, ahead, client = WatchHarness(), WatchHarness(), Watcher()
     quiet, loud = node.watch(client, *PREFIX), node.watch(client, *one_key(b"loud"))
     flood(ahead)
     ahead.compact(30)
@@ -79,7 +79,7 @@ def test_an_open_watch_outlives_a_state_that_is_far_ahead_unless_its_keys_change
 
 def test_a_compaction_in_the_same_turn_as_the_writes_ends_no_watch():
     """A follower that has lagged applies all of them before it sends any event."""
-    node, client = WatchHarness(KvLimits(history_events_max=160)), Audience()
+    node, client = WatchHarness(KvLimits(history_events_max=160)), Watcher()
     watch = node.watch(client)
     batch = [commands.put(*node.header(), b"k", b"v") for _ in range(30)]
     for command in (*batch, commands.compact(*node.header(), 30)):
@@ -92,7 +92,7 @@ def test_a_compaction_in_the_same_turn_as_the_writes_ends_no_watch():
 
 @pytest.mark.parametrize(("stalled_s", "is_ended"), [(STALLED_S / 2, False), (2 * STALLED_S, True)])
 def test_compacted_events_wait_a_while_for_a_connection_without_room(stalled_s, is_ended):
-    node, client = WatchHarness(KvLimits(history_events_max=160)), Audience()
+    node, client = WatchHarness(KvLimits(history_events_max=160)), Watcher()
     loud, quiet = node.watch(client), node.watch(client, *PREFIX)
     client.is_writable = False
     flood(node)
@@ -108,7 +108,7 @@ def test_compacted_events_wait_a_while_for_a_connection_without_room(stalled_s, 
 
 def test_a_compaction_is_followed_by_a_progress_message():
     """Otherwise a client that reconnects right afterward would resume from a compacted revision."""
-    node, client = WatchHarness(), Audience()
+    node, client = WatchHarness(), Watcher()
     node.watch(client, *PREFIX)
     flood(node, 3)
     node.compact(3)
@@ -118,7 +118,7 @@ def test_a_compaction_is_followed_by_a_progress_message():
 def test_a_watch_from_long_ago_does_not_hold_up_one_that_reconnects(monkeypatch):
     monkeypatch.setattr(watch_unsynced, "FAR_REVISIONS", 10)
     monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", 1)
-    node, client = WatchHarness(), Audience()
+    node, client = WatchHarness(), Watcher()
     flood(node)
     far = node.watch(client, from_revision=1)
     node.lab.end_turn()
@@ -130,7 +130,7 @@ def test_a_watch_from_long_ago_does_not_hold_up_one_that_reconnects(monkeypatch)
 
 def test_a_long_search_takes_many_turns_and_delays_no_other_watch(monkeypatch):
     monkeypatch.setattr(gaps, "STEP_KEYS_MAX", 1)
-    node, client = WatchHarness(SHORT), Audience()
+    node, client = WatchHarness(SHORT), Watcher()
     first = node.operate(operations.txn([], [operations.put(b"p/%d" % n, b"") for n in range(100)]))[1] + 1
     flood(node)
     node.watch(client, *PREFIX, first), node.watch(client, *one_key(b"p/1"), first)

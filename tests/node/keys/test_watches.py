@@ -17,7 +17,7 @@ from paxoskv.node.keys import watch_groups, watches
 from paxoskv.node.keys.watches import PROGRESS_S, SYNC_PROGRESS_S
 from paxoskv.paxos.lease import LeaseTerms
 from tests.node.lab import TIMING, do
-from tests.node.watching import LIMITS, Audience, WatchHarness, one_key
+from tests.node.watching import LIMITS, Watcher, WatchHarness, one_key
 
 OK = protocol.OK
 
@@ -26,46 +26,46 @@ OK = protocol.OK
 
 
 def test_a_watch_is_told_what_comes_after_its_answer() -> None:
-    harness, audience = WatchHarness(), Audience()
+    harness, watcher = WatchHarness(), Watcher()
     harness.put(b"a")
-    watch = harness.watch(audience)
-    assert audience.got[watch] == (OK, harness.lab.engine.ballot, 1, harness.machine.applied_slot)
+    watch = harness.watch(watcher)
+    assert watcher.got[watch] == (OK, harness.lab.engine.ballot, 1, harness.machine.applied_slot)
     harness.put(b"a", b"w")
     harness.delete(b"a")
-    assert audience.told[watch] == [(2, b"a", (b"w", 1, 2, 2, 0), None), (3, b"a", None, None)]
-    assert audience.last[watch] == 3
+    assert watcher.told[watch] == [(2, b"a", (b"w", 1, 2, 2, 0), None), (3, b"a", None, None)]
+    assert watcher.last[watch] == 3
 
 
 def test_watches_of_the_same_keys_share_their_frames_and_others_do_not() -> None:
     """A connection is told once for all that it watches; who began elsewhere in the history is told apart."""
-    harness, audience, other = WatchHarness(), Audience(), Audience()
+    harness, watcher, other = WatchHarness(), Watcher(), Watcher()
     harness.put(b"a")
-    same = [harness.watch(audience) for _ in range(3)]
-    future = harness.watch(audience, from_revision=4)
-    alone, elsewhere = harness.watch(audience, *one_key(b"a")), harness.watch(other)
-    audience.frames = other.frames = 0
+    same = [harness.watch(watcher) for _ in range(3)]
+    future = harness.watch(watcher, from_revision=4)
+    alone, elsewhere = harness.watch(watcher, *one_key(b"a")), harness.watch(other)
+    watcher.frames = other.frames = 0
     harness.put(b"a", b"w")
-    assert (audience.frames, other.frames) == (2, 1)
-    assert all(len(audience.told[watch]) == 1 for watch in (*same, alone))
+    assert (watcher.frames, other.frames) == (2, 1)
+    assert all(len(watcher.told[watch]) == 1 for watch in (*same, alone))
     assert len(other.told[elsewhere]) == 1
-    assert future not in audience.told
-    harness.ask(audience, protocol.CANCEL, same[0])
+    assert future not in watcher.told
+    harness.ask(watcher, protocol.CANCEL, same[0])
     harness.put(b"b")
     harness.put(b"b")
-    assert [len(audience.told[watch]) for watch in (*same, future, alone)] == [1, 3, 3, 1, 1]
+    assert [len(watcher.told[watch]) for watch in (*same, future, alone)] == [1, 3, 3, 1, 1]
 
 
 @pytest.mark.parametrize("options", range(8))
 def test_filters_and_previous_records(options: int) -> None:
-    harness, audience = WatchHarness(), Audience()
-    watch = harness.watch(audience, b"a", b"c", options=options)
+    harness, watcher = WatchHarness(), Watcher()
+    watch = harness.watch(watcher, b"a", b"c", options=options)
     for key in (b"a", b"b", b"c", b"a"):
         harness.put(key)
     harness.delete(b"a")
     harness.operate(
         operations.txn([], [operations.put(b"b", b"w"), operations.delete(b"c"), operations.put(b"d", b"")])
     )
-    assert audience.told.get(watch, []) == harness.expected(b"a", b"c", options=options)
+    assert watcher.told.get(watch, []) == harness.expected(b"a", b"c", options=options)
 
 
 @pytest.mark.parametrize(
@@ -83,75 +83,75 @@ def test_filters_and_previous_records(options: int) -> None:
     ids=str,
 )
 def test_an_interval_of_any_kind_has_its_keys_and_no_others(start: bytes, end: bytes) -> None:
-    harness, audience = WatchHarness(), Audience()
-    watch = harness.watch(audience, start, end)
+    harness, watcher = WatchHarness(), Watcher()
+    watch = harness.watch(watcher, start, end)
     for key in (b"a", b"b", b"b\0", b"bb", b"b\xff", b"b\xff\xff", b"c", b"\xff", b"\xff\xff"):
         harness.put(key)
     assert harness.expected(start, end), "a test that tells nothing shows nothing"
-    assert audience.told.get(watch, []) == harness.expected(start, end)
+    assert watcher.told.get(watch, []) == harness.expected(start, end)
 
 
 def test_a_watch_from_the_past_is_told_all_since_and_goes_on() -> None:
-    harness, audience = WatchHarness(), Audience()
+    harness, watcher = WatchHarness(), Watcher()
     for number in range(10):
         harness.put(b"k%d" % (number % 3))
-    watch = harness.watch(audience, from_revision=4)
+    watch = harness.watch(watcher, from_revision=4)
     harness.put(b"k1")
-    assert audience.told[watch] == harness.expected(first=4)
-    assert audience.last[watch] == 11
+    assert watcher.told[watch] == harness.expected(first=4)
+    assert watcher.last[watch] == 11
 
 
 def test_a_watch_from_the_future_is_told_nothing_before() -> None:
     """P29 (etcd #20221); so a resumed watch does not travel in time when its new node is behind (#15271)."""
-    harness, audience = WatchHarness(), Audience()
-    watch = harness.watch(audience, from_revision=3)
+    harness, watcher = WatchHarness(), Watcher()
+    watch = harness.watch(watcher, from_revision=3)
     harness.put(b"a")
     harness.put(b"a")
-    assert audience.told.get(watch) is None
+    assert watcher.told.get(watch) is None
     harness.put(b"a")
     harness.put(b"a")
-    assert audience.told[watch] == harness.expected(first=3)
+    assert watcher.told[watch] == harness.expected(first=3)
 
 
 def test_the_future_begins_in_the_middle_of_what_a_turn_brings() -> None:
-    harness, audience = WatchHarness(), Audience()
+    harness, watcher = WatchHarness(), Watcher()
     harness.lab.disk.is_quick = False
-    watch, other = harness.watch(audience, from_revision=2), harness.watch(audience)
+    watch, other = harness.watch(watcher, from_revision=2), harness.watch(watcher)
     harness.operate(operations.txn([], [operations.put(b"a", b"1")]))
     harness.put(b"b")
     harness.put(b"c")
-    assert audience.told[watch] == harness.expected(first=2)
-    assert audience.told[other] == harness.expected()
+    assert watcher.told[watch] == harness.expected(first=2)
+    assert watcher.told[other] == harness.expected()
 
 
 def test_a_revision_is_told_whole_even_if_it_is_larger_than_a_frame(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 200)
-    harness, audience = WatchHarness(), Audience()
-    everything, few = harness.watch(audience), harness.watch(audience, b"k00", b"k02")
+    harness, watcher = WatchHarness(), Watcher()
+    everything, few = harness.watch(watcher), harness.watch(watcher, b"k00", b"k02")
     harness.operate(operations.txn([], [operations.put(b"k%02d" % number, b"v") for number in range(20)]))
     harness.put(b"z")
-    assert audience.told[everything] == harness.expected()
-    assert audience.told[few] == harness.expected(b"k00", b"k02")
-    assert not audience.is_half_told(few), "its end was told though nothing more of it was for this watch"
-    assert audience.last[few] >= 1
+    assert watcher.told[everything] == harness.expected()
+    assert watcher.told[few] == harness.expected(b"k00", b"k02")
+    assert not watcher.is_half_told(few), "its end was told though nothing more of it was for this watch"
+    assert watcher.last[few] >= 1
 
 
 def test_a_watch_that_falls_behind_within_a_revision_is_told_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its part was the end of one page; the rest, in which there is nothing for it, did not reach it."""
     monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 260)
-    harness, audience = WatchHarness(), Audience()
-    watch = harness.watch(audience, *one_key(b"k"))
-    audience.is_writable = False
+    harness, watcher = WatchHarness(), Watcher()
+    watch = harness.watch(watcher, *one_key(b"k"))
+    watcher.is_writable = False
     harness.put(b"k", b"v" * 60)
     harness.operate(operations.txn([], [operations.put(key, b"") for key in (b"k", b"y", b"z")]))
-    audience.make_room()
-    audience.frames_left = 1
+    watcher.make_room()
+    watcher.frames_left = 1
     harness.lab.settle()
-    assert (audience.last[watch], audience.is_half_told(watch)) == (1, True)
-    audience.make_room()
+    assert (watcher.last[watch], watcher.is_half_told(watch)) == (1, True)
+    watcher.make_room()
     harness.lab.settle()
-    assert (audience.last[watch], audience.is_half_told(watch)) == (2, False)
-    assert audience.told[watch] == harness.expected(*one_key(b"k"))
+    assert (watcher.last[watch], watcher.is_half_told(watch)) == (2, False)
+    assert watcher.told[watch] == harness.expected(*one_key(b"k"))
 
 
 @pytest.mark.parametrize(("interval", "read_max"), [(one_key(b"quiet"), 0), ((b"", b""), 2 * 60)], ids=["none", "all"])
@@ -160,10 +160,10 @@ def test_a_large_revision_is_read_once_and_only_for_those_who_watch_it(
 ) -> None:
     """P42: it is told in many stretches; each costs what it tells, not what the revision has."""
     monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 200)
-    harness, audience = WatchHarness(), Audience()
+    harness, watcher = WatchHarness(), Watcher()
     for number in range(60):
         harness.put(b"k%02d" % number)
-    watch = harness.watch(audience, *interval)
+    watch = harness.watch(watcher, *interval)
     harness.submit(commands.put(*harness.header(), b"quiet", b""))
     harness.submit(commands.write(*harness.header(), operations.delete_range(b"k", b"l")))
     read: list[bytes] = []
@@ -174,67 +174,67 @@ def test_a_large_revision_is_read_once_and_only_for_those_who_watch_it(
 
     monkeypatch.setattr("paxoskv.kv.history.unpack", count)
     harness.lab.settle()
-    assert audience.told[watch] == harness.expected(*interval, first=61)
+    assert watcher.told[watch] == harness.expected(*interval, first=61)
     assert len(read) <= read_max + 1
 
 
 def test_a_compacted_revision_is_refused_with_what_is_left() -> None:
-    harness, audience = WatchHarness(), Audience()
+    harness, watcher = WatchHarness(), Watcher()
     for _ in range(9):
         harness.put(b"a")
     harness.compact(5)
-    watch = harness.watch(audience, from_revision=5)
-    status, message, retry_after_ms, compacted_revision = audience.got[watch]
+    watch = harness.watch(watcher, from_revision=5)
+    status, message, retry_after_ms, compacted_revision = watcher.got[watch]
     assert (status, retry_after_ms, compacted_revision) == (protocol.COMPACTED, 0, 5)
     assert "reads go back to 5" in message
-    watch = harness.watch(audience, from_revision=6)
+    watch = harness.watch(watcher, from_revision=6)
     harness.lab.settle()
-    assert audience.told[watch] == harness.expected(first=6)
+    assert watcher.told[watch] == harness.expected(first=6)
     assert len(harness.service.watches) == 1
 
 
 def test_deletions_by_expiry_and_by_revocation_are_told() -> None:
     """P29 (etcd #18089): nothing that happens to a key is hidden from who watches it."""
-    harness, audience = WatchHarness(), Audience()
-    watch = harness.watch(audience)
+    harness, watcher = WatchHarness(), Watcher()
+    watch = harness.watch(watcher)
     leases = [harness.write(commands.grant(*harness.header(), 1_000))[3] for _ in "12"]
     for lease in leases:
         harness.operate(operations.put(b"k%d" % lease, b"v", lease))
     harness.write(commands.revoke(*harness.header(), leases[0]))
-    assert audience.told[watch][-1][:3] == (3, b"k1", None)
+    assert watcher.told[watch][-1][:3] == (3, b"k1", None)
     harness.lab.let_pass(1.5)
     for _ in range(3):
         harness.service.on_timer()
         harness.lab.settle()
-    assert audience.told[watch][-1][:3] == (4, b"k2", None)
+    assert watcher.told[watch][-1][:3] == (4, b"k2", None)
 
 
 # The end of a watch
 
 
 def test_after_the_answer_to_a_cancel_nothing_comes() -> None:
-    harness, audience = WatchHarness(), Audience()
-    watch = harness.watch(audience)
-    assert audience.got[harness.ask(audience, protocol.CANCEL, watch)] == (OK, 1)
+    harness, watcher = WatchHarness(), Watcher()
+    watch = harness.watch(watcher)
+    assert watcher.got[harness.ask(watcher, protocol.CANCEL, watch)] == (OK, 1)
     harness.put(b"a")
-    assert audience.told == {}
-    assert audience.got[harness.ask(audience, protocol.CANCEL, watch)] == (OK, 0)
-    stranger = Audience()
+    assert watcher.told == {}
+    assert watcher.got[harness.ask(watcher, protocol.CANCEL, watch)] == (OK, 0)
+    stranger = Watcher()
     assert stranger.got[harness.ask(stranger, protocol.CANCEL, 99)] == (OK, 0)
     assert len(harness.service.watches) == 0
 
 
 def test_a_connection_that_is_gone_leaves_nothing() -> None:
-    harness, audience = WatchHarness(), Audience()
-    harness.watch(audience)
-    harness.watch(audience, from_revision=1)
-    harness.watch(audience, *one_key(b"a"))
-    audience.is_writable = False
+    harness, watcher = WatchHarness(), Watcher()
+    harness.watch(watcher)
+    harness.watch(watcher, from_revision=1)
+    harness.watch(watcher, *one_key(b"a"))
+    watcher.is_writable = False
     harness.put(b"a")
-    harness.service.watches.forget(audience)
-    audience.make_room()
+    harness.service.watches.forget(watcher)
+    watcher.make_room()
     harness.put(b"a")
-    assert audience.frames == 0
+    assert watcher.frames == 0
     assert (len(harness.service.watches), harness.service.watches.behind) == (0, 0)
 
 
@@ -243,8 +243,8 @@ def test_a_connection_that_is_gone_leaves_nothing() -> None:
 
 def test_a_slow_connection_costs_nothing_but_its_place_and_misses_nothing() -> None:
     """P33: what it has not read is not kept for it; it is read from the history when there is room."""
-    harness, slow, quick = WatchHarness(), Audience(), Audience()
-    watches = [harness.watch(audience, b"a", b"b") for audience in (slow, quick)]
+    harness, slow, quick = WatchHarness(), Watcher(), Watcher()
+    watches = [harness.watch(watcher, b"a", b"b") for watcher in (slow, quick)]
     slow.is_writable = False
     for number in range(50):
         harness.put(b"a%d" % number)
@@ -259,7 +259,7 @@ def test_a_slow_connection_costs_nothing_but_its_place_and_misses_nothing() -> N
 
 
 def test_quiet_watches_of_a_slow_connection_stay_level() -> None:
-    harness, slow = WatchHarness(), Audience()
+    harness, slow = WatchHarness(), Watcher()
     harness.watch(slow, *one_key(b"quiet"))
     harness.watch(slow, *one_key(b"loud"))
     slow.is_writable = False
@@ -269,7 +269,7 @@ def test_quiet_watches_of_a_slow_connection_stay_level() -> None:
 
 def test_a_watch_that_the_history_has_overtaken_ends_and_says_so() -> None:
     """P29 (etcd #17529): dropped with an error, not skipped."""
-    harness, slow = WatchHarness(KvLimits(history_events_max=32)), Audience()
+    harness, slow = WatchHarness(KvLimits(history_events_max=32)), Watcher()
     watch, future = harness.watch(slow), harness.watch(slow, from_revision=500)
     slow.is_writable = False
     for _ in range(100):
@@ -286,8 +286,8 @@ def test_a_watch_that_the_history_has_overtaken_ends_and_says_so() -> None:
 
 def test_a_level_watch_is_told_all_of_a_slot_that_exceeds_the_history() -> None:
     """P29: nobody could have been told before it ended."""
-    harness, audience = WatchHarness(KvLimits(history_events_max=16)), Audience()
-    watch = harness.watch(audience)
+    harness, watcher = WatchHarness(KvLimits(history_events_max=16)), Watcher()
+    watch = harness.watch(watcher)
     harness.lab.disk.is_quick = False
     numbers = list(range(1_000, 1_100))
     for number in numbers:
@@ -295,8 +295,8 @@ def test_a_level_watch_is_told_all_of_a_slot_that_exceeds_the_history() -> None:
         do(harness.service.requests.parse((protocol.WRITE, number, put), harness.desk))
     harness.lab.disk.is_quick = True
     harness.lab.settle()
-    assert audience.ended == {}
-    assert len(audience.told[watch]) == 100
+    assert watcher.ended == {}
+    assert len(watcher.told[watch]) == 100
 
 
 # How far a connection has been told
@@ -304,17 +304,17 @@ def test_a_level_watch_is_told_all_of_a_slot_that_exceeds_the_history() -> None:
 
 def test_progress_marks_come_with_time_and_never_before_the_events() -> None:
     """P29 (etcd #15220)."""
-    harness, audience, slow, stranger = WatchHarness(), Audience(), Audience(), Audience()
-    harness.watch(audience, *one_key(b"quiet"))
+    harness, watcher, slow, stranger = WatchHarness(), Watcher(), Watcher(), Watcher()
+    harness.watch(watcher, *one_key(b"quiet"))
     harness.watch(slow)
     slow.is_writable = False
     for _ in range(5):
         harness.put(b"loud")
     harness.service.on_timer()
-    assert audience.marks in ([], [5])
+    assert watcher.marks in ([], [5])
     harness.lab.now_s += PROGRESS_S
     harness.service.on_timer()
-    assert audience.marks[-1] == 5
+    assert watcher.marks[-1] == 5
     assert slow.marks == stranger.marks == []
     slow.is_writable = True
     harness.service.on_timer()
@@ -325,12 +325,12 @@ def test_progress_marks_come_with_time_and_never_before_the_events() -> None:
 
 def test_progress_marks_come_before_the_last_one_is_compacted() -> None:
     """Who watches a quiet key can resume, however fast the history turns over (etcd #20262)."""
-    harness, audience = WatchHarness(KvLimits(history_events_max=640)), Audience()
-    harness.watch(audience, *one_key(b"quiet"))
+    harness, watcher = WatchHarness(KvLimits(history_events_max=640)), Watcher()
+    harness.watch(watcher, *one_key(b"quiet"))
     for _ in range(3_000):
         harness.put(b"loud")
-        assert (audience.marks or [0])[-1] >= harness.machine.compacted_revision
-    assert len(audience.marks) < 40
+        assert (watcher.marks or [0])[-1] >= harness.machine.compacted_revision
+    assert len(watcher.marks) < 40
 
 
 @pytest.mark.parametrize(("value_bytes", "most"), [(1, 80), (5_000, 800)])
@@ -341,8 +341,8 @@ def test_progress_marks_are_in_the_history_of_a_snapshot(
     for module in (snapshot, watches):
         monkeypatch.setattr(module, "EVENT_BYTES_MAX", 100_000)
         monkeypatch.setattr(module, "EVENTS_MAX", 400)
-    harness, audience = WatchHarness(), Audience()
-    harness.watch(audience, *one_key(b"quiet"))
+    harness, watcher = WatchHarness(), Watcher()
+    harness.watch(watcher, *one_key(b"quiet"))
     for number in range(2_000):
         harness.put(b"loud", bytes(value_bytes))
         if number % 50 == 0:
@@ -351,29 +351,29 @@ def test_progress_marks_are_in_the_history_of_a_snapshot(
             for piece in harness.machine.snapshot():
                 loading.take(piece)
             machine.loaded(loading)
-            assert (audience.marks or [0])[-1] >= machine.compacted_revision
-    assert len(audience.marks) < most
+            assert (watcher.marks or [0])[-1] >= machine.compacted_revision
+    assert len(watcher.marks) < most
 
 
 def test_a_sync_is_answered_after_everything_before_it_was_told(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", 1)
-    harness, audience = WatchHarness(), Audience()
-    watch = harness.watch(audience)
-    audience.is_writable = False
+    harness, watcher = WatchHarness(), Watcher()
+    watch = harness.watch(watcher)
+    watcher.is_writable = False
     for _ in range(5):
         harness.put(b"b")
-    sync = harness.ask(audience, protocol.SYNC, protocol.STALE)
+    sync = harness.ask(watcher, protocol.SYNC, protocol.STALE)
     harness.lab.settle()
-    assert sync not in audience.got
-    audience.make_room()
-    while sync not in audience.got:
+    assert sync not in watcher.got
+    watcher.make_room()
+    while sync not in watcher.got:
         harness.lab.end_turn()
-    assert audience.got[sync][2] == audience.last[watch] == 5
+    assert watcher.got[sync][2] == watcher.last[watch] == 5
     harness.put(b"b")
-    sync = harness.ask(audience, protocol.SYNC, protocol.LINEARIZABLE)
+    sync = harness.ask(watcher, protocol.SYNC, protocol.LINEARIZABLE)
     harness.lab.settle()
-    assert audience.got[sync][2] == audience.last[watch] == 6
-    alone = Audience()
+    assert watcher.got[sync][2] == watcher.last[watch] == 6
+    alone = Watcher()
     sync = harness.ask(alone, protocol.SYNC, protocol.LINEARIZABLE)
     harness.lab.settle()
     assert alone.got[sync][:1] == (OK,)
@@ -382,33 +382,33 @@ def test_a_sync_is_answered_after_everything_before_it_was_told(monkeypatch: pyt
 def test_who_waits_for_a_sync_hears_how_far_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
     """P29: a node that is busy with what others have changed must not be taken for a dead one, and left."""
     monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", 1)
-    harness, audience = WatchHarness(), Audience()
+    harness, watcher = WatchHarness(), Watcher()
     for _ in range(6):
         harness.put(b"loud")
-    harness.watch(audience, *one_key(b"quiet"), from_revision=2)
-    harness.watch(audience, from_revision=50)
-    sync = harness.ask(audience, protocol.SYNC, protocol.STALE)
-    while sync not in audience.got:
+    harness.watch(watcher, *one_key(b"quiet"), from_revision=2)
+    harness.watch(watcher, from_revision=50)
+    sync = harness.ask(watcher, protocol.SYNC, protocol.STALE)
+    while sync not in watcher.got:
         harness.lab.now_s += SYNC_PROGRESS_S
         harness.service.watches.on_timer()
         harness.lab.end_turn()
-    assert audience.marks[:5] == [1, 2, 3, 4, 5]
-    assert max(audience.marks) <= 6
+    assert watcher.marks[:5] == [1, 2, 3, 4, 5]
+    assert max(watcher.marks) <= 6
 
 
 def test_a_sync_under_a_lease_is_confirmed_by_others() -> None:
     """P24: its answer may wait for the connection, longer than any lease; without leases it is refused as any read."""
-    harness, audience = WatchHarness(lease=LeaseTerms(0.3, 0.0), nodes=3), Audience()
+    harness, watcher = WatchHarness(lease=LeaseTerms(0.3, 0.0), nodes=3), Watcher()
     harness.lab.now_s += TIMING.heartbeat_s
     harness.lab.engine.on_timer()
     harness.lab.settle()
     assert harness.lab.engine.has_lease()
-    sync = harness.ask(audience, protocol.SYNC, protocol.LEASE_READ)
-    assert sync not in audience.got
+    sync = harness.ask(watcher, protocol.SYNC, protocol.LEASE_READ)
+    assert sync not in watcher.got
     harness.lab.end_turn()
     harness.lab.settle()
-    assert audience.got[sync][0] == OK
-    elsewhere = Audience()
+    assert watcher.got[sync][0] == OK
+    elsewhere = Watcher()
     refused = WatchHarness().ask(elsewhere, protocol.SYNC, protocol.LEASE_READ)
     assert elsewhere.got[refused][0] == protocol.BAD_REQUEST
 
@@ -418,7 +418,7 @@ def test_a_sync_under_a_lease_is_confirmed_by_others() -> None:
 
 def test_watches_beyond_the_limits_are_refused() -> None:
     harness = WatchHarness(watches_max=7, watches_per_connection_max=5)
-    first, second = Audience(), Audience()
+    first, second = Watcher(), Watcher()
     numbers = [harness.watch(first) for _ in range(6)]
     assert [first.got[number][0] for number in numbers] == [OK] * 5 + [protocol.TOO_MANY_WATCHES]
     numbers = [harness.watch(second) for _ in range(3)]
@@ -439,8 +439,8 @@ def test_watches_beyond_the_limits_are_refused() -> None:
     ids=str,
 )
 def test_a_wrong_watch_is_answered_once_and_for_all(fields: tuple[Any, ...], status: int) -> None:
-    harness, audience = WatchHarness(), Audience()
-    told, message, retry_after_ms = audience.got[harness.ask(audience, protocol.WATCH, *fields)]
+    harness, watcher = WatchHarness(), Watcher()
+    told, message, retry_after_ms = watcher.got[harness.ask(watcher, protocol.WATCH, *fields)]
     assert (told, retry_after_ms) == (status, 0)
     assert message
     assert len(harness.service.watches) == 0
@@ -466,23 +466,23 @@ def test_a_wrong_watch_is_answered_once_and_for_all(fields: tuple[Any, ...], sta
     ids=str,
 )
 def test_a_request_of_another_shape_is_a_fault_of_the_connection(kind: int, fields: tuple[Any, ...]) -> None:
-    harness, audience = WatchHarness(), Audience()
+    harness, watcher = WatchHarness(), Watcher()
     with pytest.raises(ProtocolError):
-        harness.ask(audience, kind, *fields)
+        harness.ask(watcher, kind, *fields)
     assert len(harness.service.watches) == 0
 
 
 def test_the_number_of_a_watch_is_taken_as_long_as_it_stands() -> None:
-    harness, audience = WatchHarness(), Audience()
-    watch = harness.watch(audience)
+    harness, watcher = WatchHarness(), Watcher()
+    watch = harness.watch(watcher)
     with pytest.raises(ProtocolError, match="is already in use"):
-        do(harness.service.requests.parse((protocol.WATCH, watch, b"", b"", 0, 0), audience))
+        do(harness.service.requests.parse((protocol.WATCH, watch, b"", b"", 0, 0), watcher))
 
 
 # Everything at once
 
 Asked = dict[tuple[int, int], tuple[bytes, bytes, int, int]]
-"""(audience, watch) -> start, end, first revision, options."""
+"""(watcher, watch) -> start, end, first revision, options."""
 
 ACTS = {"put": 9, "delete": 3, "txn": 3, "range": 1, "watch": 4, "cancel": 1, "block": 3, "free": 3, "turn": 9}
 
@@ -497,32 +497,32 @@ def test_whatever_happens_every_watch_is_told_exactly_what_it_asked_for(
     monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", rng.choice([1, 3, 100]))
     history = rng.choice([16, 64, 100_000])
     harness = WatchHarness(KvLimits(key_bytes_max=LIMITS.key_bytes_max, history_events_max=history))
-    audiences = [Audience() for _ in range(4)]
+    audiences = [Watcher() for _ in range(4)]
     asked: Asked = {}
     for _ in range(300):
         _act(rng, harness, audiences, asked)
-    for audience in audiences:
-        audience.make_room()
+    for watcher in audiences:
+        watcher.make_room()
     harness.lab.settle()
     assert harness.service.watches.behind == 0
     told = 0
     for (index, watch), (start, end, first, options) in asked.items():
-        audience, expected = audiences[index], harness.expected(start, end, first, options)
-        got = audience.told.get(watch, [])
-        if watch in audience.ended:
-            assert audience.ended[watch][0] == protocol.COMPACTED
+        watcher, expected = audiences[index], harness.expected(start, end, first, options)
+        got = watcher.told.get(watch, [])
+        if watch in watcher.ended:
+            assert watcher.ended[watch][0] == protocol.COMPACTED
             assert history < 100_000
             assert got == expected[: len(got)]
         else:
             assert got == expected
-            assert not audience.is_half_told(watch)
+            assert not watcher.is_half_told(watch)
         told += len(got)
     assert told
 
 
-def _act(rng: Random, harness: WatchHarness, audiences: list[Audience], asked: Asked) -> None:
+def _act(rng: Random, harness: WatchHarness, audiences: list[Watcher], asked: Asked) -> None:
     index = rng.randrange(len(audiences))
-    audience = audiences[index]
+    watcher = audiences[index]
     match rng.choices(list(ACTS), list(ACTS.values()))[0]:
         case "put":
             write = harness.write if rng.random() < 0.5 else harness.submit
@@ -541,20 +541,20 @@ def _act(rng: Random, harness: WatchHarness, audiences: list[Audience], asked: A
             present = harness.machine.revision
             first = rng.choice([0, present + 1, present + 9, max(1, present - rng.randrange(40))])
             options = rng.choice([0, 0, 1, 2, 4, 5])
-            watch = harness.watch(audience, *interval, first, options)
-            if audience.got[watch][0] == OK:
+            watch = harness.watch(watcher, *interval, first, options)
+            if watcher.got[watch][0] == OK:
                 asked[index, watch] = (*interval, first or present + 1, options)
         case "cancel":
-            mine = [watch for owner, watch in asked if owner == index and watch not in audience.ended]
+            mine = [watch for owner, watch in asked if owner == index and watch not in watcher.ended]
             if mine:
                 watch = rng.choice(mine)
-                harness.ask(audience, protocol.CANCEL, watch)
+                harness.ask(watcher, protocol.CANCEL, watch)
                 del asked[index, watch]
         case "block":
-            audience.frames_left = rng.randrange(4)
-            audience.is_writable = audience.frames_left > 0
+            watcher.frames_left = rng.randrange(4)
+            watcher.is_writable = watcher.frames_left > 0
         case "free":
-            audience.make_room()
+            watcher.make_room()
         case "turn":
             harness.lab.end_turn()
 

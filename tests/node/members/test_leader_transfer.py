@@ -9,7 +9,7 @@ import pytest
 
 from paxoskv.net import protocol
 from paxoskv.node import features
-from paxoskv.node.members.leader_transfer import ANSWER_S, WISH_S, Transfers
+from paxoskv.node.members.leader_transfer import ANSWER_S, REQUEST_S, Transfers
 from paxoskv.node.peers.mesh import Disconnected
 from paxoskv.node.peers.messages import TransferAnswer, TransferRequest
 from paxoskv.paxos.messages import TakeOver
@@ -21,7 +21,7 @@ class TransferMesh(FakeMesh):
 
     def __init__(self, harness: TransfersHarness, node: int) -> None:
         super().__init__(node, harness.lab.seats)
-        self.handshake.understands = lambda peer, feature: feature == features.TRANSFER and peer not in harness.old
+        self.handshake.supports = lambda peer, feature: feature == features.TRANSFER and peer not in harness.old
         self._harness = harness
         self._node = node
 
@@ -55,7 +55,7 @@ class TransfersHarness:
     def leaders(self) -> list[int]:
         return [node for node, seat in self.lab.seats.items() if seat.engine.leads]
 
-    def wish(self, successor: int, at: int = 1, number: int = 1) -> None:
+    def request(self, successor: int, at: int = 1, number: int = 1) -> None:
         """A client of one node wants `successor` to lead."""
         self.transfers[at].request(successor, self.answers.done(number))
 
@@ -82,9 +82,9 @@ class TransfersHarness:
 
 
 @pytest.mark.parametrize("at", [1, 2, 3], ids=["the leader", "the successor", "somebody else"])
-def test_any_node_takes_the_wish(at: int) -> None:
+def test_any_node_takes_the_request(at: int) -> None:
     c = TransfersHarness()
-    c.wish(2, at)
+    c.request(2, at)
     c.settle()
     c.tick(0.1)
     assert c.leaders == [2]
@@ -93,15 +93,15 @@ def test_any_node_takes_the_wish(at: int) -> None:
 
 def test_a_transfer_to_the_leader_does_nothing() -> None:
     c = TransfersHarness()
-    c.wish(1)
-    c.wish(1, at=3, number=2)
+    c.request(1)
+    c.request(1, at=3, number=2)
     assert c.answers.statuses == {1: protocol.OK, 2: protocol.OK}
     assert not c.said
 
 
 def test_a_node_that_does_not_exist_is_named_with_those_that_do() -> None:
     c = TransfersHarness()
-    c.wish(9)
+    c.request(9)
     status, text, *_ = c.answers.got[1]
     assert (status, text) == (protocol.BAD_REQUEST, "node 9 is not a member of this cluster, which has 1, 2, 3")
 
@@ -110,7 +110,7 @@ def test_without_a_leader_the_client_may_try_again() -> None:
     c = TransfersHarness()
     c.lab.cut = {1, 2, 3}
     c.tick(1.0)
-    c.wish(2, at=3)
+    c.request(2, at=3)
     assert c.answers.statuses == {1: protocol.UNAVAILABLE}
 
 
@@ -139,7 +139,7 @@ async def test_the_client_hears_why_the_leader_leads_on(trouble: str, reason: st
             await c.transfers[2].give_away()
         case _:
             c.silent = {2}
-    c.wish(2, at)
+    c.request(2, at)
     c.settle()
     assert c.lab.engine.replica.can_propose()
     c.tick(ANSWER_S + 0.1)
@@ -153,7 +153,7 @@ async def test_the_client_hears_why_the_leader_leads_on(trouble: str, reason: st
 def test_a_successor_that_dies_in_between_costs_a_moment() -> None:
     """It has said that it could lead."""
     c = TransfersHarness()
-    c.wish(2)
+    c.request(2)
     (asked,) = c.said
     assert asked == (1, 2, 2, None)
     c.said = [(2, 1, 2, "")]
@@ -167,8 +167,8 @@ def test_a_successor_that_dies_in_between_costs_a_moment() -> None:
 
 def test_a_connection_that_ends_takes_its_answer_along() -> None:
     c = TransfersHarness()
-    c.wish(2)
-    c.wish(2, at=3, number=2)
+    c.request(2)
+    c.request(2, at=3, number=2)
     c.meshes[1].receive(2, Disconnected())
     c.meshes[3].receive(1, Disconnected())
     assert c.answers.statuses == {1: protocol.NOT_TRANSFERRED, 2: protocol.UNAVAILABLE}
@@ -176,9 +176,9 @@ def test_a_connection_that_ends_takes_its_answer_along() -> None:
 
 def test_one_transfer_at_a_time() -> None:
     c = TransfersHarness()
-    c.wish(2)
-    c.wish(3, number=2)
-    c.wish(2, number=3)
+    c.request(2)
+    c.request(3, number=2)
+    c.request(2, number=3)
     assert "another node is taking over just now" in c.answers.got[2][1]
     c.settle()
     c.tick(0.1)
@@ -188,17 +188,17 @@ def test_one_transfer_at_a_time() -> None:
 def test_who_is_elected_instead_is_asked_next() -> None:
     """The client tries again, and the new leader hears of it."""
     c = TransfersHarness()
-    c.wish(2, at=3)
+    c.request(2, at=3)
     c.said.clear()
     c.lab.elect(3)
     assert c.answers.statuses == {1: protocol.UNAVAILABLE}
 
 
-def test_a_wish_that_got_lost_is_given_up() -> None:
+def test_a_request_that_got_lost_is_given_up() -> None:
     c = TransfersHarness()
-    c.wish(2, at=3)
+    c.request(2, at=3)
     c.said.clear()
-    c.tick(WISH_S + 0.1)
+    c.tick(REQUEST_S + 0.1)
     assert c.answers.statuses == {1: protocol.UNAVAILABLE}
 
 

@@ -33,7 +33,7 @@ async def kv(tmp_path: Path, ports: PortLease) -> AsyncIterator[paxoskv.Client]:
         await kv.put("k", "v")
 
 
-async def test_a_wish_that_makes_no_sense_is_refused_with_its_reason(kv: paxoskv.Client) -> None:
+async def test_a_request_that_makes_no_sense_is_refused_with_its_reason(kv: paxoskv.Client) -> None:
     for kind, node, address, complaint in (
         (ADD, 0, "\u200e127.0.0.1:7401", r"invisible character U\+200E"),
         (MOVE, 1, "127.0.0.1\u00ad:7401", r"invisible character U\+00AD"),
@@ -48,13 +48,13 @@ async def test_a_wish_that_makes_no_sense_is_refused_with_its_reason(kv: paxoskv
             await members.change(kv, kind, node, address)
 
 
-@pytest.mark.parametrize("wish", [(REMOVE, 9), (members.PROMOTE, 1)], ids=["refused", "already done"])
-async def test_a_leader_that_no_quorum_confirms_gives_no_final_answer(kv, wish):
+@pytest.mark.parametrize("change", [(REMOVE, 9), (members.PROMOTE, 1)], ids=["refused", "already done"])
+async def test_a_leader_that_no_quorum_confirms_gives_no_final_answer(kv, change):
     """It may be deposed, and the members may have changed since."""
     await kv.put("k", "v")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(LeaderReads, "finish_round", lambda *arguments: None)
-        change = asyncio.create_task(members.change(kv, *wish))
+        change = asyncio.create_task(members.change(kv, *change))
         for _ in range(3):  # an immediate answer would arrive before these
             await kv.put("k", "v")
         assert not change.done()
@@ -73,7 +73,7 @@ async def test_a_member_that_nobody_can_dial_ends_no_node(kv: paxoskv.Client, mo
 
 
 @pytest.mark.parametrize(
-    ("wish", "spoken", "holds_up"),
+    ("change", "spoken", "holds_up"),
     [
         (ChangeRequest(ADD, 0, "host4:7400", 4), {1, 2, 3}, None),
         (ChangeRequest(ADD, 0, "host6:7400", 5), {1, 2, 3}, None),
@@ -85,17 +85,17 @@ async def test_a_member_that_nobody_can_dial_ends_no_node(kv: paxoskv.Client, mo
     ],
 )
 def test_two_nodes_that_are_gone_do_not_hold_up_each_others_replacement(
-    wish: ChangeRequest, spoken: set[int], holds_up: str | None
+    change: ChangeRequest, spoken: set[int], holds_up: str | None
 ) -> None:
     """P35: the leader has started after they had died. Node 5 understands nothing of this where it has spoken."""
     known = Membership(0, 5, tuple(Member(node, VOTER, f"host{node}:7400", "") for node in range(1, 6)))
     replica = SimpleNamespace(node=1, behind=lambda node: 0, hears=lambda node, now: node < 4)
     engine: Any = SimpleNamespace(replica=replica, clock=lambda: 0.0, machine=SimpleNamespace(members=()))
     handshake: Any = SimpleNamespace(
-        has_spoken=spoken.__contains__, understands=lambda node, feature: node in spoken - {5}
+        has_spoken=spoken.__contains__, supports=lambda node, feature: node in spoken - {5}
     )
     mesh = FakeMesh()
     mesh.handshake = handshake
     changes = member_changes.MemberChanges(configured(), engine, mesh, journal=None, proposals=None, supervisor=None)
-    why_not = changes._why_not(known, wish, plan(known, wish))
+    why_not = changes._why_not(known, change, plan(known, change))
     assert why_not is None if holds_up is None else holds_up in str(why_not)

@@ -38,7 +38,7 @@ class ChangesHarness:
     def _advance(self) -> None:
         self.advanced += 1
 
-    def wish(self) -> int:
+    def request(self) -> int:
         """Ask for what no cluster does, to see whether it is looked at; return the status of the answer."""
         self.changes.request(ChangeRequest(REMOVE, 99), False, lambda refusal: self.statuses.append(refusal.status))
         return self.statuses[-1]
@@ -47,27 +47,27 @@ class ChangesHarness:
 def test_there_is_no_other_change_before_the_last_one_has_settled() -> None:
     """A quorum of the new members has to know, durably, everything that the former ones chose."""
     harness = ChangesHarness()
-    assert harness.wish() == protocol.UNAVAILABLE
+    assert harness.request() == protocol.UNAVAILABLE
     harness.journal.commit_slot = LAST
     for peer in (2, 3):
         harness.mesh.receive(peer, Settled(LAST, wants_reply=0))
-    assert harness.wish() == protocol.UNAVAILABLE, "nodes 2 and 3 decide nothing"
+    assert harness.request() == protocol.UNAVAILABLE, "nodes 2 and 3 decide nothing"
     harness.mesh.receive(4, Settled(LAST - 1, wants_reply=0))
-    assert harness.wish() == protocol.UNAVAILABLE, "node 4 lacks the last slot"
+    assert harness.request() == protocol.UNAVAILABLE, "node 4 lacks the last slot"
     harness.mesh.receive(4, Settled(LAST, wants_reply=0))
-    assert harness.wish() == protocol.BAD_REQUEST, "now the wish is looked at, and makes no sense"
+    assert harness.request() == protocol.BAD_REQUEST, "now the request is looked at, and makes no sense"
 
 
 @pytest.mark.parametrize("part", [VOTER, FORMER])
 def test_who_was_removed_goes_on_until_then(part: int) -> None:
     """The log is carried on for that, and who has not heard is asked."""
     harness = ChangesHarness(part)
-    harness.changes._look(harness.change)
+    harness.changes.advance()
     assert (harness.ended, harness.advanced, len(harness.mesh.sent)) == ([], 1, 1)
     harness.journal.commit_slot = LAST
     for peer in (4, 5):
         harness.mesh.receive(peer, Settled(LAST, wants_reply=0))
-    harness.changes._look(harness.change)
+    harness.changes.advance()
     assert [type(failure) for failure in harness.ended] == ([Removed] if part == FORMER else [])
     assert (harness.advanced, len(harness.mesh.sent)) == (1, 1)
 
@@ -94,5 +94,5 @@ def test_a_member_that_was_replaced_at_its_own_address_is_quarantined():
     harness = ChangesHarness(FORMER, fourth=Member(4, VOTER, "a:1", ""))
     for peer in (4, 5):
         harness.mesh.receive(peer, Settled(LAST, wants_reply=0))
-    harness.changes.look()
+    harness.changes.advance()
     assert [type(failure) for failure in harness.ended] == [Quarantined]

@@ -215,11 +215,11 @@ async def test_a_feature_may_be_used_once_every_member_has_announced_it() -> Non
     harness = HandshakeHarness(features={"a", "b"})
     three = replace(TWO, node=3, incarnation="life-3", features=frozenset({"a"}))
     await harness.handshake.admit(replace(TWO, features=frozenset({"a", "b", "c"})))
-    assert not harness.handshake.all_understand("a"), "node 3 has not said anything yet"
+    assert not harness.handshake.all_support("a"), "node 3 has not said anything yet"
     await harness.handshake.admit(three)
-    assert [feature for feature in "abc" if harness.handshake.all_understand(feature)] == ["a"]
+    assert [feature for feature in "abc" if harness.handshake.all_support(feature)] == ["a"]
     await harness.handshake.admit(replace(three, features=frozenset()))
-    assert not harness.handshake.all_understand("a"), "node 3 runs an older version now"
+    assert not harness.handshake.all_support("a"), "node 3 runs an older version now"
 
 
 async def test_whoever_lacks_a_feature_is_named_unless_it_stands_in_the_log() -> None:

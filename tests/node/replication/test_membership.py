@@ -1,4 +1,4 @@
-"""What becomes of a wish to change the members (P17), and how nodes find each other meanwhile."""
+"""What becomes of a change to change the members (P17), and how nodes find each other meanwhile."""
 
 from __future__ import annotations
 
@@ -51,13 +51,13 @@ def test_to_ask_twice_is_to_ask_once() -> None:
 def test_who_asks_again_after_a_change_changes_nothing_more() -> None:
     """The leader may have died before it answered; then its successor is asked for what has happened."""
     known = Membership(0, 5, plan(WITH_LEARNER, ChangeRequest(PROMOTE, 5, other=2)).members)
-    for wish in (
+    for change in (
         ChangeRequest(PROMOTE, 5, other=2),
         ChangeRequest(ADD, 0, "host5:7400", 2),
         ChangeRequest(PROMOTE, 1),
         ChangeRequest(REMOVE, 2),
     ):
-        assert plan(known, wish).members == known.members, wish
+        assert plan(known, change).members == known.members, change
 
 
 def test_one_step_puts_a_learner_in_the_place_of_another_node() -> None:
@@ -77,7 +77,7 @@ def test_addresses_and_quorums_change_in_the_same_way() -> None:
 
 
 @pytest.mark.parametrize(
-    ("wish", "why"),
+    ("change", "why"),
     [
         (ChangeRequest(ADD, 4, "new:1"), "numbers are never reused: use 5"),
         (ChangeRequest(ADD, 0, "host2:7400", 0)._replace(node=6), "the address of node 2"),
@@ -91,9 +91,9 @@ def test_addresses_and_quorums_change_in_the_same_way() -> None:
         (ChangeRequest(99, 1), "upgrade all nodes"),
     ],
 )
-def test_what_makes_no_sense_is_refused_with_the_reason(wish: ChangeRequest, why: str) -> None:
+def test_what_makes_no_sense_is_refused_with_the_reason(change: ChangeRequest, why: str) -> None:
     with pytest.raises(Refused) as refused:
-        plan(THREE, wish)
+        plan(THREE, change)
     assert why in str(refused.value)
 
 
@@ -113,9 +113,9 @@ def test_a_change_after_which_the_cluster_would_stand_still_is_recognised() -> N
 def alive(known: Membership, *able: int) -> list[dict[int, int]]:
     """Let the leader tidy up while these nodes are alive and level; return who the members are after each step."""
     steps: list[dict[int, int]] = []
-    while (wish := tidying(known.members, able)) is not None:
+    while (change := tidying(known.members, able)) is not None:
         assert len(steps) < len(known.members), "it comes to an end"
-        planned = plan(known, wish)
+        planned = plan(known, change)
         known = Membership(planned.phase2, known.highest, planned.members)
         steps.append({node: part for node, part in parts(planned).items() if part != FORMER})
     return steps

@@ -30,12 +30,12 @@ class RedialHarness:
         replica = SimpleNamespace(hears=lambda peer, now: peer in self.heard)
         engine = SimpleNamespace(replica=replica, clock=lambda: self.now)
         self.redial = Redial(configured(heartbeat_s=heartbeat_s), engine, self.links)
-        self.redial.look()
+        self.redial.check()
 
     def pass_time(self, seconds: float) -> None:
         for _ in range(10):
             self.now += seconds / 10
-            self.redial.look()
+            self.redial.check()
 
 
 def test_a_link_that_brings_no_round_trip_back_is_dialled_anew() -> None:

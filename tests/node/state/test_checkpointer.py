@@ -168,7 +168,7 @@ async def test_wherever_the_power_fails_a_state_and_its_journal_are_left(
 
 async def test_a_state_that_is_the_only_one_gets_company(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """P5: also in a cluster in which nobody writes any more, the next damage must not be the end of this node."""
-    monkeypatch.setattr(module, "LOOK_S", 0.001)
+    monkeypatch.setattr(module, "CHECK_S", 0.001)
     checkpoints = await directory(tmp_path, states=(4, 7), trimmed=4)
     spoil(tmp_path / NEWEST)
     async with opened(tmp_path) as journal:
@@ -335,7 +335,7 @@ async def test_a_large_state_is_on_disk_twice_at_most_and_the_journal_is_trimmed
 
 async def test_a_peer_gets_its_first_part_before_the_checkpoints_are_verified(tmp_path, monkeypatch):
     """The peer would give up on a node that first reads gigabytes."""
-    monkeypatch.setattr(module, "LOOK_S", 0.001)
+    monkeypatch.setattr(module, "CHECK_S", 0.001)
     checkpoints, mesh = await directory(tmp_path, states=(4, 7)), FakeMesh()
     async with opened(tmp_path) as journal:
         checkpointer = checkpointer_of(checkpoints, journal, await load(checkpoints, journal, new), mesh)
@@ -361,7 +361,7 @@ async def in_background(work):
 
 @pytest.mark.parametrize("is_asked", [False, True])
 async def test_deleted_data_leaves_the_disk_by_itself_or_on_request(tmp_path, monkeypatch, is_asked):
-    monkeypatch.setattr(disk_room, "LOOK_S", 0.001)
+    monkeypatch.setattr(disk_room, "CHECK_S", 0.001)
     monkeypatch.setattr(disk_room, "SHRINK_BYTES_MIN", 100_000)
     monkeypatch.setattr(disk_room, "SHRINK_DELAY_S", 1e9 if is_asked else 0)
     machine, checkpoints = new(), Checkpoints(Folder(tmp_path))

@@ -107,7 +107,7 @@ def test_a_peer_cannot_fill_our_memory():
     harness = DigestsHarness(3, {})
     for slot in range(10 * MARKS_MAX):
         harness.digests.hear(2, {slot: "a"})
-    assert list(harness.digests._told[2]) == list(range(9 * MARKS_MAX - 1, 10 * MARKS_MAX))
+    assert list(harness.digests._received[2]) == list(range(9 * MARKS_MAX - 1, 10 * MARKS_MAX))
 
 
 def test_one_that_is_far_behind_is_compared_at_a_slot_of_long_ago():
@@ -116,7 +116,7 @@ def test_one_that_is_far_behind_is_compared_at_a_slot_of_long_ago():
     harness.machine.milestones = {256: "a", 512: "x"}
     others = {256: "a", 512: "b", 65536: "c"}
     assert harness.judge(node2=others, node3=others) == Verdict(512, ((2, 3), (1,)), (2, 3))
-    assert harness.digests.to_tell() == {256: "a", 512: "x", 900: "k", 901: "l"}
+    assert harness.digests.to_send() == {256: "a", 512: "x", 900: "k", 901: "l"}
 
 
 @pytest.mark.parametrize("apart", [1, 3, 40, 700])
@@ -136,7 +136,7 @@ def test_what_is_told_is_what_a_peer_takes():
     """One of an earlier version refuses more, and hangs up."""
     harness = DigestsHarness(3, dict.fromkeys(range(10_000, 10_000 + MARKS_MAX), "a"))
     harness.machine.milestones = dict.fromkeys(range(MARKS_MAX), "a")
-    assert len(harness.digests.to_tell()) == MARKS_MAX
+    assert len(harness.digests.to_send()) == MARKS_MAX
 
 
 def test_milestones_come_with_a_state():

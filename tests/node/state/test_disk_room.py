@@ -64,13 +64,13 @@ class Disk:
 
 async def test_a_disk_with_room_for_the_next_checkpoint_is_left_alone():
     disk = Disk(free=ENOUGH + 50 * MB, written=50 * MB)
-    await disk.room.look()
+    await disk.room.check()
     assert (disk.saves, disk.told) == (0, [])
 
 
 async def test_a_checkpoint_comes_while_there_still_is_room_for_the_next():
     disk = Disk(free=ENOUGH, written=50 * MB)
-    await disk.room.look()
+    await disk.room.check()
     assert (disk.saves, disk.told) == (1, [])
 
 
@@ -78,28 +78,28 @@ async def test_votes_are_held_back_without_any_checkpoint_too():
     """The first one found no room: that is not the same as if it needed none."""
     disk = Disk(free=SIZE, written=50 * MB)
     disk.room_for_saves = False
-    await disk.room.look()
+    await disk.room.check()
     assert len(disk.told) == 1
     disk.room_for_saves, disk.spare_after_saves = True, SIZE
-    await disk.room.look()
+    await disk.room.check()
     assert disk.told[1:] == [None], "keys were deleted meanwhile, and the journal can forget"
 
 
 async def test_votes_stop_before_a_checkpoint_has_no_room_and_go_on_when_it_has():
     disk = Disk(free=ENOUGH - 1, written=50 * MB)
-    await disk.room.look()
+    await disk.room.check()
     assert len(disk.told) == 1
     assert "disk full, free space in /data or raise the quota" in disk.told[0]
     disk.written_bytes = 1
-    await disk.room.look()
+    await disk.room.check()
     assert (disk.saves, len(disk.told)) == (2, 1)
-    await disk.room.look()
+    await disk.room.check()
     assert disk.saves == 2, "no checkpoint after the other while nobody writes"
     disk.free = ENOUGH + MB
-    await disk.room.look()
+    await disk.room.check()
     assert len(disk.told) == 1, "not to and fro with every byte"
     disk.free = ENOUGH + SLACK_BYTES_MAX
-    await disk.room.look()
+    await disk.room.check()
     assert disk.told[1:] == [None]
 
 
@@ -108,17 +108,17 @@ async def test_free_pages_in_the_journal_are_room_for_votes(spare, goes_on):
     """Its file never becomes smaller: on a disk that it has filled nothing else would ever let writes go on."""
     disk = Disk(free=ENOUGH - 1, written=50 * MB)
     disk.spare_after_saves = spare
-    await disk.room.look()
+    await disk.room.check()
     assert (disk.told == []) is goes_on
 
 
 async def test_free_pages_are_no_room_for_the_write_ahead_log():
     disk = Disk(free=LOG_BYTES - 1, written=50 * MB, spare=SIZE)
     disk.log_bytes = 0
-    await disk.room.look()
+    await disk.room.check()
     assert len(disk.told) == 1
     disk = Disk(free=0, written=50 * MB, spare=SIZE)
-    await disk.room.look()
+    await disk.room.check()
     assert disk.told == []
 
 
@@ -126,12 +126,12 @@ async def test_what_the_write_ahead_log_still_lacks_is_not_free():
     """The journal may not take it: a log that finds no room is the end of all writing."""
     disk = Disk(free=ENOUGH + LOG_BYTES - 1)
     disk.log_bytes = 0
-    await disk.room.look()
+    await disk.room.check()
     assert len(disk.told) == 1
 
 
 async def test_a_disk_that_fills_up_quickly_is_looked_at_more_often(monkeypatch):
-    monkeypatch.setattr(disk_room, "LOOK_S", 3600)
+    monkeypatch.setattr(disk_room, "CHECK_S", 3600)
     disk = Disk(free=10 * ENOUGH)
     looking = asyncio.create_task(disk.room.run())
     await eventually(lambda: len(disk.waits) == 3, 10, "a look as soon as much was written")
@@ -142,7 +142,7 @@ async def test_a_disk_that_fills_up_quickly_is_looked_at_more_often(monkeypatch)
 async def test_a_checkpoint_that_finds_no_room_stops_votes():
     disk = Disk(free=0, written=50 * MB)
     disk.room_for_saves = False
-    await disk.room.look()
+    await disk.room.check()
     assert (disk.saves, len(disk.told)) == (1, 1)
 
 
@@ -163,5 +163,5 @@ async def test_votes_stop_if_they_use_up_the_room_while_a_checkpoint_is_written(
         return True
 
     disk.save = save
-    await disk.room.look()
+    await disk.room.check()
     assert [reason is None for reason in disk.told] == [False, True]

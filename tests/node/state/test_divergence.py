@@ -31,7 +31,7 @@ from tests.support import eventually
 SLOTS = 5
 
 
-class Patient:
+class DivergenceHarness:
     """Node 1 of a lab, which leads; the others are played: `asked` has those whose state is fetched."""
 
     def __init__(self, directory, journal, count=3):
@@ -67,11 +67,11 @@ class Patient:
 
 
 @pytest.fixture
-async def patient(tmp_path, monkeypatch, request):
+async def harness(tmp_path, monkeypatch, request):
     """Compares all the time."""
-    monkeypatch.setattr(module, "TELL_S", 0.001)
+    monkeypatch.setattr(module, "COMPARE_S", 0.001)
     async with opened(tmp_path) as journal:
-        one = Patient(tmp_path, journal, getattr(request, "param", 3))
+        one = DivergenceHarness(tmp_path, journal, getattr(request, "param", 3))
         running = asyncio.create_task(one.divergence.run())
         yield one
         running.cancel()
@@ -79,113 +79,113 @@ async def patient(tmp_path, monkeypatch, request):
             await running
 
 
-async def test_a_node_against_a_majority_answers_and_leads_no_more_and_asks_them_for_their_state(patient, tmp_path):
-    assert set(patient.answers().values()) == {protocol.OK}
-    wrong_slot = patient.engine.machine.applied_slot
-    patient.hear(node2="x" * 16, node3="x" * 16)
-    await eventually(lambda: set(patient.asked) == {2, 3})
-    assert not patient.engine.leads
-    assert set(patient.answers().values()) == {protocol.UNAVAILABLE}
-    assert "differs from that of nodes 2, 3 at slot" in patient.divergence.error()
-    assert patient.sent_away == [patient.divergence.error()], "who was told of it goes"
-    assert patient.mesh.sent[-1] == (0, StateDigests((), wrong_slot)), "it asks for a state from after the difference"
-    assert (tmp_path / WRONG).read_text() == patient.divergence.error()
+async def test_a_node_against_a_majority_answers_and_leads_no_more_and_asks_them_for_their_state(harness, tmp_path):
+    assert set(harness.answers().values()) == {protocol.OK}
+    wrong_slot = harness.engine.machine.applied_slot
+    harness.hear(node2="x" * 16, node3="x" * 16)
+    await eventually(lambda: set(harness.asked) == {2, 3})
+    assert not harness.engine.leads
+    assert set(harness.answers().values()) == {protocol.UNAVAILABLE}
+    assert "differs from that of nodes 2, 3 at slot" in harness.divergence.error()
+    assert harness.sent_away == [harness.divergence.error()], "who was told of it goes"
+    assert harness.mesh.sent[-1] == (0, StateDigests((), wrong_slot)), "it asks for a state from after the difference"
+    assert (tmp_path / WRONG).read_text() == harness.divergence.error()
     for _ in range(300):
-        patient.lab.now_s += 0.01
-        patient.engine.on_timer()
-        patient.lab.deliver()
-        assert patient.engine.replica._election.attempt == 0, "it asks nobody for consent"
-    assert patient.engine.replica.why_not_leading(patient.lab.now_s) == "its state is not that of the majority"
-    patient.lab.elect(2)
-    assert patient.engine.replica.promised.node == 2, "it votes as ever"
+        harness.lab.now_s += 0.01
+        harness.engine.on_timer()
+        harness.lab.deliver()
+        assert harness.engine.replica._election.attempt == 0, "it asks nobody for consent"
+    assert harness.engine.replica.why_not_leading(harness.lab.now_s) == "its state is not that of the majority"
+    harness.lab.elect(2)
+    assert harness.engine.replica.promised.node == 2, "it votes as ever"
 
 
-async def test_a_consent_that_comes_late_makes_no_leader_of_it(patient):
+async def test_a_consent_that_comes_late_makes_no_leader_of_it(harness):
     """It had asked for it before it knew."""
-    patient.engine.step_down()
-    patient.lab.cut = {2, 3}
-    election = patient.engine.replica._election
+    harness.engine.step_down()
+    harness.lab.cut = {2, 3}
+    election = harness.engine.replica._election
     for _ in range(200):
-        patient.lab.now_s += 0.01
-        patient.engine.on_timer()
+        harness.lab.now_s += 0.01
+        harness.engine.on_timer()
         if election.attempt:
             break
     election.attempt = election.attempt or 7
-    patient.engine.distrust("wrong")
-    patient.engine.on_message(2, Grant(election.attempt))
-    assert patient.engine.replica.role.value == "follower"
+    harness.engine.distrust("wrong")
+    harness.engine.on_message(2, Grant(election.attempt))
+    assert harness.engine.replica.role.value == "follower"
 
 
-async def test_a_node_that_began_otherwise_than_most_serves_nobody_and_loads_nothing(patient, tmp_path):
+async def test_a_node_that_began_otherwise_than_most_serves_nobody_and_loads_nothing(harness, tmp_path):
     """P50: its state may be the only copy of a backup; a person decides."""
     for peer in (2, 3):
         with pytest.raises(Refused):
-            patient.founders.check(peer, Founding(9, "that of 2 and 3", True))
-    await eventually(lambda: patient.engine.distrusted is not None)
-    assert not patient.engine.leads
-    assert set(patient.answers().values()) == {protocol.UNAVAILABLE}
-    assert patient.divergence.error() == patient.founders.error() == patient.sent_away[0]
-    assert not patient.asked
+            harness.founders.check(peer, Founding(9, "that of 2 and 3", True))
+    await eventually(lambda: harness.engine.distrusted is not None)
+    assert not harness.engine.leads
+    assert set(harness.answers().values()) == {protocol.UNAVAILABLE}
+    assert harness.divergence.error() == harness.founders.error() == harness.sent_away[0]
+    assert not harness.asked
     assert not (tmp_path / WRONG).exists()
-    patient.founders.check(2, patient.engine.machine.founding)  # the others were founded anew
-    await eventually(lambda: patient.engine.distrusted is None)
-    assert set(patient.answers().values()) == {protocol.OK}
+    harness.founders.check(2, harness.engine.machine.founding)  # the others were founded anew
+    await eventually(lambda: harness.engine.distrusted is None)
+    assert set(harness.answers().values()) == {protocol.OK}
 
 
-async def test_a_node_with_another_log_than_those_who_decide_serves_nobody_and_loads_nothing(patient, tmp_path):
+async def test_a_node_with_another_log_than_those_who_decide_serves_nobody_and_loads_nothing(harness, tmp_path):
     """P51: its directory may hold the only copy of some writes. So the node does not start from it again either."""
-    replica = patient.engine.replica
-    patient.engine.on_message(2, Accept(Ballot(replica.ballot.round + 1, 2), 2, b"other", 1))
-    await eventually(lambda: patient.engine.distrusted is not None)
-    assert set(patient.answers().values()) == {protocol.UNAVAILABLE}
-    assert patient.divergence.error() == replica.estranged == patient.sent_away[0]
-    assert not patient.asked
+    replica = harness.engine.replica
+    harness.engine.on_message(2, Accept(Ballot(replica.ballot.round + 1, 2), 2, b"other", 1))
+    await eventually(lambda: harness.engine.distrusted is not None)
+    assert set(harness.answers().values()) == {protocol.UNAVAILABLE}
+    assert harness.divergence.error() == replica.estranged == harness.sent_away[0]
+    assert not harness.asked
     assert not (tmp_path / WRONG).exists()
     with pytest.raises(JournalCorrupt, match="proposes another value in slot 2"):
         check_quarantine(tmp_path)
 
 
-async def test_a_node_learns_from_its_peers_what_an_old_cluster_began_with(patient):
+async def test_a_node_learns_from_its_peers_what_an_old_cluster_began_with(harness):
     """P50: an earlier version did not keep it in its checkpoints."""
-    machine = patient.engine.machine
+    machine = harness.engine.machine
     first, machine.founding = machine.founding, Founding(3, "an old log", is_first=False)
-    patient.founders.check(2, first)
+    harness.founders.check(2, first)
     await asyncio.sleep(0.01)
     assert machine.founding.slot == 3
-    patient.hear(node2="")
+    harness.hear(node2="")
     await eventually(lambda: machine.founding == first)
 
 
-async def test_a_majority_goes_on_and_names_the_others(patient, caplog):
-    patient.hear(node2="", node3="x" * 16)
+async def test_a_majority_goes_on_and_names_the_others(harness, caplog):
+    harness.hear(node2="", node3="x" * 16)
     await eventually(lambda: "the state of other members is wrong" in caplog.text)
-    assert patient.divergence.error() is None
-    assert patient.engine.leads
-    assert not patient.digests.is_suspect
-    assert patient.digests.confirmed_slot == patient.engine.machine.applied_slot
+    assert harness.divergence.error() is None
+    assert harness.engine.leads
+    assert not harness.digests.is_suspect
+    assert harness.digests.confirmed_slot == harness.engine.machine.applied_slot
 
 
-@pytest.mark.parametrize(("patient", "told"), [(2, ["x"]), (3, ["x", "y"]), (4, ["", "x", "x"])], indirect=["patient"])
-async def test_without_a_majority_nothing_is_destroyed_and_a_person_is_told(patient, told):
-    assert await patient.checkpointer.save()
-    patient.hear(**{f"node{node}": digest * 16 for node, digest in enumerate(told, 2)})
-    await eventually(lambda: patient.digests.is_suspect)
-    assert patient.divergence.error() is None, "somebody may still have to speak"
-    patient.lab.now_s += DISPUTE_S
-    assert "there is no majority" in patient.divergence.error()
-    assert not await patient.checkpointer.save()
-    assert (patient.asked, patient.sent_away, patient.checkpoints.wrong) == ([], [], "")
-    assert set(patient.answers().values()) == {protocol.OK}
-    patient.hear(**{f"node{node}": "" for node in patient.mesh.connected})
-    await eventually(lambda: patient.divergence.error() is None)
+@pytest.mark.parametrize(("harness", "told"), [(2, ["x"]), (3, ["x", "y"]), (4, ["", "x", "x"])], indirect=["harness"])
+async def test_without_a_majority_nothing_is_destroyed_and_a_person_is_told(harness, told):
+    assert await harness.checkpointer.save()
+    harness.hear(**{f"node{node}": digest * 16 for node, digest in enumerate(told, 2)})
+    await eventually(lambda: harness.digests.is_suspect)
+    assert harness.divergence.error() is None, "somebody may still have to speak"
+    harness.lab.now_s += DISPUTE_S
+    assert "there is no majority" in harness.divergence.error()
+    assert not await harness.checkpointer.save()
+    assert (harness.asked, harness.sent_away, harness.checkpoints.wrong) == ([], [], "")
+    assert set(harness.answers().values()) == {protocol.OK}
+    harness.hear(**{f"node{node}": "" for node in harness.mesh.connected})
+    await eventually(lambda: harness.divergence.error() is None)
 
 
 async def test_a_wrong_state_is_wrong_after_a_restart_too(tmp_path):
     async with opened(tmp_path) as journal:
-        first = Patient(tmp_path, journal)
+        first = DivergenceHarness(tmp_path, journal)
         await first.checkpointer.save()
         await first.checkpoints.condemn("it is wrong")
-        second = Patient(tmp_path, journal)
+        second = DivergenceHarness(tmp_path, journal)
         await second.checkpoints.look()
         assert [name for name, _ in second.checkpoints.heads] == [NEWEST]
         second.divergence.begin()
@@ -193,25 +193,25 @@ async def test_a_wrong_state_is_wrong_after_a_restart_too(tmp_path):
         assert set(second.answers().values()) == {protocol.UNAVAILABLE}
 
 
-async def test_a_state_that_may_be_wrong_is_given_to_nobody(patient):
+async def test_a_state_that_may_be_wrong_is_given_to_nobody(harness):
     """A majority could soon have it. One that others will confirm in a moment has to wait for them."""
     sent = []
-    patient.mesh.send = lambda peer, part: type(part) is StatePart and sent.append((peer, part.size > 0))
-    await patient.checkpointer.save()
-    serving = asyncio.create_task(patient.checkpointer.serve())
-    patient.hear(node3="x" * 16)
-    await eventually(lambda: patient.digests.is_suspect)
-    patient.mesh.receive(2, StateRequest(0, 0))
+    harness.mesh.send = lambda peer, part: type(part) is StatePart and sent.append((peer, part.size > 0))
+    await harness.checkpointer.save()
+    serving = asyncio.create_task(harness.checkpointer.serve())
+    harness.hear(node3="x" * 16)
+    await eventually(lambda: harness.digests.is_suspect)
+    harness.mesh.receive(2, StateRequest(0, 0))
     await eventually(lambda: sent == [(2, False)])
-    patient.digests._told.clear()
-    await eventually(lambda: not patient.digests.is_suspect)
-    patient.mesh.receive(2, StateRequest(0, 0))
-    await eventually(lambda: patient.checkpointer._asked.empty())
+    harness.digests._received.clear()
+    await eventually(lambda: not harness.digests.is_suspect)
+    harness.mesh.receive(2, StateRequest(0, 0))
+    await eventually(lambda: harness.checkpointer._asked.empty())
     await asyncio.sleep(0)
     assert len(sent) == 1, "node 3 has not confirmed it"
-    patient.hear(node3="")
-    await eventually(lambda: patient.digests.confirmed_slot)
-    patient.mesh.receive(2, StateRequest(0, 0))
+    harness.hear(node3="")
+    await eventually(lambda: harness.digests.confirmed_slot)
+    harness.mesh.receive(2, StateRequest(0, 0))
     await eventually(lambda: sent == [(2, False), (2, True)])
     serving.cancel()
 
@@ -220,7 +220,7 @@ async def test_a_state_that_may_be_wrong_is_given_to_nobody(patient):
 async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(tmp_path, knows_of_it):
     """The newest checkpoint holds the disputed state. The member that could break the tie gets the one before."""
     async with opened(tmp_path) as journal:
-        first = Patient(tmp_path, journal)
+        first = DivergenceHarness(tmp_path, journal)
         await first.checkpointer.save()
         right_slot = first.checkpoints.slot
         first.hear(node2="")
@@ -230,7 +230,7 @@ async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(t
         first.hear(node2="x" * 16)
         await first.checkpointer._confirm()
     async with opened(tmp_path) as journal:
-        second, sent = Patient(tmp_path, journal), []
+        second, sent = DivergenceHarness(tmp_path, journal), []
         await second.checkpoints.look()
         second.digests.is_suspect = knows_of_it
         second.mesh.send = lambda peer, part: type(part) is StatePart and sent.append((part.slot, part.offset))
@@ -242,34 +242,34 @@ async def test_a_checkpoint_from_before_a_dispute_is_sent_also_after_a_restart(t
     assert sent == [(right_slot, 0), (right_slot, 10), (right_slot, 0)]
 
 
-async def test_a_checkpoint_that_is_known_to_be_right_stays_until_the_next_one_is(patient, monkeypatch):
-    monkeypatch.setattr("paxoskv.node.state.checkpointer.LOOK_S", 0)
+async def test_a_checkpoint_that_is_known_to_be_right_stays_until_the_next_one_is(harness, monkeypatch):
+    monkeypatch.setattr("paxoskv.node.state.checkpointer.CHECK_S", 0)
     monkeypatch.setattr("paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN", 1)
     for _ in range(2):
-        patient.engine.propose(encode_batch(0, [OPEN]))
-        patient.lab.settle()
-        await patient.checkpointer.save()
-    patient.checkpointer._journal.value_bytes += 1 << 20
-    running = asyncio.create_task(patient.checkpointer.run())
+        harness.engine.propose(encode_batch(0, [OPEN]))
+        harness.lab.settle()
+        await harness.checkpointer.save()
+    harness.checkpointer._journal.value_bytes += 1 << 20
+    running = asyncio.create_task(harness.checkpointer.run())
     for _ in range(10):
         await asyncio.sleep(0)
-        assert not patient.checkpoints.saving.locked()
-    patient.hear(node2="")
-    await eventually(lambda: not patient.checkpointer.written_bytes)
+        assert not harness.checkpoints.saving.locked()
+    harness.hear(node2="")
+    await eventually(lambda: not harness.checkpointer.written_bytes)
     running.cancel()
     with suppress(asyncio.CancelledError):
         await running
 
 
-async def test_a_peer_in_need_gets_a_checkpoint_written(patient, monkeypatch):
+async def test_a_peer_in_need_gets_a_checkpoint_written(harness, monkeypatch):
     """Also in a young cluster, whose journals still have everything."""
-    monkeypatch.setattr("paxoskv.node.state.checkpointer.LOOK_S", 0.001)
-    running = asyncio.create_task(patient.checkpointer.run())
-    patient.mesh.receive(2, StateDigests((), 1_000))
+    monkeypatch.setattr("paxoskv.node.state.checkpointer.CHECK_S", 0.001)
+    running = asyncio.create_task(harness.checkpointer.run())
+    harness.mesh.receive(2, StateDigests((), 1_000))
     await asyncio.sleep(0.02)
-    assert not patient.checkpoints.heads, "that slot is not there yet"
-    patient.mesh.receive(2, StateDigests((), 1))
-    await eventually(lambda: patient.checkpoints.heads)
+    assert not harness.checkpoints.heads, "that slot is not there yet"
+    harness.mesh.receive(2, StateDigests((), 1))
+    await eventually(lambda: harness.checkpoints.heads)
     running.cancel()
 
 
