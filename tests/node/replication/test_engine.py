@@ -11,6 +11,7 @@ from paxoskv.kv.gate import Decoded, decode_command
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import ALPHA, VOTER, Member
+from paxoskv.node.peers.messages import Piece
 from paxoskv.node.replication.engine import BACKLOG_BYTES_MAX, Engine
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, Vote
 from paxoskv.paxos.messages import (
@@ -302,3 +303,11 @@ def test_the_core_hears_from_the_state_who_decides() -> None:
     late = Engine(Lab(3).engine.replica, lab.engine.machine, FakeMesh(), lab.clock)
     late.connect(lab.disk, lab.seat, lambda load: None, lab.seat.on_behind)
     assert late.replica._quorums.members == (1, 2)
+
+
+def test_a_piece_of_a_large_message_counts_as_progress_for_a_candidate(monkeypatch: pytest.MonkeyPatch) -> None:
+    """P46: a promise may take longer to arrive than an election may last."""
+    lab, arrivals = Lab(3), []
+    monkeypatch.setattr(lab.engine.replica, "on_arriving", arrivals.append)
+    lab.mesh.receive(2, Piece(whole=1, offset=0, size=2, data=b"x"))
+    assert arrivals == [lab.now_s]
