@@ -138,6 +138,7 @@ MARKS: dict[str, str] = {
     "overloaded": "a node refuses work that exceeds its bounds",
     "watch goes on at another node": "a watch receives its next events from another node (P29)",
     "watcher told Compacted": "a watch ends because nodes have forgotten what comes next (P29)",
+    "quiet watch resumes": "a watch goes on from a revision that its node has forgotten (P29)",
     "revision raised": "the revision jumps, and the history is forgotten",
     "read of a compacted revision": "a read asks for a revision that was compacted",
     "lease extended by a new leader": "a lease restarts its time because there was no leader for a while (P18)",

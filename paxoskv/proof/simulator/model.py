@@ -57,7 +57,7 @@ class Model:
     beside_overdue: writes that ran while expired keys waited to be removed.
     resumed: leases that have kept their remaining time under a new leader.
     compactions: (slot, revision) of each. forgotten: the oldest readable revisions that any node has had.
-    jumps: 0, and each revision to which the store was raised.
+    oldest: the present one of each node. jumps: 0, and each revision to which the store was raised.
     electorate: the members of each slot. limits: those of the machines.
     """
 
@@ -71,6 +71,7 @@ class Model:
         self.twice: list[bytes] = []
         self.compactions: list[tuple[int, int]] = [(0, 0)]
         self.forgotten: set[int] = {0}
+        self.oldest: dict[int, int] = {}
         self.jumps = [0]
         self.lapsed = self.beside_overdue = 0
         self.repeats = self.txn_repeats = self.expired = self.late = self.refused = self.extended = self.resumed = 0

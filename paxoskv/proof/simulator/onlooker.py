@@ -8,6 +8,7 @@ from random import Random
 from paxoskv.client.client import Client
 from paxoskv.client.watch import Watch
 from paxoskv.errors import Compacted, Overloaded, Unavailable
+from paxoskv.node.keys.watches import MISSED
 from paxoskv.proof.simulator.calls.desk import ANY, COUNTERS, KEYS, TEXTS
 from paxoskv.proof.simulator.judge import Judge
 from paxoskv.proof.simulator.watch_check import WatchCheck
@@ -33,13 +34,14 @@ class Onlooker:
             try:
                 await self._look(client)
             except Compacted as error:
-                self.sight.compacted(error.revision)
+                self.sight.compacted(error.revision, was_open=MISSED in str(error))
             except (Unavailable, Overloaded):
                 await asyncio.sleep(self._rng.uniform(0.01, 0.3))
 
     async def _look(self, client: Client) -> None:
         """Follow one watch for a while. The next one continues where it ends."""
         wish, floor = self.sight.wish, self._judge.floor
+        self.sight.restart()
         from_now = not self._has_begun and self._rng.random() < 0.5
         watch = client.watch(
             start=wish.interval.start,

@@ -27,13 +27,15 @@ class WatchCheck:
     """All events up to the revision `told` were received. node: the one that sent the last ones, 0 at first.
 
     Each event of the interval has to arrive once, in the order of revisions, with all events of a revision together. A
-    watch may instead end with Compacted, but only if its next revision has left the history.
+    watch may instead end with Compacted, but only if its next revision has left the history and it cannot skip it. The
+    simulation has too few keys for a node to be in doubt about that.
     """
 
     def __init__(self, world: World, model: Model, marks: Marks, wish: Wish, told: int) -> None:
         self.wish = wish
         self.told = told
         self.node = 0
+        self._oldest: dict[int, int] = {}
         self._world = world
         self._model = model
         self._marks = marks
@@ -60,6 +62,10 @@ class WatchCheck:
         """Whether all events have been received."""
         return not any(self._events(revision) for revision in range(self.told + 1, self._model.revision + 1))
 
+    def restart(self) -> None:
+        """The next watch is requested."""
+        self._oldest = dict(self._model.oldest)
+
     def begin(self, told: int, floor: int) -> None:
         """A watch without a revision begins. It must not begin before `floor`, the slot of the last completed call."""
         if not self._model.revision_at(floor) <= told <= self._model.revision:
@@ -81,15 +87,24 @@ class WatchCheck:
             self._fail(f"received {found!r:.200} for revision {revision}, expected {self._events(revision)!r:.200}")
         if self.node not in (0, node):
             self._marks.hit("watch goes on at another node")
+        if self.told < self._oldest.get(node, 0):
+            self._marks.hit("quiet watch resumes")
         self.told, self.node = revision, node
 
-    def compacted(self, revision: int) -> None:
-        """A watch has ended because the history begins at this revision. The next watch begins there."""
+    def compacted(self, revision: int, was_open: bool = False) -> None:
+        """A watch has ended because the history begins at this revision. The next watch begins there.
+
+        was_open: the node had accepted the watch, so a client's compaction is no reason to end it.
+        """
         self._marks.hit("watcher told Compacted")
         if revision not in self._model.forgotten:
             self._fail(f"ended as compacted to revision {revision}, but no node compacted to it")
         if self.told >= revision:
             self._fail(f"ended as compacted to revision {revision}, although it had all events up to {self.told}")
+        model, skipped = self._model, range(self.told + 1, min(revision, self._model.revision) + 1)
+        barrier = model.jumps[-1] if was_open else model.compacted_at(model.applied_slot)
+        if self.told >= barrier and not any(model.past.events_of(one, self.wish.interval) for one in skipped):
+            self._fail(f"ended as compacted to revision {revision}, although its keys were quiet after {self.told}")
         self.told = max(self.told, revision)
 
     def _events(self, revision: int) -> tuple[Event, ...]:

@@ -126,3 +126,23 @@ def test_compacted_is_believed_where_a_node_has_forgotten_and_the_watch_needs_it
     assert harness.verdict == ""
     harness.sight(told=2).compacted(2)
     assert harness.verdict.startswith("P29")
+
+
+@pytest.mark.parametrize(
+    ("is_compacted", "was_open", "is_right"), [(False, False, False), (True, False, True), (True, True, False)]
+)
+def test_a_quiet_watch_may_only_be_refused_after_a_compaction_by_a_client(is_compacted, was_open, is_right):
+    harness = WatchCheckHarness()
+    harness.model.forgotten.add(4)
+    harness.model.apply(6, commands.encode_batch(0, [commands.compact(1, 5, 0, 4 if is_compacted else 0)]))
+    harness.sight(Wish(Interval(b"o", b"p")), told=2).compacted(4, was_open)
+    assert (harness.verdict == "") == is_right
+
+
+def test_a_watch_that_resumes_beyond_the_history_of_its_node_is_a_mark():
+    harness = WatchCheckHarness()
+    harness.model.oldest[1] = 4
+    sight = harness.sight(Wish(Interval(b"o", b"p")), told=2)
+    sight.restart()
+    sight.take(4, [], node=1)
+    assert (harness.verdict, harness.marks.hits["quiet watch resumes"]) == ("", 1)
