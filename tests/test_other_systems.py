@@ -16,7 +16,7 @@ import pytest
 
 from paxoskv.launcher import detached
 from paxoskv.launcher.ports import LOOPBACK, Ports
-from paxoskv.node.status.footprint import footprint
+from paxoskv.node.status.recent import footprint
 from scripts.measure.meters import require_proc
 from tests.support import wait_for
 
@@ -55,7 +55,7 @@ def test_a_port_is_not_held_where_that_would_keep_its_server_out(monkeypatch: py
 
 
 def test_memory_is_reported_without_proc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("paxoskv.node.status.footprint.Path", lambda path: tmp_path / "missing")
+    monkeypatch.setattr("paxoskv.node.status.recent.Path", lambda path: tmp_path / "missing")
     assert footprint(tmp_path).memory_bytes > 10_000_000
 
 

@@ -6,7 +6,7 @@
     last line a checksum of every byte before it
 
 `draft` writes a backup from the pieces that a node sends, and names the file only when it is complete, verified and
-durable. `reader` reads and validates one. `schema` defines the tables, and `seal` the checksum line. `founding` creates
+durable. `reader` reads and validates one. `schema` defines the tables and the checksum line. `founding` creates
 a new cluster from a backup. `convert` writes one on a node, for clients of etcd.
 
 Client sessions are not included, because a restored cluster cannot know the outcome of later writes.

@@ -13,8 +13,7 @@ from pathlib import Path
 
 from paxoskv.backup import rights, schema
 from paxoskv.backup.reader import Backup, open_backup
-from paxoskv.backup.schema import APPLICATION_ID, FORMAT, NEWER_FORMAT, STATEMENTS, Facts, is_text
-from paxoskv.backup.seal import BackupDamaged, seal
+from paxoskv.backup.schema import APPLICATION_ID, FORMAT, NEWER_FORMAT, STATEMENTS, BackupDamaged, Facts, is_text, seal
 from paxoskv.kv.gate import FEATURES
 from paxoskv.kv.records import header, is_deadline, unpack
 from paxoskv.kv.rights import Rights

@@ -9,8 +9,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from paxoskv.backup.rights import unpacked
-from paxoskv.backup.schema import RIGHTS, STATEMENTS, Facts
-from paxoskv.backup.seal import check_seal, damaged
+from paxoskv.backup.schema import RIGHTS, STATEMENTS, Facts, check_seal, damaged
 from paxoskv.kv import digest
 from paxoskv.kv.records import header, is_deadline, pack
 from paxoskv.kv.snapshot import PIECE_BYTES, PIECE_ITEMS

@@ -1,7 +1,7 @@
 """Finds the cluster and the credentials that a command, or `connect()` without endpoints, uses by default.
 
-Where to start reading: `defaults` (the order of the sources), `access` (certificates and login), `saved_logins` (the
-tokens of `paxoskv login`), `choices` (the file that describes a local cluster).
+Where to start reading: `defaults` (the order of the sources), `access` (certificates and login), `choices` (the file
+that describes a local cluster).
 
 Every command imports this package, so it loads little.
 """

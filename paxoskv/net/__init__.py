@@ -6,8 +6,8 @@ Where to start reading: `frames` (message boundaries), then `protocol` (client m
 
 - Peer messages: `peering` (the handshake), `founding` (before a cluster exists), `codec`.
 - Validation: `checks`, `shapes` (a fast path for common messages).
-- Connections: `stream` (either side), `link` (outgoing, to one peer), `dialling`, `addresses`, `patience` (timeouts),
-  `flow` (flow control for large values).
+- Connections: `stream` (either side), `link` (outgoing, to one peer), `dialling`, `addresses`, `flow` (flow control for
+  large values).
 - Security: `tls`, `handshakes`, `node_names` (names in certificates), `tls_connections` (certificate expiry),
   `passwords`.
 """

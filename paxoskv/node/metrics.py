@@ -19,8 +19,7 @@ from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.service import Service
 from paxoskv.node.state.checkpointer import Checkpointer
-from paxoskv.node.status.footprint import Footprint, footprint
-from paxoskv.node.status.recent import Recent
+from paxoskv.node.status.recent import Footprint, Recent, footprint
 from paxoskv.storage.writer import JournalWriter
 
 COUNTER, GAUGE, HISTOGRAM = "counter", "gauge", "histogram"

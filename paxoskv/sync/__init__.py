@@ -18,8 +18,7 @@ The client never reads ahead of an iteration. Its thread runs no user code excep
 the function passed to `update`.
 
 Where to start reading: `client` (connecting), `store`, `recipes` and `mirrors` (one line per call), `facade` (wraps
-coroutines), `thread` (the loop, and cleanup after an interrupt), `embedded` (a client with its own node),
-`exiting` (closing at the end).
+coroutines), `thread` (the loop, and cleanup after an interrupt), `embedded` (a client with its own node).
 """
 
 from __future__ import annotations

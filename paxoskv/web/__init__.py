@@ -8,9 +8,9 @@ Where to start reading: `server` (the port) and `site` (the routes).
 - Access to the node: `allowed_hosts`, `node_view` (this node and the other members), `joining` (the port before the
   node has joined).
 - Monitoring: `health`, `metrics`.
-- The page: `page` (its API), `files` (HTML and scripts), `overview` (the cluster summary).
-- Its reads: `read_requests` (parsing), `reading` (permissions), `slices` (scheduling), `folders`, `history`, `holders`.
-- Formatting: `entries`, `text`.
+- The page: `page` (its API), `files` (HTML and scripts).
+- Its reads: `read_requests` (parsing), `reading` (permissions), `slices` (scheduling), `history`, `holders`.
+- Formatting: `entries`.
 - Logins and changes: `logins`, `edits`.
 
 The port also serves `paxoskv.etcd`: `switch` finds the gRPC connections, and `gateway` translates JSON. `websocket`

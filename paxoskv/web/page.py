@@ -76,14 +76,12 @@ from paxoskv.node.answers import Caller, Refusal, result_of
 from paxoskv.node.api import SECRET_CHARS_MAX, Login as Accepted
 from paxoskv.web import edits, history
 from paxoskv.web.edits import Changed
-from paxoskv.web.entries import from_id, identity
+from paxoskv.web.entries import from_id, identity, name as key_name
 from paxoskv.web.history import NoValue
 from paxoskv.web.logins import LEASE_MS, Login
-from paxoskv.web.node_view import NodeView
-from paxoskv.web.overview import overview
+from paxoskv.web.node_view import NodeView, overview
 from paxoskv.web.read_requests import READS, BadParameter, key_in
 from paxoskv.web.reading import ReadRequest, read
-from paxoskv.web.text import name as key_name
 
 INDEX = "index.html"
 TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}

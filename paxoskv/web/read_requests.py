@@ -1,19 +1,28 @@
-"""Parses the page's read requests into a key range and the work that reads it."""
+"""Parses the page's read requests into a key range and the work that reads it, such as listing a folder."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from itertools import islice
+from typing import Any
 
 from paxoskv.net.protocol import prefix_end
-from paxoskv.web import folders, history, holders
-from paxoskv.web.entries import from_id
-from paxoskv.web.reading import ReadRequest, Work
+from paxoskv.node.browsing import children, counts
+from paxoskv.web import history, holders
+from paxoskv.web.entries import PREVIEW_BYTES, entry, from_id, identity, name, to_id
+from paxoskv.web.reading import ReadRequest, State, Work
+from paxoskv.web.slices import Steps
 
 TEXT_CHARS_MAX = 1024
 _NUMBER = re.compile(r"[0-9]{1,20}")
 
 Query = Mapping[str, str]
+
+ROWS = 100
+NAMES_BYTES_MAX = 64 << 10
+"""The total size of the names in one answer. Long names reduce the number of rows, to a minimum of one."""
+_CHUNK = 1000
 
 
 class BadParameter(ValueError):
@@ -35,8 +44,8 @@ def _about(query: Query, work: Callable[[bytes], Work]) -> ReadRequest:
 def _keys(query: Query) -> ReadRequest:
     after, text = key_in(query, "after"), _text(query)
     if text:
-        return _below(query, lambda prefix: folders.search(prefix, after, text))
-    return _below(query, lambda prefix: folders.rows(prefix, after, query.get("flat") == "1"))
+        return _below(query, lambda prefix: search(prefix, after, text))
+    return _below(query, lambda prefix: rows(prefix, after, query.get("flat") == "1"))
 
 
 READS: Mapping[str, Callable[[Query], ReadRequest]] = {
@@ -70,3 +79,73 @@ def _text(query: Query) -> str:
     if len(text) > TEXT_CHARS_MAX:
         raise BadParameter(f"text must have at most {TEXT_CHARS_MAX} characters")
     return text
+
+
+# Lists the keys and folders directly below a prefix, and searches the names of all keys below it
+
+
+def rows(prefix: bytes, after: bytes, is_flat: bool) -> Work:
+    """Return the work that lists the folders and keys below a prefix, starting at `after`."""
+
+    def work(state: State) -> Steps[dict[str, Any]]:
+        store, size_bytes, following = state.machine.store, 0, None
+        found: list[dict[str, Any]] = []
+        for child in children(store, state.readable, prefix, after, is_flat):
+            if child is not None:
+                size_bytes += len(child.name)
+                if found and (len(found) == ROWS or size_bytes > NAMES_BYTES_MAX):
+                    following = to_id(child.name)
+                    break
+                if child.is_folder:
+                    found.append({"folder": name(child.name), **identity(child.name), "count": child.keys})
+                else:
+                    found.append(entry(state, child.name, store.lend(child.name), PREVIEW_BYTES))
+            yield
+        total = yield from _count(state, prefix)
+        return {"rows": found, "next": following, "total": total, "is_partial": False}
+
+    return work
+
+
+def search(prefix: bytes, after: bytes, text: str) -> Work:
+    """Return the work that finds the keys below a prefix that contain `text` in any case, starting at `after`."""
+    wanted = text.encode().lower()
+
+    def work(state: State) -> Steps[dict[str, Any]]:
+        store = state.machine.store
+        found: list[bytes] = []
+        following: bytes | None = None
+        for start, end in state.readable.within(max(prefix, after), prefix_end(prefix)):
+            at, is_last = start, False
+            while not is_last and following is None:
+                names = list(islice(store.keys_between(at, end), _CHUNK))
+                is_last = len(names) < _CHUNK
+                for key in names if wanted in b"\n".join(names).lower() else ():  # most chunks have no match
+                    if wanted in key.lower():
+                        if len(found) == ROWS:
+                            following = key
+                            break
+                        found.append(key)
+                else:
+                    at = names[-1] + b"\0" if names else at
+                    if not is_last and state.is_late:
+                        following = at
+                yield
+        shown = []
+        for key in found:
+            shown.append(entry(state, key, store.lend(key), PREVIEW_BYTES))
+            yield
+        total = yield from _count(state, prefix)
+        is_partial = following is not None and len(found) < ROWS
+        return {"rows": shown, "next": following and to_id(following), "total": total, "is_partial": is_partial}
+
+    return work
+
+
+def _count(state: State, prefix: bytes) -> Steps[int]:
+    """Return how many keys with a prefix the visitor may read."""
+    count = 0
+    for part in counts(state.machine.store, state.readable, prefix):
+        count += part
+        yield
+    return count

@@ -11,13 +11,12 @@ from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from paxoskv.node.config import NodeConfig
 from paxoskv.paxos.settings import Role
-from paxoskv.proof.simulator import knobs, logbook
+from paxoskv.proof.simulator import knobs, trace
 from paxoskv.proof.simulator.cluster import CLIENT_PORT, PEER_PORT, Cluster
-from paxoskv.proof.simulator.instrumented import Watcher
 from paxoskv.proof.simulator.links import Mood
 from paxoskv.proof.simulator.marks import Marks
 from paxoskv.proof.simulator.network import Network
-from paxoskv.proof.simulator.node import DIRECTORY, SimulatedNode
+from paxoskv.proof.simulator.node import DIRECTORY, SimulatedNode, Watcher
 from paxoskv.proof.simulator.world import World
 from scripts.fuzz import samples
 from scripts.fuzz.noise import Tree, packed
@@ -51,7 +50,7 @@ def running(size: int, seed: int) -> Iterator[Nodes]:
     cluster = Cluster(world, Network(world, Mood(), 1 << 20, marks), configs, Watcher(), marks, turn_s=0.0)
     with ExitStack() as stack:
         stack.enter_context(knobs.turned(_KNOBS, {}, world))
-        stack.enter_context(logbook.kept(world, marks))  # raises the errors that a real node would only log
+        stack.enter_context(trace.kept(world, marks))  # raises the errors that a real node would only log
         stack.callback(cluster.close)
         nodes = Nodes(cluster)
         nodes.serve_a_client(b"before")

@@ -14,7 +14,7 @@ import pytest
 from paxoskv.backup import draft
 from paxoskv.backup.draft import Draft, StateDamaged, StateTooNew
 from paxoskv.backup.reader import open_backup
-from paxoskv.backup.seal import SEAL_BYTES, BackupDamaged, NotABackup, seal
+from paxoskv.backup.schema import SEAL_BYTES, BackupDamaged, NotABackup, seal
 from paxoskv.kv import operations, rights, snapshot
 from paxoskv.kv.queries import Query
 from paxoskv.kv.records import unpack

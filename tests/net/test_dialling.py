@@ -13,8 +13,7 @@ from unittest.mock import patch
 import pytest
 
 from paxoskv.net import dialling
-from paxoskv.net.dialling import Dialler
-from paxoskv.net.patience import Patience
+from paxoskv.net.dialling import Dialler, Patience
 from paxoskv.node.runtime.ports import bind
 from tests.support import LOOPBACK, PortLease, eventually
 from tests.virtual_time import NOW, on_virtual_time

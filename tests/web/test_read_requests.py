@@ -11,9 +11,8 @@ from typing import Any
 import pytest
 
 import paxoskv
-from paxoskv.web import folders, history, reading
-from paxoskv.web.entries import VALUE_BYTES_SHOWN, to_id
-from paxoskv.web.text import ESCAPED_BYTES_MAX
+from paxoskv.web import history, read_requests, reading
+from paxoskv.web.entries import ESCAPED_BYTES_MAX, VALUE_BYTES_SHOWN, to_id
 from tests.support import PortLease, eventually
 from tests.web.nodes import Visitor, config_in, running
 
@@ -60,7 +59,7 @@ async def test_keys_lie_in_folders(served: tuple[Visitor, paxoskv.Client, Ask]) 
 
 async def test_long_lists_come_in_pages(served: tuple[Visitor, paxoskv.Client, Ask]) -> None:
     _, kv, ask = served
-    names = [f"k{number:03}" for number in range(folders.ROWS + 1)]
+    names = [f"k{number:03}" for number in range(read_requests.ROWS + 1)]
     await kv.put_many(dict.fromkeys(names, "x"))
     for how in ({}, {"text": "K"}):
         first = await ask("keys", prefix=b"k", **how)

@@ -17,7 +17,7 @@ from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import as_user, output_option
 from paxoskv.cli.common.output import OutputLost, print_message, print_result
 from paxoskv.cli.diagnose import status
-from paxoskv.cli.local import environment, layout as files, members, processes, startup, waiting
+from paxoskv.cli.local import layout as files, members, processes, startup, waiting
 from paxoskv.cli.local.foreground import Narrator, follow
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, with_processes
@@ -295,7 +295,7 @@ def _warn_ignored(layout: Layout) -> None:
     for node in layout.nodes:
         with suppress(ConfigError):  # the node reports errors in its own file
             configs.append(layout.config(node))
-    for line in environment.ignored(os.environ, layout.directory, configs):
+    for line in startup.ignored(os.environ, layout.directory, configs):
         print_message(line)
 
 

@@ -10,7 +10,7 @@ from typing import Literal
 import click
 
 from paxoskv.backup.founding import NotEmpty
-from paxoskv.backup.seal import BackupDamaged, NotABackup
+from paxoskv.backup.schema import BackupDamaged, NotABackup
 from paxoskv.cli.common.atomic_files import FileName, print_written, written_to
 from paxoskv.cli.common.failures import CORRUPT, DONE, USAGE, Failure, UsageFailure, unwritable
 from paxoskv.cli.common.options import ClientOptions, client_options

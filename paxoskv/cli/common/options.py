@@ -14,8 +14,7 @@ from typing import Any, NamedTuple, TextIO, TypeVar, get_args
 import click
 
 from paxoskv.environment.access import VARIABLES, Access
-from paxoskv.environment.defaults import ENDPOINTS_VARIABLE, completed
-from paxoskv.environment.saved_logins import remembered
+from paxoskv.environment.defaults import ENDPOINTS_VARIABLE, completed, remembered
 from paxoskv.errors import TooLarge
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 

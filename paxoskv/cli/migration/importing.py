@@ -22,8 +22,7 @@ from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import perform
 from paxoskv.cli.migration.from_etcd.command import EtcdOptions, import_from_etcd
 from paxoskv.cli.migration.import_formats import MARKS
-from paxoskv.cli.migration.import_parser import BadLine, Line, WrongFile, read_entries
-from paxoskv.cli.migration.import_remarks import Remarks
+from paxoskv.cli.migration.import_parser import BadLine, Line, Remarks, WrongFile, read_entries
 from paxoskv.client import Store, TxnResult, ops
 from paxoskv.client.ops import Operation
 from paxoskv.errors import BadRequest, TooLarge

@@ -16,7 +16,7 @@ from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client
 from paxoskv.client.admin import users
 from paxoskv.environment.access import PASSWORD_VARIABLE
-from paxoskv.environment.saved_logins import forget, remember
+from paxoskv.environment.defaults import forget, remember
 from paxoskv.errors import LoginFailed
 from paxoskv.kv import rights
 from paxoskv.kv.rights import Action

@@ -2,6 +2,5 @@
 
 All derive from `base.Calls`, which holds the view's deadline, key prefix and guards.
 
-Where to start reading: `base`, `keys` (the simplest family), `bulk`, `ranges`, `watches`, `browsing`, `leases`,
-`cluster`.
+Where to start reading: `base`, `keys` (the simplest family), `ranges`, `watches`, `browsing`, `leases`, `cluster`.
 """

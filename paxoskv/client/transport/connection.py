@@ -17,9 +17,8 @@ from paxoskv.client.transport.request import Parse
 from paxoskv.errors import BadRequest, LoginFailed, ProtocolMismatch, TlsRequired, Unavailable
 from paxoskv.net import protocol, shapes
 from paxoskv.net.checks import NUMBER_MAX, items, number, text, words
-from paxoskv.net.dialling import ANSWER_S_MAX, Dialler
+from paxoskv.net.dialling import ANSWER_S_MAX, Dialler, Patience
 from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, CLIENT_FRAME_BYTES_MAX
-from paxoskv.net.patience import Patience
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import FLUSH_BYTES, FrameStream
 from paxoskv.untrusted import Fields, shown

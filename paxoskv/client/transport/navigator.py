@@ -13,8 +13,7 @@ from paxoskv.client.transport.connection import AnotherCluster, Connection, Logi
 from paxoskv.client.transport.login import PLAIN, Security
 from paxoskv.client.transport.request import backoff_s
 from paxoskv.errors import LoginFailed, PaxoskvError, ProtocolMismatch, Unavailable
-from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Dialler
-from paxoskv.net.patience import Patience
+from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Dialler, Patience
 
 log = logging.getLogger(__name__)
 

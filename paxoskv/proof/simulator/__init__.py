@@ -11,18 +11,18 @@ The simulator never reads real clocks, opens sockets or files, or depends on PYT
 
 Where to start reading: `world` (time), `run` (one run), `plan` and `swarm` (from a seed to a plan).
 
-- The environment: `loop`, `process`, `network`, `links`, `bottleneck`, `transport`, `disk`.
+- The environment: `loop`, `process`, `network`, `links`, `transport`, `disk`.
 - Faults: `faults`, `scene` (where they are injected), `knobs` (tiny limits).
-- Servers: `cluster`, `node`, `instrumented`.
-- Workloads: `client`, `calls`, `holder` (leases), `onlooker` (watches), `bulk`, `rude`, `users`, `replacement` (an
-  operator who replaces nodes), `rejoins` (nodes that replace themselves), `sessionless` (as etcd's clients).
+- Servers: `cluster`, `node`.
+- Workloads: `client`, `calls`, `onlooker` (watches), `bulk`, `rude`, `users`, `replacement` (of members),
+  `sessionless` (as etcd's clients).
 - Plans for rare situations: `read_leases`, `changing_members`.
 - Checks: `agreement` (Paxos safety), `oracle` (disks and state machines), `judge` (replies to clients), `ending`
-  (progress after healing), `question`, `ledger`, `watch_check`, `bounds`.
+  (progress after healing), `watch_check`.
 - The reference state machine: `model`, `model_operations`, `model_history`, `key_leases`, `permissions`, `electorate`.
 - Many runs: `runner`, `worker`, `shrink`, `saved`.
-- Traces and coverage of rare events: `story`, `logbook`, `sightings`, `marks`.
-- Drawing a short run: `chronicle`, `lesson`, `diagram`, `page`.
+- Traces and coverage of rare events: `trace`, `sightings`, `marks`.
+- Drawing a short run: `chronicle`, `page`.
 """
 
 from __future__ import annotations

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
+from random import Random
 
 from paxoskv.client.calls.base import Consistency
 from paxoskv.client.client import Client
-from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, PermissionDenied, Unavailable
+from paxoskv.client.lease import Lease
+from paxoskv.errors import LeaseLost, OutcomeUnknown, Overloaded, PaxoskvError, PermissionDenied, Refused, Unavailable
 from paxoskv.proof.simulator.calls import Desk, draw
 from paxoskv.proof.simulator.cluster import CLIENT_PORT
-from paxoskv.proof.simulator.holder import Holder
 from paxoskv.proof.simulator.judge import Judge, Open
 from paxoskv.proof.simulator.network import Network
 from paxoskv.proof.simulator.onlooker import Onlooker
@@ -21,6 +22,9 @@ from paxoskv.proof.simulator.world import World
 
 _SHARES_OF_READS = (0.1, 0.4, 0.9, 1.0)
 """Some programs mostly read, and so detect stale reads. Others mostly write, so that there is something to miss."""
+
+_TTLS_S = (0.3, 0.6, 1.5)
+_POLL_S = 0.02
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,3 +196,32 @@ class Program:
 def _opened(desk: Desk) -> Open:
     assert desk.op is not None, "a call begins with the invocation of an operation"
     return desk.op
+
+
+class Holder:
+    """Relies on its lease while the client says that it is valid. That must be true unless clocks are wrong (P24)."""
+
+    def __init__(self, judge: Judge, rng: Random) -> None:
+        self._judge = judge
+        self._rng = rng
+
+    async def run(self, client: Client, is_quiet: Callable[[], bool]) -> None:
+        """Hold one lease after the other until cancelled, but none while the program is quiet."""
+        while True:
+            await asyncio.sleep(self._rng.uniform(0.05, 0.5))
+            if is_quiet():
+                continue
+            try:
+                async with client.lease(self._rng.choice(_TTLS_S)) as lease:
+                    await self._hold(lease, is_quiet)
+            except LeaseLost:
+                self._judge.marks.hit("lease lost by its owner")
+            except (OutcomeUnknown, Unavailable, Overloaded, Refused):
+                continue
+
+    async def _hold(self, lease: Lease, is_quiet: Callable[[], bool]) -> None:
+        for _ in range(self._rng.randrange(5, 150)):
+            if lease.is_lost or is_quiet():
+                return
+            self._judge.holds(lease.id)
+            await asyncio.sleep(_POLL_S)

@@ -10,10 +10,9 @@ from paxoskv.node.config import NodeConfig
 from paxoskv.node.process.joining import Joined
 from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, NOT_YET, OK, QUARANTINED
 from paxoskv.proof.simulator.disk import Disk, Image
-from paxoskv.proof.simulator.instrumented import Watcher
 from paxoskv.proof.simulator.marks import Marks
 from paxoskv.proof.simulator.network import Network
-from paxoskv.proof.simulator.node import SimulatedNode
+from paxoskv.proof.simulator.node import SimulatedNode, Watcher
 from paxoskv.proof.simulator.world import World
 from paxoskv.storage.identity import Identity
 

@@ -17,29 +17,27 @@ from paxoskv.paxos.ballot import NO_BALLOT, NodeId, Slot, Value
 from paxoskv.paxos.effects import Effects, Note
 from paxoskv.paxos.messages import Heartbeat, HeartbeatAck, Message
 from paxoskv.paxos.replica import Replica
-from paxoskv.proof.simulator import knobs, logbook
-from paxoskv.proof.simulator.bounds import excesses
+from paxoskv.proof.simulator import knobs, trace
 from paxoskv.proof.simulator.bulk import Reign
 from paxoskv.proof.simulator.chronicle import Chronicle, Cuts
 from paxoskv.proof.simulator.client import Habits, Program
 from paxoskv.proof.simulator.cluster import PEER_PORT, Cluster
-from paxoskv.proof.simulator.ending import Ending
+from paxoskv.proof.simulator.ending import Ending, excesses
 from paxoskv.proof.simulator.faults import CATALOGUE
-from paxoskv.proof.simulator.instrumented import Watcher
 from paxoskv.proof.simulator.judge import Judge
 from paxoskv.proof.simulator.links import Mood
 from paxoskv.proof.simulator.marks import Marks
 from paxoskv.proof.simulator.model import Model
 from paxoskv.proof.simulator.network import Network
-from paxoskv.proof.simulator.node import SimulatedNode
+from paxoskv.proof.simulator.node import SimulatedNode, Watcher
 from paxoskv.proof.simulator.oracle import Oracle
 from paxoskv.proof.simulator.plan import Plan
 from paxoskv.proof.simulator.read_leases import LeaseWatch
 from paxoskv.proof.simulator.scene import Scene
 from paxoskv.proof.simulator.sessionless import Sessionless
 from paxoskv.proof.simulator.sightings import Sightings
-from paxoskv.proof.simulator.story import in_words
 from paxoskv.proof.simulator.swarm import ALL, draw
+from paxoskv.proof.simulator.trace import in_words
 from paxoskv.proof.simulator.users import PROGRAM, Users
 from paxoskv.proof.simulator.world import Violation, World
 from paxoskv.storage.journal import Journal
@@ -100,7 +98,7 @@ def run_plan(
     with ExitStack() as stack:
         stack.enter_context(knobs.turned(plan.knobs, plan.limits, world))
         run = Run(plan, world, chronicle)
-        stack.enter_context(logbook.kept(world, run.marks))
+        stack.enter_context(trace.kept(world, run.marks))
         stack.callback(run.tear_down)
         violation = run.live()
     return run.result(violation, time.perf_counter() - began_s)

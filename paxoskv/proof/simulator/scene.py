@@ -14,8 +14,7 @@ from paxoskv.proof.simulator.links import Link
 from paxoskv.proof.simulator.network import Network
 from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.process import Process
-from paxoskv.proof.simulator.rejoins import Rejoins
-from paxoskv.proof.simulator.replacement import Replacement
+from paxoskv.proof.simulator.replacement import Rejoins, Replacement
 from paxoskv.proof.simulator.rude import RudeClient
 from paxoskv.proof.simulator.world import Act, World
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from paxoskv.cli.data.txn import document, etcdctl, text
+from paxoskv.cli.data.txn import document, text
 from paxoskv.cli.data.txn.fields import Plan
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
@@ -179,7 +179,7 @@ def test_any_line_has_words_or_an_explanation(line: bytes) -> None:
 
 _PIECES = ["put", "get", "del", "delete", "range", "value(", ")", "=", "k", '""', '"', "#", "#k", "--", '"\\u']
 _PIECES += ["--end", "--end=", "--limit=1", '--lease="x"']
-_PIECES += [f"--{name}" for options in etcdctl.OPTIONS.values() for name in options]
+_PIECES += [f"--{name}" for options in text.OPTIONS.values() for name in options]
 
 
 @given(st.sampled_from(["if", "then"]), st.lists(st.sampled_from(_PIECES), max_size=5))

@@ -13,10 +13,9 @@ import pytest
 
 from paxoskv.cli.common.failures import UNAVAILABLE, USAGE, Failure
 from paxoskv.cli.local import waiting
-from paxoskv.cli.local.environment import ignored
 from paxoskv.cli.local.layout import Layout, plan, read
 from paxoskv.cli.local.processes import Started
-from paxoskv.cli.local.startup import create, http_address, prepare
+from paxoskv.cli.local.startup import create, http_address, ignored, prepare
 from paxoskv.client.admin import survey
 from paxoskv.client.admin.survey import Survey
 from paxoskv.launcher.process import NodeProcess

@@ -10,8 +10,7 @@ from typing import Any
 
 import pytest
 
-from paxoskv.cli.migration.import_parser import BadLine, WrongFile, read_entries
-from paxoskv.cli.migration.import_remarks import Remarks
+from paxoskv.cli.migration.import_parser import BadLine, Remarks, WrongFile, read_entries
 from tests.cli.migration.parsing import TWO, pairs, read
 
 CONSUL = [

@@ -14,9 +14,8 @@ from paxoskv.client.transport.login import PLAIN
 from paxoskv.client.transport.probe import probing
 from paxoskv.errors import ProtocolMismatch, Unavailable
 from paxoskv.net import protocol
-from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Target
+from paxoskv.net.dialling import ANSWER_S_MAX, PATIENCE_S_MAX, Patience, Target
 from paxoskv.net.frames import frame
-from paxoskv.net.patience import Patience
 from tests.client.fake import FakeConnection, FakeNode, Request, hold, raw, refuse, serve
 from tests.support import PortLease, eventually
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from paxoskv import paxos
-from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, draw, logbook, run_plan, run_seed, run_seeds
+from paxoskv.proof.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds, trace
 
 HASHES = """
 from paxoskv.proof.simulator import run_seed, swarm
@@ -125,4 +125,4 @@ def test_every_log_line_that_is_a_mark_exists():
     sources = "".join(
         path.read_text() for path in Path(paxos.__file__).parents[1].rglob("*.py") if "proof" not in path.parts
     )
-    assert [mark for mark in logbook._MARKS if f'"{mark[0]}"' not in sources or mark[1] not in sources] == []
+    assert [mark for mark in trace._MARKS if f'"{mark[0]}"' not in sources or mark[1] not in sources] == []

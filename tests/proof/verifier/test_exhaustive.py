@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from paxoskv.cli.app import run as run_command
-from paxoskv.proof.testbed.process import PipedProcess
+from paxoskv.proof.testbed.cluster import PipedProcess
 from paxoskv.proof.testbed.shim.compiled import prepare
 from paxoskv.proof.verifier.exhaustive import flips, syncs
 from paxoskv.proof.verifier.exhaustive.crash import Loss

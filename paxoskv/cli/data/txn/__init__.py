@@ -3,5 +3,5 @@
 Both parsers build a `Plan` from the same fields, so operations have the same names and checks in both.
 
 Where to start reading: `fields` (the fields of operations and comparisons), `text` and `document` (the two parsers),
-`etcdctl` (its forms of operations), `results` (the output).
+`results` (the output).
 """

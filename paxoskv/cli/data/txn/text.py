@@ -11,10 +11,11 @@ from itertools import takewhile
 from typing import Any
 
 from paxoskv.cli.common.options import lease_number
-from paxoskv.cli.data.txn import etcdctl, fields
+from paxoskv.cli.data.txn import fields
 from paxoskv.cli.data.txn.fields import Plan, Step
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
+from paxoskv.net.protocol import prefix_end
 from paxoskv.textfiles import check_quotes
 from paxoskv.untrusted import shown
 
@@ -42,6 +43,26 @@ _IN_OPERATIONS = re.compile(
 _IN_ETCDCTL_OPERATIONS = re.compile(_WORD % rb"""--[\w-]+=(?=["']) | \S+""", re.VERBOSE | re.DOTALL)
 """A quote inside a word is part of it. Only the value of an option may follow without a space."""
 _PUNCTUATION = re.compile(rb"(!=|[()=<>])")
+
+_SELECTION = {"prefix": bool, "from_key": bool}
+_READING = {"limit": int, "keys_only": bool, "count_only": bool, "order": bytes, "sort_by": bytes}
+_WITHOUT_EFFECT = {"consistency": bytes, "print_value_only": bool}
+"""A transaction is always linearizable, and its output has one form."""
+
+OPTIONS: dict[str, dict[str, type]] = {
+    "put": {"prev_kv": bool, "ignore_lease": bool, "ignore_value": bool},
+    "get": {**_SELECTION, **_READING, **_WITHOUT_EFFECT, "rev": int},
+    "del": {**_SELECTION, "prev_kv": bool},
+}
+"""The options that etcdctl has beyond ours, by operation."""
+
+RANGE_END = "range_end"
+"""The second argument of get and del."""
+
+_RENAMED = {"prev_kv": "previous", "ignore_lease": "keep_lease", "count_only": "count"}
+_UNSUPPORTED = {"ignore_value": "use `paxoskv lease attach`", "rev": "use `paxoskv get --revision`"}
+_ORDERS = {b"ascend": False, b"descend": True}
+_TARGETS = {b"create": b"created", b"modify": b"modified"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,11 +245,11 @@ def _step(words: Iterator[Word]) -> Step:
     if "prefix" in options:
         options["prefix"] = bool
     if typed in ("get", "del"):
-        positions[etcdctl.RANGE_END] = bytes
+        positions[RANGE_END] = bytes
     needed = 1 if typed == "del" else form.needed
-    given = _arguments(words, positions, options | etcdctl.OPTIONS.get(typed, {}), needed)
-    if typed in etcdctl.OPTIONS:
-        op, given = etcdctl.translated(typed, given)
+    given = _arguments(words, positions, options | OPTIONS.get(typed, {}), needed)
+    if typed in OPTIONS:
+        op, given = translated(typed, given)
     return fields.step(op, _span(given, next(iter(positions))))
 
 
@@ -311,3 +332,50 @@ def _line(number: int) -> Iterator[None]:
         yield
     except BadRequest as error:
         raise type(error)(f"line {number}: {error}") from None
+
+
+# Translates etcdctl's forms of put, get and del into the fields of our operations
+
+
+def translated(op: str, given: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+    """Return our operation and its arguments for one of `OPTIONS`. Raises: BadRequest."""
+    for name, remedy in _UNSUPPORTED.items():
+        if given.pop(name, None):
+            raise BadRequest(f"--{name.replace('_', '-')} is not possible in a transaction: {remedy}")
+    ours = {_RENAMED.get(name, name): value for name, value in given.items() if name not in _WITHOUT_EFFECT}
+    if op == "put":
+        return op, ours
+    _select(ours)
+    if op == "del":
+        return "delete", ours
+    if ours.keys() <= {"key"}:
+        return op, ours
+    return "range", _reading(ours)
+
+
+def _select(ours: dict[str, Any]) -> None:
+    """Turn --from-key or a second key into `end`. For etcd, an empty end means one key, and a zero byte no bound."""
+    is_from_key, end = ours.pop("from_key", False), ours.pop(RANGE_END, b"")
+    if not ours.get("prefix"):
+        ours.pop("prefix", None)
+    if sum((is_from_key, bool(end), "prefix" in ours or "end" in ours)) > 1:
+        raise BadRequest("give only one of a second key, --prefix, --from-key and --end")
+    if is_from_key and "key" not in ours:
+        raise BadRequest("--from-key needs a key")
+    if is_from_key or end:
+        ours["end"] = b"" if end == b"\0" else end
+
+
+def _reading(ours: dict[str, Any]) -> dict[str, Any]:
+    """Return the arguments of `range` for a get with options."""
+    if "key" not in ours:
+        raise BadRequest("get needs its key")
+    start = ours["start"] = ours.pop("key")
+    ours.setdefault("end", prefix_end(start) if ours.pop("prefix", False) else start + b"\0")
+    if order := ours.pop("order", b"").lower():
+        if order not in _ORDERS:
+            raise BadRequest("--order is ASCEND or DESCEND")
+        ours["descending"] = _ORDERS[order]
+    if target := ours.pop("sort_by", b"").lower():
+        ours["sort_by"] = _TARGETS.get(target, target)
+    return ours

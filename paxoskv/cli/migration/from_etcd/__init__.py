@@ -1,6 +1,5 @@
 """`import --from-etcd`: copy the keys and leases of a running etcd, then follow its changes.
 
 Where to start reading: `command` (options, signals and output), `mirror` (copying and following), `plan` (which writes
-make the keys equal), `leases` (their copies), `revision` (raising ours above etcd's), `source` (reading from etcd,
-through any of its members).
+make the keys equal), `source` (reading from etcd, through any of its members).
 """

@@ -17,8 +17,7 @@ from paxoskv.cli.common.output import print_document
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import perform
 from paxoskv.cli.common.signals import stop_signals
-from paxoskv.cli.migration.from_etcd.mirror import Mirror
-from paxoskv.cli.migration.from_etcd.revision import Revision
+from paxoskv.cli.migration.from_etcd.mirror import Mirror, Revision
 from paxoskv.cli.migration.from_etcd.source import Source
 from paxoskv.client import Client
 from paxoskv.client.arguments import parse_endpoints

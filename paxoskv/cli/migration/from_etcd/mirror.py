@@ -1,4 +1,4 @@
-"""Copy etcd's keys at one revision, then apply its changes.
+"""Copy etcd's keys and leases at one revision, raise our revision above it, then apply etcd's changes.
 
 Nothing is stored about an import. Whenever its state is in doubt, it compares all keys and writes the differences.
 """
@@ -7,18 +7,22 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable, Iterable, Mapping
+import secrets
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from itertools import count
+from typing import NoReturn
 
 from paxoskv.cli.common.failures import NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.options import shown
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.cli.migration.from_etcd.leases import Leases
 from paxoskv.cli.migration.from_etcd.plan import Change, batches, differences, holds_the_same, turned_back
-from paxoskv.cli.migration.from_etcd.revision import Revision
 from paxoskv.cli.migration.from_etcd.source import OutOfStep, Source
-from paxoskv.client import Entry, Store, ops
-from paxoskv.errors import LeaseNotFound, TooLarge
+from paxoskv.client import Client, Entry, Store, ops
+from paxoskv.client.transport import answers
+from paxoskv.errors import LeaseNotFound, PermissionDenied, TooLarge
+from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
 from paxoskv.proof.checker.words import count_text
 
@@ -29,6 +33,15 @@ WINDOW_BYTES = 2 << 20
 """The transactions that are under way at the same time."""
 
 _LIMITS = KvLimits()
+
+AT_ONCE = 256
+RENEWAL_CHECK_S = 0.2
+ENDED_TTL_S = 10
+"""For a lease that has ended in etcd, but that an earlier change still needs."""
+
+GAP = 1_000_000_000
+"""etcd goes on while the import follows it. The keys that were copied first have to stay above its last revision."""
+_WINDOW, _WINDOWS_PER_LOOK = 256, 20
 
 
 class Mirror:
@@ -188,3 +201,149 @@ class Mirror:
             raise Failure(USAGE, "too_large", f"the transaction with key {key} is refused: {error}") from None
         self.writes += len(changes)
         return result.revision
+
+
+# Copies of etcd's leases. They have the same ids, and are renewed here for as long as they live there.
+
+
+class Leases:
+    """The leases that have been copied. lost: those of them that have ended here by themselves."""
+
+    def __init__(self, source: Source, kv: Store) -> None:
+        self.lost: set[int] = set()
+        self._source = source
+        self._kv = kv
+        self._renew_at_s: dict[int, float] = {}
+        self._ended: set[int] = set()
+
+    def __len__(self) -> int:
+        return len(self._renew_at_s)
+
+    async def copy(self, leases: Iterable[int]) -> None:
+        """Grant those of some leases that have no copy yet."""
+        for part in _parts(lease for lease in set(leases) if lease and lease not in self._renew_at_s):
+            await asyncio.gather(*map(self._copy, part, await self._source.ttls_s(part)))
+
+    async def _copy(self, lease: int, ttl_s: int) -> None:
+        try:
+            found_s = await self._kv.keep_alive(lease)  # an earlier import may have left it
+        except LeaseNotFound:
+            found_s = (await self._kv.grant(ttl_s or ENDED_TTL_S, id=lease, shared=True)).ttl_s
+        if ttl_s and found_s != ttl_s:
+            message = f"lease {lease} has {ttl_s} s in etcd, but a lease of {found_s:g} s has that id here: revoke it"
+            raise Failure(NOT_MET, "lease_exists", message)
+        self._renew_at_s[lease] = time.monotonic() + found_s / 3
+        if not ttl_s:
+            self._ended.add(lease)
+
+    async def compare(self) -> list[int]:
+        """Copy new leases. Return those that have ended in etcd."""
+        listed = await self._source.leases()
+        await self.copy(listed)
+        for part in _parts(self._renew_at_s.keys() - listed):
+            ttls_s = await self._source.ttls_s(part)
+            self._ended.update(lease for lease, ttl_s in zip(part, ttls_s, strict=True) if not ttl_s)
+        return list(self._ended)
+
+    async def revoke(self, leases: Iterable[int]) -> None:
+        """Revoke leases whose keys have been deleted. Raises: OutOfStep."""
+        for part in _parts(leases):
+            if any(await asyncio.gather(*map(self._revoke, part))):
+                raise OutOfStep("a lease that had ended in etcd still held keys")
+
+    async def _revoke(self, lease: int) -> int:
+        self._ended.discard(lease)
+        self._renew_at_s.pop(lease, None)
+        with suppress(LeaseNotFound):
+            return (await self._kv.revoke(lease)).deleted
+        return 0
+
+    async def keep_alive(self) -> NoReturn:
+        """Renew each lease after a third of its time, also while etcd does not answer."""
+        while True:
+            await asyncio.sleep(RENEWAL_CHECK_S)
+            await self.renew(time.monotonic())
+
+    async def renew(self, due_s: float = float("inf")) -> None:
+        """Renew the leases that are due at some time; by default all."""
+        for part in _parts(lease for lease, at_s in self._renew_at_s.items() if at_s <= due_s):
+            await asyncio.gather(*map(self._renew, part))
+
+    async def _renew(self, lease: int) -> None:
+        try:
+            ttl_s = await self._kv.keep_alive(lease)
+        except LeaseNotFound:
+            if self._renew_at_s.pop(lease, None) is not None:
+                self.lost.add(lease)
+        else:
+            if lease in self._renew_at_s:
+                self._renew_at_s[lease] = time.monotonic() + ttl_s / 3
+
+
+def _parts(leases: Iterable[int]) -> Iterator[list[int]]:
+    listed = list(leases)
+    return (listed[at : at + AT_ONCE] for at in range(0, len(listed), AT_ONCE))
+
+
+# Raise our revision above etcd's. A program that resumes from a revision in the future would hear of no change.
+
+
+class Revision:
+    """The revision of the cluster of `client`. target: the view of it in which the import may write."""
+
+    def __init__(self, client: Client, target: Store, progress: ProgressLine) -> None:
+        self._client = client
+        self._target = target
+        self._progress = progress
+        self._key = f"import-{secrets.token_hex(8)}"
+        self._is_admin = True
+        self._compacted = 0
+
+    async def raise_above(self, theirs: int) -> None:
+        """Make all later revisions higher than `theirs`, and compact those that a client of etcd could ask for."""
+        ours = (await self._target.sync()).revision
+        if ours > theirs + GAP // 2:
+            return
+        is_told = False
+        while not await self._jump(theirs + GAP):
+            if ours > theirs:
+                await self._compact(theirs + 1)
+                return
+            if not is_told and theirs - ours > _WINDOW * _WINDOWS_PER_LOOK:
+                is_told = True
+                self._progress.print(
+                    f"raising the revision from {ours:,} to {theirs + 1:,} with one write each. It takes one step for"
+                    " an administrator after `paxoskv upgrade finish`. --keep-revision skips it"
+                )
+            ours = await self._step(ours, theirs + 1)
+
+    async def _jump(self, revision: int) -> bool:
+        """Go to a revision at once, unless that would close the way back to the previous release (P35)."""
+        if not self._is_admin or (await self._client.status()).get("can_downgrade") is not False:
+            return False
+        try:
+            await self._target._write(answers.write_answer, commands.raise_revision, revision)
+        except PermissionDenied:
+            self._is_admin = False
+        return self._is_admin
+
+    async def _step(self, ours: int, goal: int) -> int:
+        """Make some revisions that change no key and have no event. Return the last one."""
+        nothing = ops.put(self._key, b""), ops.delete(self._key)
+        for _ in range(_WINDOWS_PER_LOOK):
+            writes = [self._target.txn(then=nothing) for _ in range(min(_WINDOW, goal - ours))]
+            ours = max((result.revision for result in await asyncio.gather(*writes)), default=ours)
+        self._progress.show(f"import: at revision {ours:,} of {goal:,}")
+        return ours
+
+    async def _compact(self, revision: int) -> None:
+        if revision == self._compacted:
+            return
+        self._compacted = revision
+        try:
+            await self._target.compact(revision)
+        except PermissionDenied:
+            self._progress.print(
+                f"only an administrator can compact the history: run `paxoskv compact {revision}`, so that watches"
+                " from etcd's revisions start over"
+            )

@@ -6,7 +6,6 @@ only appended to. m* are accounts whose total every transaction preserves. x* ar
 To add a kind of call, write a function in one of these modules and list it in the table at the module's end.
 
 Where to start reading: `desk` (the context of one call), `plain` (single keys), `writes`, `reads`, `leases`.
-`translate` converts between log operations and client calls.
 """
 
 from __future__ import annotations

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from paxoskv.client.results import CasResult
 from paxoskv.kv import replies
-from paxoskv.proof.simulator.calls.desk import Call, Desk
-from paxoskv.proof.simulator.calls.translate import record_of, records_of
+from paxoskv.proof.simulator.calls.desk import Call, Desk, record_of, records_of
 
 
 async def put(desk: Desk) -> None:

@@ -5,11 +5,9 @@ from __future__ import annotations
 from paxoskv.client.ops import ORDERS
 from paxoskv.client.results import Continuation, RangeResult
 from paxoskv.errors import Compacted, FutureRevision
-from paxoskv.proof.simulator.calls.desk import ANY, COUNTERS, KEYS, TEXTS, Call, Desk
-from paxoskv.proof.simulator.calls.translate import record_of, records_of
+from paxoskv.proof.simulator.calls.desk import ANY, COUNTERS, KEYS, TEXTS, Call, Desk, record_of, records_of
 from paxoskv.proof.simulator.judge import Open
-from paxoskv.proof.simulator.model_history import EVERYTHING, Interval, Record
-from paxoskv.proof.simulator.question import Question
+from paxoskv.proof.simulator.model_history import EVERYTHING, Interval, Question, Record
 
 _PAGES_MAX = 20
 _ALL = [*KEYS, *COUNTERS, *TEXTS, *ANY]

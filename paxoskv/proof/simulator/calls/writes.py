@@ -7,8 +7,19 @@ from random import Random
 from paxoskv.client.transport.answers import write_answer
 from paxoskv.kv import commands, operations as raw, replies
 from paxoskv.kv.replies import Result
-from paxoskv.proof.simulator.calls.desk import ACCOUNTS, ANY, COUNTERS, TEXTS, Call, Desk
-from paxoskv.proof.simulator.calls.translate import as_client_txn, as_raw_results, put_options, record_of, records_of
+from paxoskv.proof.simulator.calls.desk import (
+    ACCOUNTS,
+    ANY,
+    COUNTERS,
+    TEXTS,
+    Call,
+    Desk,
+    as_client_txn,
+    as_raw_results,
+    put_options,
+    record_of,
+    records_of,
+)
 
 _HUGE = (1 << 63) - 3
 _DEPTH_MAX = 3

@@ -6,8 +6,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.web.entries import BadId, from_id, to_id
-from paxoskv.web.text import exact, name, readable
+from paxoskv.web.entries import BadId, exact, from_id, name, readable, to_id
 
 
 @pytest.mark.parametrize(

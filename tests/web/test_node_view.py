@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from paxoskv.web.overview import _duration
+from paxoskv.web.node_view import _duration
 
 
 @pytest.mark.parametrize(
