@@ -17,7 +17,7 @@ Where to start reading: `schema` (one class per command), `commands` and `operat
 `gate` (which commands may enter the log), `machine` (applies each command once).
 
 - Running a command: `access` (permission checks), `execution`, `change` (atomicity), `replies`.
-- The state: `store` and `records` (keys), `leases`, `members`, `rights` (users and roles), `sessions`, `kept_replies`
+- The `state`: `store` and `records` (keys), `leases`, `members`, `rights` (users and roles), `sessions`, `kept_replies`
   (for retries), `history` and `segments` (recent changes), `deletions` and `gaps` (what is known of older ones).
 - Saving and comparing states: `snapshot`, `walk`, `digest`, `founding` (the initial state), `milestones` (earlier
   digests).

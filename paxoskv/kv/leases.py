@@ -10,6 +10,7 @@ from msgspec import Struct
 from sortedcontainers import SortedList
 
 from paxoskv.kv.digest import MASK, of_lease
+from paxoskv.kv.limits import BULK_KEYS_MAX
 from paxoskv.kv.lines import is_random
 from paxoskv.kv.records import DEADLINE, HEADER_BYTES, LEASE, header, is_deadline
 from paxoskv.kv.store import Store
@@ -42,14 +43,16 @@ class Leases:
 
     granted: the last id that was assigned here. An id is reused only if a client chooses it.
     contents: the digest of all leases. on_end: called for every lease that ends.
+    paused_until_ms: no lease expires up to this log time.
     A lease exists until `expire` or `revoke` removes it together with its keys, whatever the time (P18, P26).
     """
 
-    __slots__ = ("_by_id", "_due", "_ids", "_on_end", "_shared", "_store", "contents", "granted")
+    __slots__ = ("_by_id", "_due", "_ids", "_on_end", "_shared", "_store", "contents", "granted", "paused_until_ms")
 
     def __init__(self, store: Store, on_end: Callable[[int], None]) -> None:
         self.granted = 0
         self.contents = 0
+        self.paused_until_ms = 0
         self._store = store
         self._on_end = on_end
         self._by_id: dict[int, _Lease] = {}
@@ -87,11 +90,19 @@ class Leases:
             self.renew(lease_id, now_ms)
         return len(self._by_id)
 
-    def keep_remainders(self, now_ms: int) -> int:
-        """Give every lease at least `REMAINDER_MS_MIN`, or its TTL if that is less. Return the number of leases."""
-        for due in self._store.paced(list(self._due.irange(None, (now_ms + REMAINDER_MS_MIN) << _ID_BITS))):
-            lease = self._by_id[due & MASK]
-            self._prolong(due & MASK, lease, now_ms + min(lease.ttl_ms, REMAINDER_MS_MIN))
+    def keep_remainders(self, now_ms: int, may_pause: bool) -> int:
+        """Give every lease at least `REMAINDER_MS_MIN`, or its TTL if that is less. Return the number of leases.
+
+        may_pause: if that concerns very many, no lease at all expires for that long, which takes no time to note (P42).
+        """
+        until_ms = now_ms + REMAINDER_MS_MIN
+        count = self._due.bisect_left(until_ms << _ID_BITS)
+        if may_pause and count > BULK_KEYS_MAX:
+            self.paused_until_ms = until_ms
+        else:
+            for due in self._store.paced(self._due[:count]):
+                lease = self._by_id[due & MASK]
+                self._prolong(due & MASK, lease, now_ms + min(lease.ttl_ms, REMAINDER_MS_MIN))
         return len(self._by_id)
 
     def _prolong(self, lease_id: int, lease: _Lease, expires_ms: int) -> None:
@@ -119,10 +130,12 @@ class Leases:
     @property
     def next_expiry_ms(self) -> int | None:
         """Log time at which the next lease is expired, None without one."""
-        return (self._due[0] >> _ID_BITS) + 1 if self._by_id else None
+        return max(self._due[0] >> _ID_BITS, self.paused_until_ms) + 1 if self._by_id else None
 
     def are_due(self, now_ms: int) -> bool:
         """Whether any lease has run out."""
+        if self.paused_until_ms >= now_ms:
+            return False
         return bool(self._by_id) and self._due[0] >> _ID_BITS < now_ms
 
     def expire(self, now_ms: int, ended_max: int) -> None:
@@ -188,7 +201,7 @@ class Leases:
         lease = self._by_id.get(lease_id)
         if lease is None:
             return None
-        remaining_ms = max(0, lease.expires_ms - now_ms)
+        remaining_ms = max(0, lease.expires_ms - now_ms, min(lease.ttl_ms, self.paused_until_ms - now_ms))
         return LeaseView(lease_id, lease.ttl_ms, remaining_ms, len(self._store.leased(lease_id)))
 
     def ids_after(self, after: int, limit: int) -> list[int]:

@@ -17,15 +17,7 @@ from paxoskv.kv.limits import COUNT_MAX, DEPTH_MAX, ITEMS_MAX, Settable
 from paxoskv.kv.members import MemberList, check_members
 from paxoskv.kv.operations import ETCD, EXPIRING, NUMBER_MAX, BadCommand
 from paxoskv.kv.records import is_deadline
-from paxoskv.kv.replies import (
-    APPLIED,
-    COMPARE_FAILED,
-    Found as Found,
-    Number as Number,
-    Record as Record,
-    Result,
-    Unsigned as Unsigned,
-)
+from paxoskv.kv.replies import APPLIED, COMPARE_FAILED, Found, Number, Record, Result, Unsigned
 from paxoskv.untrusted import shown, unpack
 
 Positive = Annotated[int, Meta(ge=1, le=NUMBER_MAX)]

@@ -15,7 +15,7 @@ from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client
 from paxoskv.client.transport import answers
 from paxoskv.errors import BadRequest, OutcomeUnknown, Unavailable
-from paxoskv.kv.schema import Number
+from paxoskv.kv.replies import Number
 from paxoskv.net import protocol
 
 _POLL_S = 0.05

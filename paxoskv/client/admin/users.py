@@ -8,8 +8,8 @@ from paxoskv.client.calls.base import Calls
 from paxoskv.client.transport import answers
 from paxoskv.errors import PaxoskvError, PermissionDenied, Refused
 from paxoskv.kv import commands, rights
+from paxoskv.kv.replies import Number
 from paxoskv.kv.rights import Action
-from paxoskv.kv.schema import Number
 from paxoskv.net import protocol
 from paxoskv.untrusted import Fields, shown
 

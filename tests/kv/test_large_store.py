@@ -1,0 +1,109 @@
+"""The feature LARGE_STORE lifts limits from its slot on. Earlier slots keep their meaning (P26, P35)."""
+
+import pytest
+
+from paxoskv.kv import change, commands, leases, operations as ops, replies, store, weights
+from paxoskv.kv.gate import decode_command
+from paxoskv.kv.limits import COUNT_MAX, Caps, KvLimits
+from tests.kv.driver import Driver
+from tests.kv.snapshots import reloaded
+
+LIMITS = KvLimits(command_keys_max=4, lease_keys_max=2)
+KEYS = [b"k%02d" % number for number in range(30)]
+
+
+def lift(kv):
+    kv.machine.apply(kv.machine.applied_slot + 1, commands.encode_batch(0, [], [ops.LARGE_STORE, ops.STRICT_EXPIRY]))
+
+
+@pytest.fixture
+def kv(monkeypatch):
+    monkeypatch.setattr(change, "BULK_KEYS_MAX", 8)
+    monkeypatch.setattr(store, "BULK_KEYS_MAX", 8)
+    monkeypatch.setattr(store, "_PULSE_KEYS", 4)
+    driver = Driver(LIMITS)
+    driver.do(ops.txn([], [ops.put(key, b"v") for key in (*KEYS, b"z")]))
+    return driver
+
+
+@pytest.mark.parametrize(
+    "delete",
+    [
+        ops.delete_range(b"k", b"l"),
+        ops.delete_range(b"k", b"l", options=ops.BULK),
+        ops.txn(
+            [ops.compare(ops.VERSION, ops.EQUAL, b"k", 1, b"l")], [ops.put(b"k00", b""), ops.delete_range(b"k", b"l")]
+        ),
+    ],
+    ids=["range", "etcd", "txn"],
+)
+def test_a_large_delete_is_refused_before_the_feature_and_one_revision_after_it(kv, delete):
+    assert kv.do(delete)[:2] == (replies.TOO_MANY_KEYS, 1)
+    lift(kv)
+    assert kv.do(delete)[:2] == (replies.APPLIED, 2)
+    assert kv.changes(2) == [(2, tuple((key, None, (b"v", 1, 1, 1, 0)) for key in KEYS))]
+    assert [key for key, _ in kv.items()] == [b"z"]
+
+
+@pytest.mark.parametrize("end", [lambda kv, lease: kv.revoke(lease), lambda kv, _: kv.advance(1001)])
+def test_a_lease_holds_any_number_of_keys_and_ends_at_one_revision(kv, end):
+    lease = kv.grant(1000)
+    attach = ops.txn([], [ops.put(key, b"", lease) for key in reversed(KEYS)])
+    assert kv.do(attach)[0] == replies.TOO_MANY_LEASE_KEYS
+    lift(kv)
+    kv.do(attach)
+    assert list(kv.machine.store.leased_from(lease, b"k28")) == KEYS[28:]
+    end(kv, lease)
+    assert [(revision, [key for key, *_ in events]) for revision, events in kv.changes(3)] == [(3, KEYS)]
+
+
+def test_a_transaction_visits_the_store_only_a_few_times(kv):
+    lift(kv)
+    compare = ops.compare(ops.VERSION, ops.EQUAL, b"", 1, b"")
+    assert [kv.do(ops.txn([compare] * count, []))[0] for count in (4, 5)] == [replies.APPLIED, replies.TOO_MANY_KEYS]
+
+
+def test_a_record_that_is_larger_than_a_reply_is_returned_alone():
+    kv = Driver(KvLimits(reply_bytes_max=100))
+    kv.do(ops.txn([], [ops.put(b"a", bytes(200)), ops.put(b"b", b"")]))
+    lift(kv)
+    count, more, _ = kv.do(ops.txn([], [ops.read_range(b"", b"", 5)]))[4][0]
+    assert (count, more) == (1, 1)
+
+
+def test_defaults_are_lifted_and_chosen_limits_stay():
+    kv = Driver(KvLimits(sessions_max=7))
+    lift(kv)
+    assert kv.machine.caps == Caps(COUNT_MAX, 7, are_lifted=True)
+    kv.one(commands.set_limit(1, 1, 0, "leases_max", 50_000))
+    lift(kv)
+    assert reloaded(kv.machine, KvLimits(sessions_max=7)).caps == Caps(50_000, 7, are_lifted=True)
+
+
+@pytest.mark.parametrize("is_lifted", [False, True])
+def test_a_new_leader_gives_very_many_leases_their_time_without_visiting_them(monkeypatch, is_lifted):
+    monkeypatch.setattr(leases, "BULK_KEYS_MAX", 2)
+    kv = Driver()
+    granted = [kv.grant(5000) for _ in range(3)]
+    if is_lifted:
+        lift(kv)
+    kv.slot(commands.resume(0, 0), elapsed_ms=6000)
+    kv.machine = reloaded(kv.machine, KvLimits())
+    assert {expires_ms for _, _, expires_ms in kv.machine._leases.held()} == {5000 if is_lifted else 8000}
+    assert (kv.machine.lease(granted[0]).remaining_ms, kv.machine.next_expiry_ms) == (2000, 8001)
+    kv.advance(2000)
+    assert kv.machine.leases == 3
+    kv.advance(1)
+    assert kv.machine.leases == 0
+
+
+def test_a_write_waits_while_its_intervals_hold_many_overdue_keys(monkeypatch):
+    monkeypatch.setattr(weights, "SKIPPED_KEYS_MAX", 10)
+    kv = Driver(KvLimits(expiry_keys_max=1))
+    lift(kv)
+    kv.do(ops.txn([], [ops.put_with(key, b"", 5, ops.EXPIRES) for key in KEYS]))
+    kv.advance(6)
+    nine = ops.read_range(b"k21", b"l", 1)
+    writes = [ops.txn([], [nine]), ops.txn([], [nine], [ops.txn([], [nine])]), ops.delete_range(b"", b"")]
+    decoded = [decode_command(commands.write(1, 1, 0, one)) for one in writes]
+    assert [weights.skips_too_many(kv.machine.store, one) for one in decoded] == [False, True, True]
