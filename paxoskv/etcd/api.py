@@ -111,6 +111,9 @@ ROUTES = {
     )
 }
 
+REQUEST_BYTES_MIN = 24 << 20
+"""Open requests may take a quarter of the node's quota, or this much."""
+
 
 class Api:
     """etcd's API on one node. grpc: its gRPC connections. refusal: why every call is refused, "" if it is served."""
@@ -119,6 +122,8 @@ class Api:
         streaming = {path for path, route in ROUTES.items() if route.method.has_requests}
         self.grpc = Server(self.dispatch, streaming, node.backlog)
         self._node = node
+        room_bytes = max(REQUEST_BYTES_MIN, node.config.kv_limits.quota_bytes // 4)
+        self.grpc.request_bytes_max = min(self.grpc.request_bytes_max, room_bytes)
         self.grpc.refuse = self.refuse
         self._backend = Backend(node, self.grpc.pacer, self._run)
         self._deadlines = Deadlines(self._expire)

@@ -75,6 +75,7 @@ class Server:
         self.connections: dict[ServerConnection, None] = {}
         self.pacer = Pacer()
         self.request_bytes = 0
+        self.request_bytes_max = SERVER_BYTES_MAX
         self.is_leaving = False
 
     def make_room_for(self, refused: ServerConnection) -> None:
@@ -247,7 +248,7 @@ class ServerCall(http2.Stream):
         self._charged_bytes += size
         peer.request_bytes += size
         peer.server.request_bytes += size
-        is_full = peer.server.request_bytes > SERVER_BYTES_MAX
+        is_full = peer.server.request_bytes > peer.server.request_bytes_max
         if peer.request_bytes <= (RESERVED_BYTES if is_full else CONNECTION_BYTES_MAX):
             return True
         if is_full:

@@ -246,7 +246,7 @@ class NodeConfig:
     quota_bytes: int = field(
         default=0,
         metadata=_setting(
-            "quota_bytes", int, "memory for the state; 0: about half of what the node may use", least=0, most=1 << 44
+            "quota_bytes", int, "memory for the state; 0: up to 40 % of what the node may use", least=0, most=1 << 44
         ),
     )
     txn_operations_max: int = field(

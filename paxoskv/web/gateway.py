@@ -119,7 +119,7 @@ class Gateway:
                     self._bodies_bytes += len(chunk)
                     if len(body) > BODY_BYTES_MAX:
                         raise errors.too_large()
-                    if self._bodies_bytes > BODIES_BYTES_MAX:
+                    if self._bodies_bytes > min(BODIES_BYTES_MAX, self.api.grpc.request_bytes_max):
                         raise errors.too_many_requests()
         except TimeoutError:  # the node itself may have been paused, so the client should try again
             raise errors.own(Code.UNAVAILABLE, f"the request was not complete after {BODY_S:g} s") from None

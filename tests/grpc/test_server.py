@@ -294,24 +294,24 @@ async def test_a_stream_over_the_limit_is_refused(server, monkeypatch):
     assert (peer.resets, len(server.calls)) == ({streams[2]: http2.REFUSED_STREAM}, 2)
 
 
-@pytest.mark.parametrize("limit", ["CONNECTION_BYTES_MAX", "SERVER_BYTES_MAX"])
+@pytest.mark.parametrize("limit", ["CONNECTION_BYTES_MAX", "request_bytes_max"])
 async def test_the_handler_learns_that_its_call_was_ended_for_lack_of_memory(server, monkeypatch, limit):
-    monkeypatch.setattr(limits, limit, 500_000)
+    monkeypatch.setattr(limits if limit.isupper() else server, limit, 500_000)
     raw = await Raw(server).feed(HELLO + opening(1, b"/t/unread") + frame(DATA, 0, 1, bytes(10_000)) * 51)
     assert b"too many bytes" in raw.pipe.written
     assert server.cancelled == server.calls
 
 
-async def test_headers_count_as_memory(server, monkeypatch):
-    monkeypatch.setattr(limits, "SERVER_BYTES_MAX", 500_000)
+async def test_headers_count_as_memory(server):
+    server.request_bytes_max = 500_000
     raw = await Raw(server).feed(HELLO + b"".join(opening(id, ballast=bytes(15_000)) for id in range(1, 200, 2)))
     assert 0 < len(raw.connection.streams) < 34
 
 
-async def test_unfinished_requests_of_one_client_do_not_lock_others_out(server, monkeypatch):
+async def test_unfinished_requests_of_one_client_do_not_lock_others_out(server):
     start, part = HELLO + opening(1, b"/t/unread"), frame(DATA, 0, 1, bytes(10_000))
     greedy = await Raw(server).feed(start + part * 200)
-    monkeypatch.setattr(limits, "SERVER_BYTES_MAX", server.request_bytes)
+    server.request_bytes_max = server.request_bytes
     assert await Peer(server).is_served()
     assert not greedy.pipe.is_closing()
     modest = await Raw(server).feed(start + part * 30)

@@ -28,7 +28,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     found = advice.problems(survey)
     if client.as_json:
         problems = [problem._asdict() for problem in found]
-        verdict, notes = advice.verdict(survey, found), _notes(survey)
+        verdict, notes = advice.verdict(survey, found), _notes(survey, found)
         print_document({"verdict": verdict, "problems": problems, "notes": notes, **survey.document()})
     else:
         click.echo(text_of(survey, found))
@@ -40,9 +40,10 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
 def text_of(survey: Survey, found: list[Problem]) -> str:
     """Return the verdict and key facts, followed by two lines for each problem, and the notes."""
     problems = [f"{one.severity}: {one.what}\n    {one.remedy}" for one in found]
-    return "\n".join([advice.heading(survey, found), *problems, *(f"note: {note}" for note in _notes(survey))])
+    return "\n".join([advice.heading(survey, found), *problems, *(f"note: {note}" for note in _notes(survey, found))])
 
 
-def _notes(survey: Survey) -> list[str]:
+def _notes(survey: Survey, found: list[Problem]) -> list[str]:
     """Return what the operator should know although it is no problem."""
-    return list(filter(None, (advice.quota_use(survey), advice.way_back(survey))))
+    notes = (advice.quota_use(survey), advice.way_back(survey))
+    return [note for note in notes if note and not any(note == problem.what for problem in found)]

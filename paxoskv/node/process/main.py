@@ -8,6 +8,7 @@ import logging
 import os
 import signal
 import sys
+import threading
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import replace
 from typing import Any, NoReturn
@@ -24,6 +25,10 @@ log = logging.getLogger(__name__)
 
 SWITCH_INTERVAL_S = 0.0005
 """How long the journal's thread may wait for the GIL when the loop is busy. Python's default is ten times longer."""
+THREAD_STACK_BYTES = 2 << 20
+"""A resource limit counts the whole stack of each thread, by default 8 MiB."""
+BUFFER_BYTES_MIN = 8 << 20
+"""Writes in flight may always take this much. Each is in memory several times."""
 
 
 def run(config: NodeConfig, doors: Iterable[Door] = ()) -> int:
@@ -32,6 +37,8 @@ def run(config: NodeConfig, doors: Iterable[Door] = ()) -> int:
         print("paxoskv does not run under python -O: its assertions must stay enabled", file=sys.stderr)  # noqa: T201
         return USAGE
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    threading.stack_size(THREAD_STACK_BYTES)
+    memory.share_heap()
     collect_seldom()
     gc.freeze()  # the collection after loading need not visit the modules
     with structured_logs(level=config.log_level, format=config.log_format, node=config.node) as logs:
@@ -64,7 +71,7 @@ async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> Non
         loop.add_signal_handler(number, on_signal)
     guard = asyncio.create_task(_guard_memory(logs), name="memory")
     try:
-        await serve(replace(config, quota_bytes=memory.quota(config.quota_bytes)), stop, on_loaded, doors)
+        await serve(_fitted(config), stop, on_loaded, doors)
     except MemoryError:
         _exit_now(memory.out_of_memory("an allocation has failed"), logs)
     except NodeFailure as failure:
@@ -73,6 +80,18 @@ async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> Non
         raise
     finally:
         guard.cancel()
+
+
+def _fitted(config: NodeConfig) -> NodeConfig:
+    """Return the configuration with a quota, and with buffers that fit into the memory beside it."""
+    quota_bytes = memory.quota(config.quota_bytes)
+    buffer_bytes = max(BUFFER_BYTES_MIN, quota_bytes // 16)
+    return replace(
+        config,
+        quota_bytes=quota_bytes,
+        bytes_in_flight_max=min(config.bytes_in_flight_max, buffer_bytes),
+        peer_queue_bytes_max=min(config.peer_queue_bytes_max, 2 * buffer_bytes),
+    )
 
 
 async def _guard_memory(logs: LogPipe) -> None:

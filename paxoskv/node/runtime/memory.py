@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import logging
 import os
 import resource
@@ -14,16 +15,15 @@ from typing import NamedTuple
 from paxoskv.kv.quota import megabytes
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY, NodeFailure
 
-BASE_BYTES = 128 << 20
+BASE_BYTES = 160 << 20
 """What a node needs besides its state: the interpreter, and the buffers of writes in flight."""
-RESERVED_ADDRESS_BYTES = 640 << 20
-"""The address space that libraries and the allocators of threads reserve, and never use."""
 
 MARGIN_BYTES = 12 << 20
 """A node exits this close to its limit. Later it could not say why: C libraries crash, and the kernel just kills."""
 GROWTH_BYTES_PER_S = 2e9
 """Memory is checked often enough for this rate, but at least every second."""
 
+_M_ARENA_MAX = -8
 _RESIDENT, _DATA, _ADDRESSES = "RssAnon", "VmData", "VmSize"
 
 log = logging.getLogger(__name__)
@@ -35,12 +35,6 @@ class Limit(NamedTuple):
     size_bytes: int
     name: str
     field: str | None
-
-    @property
-    def usable_bytes(self) -> int:
-        """How much of it can hold data."""
-        size = self.size_bytes
-        return max(size // 4, size - RESERVED_ADDRESS_BYTES) if self.field == _ADDRESSES else size
 
 
 def limits(root: Path = Path("/")) -> list[Limit]:
@@ -76,16 +70,23 @@ def _cgroup_files(root: Path) -> Iterator[Path]:
 def quota(configured_bytes: int) -> int:
     """Return this node's quota: the configured one, or with 0 the one that its tightest limit allows.
 
-    The state may be in memory twice: a checkpoint keeps the old values of the keys that change while it is written.
+    A state can take two and a half times its size. A checkpoint keeps the old values of the keys that change while it
+    is written. And small objects have an allocator of their own, so they cannot reuse what large values have freed.
     """
-    limit = min(limits(), key=lambda one: one.usable_bytes)
-    safe_bytes = max(limit.usable_bytes // 8, (limit.usable_bytes - BASE_BYTES) // 2)
+    limit = min(limits(), key=lambda one: one.size_bytes)
+    safe_bytes = max(limit.size_bytes // 8, (limit.size_bytes - BASE_BYTES) * 2 // 5)
     facts = {"quota_bytes": configured_bytes or safe_bytes, "memory_bytes": limit.size_bytes, "limited_by": limit.name}
     if configured_bytes > safe_bytes:
         log.warning("with this quota the node may run out of memory", extra={**facts, "safe_bytes": safe_bytes})
     else:
         log.info("quota", extra=facts)
     return configured_bytes or safe_bytes
+
+
+def share_heap() -> None:
+    """Make all threads allocate from one heap. In glibc, each would otherwise reuse only what it has freed itself."""
+    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
+        mallopt(_M_ARENA_MAX, 1)
 
 
 async def exhaustion(found: list[Limit]) -> NodeFailure:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from paxoskv.client.admin.advice import BEHIND_SLOTS, ERROR, WARNING, Problem, problems, verdict
+from paxoskv.client.admin.advice import BEHIND_SLOTS, ERROR, WARNING, Problem, problems, quota_use, verdict
 from paxoskv.client.admin.survey import MISMATCH, Survey, answered
 from tests.client.admin.rows import answering, gone
 
@@ -152,3 +152,11 @@ def test_nodes_of_two_clusters_are_not_compared() -> None:
 
 def test_a_node_that_tells_nonsense_ends_nothing() -> None:
     assert found(answering(1), answering(2), answering(3, commit_slot="many", applied_slot=None)) == []
+
+
+@pytest.mark.parametrize(("used", "severities"), [(79, []), (80, [WARNING]), (100, [ERROR])])
+def test_the_use_of_the_quota_is_a_problem_from_80_percent_on(used: int, severities: list[str]) -> None:
+    quota = {"quota_bytes": 100_000_000, "quota_used_bytes": used * 1_000_000, "quota_exceeded": used == 100}
+    survey = Survey((answering(1, quota_node=2, **quota), answering(2), answering(3, quota_bytes="many")))
+    assert [problem.severity for problem in problems(survey)] == severities
+    assert f"{used} % of the quota is used ({used}.0 MB of 100.0 MB)" in quota_use(survey)

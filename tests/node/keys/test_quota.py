@@ -120,9 +120,20 @@ def test_a_retry_of_a_write_in_flight_is_not_refused(leader):
 
 def test_nothing_is_refused_for_good_while_slots_of_an_earlier_leader_are_open(leader):
     leader.fill()
-    put = admit_own(leader.next(ops.put(b"new", VALUE)))[1]
-    (refusal,) = leader.proposals.quota.refusals([put], [], is_behind=True)
-    assert refusal.status == protocol.OVERLOADED
+    lab = leader.lab
+    leader.submit(leader.next(ops.delete(b"0")))
+    lab.wire.clear()
+    lab.engine.step_down()
+    while not lab.engine.leads:
+        lab.now_s += TICK_S
+        lab.engine.on_timer()
+        for seat in lab.seats.values():
+            seat.disk.sync()
+        lab.deliver()
+    put = leader.next(ops.put(b"new", VALUE))
+    assert leader.run(put)[0] == protocol.OVERLOADED
+    lab.settle()
+    assert is_applied(leader.run(put))
 
 
 def test_the_smallest_announced_quota_applies_at_once_and_a_released_member_has_none(leader):
