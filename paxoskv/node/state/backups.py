@@ -21,6 +21,12 @@ BACKUPS_MAX = 4
 PATIENCE_S = 60.0
 """A backup is abandoned when its client has requested no part for this long."""
 
+QUICK_S = 0.15
+QUICK_PARTS = 4
+"""While a client asks again within QUICK_S, its parts double, up to this many times the usual size. A request costs
+more than its bytes. On a slow link, parts stay small, so that they do not delay heartbeats.
+"""
+
 log = logging.getLogger(__name__)
 
 
@@ -96,20 +102,23 @@ class Backups:
             del self._open[backup]
             return
         log.info("backup", extra={"backup": backup, "bytes": file.size})
+        clock = asyncio.get_running_loop().time
         try:
             done(Backup(backup, file.size))
             async with asyncio.timeout(PATIENCE_S) as patience:
-                at = 0
+                at, part_bytes, sent_s = 0, PART_BYTES_MAX, float("-inf")
                 while at < file.size and (part := await self._open[backup].asked.get()):
-                    at = await self._send(file, *part)
-                    patience.reschedule(asyncio.get_running_loop().time() + PATIENCE_S)
+                    is_quick = clock() - sent_s < QUICK_S
+                    part_bytes = min(2 * part_bytes, QUICK_PARTS * PART_BYTES_MAX) if is_quick else PART_BYTES_MAX
+                    at, sent_s = await self._send(file, part_bytes, *part), clock()
+                    patience.reschedule(sent_s + PATIENCE_S)
         except TimeoutError:
             log.warning("the client of a backup is gone", extra={"backup": backup})
         finally:
             file.close()
             del self._open[backup]
 
-    async def _send(self, file: HeldFile, offset: int, receiver: Receiver | None, done: Done[bytes]) -> int:
+    async def _send(self, file: HeldFile, size: int, offset: int, receiver: Receiver | None, done: Done[bytes]) -> int:
         """Send the requested part once the receiver has room, and return the offset of its end.
 
         If the disk cannot read the part, return the size of the file, which ends the backup.
@@ -119,7 +128,7 @@ class Backups:
             receiver.hold(room.set)
             await room.wait()
         try:
-            data = await file.read(offset, PART_BYTES_MAX)
+            data = await file.read(offset, size)
         except Unreadable as error:
             log.error("cannot read back a copy of the state", extra={"reason": str(error)})
             done(Refusal(protocol.UNAVAILABLE, f"this node cannot read the copy of its state: {error}"))

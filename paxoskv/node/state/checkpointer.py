@@ -66,6 +66,9 @@ LEFT_SHARE = 32
 REST_SHARE = 4
 """After making a piece, the checkpointer pauses this many times as long, so that the loop can do other work."""
 
+BUSY_S_MIN = 0.001
+"""It pauses only after this much work, because waking the loop costs more than a piece of large values."""
+
 PIECE_S_MAX = 1.0
 """A piece that seems to take longer was interrupted, as by a suspended machine. That time earns no pause."""
 
@@ -118,6 +121,7 @@ class Checkpointer:
         self.times = Histogram()
         self._began_bytes = 0
         self._is_verify_due = False
+        self._busy_s = 0.0
         self._rest_share = REST_SHARE
         self._served_s = self._not_before_s = float("-inf")
         self._asked: asyncio.Queue[tuple[NodeId, StateRequest]] = asyncio.Queue(ASKED_MAX)
@@ -353,8 +357,11 @@ class Checkpointer:
         verification.end()
 
     async def _rest(self, took_s: float) -> None:
-        is_late = self.checkpoints.is_large and 2 * self.written_bytes > 3 * self._interval_bytes
-        await asyncio.sleep(0 if is_late else self._rest_share * min(took_s, PIECE_S_MAX))
+        self._busy_s += min(took_s, PIECE_S_MAX)
+        if self._busy_s >= BUSY_S_MIN:
+            is_late = self.checkpoints.is_large and 2 * self.written_bytes > 3 * self._interval_bytes
+            await asyncio.sleep(0 if is_late else self._rest_share * self._busy_s)
+            self._busy_s = 0.0
 
     # For peers that are far behind
 

@@ -37,6 +37,7 @@ KNOBS: dict[str, tuple[float, ...]] = {
     "paxoskv.node.state.checkpointer.PART_BYTES_MAX": (700, 5_000),
     "paxoskv.node.state.checkpointer.VERIFIED_S": (0.1, 3.0),
     "paxoskv.node.state.checkpointer.SERVED_S": (0.1, 2.0),
+    "paxoskv.node.state.checkpointer.BUSY_S_MIN": (0.0,),
     "paxoskv.node.state.state_transfer.KEPT_BYTES_MAX": (0,),
     "paxoskv.node.state.disk_room.SHRINK_BYTES_MIN": (1, 200),
     "paxoskv.node.state.disk_room.SHRINK_DELAY_S": (0.0, 1.0),

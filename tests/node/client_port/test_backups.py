@@ -65,6 +65,7 @@ class BackupsHarness:
 @pytest.fixture
 async def harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[BackupsHarness]:
     monkeypatch.setattr(backups, "PART_BYTES_MAX", 1000)
+    monkeypatch.setattr(backups, "QUICK_S", 0)
     one = BackupsHarness(tmp_path)
     yield one
     for task in one.tasks:
@@ -142,3 +143,13 @@ async def test_a_full_disk_is_told(harness: BackupsHarness) -> None:
 async def test_other_shapes_end_the_connection(harness: BackupsHarness, request_: tuple[Any, ...]) -> None:
     with pytest.raises(ProtocolError):
         harness.ask(*request_)
+
+
+async def test_parts_grow_while_the_client_is_quick(desk, monkeypatch):
+    monkeypatch.setattr(backups, "PART_BYTES_MAX", 10)
+    await desk.answer(protocol.BACKUP, protocol.STALE)
+    sizes = []
+    for quick_s in (1e9, 1e9, 1e9, 1e9, 1e9, 0):
+        monkeypatch.setattr(backups, "QUICK_S", quick_s)
+        sizes.append(len((await desk.answer(protocol.PART, 1, sum(sizes)))[1]))
+    assert sizes == [10, 20, 40, 40, 40, 10]
