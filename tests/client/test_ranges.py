@@ -228,7 +228,7 @@ async def test_a_plain_get_is_as_short_as_ever(node: FakeNode) -> None:
         (replies.TOO_MANY_LEASES, TooManyLeases, "reached leases_max"),
         (replies.TOO_MANY_LEASE_KEYS, TooManyLeaseKeys, "maximum of 4,096 keys"),
         (replies.VALUE_TOO_LARGE, TooLarge, "beyond 1,048,576 bytes"),
-        (replies.TOO_MANY_KEYS, TooLarge, "too many keys"),
+        (replies.TOO_MANY_KEYS, TooLarge, "more than 10,000 keys"),
         (replies.REPLY_TOO_LARGE, TooLarge, "reply limit of 1,572,864 bytes"),
     ],
 )
