@@ -90,9 +90,10 @@ async def observe(context: Context, request: m.LeaderRequest) -> None:
             while True:
                 context.call.send(responses.with_key(context.backend.header(record[MODIFIED]), key, record))
                 await context.writable()
-                if (event := await events.next()) is None or event[1] is None:
+                _, latest, _ = await events.next() or (key, None, None)
+                if latest is None:
                     break
-                record = event[1]
+                record = latest
 
 
 def _given(own: m.LeaderKey | None) -> m.LeaderKey:
@@ -155,8 +156,9 @@ async def _wait_for_turn(context: Context, own: m.LeaderKey) -> None:
             raise RpcError(Code.UNKNOWN, "mutex: session is expired")
         if ahead is None:
             return
+        key_ahead, _ = ahead
         with _Events(context) as events:
-            for key in (ahead[0], own.key):
+            for key in (key_ahead, own.key):
                 events.watch(interval(key, b""), revision, protocol.NO_PUT)
             context.backend.lock_waiters.add(events.interrupt)
             try:

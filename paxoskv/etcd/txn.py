@@ -125,8 +125,8 @@ def _failing_at(leases: set[int], txn: ops.Operation) -> ops.Operation:
     """Return a transaction in which each branch that uses one of the leases is refused with KEY_NOT_FOUND."""
 
     def replaced(branch: list[ops.Operation]) -> list[ops.Operation]:
-        for kind, key, *rest in branch:
-            if kind in (ops.PUT, ops.PUT_WITH) and rest[1] in leases:
+        for _, key, _, lease, *_ in (step for step in branch if step[0] in (ops.PUT, ops.PUT_WITH)):
+            if lease in leases:
                 return [(ops.DELETE, key), (ops.PUT_WITH, key, b"", 0, ops.MUST_EXIST)]
         return [_failing_at(leases, step) if step[0] == ops.TXN else step for step in branch]
 
@@ -289,7 +289,8 @@ class _Response:
     def _result(self, one: RequestOp, result: Any) -> tuple[int, list[bytes]]:
         if put := one.request_put:
             self._header = self._after
-            return _PUT, [responses.with_key(self._header, put.key, result[1] if put.prev_kv else None)]
+            _, previous, *_ = result if put.prev_kv else (None, None)
+            return _PUT, [responses.with_key(self._header, put.key, previous)]
         if read := one.request_range:
             if is_plain_get(read):
                 return _RANGE, [responses.single(self._header, read.key, result)]

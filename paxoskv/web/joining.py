@@ -35,7 +35,7 @@ async def waiting_port(values: Mapping[str, Any]) -> AsyncIterator[None]:
     if address in ("", NO_HTTP):
         yield
         return
-    host = parse_address(address)[0]
+    host = parse_address(address).host
     ca, cert, key = (values.get(name) for name in ("tls_ca", "tls_cert", "tls_key"))
     credentials = None if ca is None or cert is None or key is None else _Presented(Files(ca, cert, key))
     hosts = AllowedHosts([host, *values.get("http_hosts", "").split(",")], is_local=is_loopback(host))

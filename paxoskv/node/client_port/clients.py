@@ -199,16 +199,18 @@ class ClientStream(FrameStream):
         self._loop.call_later(HELLO_TIMEOUT_S, transport.abort)
 
     def _on_hello(self, fields: Request) -> None:
-        if fields[0] == PEER_MAGIC:
+        magic, version, announced = [*fields, None, None][:3]
+        if magic == PEER_MAGIC:
             raise ProtocolError("this is the port for clients; peers have another one: check the --cluster list")
-        if fields[0] != protocol.MAGIC or len(fields) < 2:
+        if magic != protocol.MAGIC or len(fields) < 2:
             raise ProtocolError(f"a client begins with {protocol.MAGIC!r} and its protocol version")
-        if fields[1] != protocol.PROTOCOL:
-            raise ProtocolError(f"client speaks protocol {shown(fields[1])}, this node {protocol.PROTOCOL}")
+        if version != protocol.PROTOCOL:
+            raise ProtocolError(f"client speaks protocol {shown(version)}, this node {protocol.PROTOCOL}")
         self._welcomed = True
         self.hello_done(CLIENT_FRAME_BYTES_MAX)
-        announced = fields[2] if len(fields) > 2 and type(fields[2]) is tuple else ()
-        features = [feature for feature in protocol.CLIENT_FEATURES if feature in announced]
+        features = [
+            feature for feature in protocol.CLIENT_FEATURES if type(announced) is tuple and feature in announced
+        ]
         self.send(self._clients.welcome(features) if features else self._clients.welcome())
         self.reads_columns = protocol.COLUMNS in features
         self.reads_crc = protocol.CRC_PIECES in features

@@ -73,7 +73,7 @@ class ReadRequests:
         if len(request) == 4:  # as nearly always
             (_, _, mode, key), revision, least = request, 0, 0
         else:
-            mode, key, *optional = _fields(request, 4, 6)
+            mode, key, *optional = fields_of(request, 4, 6)
             revision, least = map(number, optional)
         if not 0 < len(blob(key)) <= self._key_bytes_max:
             status = protocol.TOO_LARGE if key else protocol.BAD_REQUEST
@@ -112,7 +112,7 @@ class ReadRequests:
 
     def range(self, request: Request, waiter: Waiter, connection: Connection) -> Act | None:
         """Read a page of keys, or count them."""
-        mode, start, end, limit, options, revision, least, *bounds = _fields(request, 7, 13)
+        mode, start, end, limit, options, revision, least, *bounds = fields_of(request, 7, 13)
         if max(len(blob(start)), len(blob(end))) > self._key_bytes_max + 1:
             waiter.fail(protocol.TOO_LARGE, f"a bound of a range has at most {self._key_bytes_max} bytes", 0)
             return None
@@ -154,7 +154,7 @@ class ReadRequests:
 
     def lease(self, request: Request, waiter: Waiter, connection: Connection) -> Act:
         """Read a lease, and some of its keys."""
-        mode, lease, after, limit, least = _fields(request, 4, 7)
+        mode, lease, after, limit, least = fields_of(request, 4, 7)
         found, bound, most = lease_number(lease), blob(after or b""), min(number(limit), PAGE_KEYS_MAX)
         return partial(
             self._api.scan,
@@ -187,7 +187,7 @@ class ReadRequests:
 
     def leases(self, request: Request, waiter: Waiter, connection: Connection) -> Act:
         """Read a page of leases."""
-        mode, after, limit, least = _fields(request, 5, 6)
+        mode, after, limit, least = fields_of(request, 5, 6)
         first, most = lease_number(after), min(number(limit) or LEASES_MAX, LEASES_MAX)
         return partial(
             self._api.scan,
@@ -286,7 +286,7 @@ def only_line(machine: Machine, query: Query, kind: bytes) -> Query:
     return replace(query, parts=lines.parts_of(name, kind, machine.etcd_waiters(name)))
 
 
-def _fields(request: Request, least: int, most: int) -> list[Any]:
+def fields_of(request: Request, least: int, most: int) -> list[Any]:
     """Return the fields after kind and number of a request with `least` to `most` items. Omitted ones are 0."""
     if not least <= len(request) <= most:
         raise ProtocolError(f"a request of kind {request[0]} has {least} to {most} items, not {len(request)}")

@@ -18,7 +18,7 @@ from paxoskv.net.stream import Act
 from paxoskv.node.admin import Backup, ChangeRequest, MemberList
 from paxoskv.node.answers import Done, Refusal, Waiter
 from paxoskv.node.api import Login, NodeApi
-from paxoskv.node.client_port.reads import Connection, ReadRequests, Request
+from paxoskv.node.client_port.reads import Connection, ReadRequests, Request, fields_of
 from paxoskv.untrusted import shown
 
 T = TypeVar("T")
@@ -70,7 +70,8 @@ class Requests:
     def _write(self, request: Request, waiter: Waiter, connection: Connection) -> Act | None:
         if len(request) != 3:
             raise ProtocolError(f"a write has 3 items, not {len(request)}")
-        return self._api.prepare_write(connection.caller, blob(request[2]), waiter)
+        _, _, command = request
+        return self._api.prepare_write(connection.caller, blob(command), waiter)
 
     # Watches. The number of a watch is that of its request.
 
@@ -104,15 +105,14 @@ class Requests:
 
     def _sync(self, request: Request, waiter: Waiter, connection: Connection) -> Act:
         """Answer with the current revision, once the connection has been sent all events up to it."""
-        if not 3 <= len(request) <= 4:
-            raise ProtocolError(f"a sync has 3 or 4 items, not {len(request)}")
-        mode, least = self._api.without_lease(request[2]), number(request[3]) if len(request) == 4 else 0
+        asked_mode, least = fields_of(request, 3, 4)
+        mode = self._api.without_lease(asked_mode)
 
         def serve(waiter: Waiter) -> None:
             answer = partial(connection.answer, waiter.number, *self.reads.header(), *self.reads.age(mode))
             self._api.sync_watches(connection, self._api.state.revision, answer)
 
-        return partial(self._api.read, mode, least, serve, waiter)
+        return partial(self._api.read, mode, number(least), serve, waiter)
 
     # Users and the status
 
@@ -193,14 +193,14 @@ class Requests:
         return partial(self._api.admin.read_backup, connection.caller, number(backup), number(offset), connection, done)
 
 
-def _answering(waiter: Waiter, fields_of: Callable[[T], Sequence[object]]) -> Done[T]:
-    """Return the function that sends the outcome of a request. fields_of: returns the answer for its result."""
+def _answering(waiter: Waiter, answer_for: Callable[[T], Sequence[object]]) -> Done[T]:
+    """Return the function that sends the outcome of a request. answer_for: returns the answer for its result."""
 
     def answer(outcome: T | Refusal) -> None:
         if isinstance(outcome, Refusal):
             waiter.refuse(outcome)
         else:
-            waiter.sink.answer(waiter.number, *fields_of(outcome))
+            waiter.sink.answer(waiter.number, *answer_for(outcome))
 
     return answer
 

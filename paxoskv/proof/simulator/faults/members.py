@@ -2,43 +2,20 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection
 from random import Random
-from typing import Any
 
 from paxoskv.kv.commands import change_members
 from paxoskv.kv.gate import admit_own
 from paxoskv.kv.members import LEARNER, VOTER, Member
 from paxoskv.net import protocol
-from paxoskv.node.answers import Waiter
+from paxoskv.node.answers import Callback, Waiter
 from paxoskv.node.server import Node
-from paxoskv.paxos.ballot import NodeId, Slot
+from paxoskv.paxos.ballot import NodeId
 from paxoskv.proof.simulator.changing_members import MEMBERS, REJOIN, REPLACEMENT
 from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
-
-
-class _Outcome:
-    """Records that the outcome of a change is known."""
-
-    is_writable = True
-
-    def __init__(self, asked: Counter[Slot], follows: Slot) -> None:
-        self._asked = asked
-        self._follows = follows
-        asked[follows] += 1
-
-    def hold(self, work: Any) -> None:
-        """Nothing is read."""
-
-    def answer(self, number: int, *fields: Any) -> None:
-        """The change was applied or never will be, unless its outcome is unknown."""
-        self._asked[self._follows] -= fields[0] != protocol.OUTCOME_UNKNOWN
-
-    def flush(self) -> None:
-        """Nothing waits."""
 
 
 @fault(MEMBERS, "S33 P17", "the voters change, possibly with a different quorum size")
@@ -90,4 +67,9 @@ def _submit(scene: Scene, server: Node, phase2: int, named: list[Member]) -> Non
     if engine.leads and scene.anything_goes and {member.node for member in named} <= {*scene.ids}:
         follows = engine.machine.members[-1].slot if engine.machine.members else 0
         command = change_members(follows, phase2, named)
-        server.service.proposals.submit(admit_own(command), Waiter(_Outcome(asked, follows), 0))
+        asked[follows] += 1
+
+        def on_answer(number: int, status: int, *_: object) -> None:
+            asked[follows] -= status != protocol.OUTCOME_UNKNOWN  # otherwise it was applied, or never will be
+
+        server.service.proposals.submit(admit_own(command), Waiter(Callback(on_answer)))
