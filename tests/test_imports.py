@@ -267,9 +267,6 @@ LAYERS = {
     ),
 }
 """The folders and modules of a package. Each may import only those after it."""
-STILL_UPWARD = {
-    "node: server -> process.joining",
-}
 
 
 def import_graph(package: str) -> dict[str, set[str]]:
@@ -297,7 +294,7 @@ def test_the_layers_of_a_package_import_only_downward(package: str) -> None:
         for target in targets
         if depth.get(target.partition(".")[0], -1) < depth[module.partition(".")[0]]
     }
-    assert sorted(upward - STILL_UPWARD) == []
+    assert sorted(upward) == []
 
 
 INTERFACE = ("api", "admin", "answers", "browsing", "metrics")
@@ -331,8 +328,5 @@ def test_the_checker_sees_an_import_from_behind_the_interface(source: str) -> No
 
 @pytest.mark.parametrize("package", ["node", "client", "cli"])
 def test_a_package_has_no_circle_of_imports(package: str) -> None:
-    graph = {
-        module: {target for target in targets if f"{package}: {module} -> {target}" not in STILL_UPWARD}
-        for module, targets in import_graph(package).items()
-    }
+    graph = import_graph(package)
     assert set(TopologicalSorter(graph).static_order()) >= graph.keys()  # raises CycleError, which names the circle

@@ -105,8 +105,8 @@ class FoundingPort:
                 connection.send(self._founding.answer(question).encode())
             except StorageError as error:
                 self._failure = error
-        elif decode_request(payload) is None and (roll := decode_hello(payload).roll) is not None:
-            me, addresses = self._config.cluster[self._config.node], [address for _, _, address, _ in roll.members]
+        elif decode_request(payload) is None and (roster := decode_hello(payload).roster) is not None:
+            me, addresses = self._config.cluster[self._config.node], [address for _, _, address, _ in roster.members]
             if me in addresses:
                 self.members = [one for one in dict.fromkeys(self.members + addresses) if one != me]
                 self._founding.on_dialled()

@@ -23,7 +23,8 @@ from paxoskv.embedded.founding import Outcome
 from paxoskv.net.node_names import UNKNOWN_NODE
 from paxoskv.net.tls import BadCertificates
 from paxoskv.node.config import NodeConfig, made, settings
-from paxoskv.node.process.joining import completed, join, kept
+from paxoskv.node.peers.roster import read_joined
+from paxoskv.node.process.joining import completed, join
 from paxoskv.node.process.obsolete import is_obsolete
 from paxoskv.node.process.preflight import check_settings
 from paxoskv.node.runtime.credentials import check_certificates
@@ -53,7 +54,7 @@ class Charter(msgspec.Struct, frozen=True):
 
 def former_address(directory: Path) -> str:
     """Return the peer address with which a directory became a member, or "". Raises: ConfigError."""
-    if kept(directory) is not None:
+    if read_joined(directory) is not None:
         return str(completed({"directory": directory}, settings())["listen_peer"])
     charter = _read(directory / FOUNDED_NAME) or _read(directory / PLEDGE_NAME)
     return "" if charter is None else charter.cluster.get(charter.node, "")
@@ -85,7 +86,7 @@ class Replica:
                 self._found()
         if self._is_empty() or (self._others and is_obsolete(directory)):
             self._join()
-        if kept(directory) is not None:
+        if read_joined(directory) is not None:
             values = {name: value for name, value in self._values.items() if name != "cluster_token"}
             return made(completed(values, settings()))
         if (directory / PLEDGE_NAME).exists() and not (directory / FOUNDED_NAME).exists():
@@ -102,7 +103,7 @@ class Replica:
             _write(self._directory / FOUNDED_NAME, config)
 
     def _is_empty(self) -> bool:
-        return kept(self._directory) is None and not has_journal(self._directory)
+        return read_joined(self._directory) is None and not has_journal(self._directory)
 
     def _with_nonce(self, nonce: str) -> NodeConfig:
         return replace(self._founder, cluster_token=f"{self._founder.cluster_token[:_TOKEN_PREFIX_CHARS]}-{nonce}")

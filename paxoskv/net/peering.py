@@ -1,7 +1,7 @@
 """The wire format of the handshake between two nodes: node, cluster and incarnation (P34, P3).
 
     hello    dialler -> listener    a hello: [PEER_MAGIC, PEER_PROTOCOL, cluster, node, incarnation, client_endpoint,
-                                             to_node, known, seq, features, roll,
+                                             to_node, known, seq, features, roster,
                                              founding, etcd_url, is_uniform, announcements, quota_bytes]
     welcome  listener -> dialler    the listener's hello
     refusal  listener -> dialler    [PEER_MAGIC, 0, reason, forgotten]
@@ -18,7 +18,7 @@ features: names of the extensions that the sender supports, so that nodes can be
 message is sent, or a new command logged, only after all nodes concerned have announced it. Fields that a later version
 appends to a hello are ignored. The protocol number is raised only for changes that cannot be announced.
 
-roll: [slot, highest, [[node, part, address, incarnation], ...]], the members (see `paxoskv.kv.members`) after the
+roster: [slot, highest, [[node, part, address, incarnation], ...]], the members (see `paxoskv.kv.members`) after the
 change chosen in `slot`. It lets nodes that have seen different changes find each other (P17).
 
 founding: [slot, digest, is_first], the state that the sender's log continues (see `paxoskv.kv.founding`). It is nil if
@@ -36,7 +36,7 @@ quota_bytes: the sender's own quota, or 0 for none. The smallest one of all memb
 A node that has no number yet sends a join request instead. It gets an answer or a refusal, and the connection closes:
 
     request  newcomer -> member     [PEER_MAGIC, JOIN, address, node]       node: 0 if it is known by its address alone
-    answer   member -> newcomer     [PEER_MAGIC, JOIN, node, birth, roll]   birth: what the founders had agreed on
+    answer   member -> newcomer     [PEER_MAGIC, JOIN, node, settings, roster]   settings: the cluster-wide ones
 
 A node that has lost its directory asks to rejoin as a new member at the same address. It repeats the request until it
 gets the answer above:
@@ -86,7 +86,7 @@ class Life(NamedTuple):
     seq: int
 
 
-class Roll(NamedTuple):
+class RosterSnapshot(NamedTuple):
     """The members after the change chosen in `slot`, or the founders if 0. highest: the highest node number so far."""
 
     slot: int
@@ -133,7 +133,7 @@ class Hello:
     """A node's introduction to `to_node`, the node that it expects at the other end.
 
     seq: its journal's durable sequence number. known: its own life and those of the nodes that it has met.
-    features: the extensions that it supports. roll, founding: None from a version that lacks them.
+    features: the extensions that it supports. roster, founding: None from a version that lacks them.
     """
 
     cluster: str
@@ -144,7 +144,7 @@ class Hello:
     known: Mapping[int, Life]
     seq: int
     features: frozenset[str] = frozenset()
-    roll: Roll | None = None
+    roster: RosterSnapshot | None = None
     founding: InitialState | None = None
     etcd_url: str = ""
     is_uniform: bool = False
@@ -162,13 +162,13 @@ class Hello:
         return Life(self.incarnation, self.seq)
 
     def encode(self) -> bytes:
-        """Return the payload of a hello or a welcome. Announcements, and then the roll, are omitted if too long."""
+        """Return the payload of a hello or a welcome. Announcements, and then the roster, are omitted if too long."""
         for announcements in (self.announcements, {}):
-            if len(payload := self._encode(self.roll, announcements)) <= HELLO_FRAME_BYTES_MAX:
+            if len(payload := self._encode(self.roster, announcements)) <= HELLO_FRAME_BYTES_MAX:
                 return payload
         return self._encode(None, {})
 
-    def _encode(self, roll: Roll | None, announcements: Mapping[int, Announcement]) -> bytes:
+    def _encode(self, roster: RosterSnapshot | None, announcements: Mapping[int, Announcement]) -> bytes:
         known = sorted((node, *life) for node, life in self.known.items())
         return encode(
             PEER_MAGIC,
@@ -181,7 +181,7 @@ class Hello:
             known,
             self.seq,
             sorted(self.features),
-            roll,
+            roster,
             None if self.founding is None else (*self.founding[:2], int(self.founding.is_first)),
             self.etcd_url,
             int(self.is_uniform),
@@ -233,7 +233,7 @@ def decode_hello(payload: bytes) -> Hello:
         _known(known),
         number(seq),
         features,
-        decode_roll(fields[10]) if len(fields) > 10 and fields[10] is not None else None,
+        decode_roster(fields[10]) if len(fields) > 10 and fields[10] is not None else None,
         _founding(fields[11]) if len(fields) > 11 and fields[11] is not None else None,
         _name(fields[12], ENDPOINT_CHARS_MAX) if len(fields) > 12 else "",
         len(fields) > 13 and bool(number(fields[13])),
@@ -253,7 +253,7 @@ def decode_request(payload: bytes) -> Request | None:
     return Request(_name(address, ENDPOINT_CHARS_MAX), number(node))
 
 
-def decode_roll(raw: Any) -> Roll:
+def decode_roster(raw: Any) -> RosterSnapshot:
     """Validate the list of members that a peer has sent. Raises: ProtocolError."""
     slot, highest, members = items(raw, 3)
     rows = [items(member, 4) for member in items(members)]
@@ -263,7 +263,7 @@ def decode_roll(raw: Any) -> Roll:
     ]
     if not named or any(split_address(address) is None for _, _, address, _ in named):
         raise ProtocolError("a cluster has members, each with an address")
-    return Roll(number(slot), number(highest), tuple(named))
+    return RosterSnapshot(number(slot), number(highest), tuple(named))
 
 
 def _name(raw: Any, chars_max: int = NAME_CHARS_MAX) -> str:

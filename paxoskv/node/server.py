@@ -20,7 +20,7 @@ from paxoskv.net import protocol
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.frames import frame
 from paxoskv.net.handshakes import TlsServer
-from paxoskv.net.peering import Roll, encode_refusal
+from paxoskv.net.peering import RosterSnapshot, encode_refusal
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import BadCertificates
 from paxoskv.node.admin import Admin
@@ -34,7 +34,7 @@ from paxoskv.node.metrics import Metrics
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.inbound import Inbound
 from paxoskv.node.peers.mesh import Mesh
-from paxoskv.node.process.joining import kept
+from paxoskv.node.peers.roster import read_joined
 from paxoskv.node.replication import redial
 from paxoskv.node.replication.catch_up import CatchUp
 from paxoskv.node.replication.engine import Engine
@@ -125,8 +125,8 @@ async def serve(
             machine = await recover(config, journal, checkpoints, partial(Machine, config.kv_limits))
             on_loaded()
             replica = Replica(*replica_arguments(config, journal), random.Random(), core_clock())
-            joined = kept(config.directory)
-            recovered = Recovered(journal, checkpoints, machine, replica, None if joined is None else joined.roll)
+            joined = read_joined(config.directory)
+            recovered = Recovered(journal, checkpoints, machine, replica, None if joined is None else joined.roster)
             node = Node(config, recovered, Runtime(supervisor, scheduler, core_clock, credentials))
             stack.push_async_callback(node.close)
             for listener in on_built:
@@ -157,7 +157,7 @@ class Recovered(NamedTuple):
     checkpoints: Checkpoints
     machine: Machine
     replica: Replica
-    joined: Roll | None  # the member list that the node received, if it joined later
+    joined: RosterSnapshot | None  # the member list that the node received, if it joined later
 
 
 class Runtime(NamedTuple):

@@ -47,7 +47,7 @@ def test_a_hello_begins_as_it_did(release: str) -> None:
     """Fields that were appended later are ignored by a reader of that time."""
     hello = decode_hello(HELLOS[release])
     assert (hello.node, hello.to_node, hello.seq, len(hello.known)) == (1, 2, 7, 2)
-    assert hello.roll is not None
-    assert hello.roll.highest == 3
+    assert hello.roster is not None
+    assert hello.roster.highest == 3
     before = decode(HELLOS[release])
     assert decode(hello.encode())[: len(before)] == before

@@ -23,7 +23,7 @@ from paxoskv.cli.app import run
 from paxoskv.kv import commands
 from paxoskv.kv.machine import Machine
 from paxoskv.net import codec, protocol
-from paxoskv.net.peering import Hello, InitialState, Life, Roll
+from paxoskv.net.peering import Hello, InitialState, Life, RosterSnapshot
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import PeerSink
 from paxoskv.node.peers.messages import (
@@ -173,7 +173,7 @@ async def leave_session(client: PlainClient) -> list[list[Any]]:
 def words() -> dict[str, str]:
     """Return what peers say: each message of the core, and how nodes introduce themselves."""
     lives = {1: Life("a" * 32, 7), 2: Life("b" * 32, 9)}
-    roll = Roll(40, 3, ((1, 0, "127.0.0.1:7401", "a" * 32), (2, 0, "node-2.example:7402", "")))
+    roll = RosterSnapshot(40, 3, ((1, 0, "127.0.0.1:7401", "a" * 32), (2, 0, "node-2.example:7402", "")))
     more = frozenset({"digests", "users"}), roll, InitialState(0, "d" * 16, True), "http://127.0.0.1:7501"
     card = Hello("c" * 32, 1, "a" * 32, "127.0.0.1:7301", 2, lives, 7, *more)
     said = {type(one).__name__: codec.encode(one, *[8] * isinstance(one, codec.ANNOUNCING)) for one in SAMPLES}

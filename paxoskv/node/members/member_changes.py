@@ -156,12 +156,12 @@ class MemberChanges:
 
         Until that change has settled, the cluster counts on the lost directory, and tolerates one failure less.
         """
-        node, roll = self._engine.replica.node, self._handshake.roster.latest
-        members = [Member._make(member) for member in roll.members]
+        node, roster = self._engine.replica.node, self._handshake.roster.latest
+        members = [Member._make(member) for member in roster.members]
         address = next((member.address for member in members if member.node == node), None)
         earlier = [member for member in members if member.address == address and member.node < node]
         changes = self._engine.machine.members
-        has_settled = bool(changes) and changes[-1].slot == roll.slot and self._has_settled(changes[-1])
+        has_settled = bool(changes) and changes[-1].slot == roster.slot and self._has_settled(changes[-1])
         return next((member.node for member in earlier if member.part != FORMER or not has_settled), None)
 
     def _ask(self, request: ChangeRequest) -> None:

@@ -11,7 +11,7 @@ from paxoskv.kv import gate
 from paxoskv.kv.founding import Founding
 from paxoskv.kv.machine import Machine
 from paxoskv.net.dialling import retrieve_error
-from paxoskv.net.peering import Hello, InitialState, Life, Refused, Roll
+from paxoskv.net.peering import Hello, InitialState, Life, Refused, RosterSnapshot
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.features import FEATURES
 from paxoskv.node.peers.announcements import Announcements
@@ -64,7 +64,7 @@ class Handshake:
         journal: Journal,
         machine: Machine,
         supervisor: Supervisor,
-        joined: Roll | None = None,
+        joined: RosterSnapshot | None = None,
         supported: Set[str] = FEATURES,
     ) -> None:
         self._identity = identity = journal.identity
@@ -177,8 +177,8 @@ class Handshake:
             self.founders.check(hello.node, None if hello.founding is None else Founding(*hello.founding))
             # A node that has just joined has no state to compare. It can still tell a member from a stranger.
             is_stranger = self.incarnation(hello.node) not in (None, hello.incarnation)
-            if hello.roll is not None and not (is_stranger and self.founders.own() is None):
-                self.roster.hear(hello.roll)
+            if hello.roster is not None and not (is_stranger and self.founders.own() is None):
+                self.roster.hear(hello.roster)
         self._check(hello, expected)
         for node, life in ((hello.node, hello.life), *hello.known.items()):
             if node in self.roster and node != self._identity.node and not self.memory.has_met(node):

@@ -7,10 +7,48 @@ replaced would refuse them all.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
 
 from paxoskv.kv.members import FORMER, VOTER, Change, Member
-from paxoskv.net.peering import Roll
+from paxoskv.net.checks import number
+from paxoskv.net.peering import RosterSnapshot, decode_roster
+from paxoskv.node.settings import ConfigError
+from paxoskv.storage.directory import replace_file
+
+JOINED_NAME = "joined.json"
+
+
+class Joined(NamedTuple):
+    """The answer to a new member: its number, the cluster-wide settings by key, and the members at that time."""
+
+    node: int
+    cluster_settings: dict[str, Any]
+    roster: RosterSnapshot
+
+
+def save_joined(directory: Path, joined: Joined) -> None:
+    """Save the answer durably, before the node talks to any peer. Released versions read these keys."""
+    content = {"node": joined.node, "birth": joined.cluster_settings, "roll": joined.roster}
+    replace_file(directory / JOINED_NAME, json.dumps(content, indent=1).encode())
+
+
+def read_joined(directory: Path) -> Joined | None:
+    """Return the saved answer to a node's join request, or None if the node did not join. Raises: ConfigError."""
+    file = directory / JOINED_NAME
+    try:
+        content = json.loads(file.read_bytes())
+        slot, highest, members = content["roll"]
+        roster = decode_roster((slot, highest, tuple(map(tuple, members))))
+        return Joined(number(content["node"]), dict(content["birth"]), roster)
+    except FileNotFoundError:
+        return None
+    except (PermissionError, NotADirectoryError) as error:
+        raise ConfigError(f"{file} cannot be read: {error.strerror}. Check the path and its permissions") from None
+    except (OSError, ValueError, KeyError, TypeError) as error:
+        raise ConfigError(f"{file} cannot be read: {error}. Put the original back, or replace this node") from None
 
 
 class Roster:
@@ -20,26 +58,26 @@ class Roster:
     was added, removed or moved.
     """
 
-    def __init__(self, founders: Mapping[int, str], joined: Roll | None = None) -> None:
+    def __init__(self, founders: Mapping[int, str], joined: RosterSnapshot | None = None) -> None:
         members = tuple((node, VOTER, address, "") for node, address in sorted(founders.items()))
-        self.founders = Roll(0, max(founders), members)
+        self.founders = RosterSnapshot(0, max(founders), members)
         self._received = joined or self.founders
         self._changes: tuple[Change, ...] = ()
         self.on_changed: list[Callable[[], None]] = []
         self._update()
 
     @property
-    def logged(self) -> Roll:
+    def logged(self) -> RosterSnapshot:
         """The members after the last change that this node has applied."""
         if not self._changes:
             return self.founders
         last = self._changes[-1]
-        return Roll(last.slot, last.highest, last.members)
+        return RosterSnapshot(last.slot, last.highest, last.members)
 
     @property
-    def latest(self) -> Roll:
+    def latest(self) -> RosterSnapshot:
         """The members after the last change that this node has applied or heard of."""
-        return max(self.logged, self._received, key=lambda roll: roll.slot)
+        return max(self.logged, self._received, key=lambda roster: roster.slot)
 
     @property
     def members(self) -> tuple[Member, ...]:
@@ -78,10 +116,10 @@ class Roster:
         self._changes = tuple(changes)
         self._update()
 
-    def hear(self, roll: Roll) -> None:
+    def hear(self, roster: RosterSnapshot) -> None:
         """Adopt a peer's member list if it is newer."""
-        if roll.slot > self.latest.slot:
-            self._received = roll
+        if roster.slot > self.latest.slot:
+            self._received = roster
             self._update()
 
     def _update(self) -> None:

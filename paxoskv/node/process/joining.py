@@ -25,47 +25,23 @@ from paxoskv.net.addresses import is_wildcard
 from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.node_names import names_a_node
-from paxoskv.net.peering import ADDRESSES, JOIN, NO_MEMBER, PEER_MAGIC, REJOIN, Refused, Roll, decode_hello, decode_roll
+from paxoskv.net.peering import ADDRESSES, JOIN, NO_MEMBER, PEER_MAGIC, REJOIN, Refused, decode_hello, decode_roster
 from paxoskv.net.protocol import ProtocolError, decode, encode
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
 from paxoskv.node.config import REJOIN_DELAY_S
+from paxoskv.node.peers.roster import JOINED_NAME, Joined as Joined, read_joined, save_joined
 from paxoskv.node.process.obsolete import FOLDER_NAME, is_obsolete, set_aside
 from paxoskv.node.process.service_manager import ServiceManager
 from paxoskv.node.runtime.ports import is_local
 from paxoskv.node.settings import ConfigError, Setting, parse_address
-from paxoskv.storage.directory import check_quarantine, replace_file
+from paxoskv.storage.directory import check_quarantine
 from paxoskv.storage.errors import StorageError
 from paxoskv.storage.lockfile import DirectoryLock
 from paxoskv.storage.precheck import has_journal
 
-FILE_NAME = "joined.json"
 ANSWER_BYTES_MAX = 1 << 18
 RETRY_S = 0.5
-
-
-class Joined(NamedTuple):
-    """The answer to a new member: its number, the cluster-wide settings by key, and the members at that time."""
-
-    node: int
-    cluster_settings: dict[str, Any]
-    roll: Roll
-
-
-def kept(directory: Path) -> Joined | None:
-    """Return the saved answer to a node's join request, or None if the node did not join. Raises: ConfigError."""
-    file = directory / FILE_NAME
-    try:
-        content = json.loads(file.read_bytes())
-        slot, highest, members = content["roll"]
-        roll = decode_roll((slot, highest, tuple(map(tuple, members))))
-        return Joined(number(content["node"]), dict(content["birth"]), roll)
-    except FileNotFoundError:
-        return None
-    except (PermissionError, NotADirectoryError) as error:
-        raise ConfigError(f"{file} cannot be read: {error.strerror}. Check the path and its permissions") from None
-    except (OSError, ValueError, KeyError, TypeError) as error:
-        raise ConfigError(f"{file} cannot be read: {error}. Put the original back, or replace this node") from None
 
 
 class JoinRequest(NamedTuple):
@@ -120,7 +96,7 @@ def join(
             if wanted.is_obsolete:
                 set_aside(directory)
                 report(f"the files of the former member are in {directory / FOLDER_NAME}, and can be deleted")
-            _keep(directory, joined)
+            save_joined(directory, joined)
             return completed(values, settings)
         if wanted.is_obsolete:
             check_quarantine(directory)
@@ -146,14 +122,14 @@ def _wanted(values: Mapping[str, Any]) -> JoinRequest | None:
     directory, node = values["directory"], values.get("node", 0)
     through = tuple(map(str.strip, values["join"].split(","))) if values.get("join") else ()
     if not values.get("rejoin"):
-        if "join" not in values or kept(directory) is not None:
+        if "join" not in values or read_joined(directory) is not None:
             return None
         if "listen_peer" not in values:
             raise ConfigError("listen_peer is not set: with --join, give --listen-peer the address that was added")
         return JoinRequest(values["listen_peer"], through, node)
     # Under bootstrap, an empty directory gets the old number again. An operator has to see that mistake.
     is_replaced = not values.get("bootstrap") and is_obsolete(directory)
-    if not is_replaced and (values.get("bootstrap") or kept(directory) is not None or has_journal(directory)):
+    if not is_replaced and (values.get("bootstrap") or read_joined(directory) is not None or has_journal(directory)):
         return None
     founders, address = dict(values.get("cluster", {})), values.get("listen_peer", "")
     founded_at = founders.pop(node, "")
@@ -176,7 +152,7 @@ def _wanted(values: Mapping[str, Any]) -> JoinRequest | None:
 
 def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dict[str, Any]:
     """Return `values`, plus the settings that the node received if it has joined. Raises: ConfigError."""
-    joined = kept(values["directory"]) if "directory" in values else None
+    joined = read_joined(values["directory"]) if "directory" in values else None
     own_number = {"node", "join"} if values.get("rejoin") else set()  # these describe its first incarnation
     if joined is None:
         return {name: value for name, value in values.items() if name != "join" or not own_number}
@@ -195,13 +171,8 @@ def completed(values: Mapping[str, Any], settings: Mapping[str, Setting]) -> dic
                 f"{settings[name].key} is {values[name]} here, and {value} in the cluster that was joined: omit the"
                 " setting"
             )
-    own = {node: address for node, _, address, _ in joined.roll.members}.get(joined.node, "")
-    return {"join": FILE_NAME, "listen_peer": own, **values, **assigned}
-
-
-def _keep(directory: Path, joined: Joined) -> None:
-    """Save the answer durably, before the node talks to any peer."""
-    replace_file(directory / FILE_NAME, json.dumps(joined._asdict(), indent=1).encode())
+    own = {node: address for node, _, address, _ in joined.roster.members}.get(joined.node, "")
+    return {"join": JOINED_NAME, "listen_peer": own, **values, **assigned}
 
 
 async def _wait(
@@ -382,11 +353,11 @@ class _JoinConnection(FrameStream):
             if fields[:2] != (PEER_MAGIC, JOIN):
                 decode_hello(payload)
                 raise ProtocolError("unexpected message")
-            _, _, node, cluster_settings, roll = items(fields, 5)
+            _, _, node, cluster_settings, roster = items(fields, 5)
             settings = json.loads(text(cluster_settings))
             if type(settings) is not dict:
                 raise ProtocolError("the cluster's settings are not a table")
-            self.joined.set_result(Joined(number(node), settings, decode_roll(roll)))
+            self.joined.set_result(Joined(number(node), settings, decode_roster(roster)))
         except (Refused, _NotYet, _WhichAddress, ProtocolError) as error:
             self._end(error)
         except ValueError as error:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from random import Random
 
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.process.joining import Joined
+from paxoskv.node.peers.roster import Joined
 from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, NOT_YET, OK, QUARANTINED
 from paxoskv.proof.simulator.disk import Disk, Image
 from paxoskv.proof.simulator.marks import Marks
@@ -97,7 +97,7 @@ class Cluster:
             some.config, node=number, join=join, listen_peer=address, listen_client="", advertise_client=""
         )
         node = self._add(config)
-        node.joined = None if joined is None else joined.roll
+        node.joined = None if joined is None else joined.roster
         self.on_node(node)
         node.start()
         return node

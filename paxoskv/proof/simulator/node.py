@@ -16,7 +16,7 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
 from paxoskv.kv.snapshot import Loading
 from paxoskv.net.dialling import Dialler
-from paxoskv.net.peering import Roll
+from paxoskv.net.peering import RosterSnapshot
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.process.joining import JoinRequest, _wait_for_answer
 from paxoskv.node.runtime.exits import BUG, OK, USAGE, NodeFailure, as_failure
@@ -75,7 +75,7 @@ class SimulatedNode:
         self.exit_code = OK
         self.exit_reason = ""
         self.retired = ""
-        self.joined: Roll | None = None
+        self.joined: RosterSnapshot | None = None
         self.process: Process | None = None
         self.replica: WatchedReplica | None = None
         self.machine: WatchedMachine | None = None
@@ -144,7 +144,7 @@ class SimulatedNode:
             through = tuple(config.join.split(","))
             joined = await _wait_for_answer(JoinRequest(config.listen_peer, through, self.node), self._world.tell)
             assert joined is not None, "it had no directory that could come back"
-            self.joined = joined.roll
+            self.joined = joined.roster
         connection = Connection(DIRECTORY, cast("aiosqlite.Connection", self.disk.connect(process)))
         journal = await Journal.attach(DIRECTORY, connection, config.cluster_id, config.node)
         if self.on_recovered is not None:

@@ -12,7 +12,7 @@ from paxoskv.kv.founding import Founding
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.snapshot import BadSnapshot
-from paxoskv.net.peering import InitialState, Life, Refused, Roll, decode_hello
+from paxoskv.net.peering import InitialState, Life, Refused, RosterSnapshot, decode_hello
 from paxoskv.node.peers.founders import Founders
 from paxoskv.node.peers.roster import Roster
 from tests.node.altered import reloaded
@@ -107,9 +107,9 @@ async def test_an_odd_founder_ends_nobody_and_changes_nothing() -> None:
     """It remembers an earlier directory of this node, other members, and lives of them that nobody else has met."""
     harness = HandshakeHarness()
     harness.handshake.founders.own = lambda: MONDAY
-    roll = Roll(9_000, 9, ((2, 1, "b:2", ""), (9, 1, "b:9", "")))
+    roster = RosterSnapshot(9_000, 9, ((2, 1, "b:2", ""), (9, 1, "b:9", "")))
     known = {1: Life("a former life", 99), 3: Life("life-3b", 99)}
-    odd = replace(TWO, founding=InitialState(*LATER), known=known, roll=roll)
+    odd = replace(TWO, founding=InitialState(*LATER), known=known, roster=roster)
     for expected in (None, 2):
         refused = await harness.refusal(odd, expected)
         assert "node 2 began with a backup of slot 802" in str(refused)

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from paxoskv.kv.members import FORMER, VOTER, Change, Member
-from paxoskv.net.peering import Hello, Life, Refused, Roll, decode_hello
+from paxoskv.net.peering import Hello, Life, Refused, RosterSnapshot, decode_hello
 from paxoskv.node.peers.handshake import PeerMemory
 from paxoskv.node.runtime.exits import QUARANTINED, Quarantined
 from paxoskv.storage.errors import DiskFull, JournalFailed
@@ -29,7 +29,7 @@ async def test_a_member_that_was_never_met_is_believed_and_remembered() -> None:
     assert harness.handshake.client_endpoints == {1: "127.0.0.1:7301", 2: "127.0.0.1:7302"}
     lives = {1: Life("life-1", 10), 2: Life("life-2", 20)}
     told = harness.handshake.roster.latest
-    own = Hello("c1", 1, "life-1", "127.0.0.1:7301", 3, lives, seq=10, roll=told, announcements={2: TWO.announcement})
+    own = Hello("c1", 1, "life-1", "127.0.0.1:7301", 3, lives, seq=10, roster=told, announcements={2: TWO.announcement})
     assert harness.handshake.hello(3) == own
     assert decode_hello(harness.handshake.hello(3).encode()) == harness.handshake.hello(3)
 
@@ -382,8 +382,8 @@ async def test_a_founder_that_was_replaced_and_is_founded_anew_has_nothing_to_pu
     assert "removed from the cluster permanently" in str(refused)
     assert "put the original" not in str(refused)
     harness = HandshakeHarness()
-    told = Roll(9, 4, ((1, FORMER, "a:1", "old"), (2, VOTER, "a:2", "life-2")))
-    await harness.refusal(replace(TWO, known={1: Life("old", 9)}, roll=told))
+    told = RosterSnapshot(9, 4, ((1, FORMER, "a:1", "old"), (2, VOTER, "a:2", "life-2")))
+    await harness.refusal(replace(TWO, known={1: Life("old", 9)}, roster=told))
     assert "removed from the cluster permanently" in str(harness.failures[0])
 
 
@@ -405,5 +405,7 @@ async def test_a_member_that_was_away_still_finds_out_what_this_node_has_lost() 
 async def test_a_node_without_a_state_takes_no_members_from_a_stranger():
     """P50: it cannot compare founding states yet, and would drop all its real peers."""
     harness = HandshakeHarness({2: "life-2"})
-    await harness.refusal(replace(TWO, incarnation="another", roll=Roll(1 << 40, 99, ((99, VOTER, "b:1", ""),))))
+    await harness.refusal(
+        replace(TWO, incarnation="another", roster=RosterSnapshot(1 << 40, 99, ((99, VOTER, "b:1", ""),)))
+    )
     assert sorted(harness.handshake.roster.addresses) == [1, 2, 3]

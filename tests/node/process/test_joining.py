@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import socket
 from pathlib import Path
@@ -12,11 +13,12 @@ from typing import Any
 import pytest
 
 from paxoskv.net.dialling import Dialler
-from paxoskv.net.peering import Refused, Roll
+from paxoskv.net.peering import Refused, RosterSnapshot
 from paxoskv.node.config import settings
 from paxoskv.node.peers.handshake import REMOVED_REMEDY
+from paxoskv.node.peers.roster import Joined, read_joined, save_joined
 from paxoskv.node.process import joining, service_manager
-from paxoskv.node.process.joining import Joined, JoinRequest, join, kept
+from paxoskv.node.process.joining import JoinRequest, join
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.directory import quarantine
 from paxoskv.storage.errors import DirectoryInUse, JournalCorrupt
@@ -33,12 +35,12 @@ def test_who_waits_to_join_holds_its_directory(tmp_path: Path, monkeypatch: pyte
 
     async def answer(*_: Any) -> Joined:
         holders.append(holder(directory))
-        return Joined(4, {"cluster": "1=host1:7401"}, Roll(9, 4, ((4, 2, "host4:7401", ""),)))
+        return Joined(4, {"cluster": "1=host1:7401"}, RosterSnapshot(9, 4, ((4, 2, "host4:7401", ""),)))
 
     monkeypatch.setattr(joining, "_wait_for_answer", answer)
     with DirectoryLock(directory), pytest.raises(DirectoryInUse):
         join(values, settings(), print)
-    assert kept(directory) is None
+    assert read_joined(directory) is None
     assert join(values, settings(), print)["node"] == 4
     assert holders == [os.getpid()]
     assert holder(directory) is None
@@ -53,7 +55,7 @@ def test_members_are_asked_one_after_the_other(tmp_path: Path, monkeypatch: pyte
         if member.host == "host1":
             raise ConnectionRefusedError
         assert (member.host, member.port) == ("host2", 7401)
-        return Joined(4, {"cluster": "1=host1:7401"}, Roll(9, 4, ((4, 2, "host4:7401", ""),)))
+        return Joined(4, {"cluster": "1=host1:7401"}, RosterSnapshot(9, 4, ((4, 2, "host4:7401", ""),)))
 
     monkeypatch.setattr(joining, "_ask", ask)
     monkeypatch.setattr(joining, "RETRY_S", 0)
@@ -87,7 +89,7 @@ async def test_who_has_lost_its_directory_asks_for_another_number(
         assert wanted.has_lost
         if member.host == "host1":
             raise joining._NotYet("node 3 leads", "host3:7401")
-        return Joined(4, {"cluster": "1=host1:7401,2=host2:7401"}, Roll(9, 4, ((4, 2, "host2:7401", ""),)))
+        return Joined(4, {"cluster": "1=host1:7401,2=host2:7401"}, RosterSnapshot(9, 4, ((4, 2, "host2:7401", ""),)))
 
     monkeypatch.setattr(joining, "_ask", ask)
     monkeypatch.setattr(joining, "RETRY_S", 0)
@@ -109,7 +111,7 @@ async def test_a_founder_is_known_where_it_listens_or_as_in_the_list(
         asked.append(wanted.address)
         if wanted.address != known_at:
             raise Refused(f"no member has the address {wanted.address}")
-        return Joined(4, {"cluster": "1=host1:7401,2=host2:7401"}, Roll(9, 4, ((4, 2, known_at, ""),)))
+        return Joined(4, {"cluster": "1=host1:7401,2=host2:7401"}, RosterSnapshot(9, 4, ((4, 2, known_at, ""),)))
 
     monkeypatch.setattr(joining, "_ask", ask)
     values = {**FOUNDER, "listen_peer": "10.0.0.9:7401", "directory": tmp_path / "data"}
@@ -124,12 +126,12 @@ async def test_a_disk_that_is_mounted_late_is_no_lost_one(tmp_path: Path, monkey
     async def ask(*_: Any) -> Joined:
         await Journal.found(tmp_path / "mounted", "c1", 2)
         (tmp_path / "mounted/journal.db").rename(directory / "journal.db")
-        return Joined(4, {}, Roll(9, 4, ((4, 2, "host2:7401", ""),)))
+        return Joined(4, {}, RosterSnapshot(9, 4, ((4, 2, "host2:7401", ""),)))
 
     monkeypatch.setattr(joining, "_ask", ask)
     values = {**FOUNDER, "directory": directory}
     assert (await asyncio.to_thread(join, values, settings(), print))["node"] == 2
-    assert kept(directory) is None
+    assert read_joined(directory) is None
 
 
 async def test_the_cluster_is_not_asked_while_the_disk_may_still_come(tmp_path, monkeypatch):
@@ -160,7 +162,7 @@ def test_a_route_to_the_number_that_a_node_gets_is_ignored(tmp_path):
     assert join(values, settings(), print)["routes"] == {1: "proxy:1"}
 
 
-NODE_4 = Joined(4, {}, Roll(9, 4, ((4, 2, "host2:7401", ""),)))
+NODE_4 = Joined(4, {}, RosterSnapshot(9, 4, ((4, 2, "host2:7401", ""),)))
 
 
 @pytest.mark.parametrize("moved", [(), ("journal.db",), ("journal.db", "checkpoint", "joined.json")])
@@ -231,7 +233,7 @@ async def test_a_wildcard_stands_for_exactly_one_address_of_this_machine(monkeyp
 def test_systemd_is_asked_for_more_time_while_a_node_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def ask(*_: Any) -> Joined:
         await asyncio.sleep(0.01)
-        return Joined(4, {"cluster": "1=host1:7401,2=host2:7401"}, Roll(9, 4, ((4, 2, "host2:7401", ""),)))
+        return Joined(4, {"cluster": "1=host1:7401,2=host2:7401"}, RosterSnapshot(9, 4, ((4, 2, "host2:7401", ""),)))
 
     monkeypatch.setattr(joining, "_ask", ask)
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
@@ -270,3 +272,11 @@ async def test_systemd_waits_for_the_vote_of_a_rejoined_node_only_with_a_quorum(
         on_started(node)
         await eventually(lambda: "READY" in told, 60)
     assert len(predecessors) == 3 - looks
+
+
+def test_the_answer_is_saved_in_the_released_form(tmp_path: Path) -> None:
+    joined = Joined(4, {"cluster": "1=host1:7401"}, RosterSnapshot(9, 4, ((4, 2, "host4:7401", ""),)))
+    save_joined(tmp_path, joined)
+    released = {"node": 4, "birth": {"cluster": "1=host1:7401"}, "roll": [9, 4, [[4, 2, "host4:7401", ""]]]}
+    assert json.loads((tmp_path / "joined.json").read_bytes()) == released
+    assert read_joined(tmp_path) == joined

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Change, Member
-from paxoskv.net.peering import Roll
+from paxoskv.net.peering import RosterSnapshot
 from paxoskv.node.peers.roster import Roster
 from paxoskv.node.replication.membership import (
     ADD,
@@ -183,11 +183,11 @@ def test_a_roster_follows_the_log_and_what_others_have_seen_of_it() -> None:
     heard: list[dict[int, str]] = []
     roster = Roster({1: "a:1", 2: "b:1"})
     roster.on_changed.append(lambda: heard.append(roster.addresses))
-    roster.hear(Roll(50, 3, (member(3),)))
+    roster.hear(RosterSnapshot(50, 3, (member(3),)))
     assert 3 in roster
     assert heard == [{3: "host3:7400"}]
     assert roster.was_removed(1)
-    roster.hear(Roll(40, 4, (member(4),)))
+    roster.hear(RosterSnapshot(40, 4, (member(4),)))
     assert 4 not in roster, "old news"
     roster.follow((Change(60, 124, 0, 5, (member(3, FORMER), member(5))),))
     assert [one.node for one in roster.members] == [5]

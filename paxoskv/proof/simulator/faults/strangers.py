@@ -8,7 +8,7 @@ from typing import Any
 
 from paxoskv.kv.members import VOTER
 from paxoskv.net.frames import frame
-from paxoskv.net.peering import PEER_MAGIC, PEER_PROTOCOL, Hello, InitialState, Life, Roll
+from paxoskv.net.peering import PEER_MAGIC, PEER_PROTOCOL, Hello, InitialState, Life, RosterSnapshot
 from paxoskv.net.protocol import MAGIC, PROTOCOL, encode
 from paxoskv.proof.simulator.cluster import CLIENT_PORT, PEER_PORT
 from paxoskv.proof.simulator.faults.catalogue import fault
@@ -79,9 +79,9 @@ def second_self(scene: Scene, rng: Random) -> None:
 def wrong_founding(scene: Scene, rng: Random) -> None:
     """It claims other incarnations and other members. A node that believed it would exit, or be isolated."""
     known = {node: Life("one of its cluster", 1 << 40) for node in scene.ids}
-    roll = Roll(1 << 40, 99, ((99, VOTER, "127.0.0.1:1", ""),))
+    roster = RosterSnapshot(1 << 40, 99, ((99, VOTER, "127.0.0.1:1", ""),))
     founding = InitialState(rng.choice((0, 1, 1 << 40)), "another state", is_first=True)
-    _knock(scene, rng, PEER_PORT, _card(scene, rng, known=known, seq=1 << 40, roll=roll, founding=founding))
+    _knock(scene, rng, PEER_PORT, _card(scene, rng, known=known, seq=1 << 40, roster=roster, founding=founding))
 
 
 @fault("other version", "S26", "a peer or a client of another protocol version connects", per_minute=10)
