@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from threading import Thread
 
 from paxoskv.storage.connection import translated_os
 from paxoskv.storage.directory import FILE_MODE, drop_cache, sync
@@ -17,6 +18,9 @@ FLUSH_BYTES = 8 << 20
 """A growing file is flushed after this many bytes. A single flush at the end would block the journal for seconds,
 and a leader that cannot write steps down.
 """
+
+FREE_BYTES = 16 << 20
+"""A removed file is cut down in steps of this size. Freeing a gigabyte at once delays the journal's syncs by 0.2 s."""
 
 
 class Unreadable(StorageError):
@@ -37,15 +41,42 @@ def _reading(path: Path) -> Iterator[None]:
             raise
 
 
+def _free(fd: int, directory: Path) -> None:
+    """Close a file. If it has no name left, free its space step by step first."""
+    with suppress(OSError):  # closing frees the rest, and a failing disk shows at the journal's next write
+        found = os.fstat(fd)
+        sync(directory)  # a crash must not bring back its name with a part of its contents
+        for size in range(0 if found.st_nlink else found.st_size - FREE_BYTES, 0, -FREE_BYTES):
+            os.ftruncate(fd, size)
+            os.fsync(fd)
+    os.close(fd)
+
+
+@contextmanager
+def _freeing(path: Path) -> Iterator[None]:
+    """Keep a large file open during a block that removes or replaces it, and free it afterward."""
+    try:
+        fd = os.open(path, os.O_WRONLY | os.O_CLOEXEC) if path.stat().st_size > FREE_BYTES else None
+    except OSError:  # it is absent, or will be freed at once
+        fd = None
+    if fd is None:
+        yield
+        return
+    try:
+        yield
+    finally:
+        _free(fd, path.parent)
+
+
 class HeldFile:
-    """An open file that stays readable after it is renamed or removed. Closing a removed file frees its space.
+    """An open file without a name. Closing it frees its space.
 
     size: in bytes. Raises: Unreadable, DiskFull, JournalFailed, like `Folder`.
     """
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        self._fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         self.size = os.fstat(self._fd).st_size
 
     async def read(self, offset: int, size: int) -> bytes:
@@ -53,8 +84,11 @@ class HeldFile:
         return await asyncio.to_thread(self._read, offset, size)
 
     def close(self) -> None:
-        """Close the file."""
-        os.close(self._fd)
+        """Close the file. A large one is freed in the background."""
+        if self.size > FREE_BYTES:
+            Thread(target=_free, args=(self._fd, self._path.parent), name="freeing a file", daemon=True).start()
+        else:
+            os.close(self._fd)
 
     def _read(self, offset: int, size: int) -> bytes:
         with _reading(self._path):
@@ -84,7 +118,7 @@ class Folder:
         return await asyncio.to_thread(self._read, name, offset, size)
 
     async def hold(self, name: str) -> HeldFile:
-        """Open a file, which must exist."""
+        """Open a file, which must exist, and remove its name."""
         return await asyncio.to_thread(self._hold, name)
 
     async def append(self, name: str, data: bytes) -> None:
@@ -125,7 +159,13 @@ class Folder:
     def _hold(self, name: str) -> HeldFile:
         path = self.directory / name
         with translated_os(path):
-            return HeldFile(path)
+            held = HeldFile(path)
+            try:
+                path.unlink()
+            except OSError:
+                held.close()
+                raise
+            return held
 
     def _append(self, name: str, data: bytes) -> None:
         path = self.directory / name
@@ -151,7 +191,7 @@ class Folder:
 
     def _publish(self, name: str, new_name: str) -> None:
         path = self.directory / name
-        with translated_os(path):
+        with translated_os(path), _freeing(self.directory / new_name):
             names = os.open(self.directory, os.O_RDONLY | os.O_CLOEXEC)  # opened first: descriptors may run out
             try:
                 sync(path)
@@ -162,5 +202,5 @@ class Folder:
 
     def _remove(self, name: str) -> None:
         path = self.directory / name
-        with translated_os(path):
+        with translated_os(path), _freeing(path):
             path.unlink(missing_ok=True)

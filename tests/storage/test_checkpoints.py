@@ -9,12 +9,13 @@ from threading import get_ident
 import pytest
 
 from paxoskv.paxos.ballot import Ballot
-from paxoskv.storage import checkpoints as module, pieces
+from paxoskv.storage import checkpoints as module, folder, pieces
 from paxoskv.storage.checkpoints import DRAFT, FETCHED, NEWEST, OLDER, WRONG, CheckpointDamaged, Checkpoints
 from paxoskv.storage.errors import JournalFailed
 from paxoskv.storage.folder import Folder, Unreadable
 from paxoskv.storage.pieces import Head
 from tests.storage.bad_reads import Disk
+from tests.support import eventually
 
 B1 = Ballot(3, 1)
 
@@ -336,3 +337,22 @@ async def test_a_copy_with_crc_reveals_every_flipped_byte_and_is_no_checkpoint(t
     (tmp_path / NEWEST).write_bytes(content)
     with pytest.raises(CheckpointDamaged, match="does not begin like a checkpoint"):
         await read(checkpoints, NEWEST)
+
+
+async def test_a_removed_file_is_freed_in_steps_unless_it_is_held_or_has_another_name(tmp_path, monkeypatch):
+    """P42: freeing gigabytes at once stalls the syncs of the journal."""
+    monkeypatch.setattr(folder, "FREE_BYTES", 100)
+    cuts, files = [], Folder(tmp_path)
+    monkeypatch.setattr(os, "ftruncate", lambda fd, size: cuts.append(size))
+    for name in ("removed", "replaced", "next", "linked", "held"):
+        await files.append(name, bytes(250))
+    (tmp_path / "the operator's").hardlink_to(tmp_path / "linked")
+    held = await files.hold("held")
+    for name in ("linked", "held", "absent"):
+        await files.remove(name)
+    assert cuts == []
+    await files.remove("removed")
+    await files.publish("next", "replaced")
+    assert cuts == [150, 50] * 2
+    held.close()
+    await eventually(lambda: cuts == [150, 50] * 3)

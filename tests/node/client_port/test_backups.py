@@ -145,11 +145,11 @@ async def test_other_shapes_end_the_connection(harness: BackupsHarness, request_
         harness.ask(*request_)
 
 
-async def test_parts_grow_while_the_client_is_quick(desk, monkeypatch):
+async def test_parts_grow_while_the_client_is_quick(harness, monkeypatch):
     monkeypatch.setattr(backups, "PART_BYTES_MAX", 10)
-    await desk.answer(protocol.BACKUP, protocol.STALE)
+    await harness.answer(protocol.BACKUP, protocol.STALE)
     sizes = []
     for quick_s in (1e9, 1e9, 1e9, 1e9, 1e9, 0):
         monkeypatch.setattr(backups, "QUICK_S", quick_s)
-        sizes.append(len((await desk.answer(protocol.PART, 1, sum(sizes)))[1]))
+        sizes.append(len((await harness.answer(protocol.PART, 1, sum(sizes)))[1]))
     assert sizes == [10, 20, 40, 40, 40, 10]
