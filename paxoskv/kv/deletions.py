@@ -50,14 +50,13 @@ class Deletions(NamedTuple):
         return [span for span in self.spans if start <= span.last and (span.first < end or not end)]
 
 
-def span_of(first: bytes, last: bytes, revision: int) -> Span:
-    """Return the span from one deleted key to another."""
-    return Span(first[:KEY_BYTES_MAX], last[:KEY_BYTES_MAX], revision)
-
-
 def spans_of(keys: Sequence[bytes], revision: int) -> list[Span]:
-    """Return a few spans that cover the many sorted keys that one revision has deleted."""
-    return [span_of(keys[part.start], keys[part.stop - 1], revision) for part in _parts(keys)]
+    """Return spans that cover the sorted keys that one revision has deleted. Many keys get only a few."""
+    if len(keys) == 1:  # the usual case
+        return [Span(keys[0][:KEY_BYTES_MAX], keys[0][:KEY_BYTES_MAX], revision)]
+    return [
+        Span(keys[part.start][:KEY_BYTES_MAX], keys[part.stop - 1][:KEY_BYTES_MAX], revision) for part in _parts(keys)
+    ]
 
 
 def _merged(spans: Sequence[Span]) -> Span:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
+from itertools import groupby
+from operator import itemgetter
 from struct import pack
 from typing import Any
 
-from paxoskv.kv.deletions import Deletions, Span, span_of
+from paxoskv.kv.deletions import Deletions, Span, spans_of
 from paxoskv.kv.limits import BULK_KEYS_MAX
 
 KeptEvent = tuple[bytes, bytes | None, bytes | None]
@@ -73,8 +75,10 @@ class Segment:
 
     def spans_up_to(self, last: int) -> list[Span]:
         """Return spans that cover its deletions up to a revision."""
-        spans = [span_of(key, key, revision) for key, revision in self.deleted if revision <= last]
-        return spans + [span for span in self.large if span.revision <= last]
+        spans = list(self.large)
+        for revision, deleted in groupby(self.deleted, itemgetter(1)):
+            spans += spans_of([key for key, _ in deleted], revision)
+        return [span for span in spans if span.revision <= last]
 
 
 def is_large(events: Sequence[KeptEvent]) -> bool:

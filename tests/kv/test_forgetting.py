@@ -7,7 +7,7 @@ import msgpack
 import pytest
 
 from paxoskv.kv import commands, deletions, gaps, history, operations as ops, segments, snapshot
-from paxoskv.kv.deletions import Deletions, span_of, spans_of
+from paxoskv.kv.deletions import Deletions, Span, spans_of
 from paxoskv.kv.gaps import GapSearch
 from paxoskv.kv.history import RETENTION_MS, unpack_event
 from paxoskv.kv.limits import KvLimits
@@ -102,7 +102,7 @@ def test_many_deletions_around_a_prefix_do_not_cast_doubt_on_it():
     prefixes = [b"/a/", b"/registry/events/", b"/registry/pods/ns1/", b"/registry/pods/ns3/", b"/z"]
     for revision in range(1, 11):
         keys = [random.choice(prefixes) + random.randbytes(8).hex().encode() for _ in range(3000)]
-        record = record.with_spans([span_of(one, one, revision) for one in keys])
+        record = record.with_spans([Span(one, one, revision) for one in keys])
     assert len(record.spans) <= deletions.SPANS_MAX
     for quiet in (b"/b", b"/registry/leases", b"/registry/pods/ns2", b"/registry/secrets"):
         assert record.within(quiet + b"/", quiet + b"0") == []

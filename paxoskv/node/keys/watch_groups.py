@@ -13,6 +13,8 @@ from itertools import groupby
 from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple, Protocol, TypeVar
 
+from msgspec import Struct
+
 from paxoskv.kv.history import Event, History, unpack_event
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.records import LEASE, VALUE, has_expired
@@ -41,7 +43,7 @@ class Position(NamedTuple):
     offset: int = 0
 
 
-class WatchedEvent(NamedTuple):
+class WatchedEvent(Struct):
     """An event, its position, and the groups that watch its key."""
 
     revision: int
