@@ -69,7 +69,7 @@ class Backend:
     run: continues a call in a task.
     """
 
-    def __init__(self, node: NodeApi, pacer: Pacer, run: Callable[[Context, Awaitable[bytes]], None]) -> None:
+    def __init__(self, node: NodeApi, pacer: Pacer, run: Callable[[Context, Awaitable[bytes | None]], None]) -> None:
         self.run = run
         self.node = node
         self.pacer = pacer

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import partial
 
 from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.messages import CompactionRequest, DeleteRangeRequest, PutRequest
-from paxoskv.etcd.ranges import interval, scanning
-from paxoskv.grpc.protobuf import MASK_64
+from paxoskv.etcd.ranges import interval, respond, scanning
+from paxoskv.grpc.protobuf import MASK_64, Part
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv import operations as ops
 from paxoskv.kv.commands import COMPACT
 from paxoskv.kv.history import Compacted
+from paxoskv.kv.limits import BULK_KEYS_MAX
 from paxoskv.kv.queries import Query
 from paxoskv.kv.replies import APPLIED, DENIED, REPLY_TOO_LARGE
 from paxoskv.node.answers import Refusal
@@ -72,31 +73,49 @@ def delete_command(request: DeleteRangeRequest) -> ops.Operation:
     return ops.DELETE_RANGE, *interval(request.key, request.range_end), 0, options
 
 
-async def delete_range(context: Context, request: DeleteRangeRequest) -> bytes:
+async def delete_range(context: Context, request: DeleteRangeRequest) -> bytes | None:
     """Answer DeleteRange."""
     reply = await context.attempt(delete_command(request))
     if reply.code == REPLY_TOO_LARGE:
-        return await _delete_large(context, request)
+        reply = await context.write(delete_command(DeleteRangeRequest(request.key, request.range_end)))
+        count, *_ = reply.values
+        (parts,) = await read_deleted(context, reply.revision, [request]) if count else ([],)
+        return await respond(context, [responses.deleted(context.backend.header(reply.revision), count), *parts])
     if reply.code != APPLIED:
         raise refusal(context, reply, ())
     count, _, previous = reply.values
     return responses.deleted(context.backend.header(reply.revision), count) + responses.prev_kvs(previous)
 
 
-async def _delete_large(context: Context, request: DeleteRangeRequest) -> bytes:
-    """Delete keys whose records do not fit in a reply, and read those from the history."""
-    reply = await context.write(delete_command(DeleteRangeRequest(request.key, request.range_end)))
-    revision, (count, *_) = reply.revision, reply.values
-    response = responses.deleted(context.backend.header(revision), count)
-    if not count:
-        return response
+async def read_deleted(context: Context, revision: int, deletes: list[DeleteRangeRequest]) -> list[list[Part]]:
+    """Return `prev_kvs` for each delete of a revision, from the history. They did not fit in the reply to the write."""
+    intervals = [interval(one.key, one.range_end) for one in deletes]
+    previous: list[list[Part]] = [[] for _ in deletes]
     try:
         await context.fresh()
-        async with scanning(context, count) as scan:
-            found = await scan.select(Query(*interval(request.key, request.range_end), limit=0, revision=revision - 1))
-            return await scan.encode(response, responses.prev_kvs, found.records)
+        async with scanning(context, BULK_KEYS_MAX) as scan:
+            for index in (index for index, one in enumerate(deletes) if one.prev_kv):
+                for start, end in _without(intervals[index], intervals[:index]):
+                    found = await scan.select(Query(start, end, revision=revision - 1))
+                    previous[index] += (await scan.encode(responses.prev_kvs, found.matches))[0]
     except (Refusal, RpcError, Compacted) as error:
-        raise errors.own(Code.UNKNOWN, f"{count} keys were deleted, but cannot be returned: {error}") from None
+        raise errors.own(Code.UNKNOWN, f"the keys were deleted, but cannot be returned: {error}") from None
+    return previous
+
+
+def _without(bounds: tuple[bytes, bytes], earlier: list[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the parts of an interval that earlier deletes have left. An end of b"" means no upper bound."""
+    start, end = bounds
+    for first, after in sorted(earlier):
+        if end and first >= end:
+            break
+        if start < first:
+            yield start, first
+        if not after:
+            return
+        start = max(start, after)
+    if not end or start < end:
+        yield start, end
 
 
 async def compact(context: Context, request: CompactionRequest) -> bytes:

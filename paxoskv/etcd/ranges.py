@@ -7,24 +7,35 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
 from io import BytesIO
-from itertools import islice
 
 from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.messages import RangeRequest, SortOrder, SortTarget
 from paxoskv.etcd.responses import Found
+from paxoskv.grpc.protobuf import Deferred, Part
+from paxoskv.grpc.server import ServerCall
 from paxoskv.grpc.status import Code
 from paxoskv.kv.history import Compacted
-from paxoskv.kv.queries import Query, Selection, Shape, emptying, select
+from paxoskv.kv.queries import Matches, Query, Selection, Shape, select
+from paxoskv.kv.records import unpack_all
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal
 
-RESPONSE_BYTES_MAX = 512 << 20
+RESPONSE_BYTES_MAX = (2 << 30) - (1 << 20)
+"""Just below the largest message that gRPC's clients accept."""
+HTTP1_BYTES_MAX = 512 << 20
+"""The same over HTTP/1, where a response is in memory as a whole."""
+ENCODED_BYTES_MAX = 64 << 20
+"""Beyond this, the parts of a response are encoded twice: for their size, which gRPC sends first, and to be sent."""
+_DEFERRED_RATIO = 8
+"""A deferred part counts as this much smaller. It only keeps records alive that are overwritten meanwhile."""
 _EXPIRY_POLL_S = 0.05
 _TURN_KEYS_MAX = 2_000
 _TURN_BYTES_MAX = 4 << 20
-_SCAN_S, KEY_S, _BYTE_S = 100e-6, 2e-6, 2e-9
+_SCAN_S, _KEY_S, _BYTE_S = 100e-6, 2e-6, 2e-9
 """Estimated time for a call, for a key that it looks at, and for a byte of its response."""
+
+Encoder = Callable[[Iterable[Found]], bytes]
 
 
 def interval(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
@@ -73,7 +84,7 @@ def check_revision(context: Context, revision: int) -> None:
         raise errors.compacted()
 
 
-def read(context: Context, request: RangeRequest) -> Awaitable[bytes] | None:
+def read(context: Context, request: RangeRequest) -> Awaitable[bytes | None] | None:
     """Answer Range. One key is read without a task, which would cost as much as the rest of the call."""
     if not is_plain_get(request):
         context.kind = protocol.RANGE
@@ -92,13 +103,19 @@ def _answer_get(context: Context, key: bytes, refusal: Refusal | None) -> None:
         context.finish(responses.single(context.backend.header(machine.revision), key, machine.get(key)))
 
 
-async def _read_many(context: Context, request: RangeRequest, query: Query) -> bytes:
-    await context.fresh(request.serializable)
-    while context.machine.store.has_many_overdue(query.start, query.end):  # etcd's clients would not try again
-        await asyncio.sleep(_EXPIRY_POLL_S)
-        await context.fresh(request.serializable)
+async def _read_many(context: Context, request: RangeRequest, query: Query) -> bytes | None:
+    await readable(context, request.serializable, [(query.start, query.end)])
     async with scanning(context, keys_of(context, query)) as scan:
-        return await scan.read(context.header(), request, context.machine.revision)
+        parts = [context.header(), *await scan.read(request, context.machine.revision)]
+    return await respond(context, parts)
+
+
+async def readable(context: Context, is_serializable: bool, intervals: list[tuple[bytes, bytes]]) -> None:
+    """Wait until the state is fresh, and few expired keys are in the way. etcd's clients would not try again."""
+    await context.fresh(is_serializable)
+    while any(context.machine.store.has_many_overdue(*one) for one in intervals):
+        await asyncio.sleep(_EXPIRY_POLL_S)
+        await context.fresh(is_serializable)
 
 
 def keys_of(context: Context, query: Query) -> int:
@@ -125,11 +142,41 @@ async def scanning(context: Context, keys: int) -> AsyncIterator[Scan]:
                 return
 
 
-async def joined(parts: list[bytes]) -> bytes:
-    """Return the parts of a response as one, without holding up the event loop."""
-    if sum(map(len, parts)) > _TURN_BYTES_MAX:
-        return await asyncio.to_thread(b"".join, parts)  # which releases the GIL while it copies
-    return b"".join(parts)
+async def respond(context: Context, parts: list[Part]) -> bytes | None:
+    """Return a response as one message. A very large one is sent here, as fast as the client reads, and None returned.
+
+    A slow client would hold up all other reads, so this is called outside of `scanning`.
+    """
+    call, size_bytes = context.call, sum(map(len, parts))
+    encoded = [part for part in parts if isinstance(part, bytes)]
+    if len(encoded) == len(parts) and size_bytes <= _TURN_BYTES_MAX:
+        return b"".join(encoded)
+    is_streamed = len(encoded) < len(parts)
+    held_bytes = sum(map(len, encoded)) + size_bytes // _DEFERRED_RATIO
+    encoded.clear()
+    if not (is_streamed and isinstance(call, ServerCall)):
+        whole = BytesIO()
+        async for part in _each_encoded(context, parts):
+            whole.write(part)
+        return whole.getvalue()  # hands the buffer over: joining a list would need twice the memory
+    context.count(protocol.OK)
+    with call.in_parts(size_bytes, held_bytes) as send:
+        async for part in _each_encoded(context, parts):
+            await context.writable()
+            send(part)
+    return None
+
+
+async def _each_encoded(context: Context, parts: list[Part]) -> AsyncIterator[bytes]:
+    """Yield the parts, one in each turn of the event loop, and empty the list."""
+    parts.reverse()
+    while parts:
+        part = parts.pop()
+        await asyncio.sleep(0)
+        if isinstance(part, Deferred):
+            await context.backend.pacer.reserve(len(part) * _BYTE_S)
+            part = part.encode()
+        yield part
 
 
 class Scan:
@@ -138,6 +185,7 @@ class Scan:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._bytes = self._turn_bytes = 0
+        self._bytes_max = RESPONSE_BYTES_MAX if isinstance(context.call, ServerCall) else HTTP1_BYTES_MAX
 
     async def select(self, query: Query) -> Selection:
         """Return what a query finds. Raises: RpcError, Compacted."""
@@ -151,38 +199,50 @@ class Scan:
         await self.count(0, min(keys_of(self._context, query), _TURN_KEYS_MAX))
         return selection
 
-    async def read(self, header: bytes, request: RangeRequest, revision: int = 0) -> bytes:
-        """Return a `RangeResponse`. revision: to read at, unless the request names one. Raises: RpcError, Compacted."""
-        check_revision(self._context, request.revision)
-        query = query_of(request, revision)
+    async def select_present(self, query: Query) -> Selection:
+        """The same at a revision that the client did not name, so that it does not expect "compacted"."""
         try:
-            found = await self.select(query)
+            return await self.select(query)
         except Compacted:
-            if request.revision > 0:
-                raise
-            # The client named no revision, so it does not expect "compacted". It repeats a read after this code.
             raise errors.own(Code.UNAVAILABLE, "the history was compacted during the read: try again") from None
-        return await self.encode(header, responses.kvs, found.records, responses.counted(found.total, found.more))
+
+    async def read(self, request: RangeRequest, revision: int = 0) -> list[Part]:
+        """Return a `RangeResponse` without its header. revision: to read at, unless the request names one.
+
+        Raises: RpcError, Compacted.
+        """
+        check_revision(self._context, request.revision)
+        select_keys = self.select if request.revision > 0 else self.select_present
+        found = await select_keys(query_of(request, revision))
+        parts, is_cut = await self.encode(responses.kvs, found.matches, found.has_values, may_cut=request.limit > 0)
+        return [*parts, responses.counted(found.total, found.more or is_cut)]
 
     async def encode(
-        self, head: bytes, encoder: Callable[[Iterable[Found]], bytes], found: list[Found], tail: bytes = b""
-    ) -> bytes:
-        """Return a response with many keys, and empty `found`. Raises: RpcError."""
-        response, rest = BytesIO(), emptying(found)
-        response.write(head)
-        while some := list(islice(rest, 32)):
-            await self.count(response.write(encoder(some)), len(some))
-        response.write(tail)
-        return response.getvalue()  # hands the buffer over: joining a list would need twice the memory
+        self, encoder: Encoder, found: Matches, has_values: bool = True, may_cut: bool = False
+    ) -> tuple[list[Part], bool]:
+        """Return the keys of a response, and whether the last ones were left out for lack of room. Raises: RpcError."""
+        parts: list[Part] = []
+        for some in found.parts(has_values):
+            encode = partial(_encode, encoder, some, has_values)
+            part = encode()
+            if may_cut and self._bytes + len(part) > self._bytes_max:
+                return parts, True
+            await self.count(len(part), len(some))
+            parts.append(part if self._bytes <= ENCODED_BYTES_MAX else Deferred(len(part), encode))
+        return parts, False
 
     async def count(self, size_bytes: int, keys: int) -> None:
         """Count bytes of the response and keys that were looked at. Give up the turn if it has been long enough."""
         self._bytes += size_bytes
-        if self._bytes > RESPONSE_BYTES_MAX:
-            text = f"the response would have more than {RESPONSE_BYTES_MAX} bytes: read in pages, with a limit"
+        if self._bytes > self._bytes_max:
+            text = f"the response would have more than {self._bytes_max} bytes: read in pages, with a limit"
             raise errors.own(Code.RESOURCE_EXHAUSTED, text)
-        await self._context.backend.pacer.reserve(keys * KEY_S + size_bytes * _BYTE_S)
+        await self._context.backend.pacer.reserve(keys * _KEY_S + size_bytes * _BYTE_S)
         self._turn_bytes += size_bytes + keys * (_TURN_BYTES_MAX // _TURN_KEYS_MAX)
         if self._turn_bytes >= _TURN_BYTES_MAX:
             self._turn_bytes = 0
             await asyncio.sleep(0)
+
+
+def _encode(encoder: Encoder, found: Matches, has_values: bool) -> bytes:
+    return encoder(unpack_all(found, has_values))

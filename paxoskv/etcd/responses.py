@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from paxoskv.grpc.protobuf import delimited, delimited_parts, varint
+from paxoskv.grpc.protobuf import Part, delimited, delimited_parts, varint
 from paxoskv.kv.history import Event
 from paxoskv.kv.records import Record, is_deadline
 
@@ -61,12 +61,12 @@ def prev_kvs(found: Iterable[Found]) -> bytes:
     return b"".join([key_value(b"\x1a", key, record) for key, record in found])
 
 
-def txn(header: bytes, succeeded: int, results: Iterable[tuple[int, list[bytes]]]) -> list[bytes]:
+def txn(header: bytes, succeeded: int, results: Iterable[tuple[int, list[Part]]]) -> list[Part]:
     """Return a `TxnResponse` in parts, because a result may be too large to copy.
 
     results: for each operation, the field number in `ResponseOp` and the parts of its response.
     """
-    parts = [header, b"\x10\x01" if succeeded else b""]
+    parts: list[Part] = [header, b"\x10\x01" if succeeded else b""]
     for one in results:
         parts += delimited_parts(3, delimited_parts(*one))
     return parts

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Awaitable, Iterator, Sequence
-from typing import Any
+from typing import Any, cast
 
 from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
-from paxoskv.etcd.keys import delete_command, put_command, refusal
-from paxoskv.etcd.messages import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
-from paxoskv.etcd.ranges import KEY_S, interval, is_plain_get, joined, keys_of, query_of, scanning
-from paxoskv.grpc.protobuf import MASK_64
+from paxoskv.etcd.keys import delete_command, put_command, read_deleted, refusal
+from paxoskv.etcd.messages import Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
+from paxoskv.etcd.ranges import Scan, interval, is_plain_get, keys_of, query_of, readable, respond, scanning
+from paxoskv.grpc.protobuf import MASK_64, Part
 from paxoskv.grpc.status import Code
 from paxoskv.kv import operations as ops
-from paxoskv.kv.execution import holds
+from paxoskv.kv.execution import holds, holds_for
 from paxoskv.kv.gate import decode_command
-from paxoskv.kv.limits import BULK_KEYS_MAX
-from paxoskv.kv.replies import APPLIED, DENIED, KEY_NOT_FOUND
+from paxoskv.kv.queries import PAGE_KEYS_MAX, Query
+from paxoskv.kv.replies import APPLIED, DENIED, KEY_NOT_FOUND, REPLY_TOO_LARGE
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal
 from paxoskv.node.api import WriteResult
@@ -35,9 +35,11 @@ _RANGE, _PUT, _DELETE, _TXN = range(1, 5)
 """The fields of `ResponseOp`."""
 
 Interval = tuple[bytes, bytes]
+Past = dict[int, list[Part]]
+"""Results that were read from the history, by the `id` of their request."""
 
 
-def transact(context: Context, request: TxnRequest) -> Awaitable[bytes] | None:
+def transact(context: Context, request: TxnRequest) -> Awaitable[bytes | None] | None:
     """Answer Txn. One that only puts and gets single keys needs no task, which is costly."""
     operations = list(_operations(request))
     if len(operations) > _PLAIN_OPERATIONS_MAX or not _are_plain(operations):
@@ -49,7 +51,7 @@ def transact(context: Context, request: TxnRequest) -> Awaitable[bytes] | None:
         if isinstance(outcome, Refusal):
             context.fail(outcome)
         elif outcome.code == APPLIED:
-            context.finish(b"".join(_response(context, request, outcome, {})))
+            context.finish(b"".join(cast("list[bytes]", _response(context, request, outcome, {}))))
         else:
             context.backend.run(context, _conclude(context, request, command, outcome, {}))
 
@@ -62,7 +64,7 @@ def _are_plain(operations: list[RequestOp]) -> bool:
     return len(gets) < len(operations) and all(get and is_plain_get(get) for get in gets)
 
 
-async def _transact(context: Context, request: TxnRequest, operations: list[RequestOp]) -> bytes:
+async def _transact(context: Context, request: TxnRequest, operations: list[RequestOp]) -> bytes | None:
     if len(operations) > OPERATIONS_MAX:  # with nesting there may be thousands
         await context.backend.pacer.reserve(len(operations) * _OPERATION_S)
     command = translate(request)
@@ -77,12 +79,36 @@ async def _transact(context: Context, request: TxnRequest, operations: list[Requ
 
 
 async def _conclude(
-    context: Context, request: TxnRequest, command: ops.Operation, reply: WriteResult, past: dict[int, bytes]
-) -> bytes:
+    context: Context, request: TxnRequest, command: ops.Operation, reply: WriteResult, past: Past
+) -> bytes | None:
+    is_large = reply.code == REPLY_TOO_LARGE and any(
+        one.request_delete_range and one.request_delete_range.prev_kv for one in _operations(request)
+    )
+    if is_large:
+        reply = await context.attempt(command := _without_previous(command))
     if reply.code != APPLIED:
         puts = [one.request_put for one in _operations(request) if one.request_put]
         reply = await _try_without_ended_leases(context, command, reply, puts)
-    return await joined(_response(context, request, reply, past))
+    if is_large and (deletes := list(_deletes(request, *reply.values))):
+        past |= zip(map(id, deletes), await read_deleted(context, reply.revision, deletes), strict=True)
+    return await respond(context, _response(context, request, reply, past))
+
+
+def _without_previous(step: ops.Operation) -> ops.Operation:
+    """Return an operation in which no delete returns its records."""
+    if step[0] == ops.TXN:
+        kind, compares, *branches = step
+        return kind, compares, *[list(map(_without_previous, branch)) for branch in branches]
+    return (*step[:-1], ops.BULK) if step[0] == ops.DELETE_RANGE else step
+
+
+def _deletes(request: TxnRequest, succeeded: int, results: Sequence[Any]) -> Iterator[DeleteRangeRequest]:
+    """Yield the deletes that have removed any key, in their order."""
+    for one, result in zip(request.success if succeeded else request.failure, results, strict=True):
+        if one.request_txn:
+            yield from _deletes(one.request_txn, *result)
+        elif one.request_delete_range and result[0]:
+            yield one.request_delete_range
 
 
 def _operations(request: TxnRequest) -> Iterator[RequestOp]:
@@ -220,26 +246,41 @@ def _written_by(one: RequestOp) -> tuple[set[bytes], list[Interval]]:
 
 async def _read(
     context: Context, request: TxnRequest, compares: list[ops.Compare], ranges: list[RangeRequest]
-) -> bytes:
+) -> bytes | None:
     """Answer a transaction that only reads, from one revision."""
-    await context.fresh(bool(ranges) and all(one.serializable for one in ranges))
-    async with scanning(context, _keys_of_all(context, ranges)) as scan:
+    compared = [interval(one.key, one.range_end) for one in request.compare]
+    intervals = [*compared, *(interval(one.key, one.range_end) for one in ranges)]
+    await readable(context, bool(ranges) and all(one.serializable for one in ranges), intervals)
+    keys = sum(context.machine.store.stored_count(*bounds) for bounds in compared)
+    async with scanning(context, keys + _keys_of_all(context, ranges)) as scan:
         store = context.machine.store
-        compared = [interval(one.key, one.range_end) for one in request.compare]
-        keys = sum(store.count(*bounds) for bounds in compared)
-        await context.backend.pacer.reserve(keys * KEY_S)  # compares cannot pause: they see one state
-        header = context.header()
-        for bounds in (*compared, *(interval(one.key, one.range_end) for one in ranges)):
+        header, revision = context.header(), store.revision
+        for bounds in intervals:
             context.check_read(*bounds)
-        if keys > BULK_KEYS_MAX:
-            raise errors.own(Code.RESOURCE_EXHAUSTED, f"a transaction compares at most {BULK_KEYS_MAX} keys")
-        succeeded, revision = all(holds(store, compare) for compare in compares), store.revision
+        if sum(store.stored_count(*bounds) for bounds in compared) > PAGE_KEYS_MAX:
+            succeeded = await _all_hold(scan, compares, compared, revision)
+        else:
+            succeeded = all(holds(store, compare) for compare in compares)
+            await scan.count(0, keys)
         branch = ranges[: len(request.success)] if succeeded else ranges[len(request.success) :]
-        results = [(_RANGE, [await scan.read(responses.inner_header(revision), one, revision)]) for one in branch]
-        return await joined(responses.txn(header, succeeded, results))
+        results = [(_RANGE, [responses.inner_header(revision), *await scan.read(one, revision)]) for one in branch]
+    return await respond(context, responses.txn(header, succeeded, results))
 
 
-async def _read_past(context: Context, ranges: list[RangeRequest]) -> dict[int, bytes]:
+async def _all_hold(scan: Scan, compares: list[ops.Compare], intervals: list[Interval], revision: int) -> bool:
+    """Evaluate compares of many keys, a page at a time. An empty interval counts as an absent key."""
+    for (target, relation, _, _, operand), bounds in zip(compares, intervals, strict=True):
+        found = (await scan.select_present(Query(*bounds, revision=revision))).matches
+        if not found and not holds_for(None, target, relation, operand):
+            return False
+        for part in found.parts(has_values=False):
+            if not all(holds_for(packed, target, relation, operand) for packed in part.packed):
+                return False
+            await scan.count(0, len(part))
+    return True
+
+
+async def _read_past(context: Context, ranges: list[RangeRequest]) -> Past:
     """Return the responses for ranges at past revisions, by the `id` of the request.
 
     A command cannot read the past, because replicas keep histories of different lengths. The past does not change, so
@@ -249,7 +290,7 @@ async def _read_past(context: Context, ranges: list[RangeRequest]) -> dict[int, 
         return {}
     await context.fresh()
     async with scanning(context, _keys_of_all(context, ranges)) as scan:
-        return {id(one): await scan.read(b"", one) for one in ranges}
+        return {id(one): await scan.read(one) for one in ranges}
 
 
 def _keys_of_all(context: Context, ranges: list[RangeRequest]) -> int:
@@ -259,7 +300,7 @@ def _keys_of_all(context: Context, ranges: list[RangeRequest]) -> int:
 # The response
 
 
-def _response(context: Context, request: TxnRequest, reply: WriteResult, past: dict[int, bytes]) -> list[bytes]:
+def _response(context: Context, request: TxnRequest, reply: WriteResult, past: Past) -> list[Part]:
     revision, (succeeded, results, *_) = reply.revision, reply.values
     before = revision - _has_written(request, succeeded, results)
     return _Response(before, revision, past).build(context.backend.header(revision), request, succeeded, results)
@@ -277,16 +318,16 @@ def _has_written(request: TxnRequest, succeeded: int, results: Sequence[Any]) ->
 class _Response:
     """Encodes results in their order. Their headers show the old revision up to the first write, then the new one."""
 
-    def __init__(self, before: int, after: int, past: dict[int, bytes]) -> None:
+    def __init__(self, before: int, after: int, past: Past) -> None:
         self._header = responses.inner_header(before)
         self._after = responses.inner_header(after)
         self._past = past
 
-    def build(self, header: bytes, request: TxnRequest, succeeded: int, results: Sequence[Any]) -> list[bytes]:
+    def build(self, header: bytes, request: TxnRequest, succeeded: int, results: Sequence[Any]) -> list[Part]:
         branch = request.success if succeeded else request.failure
         return responses.txn(header, succeeded, map(self._result, branch, results))
 
-    def _result(self, one: RequestOp, result: Any) -> tuple[int, list[bytes]]:
+    def _result(self, one: RequestOp, result: Any) -> tuple[int, list[Part]]:
         if put := one.request_put:
             self._header = self._after
             _, previous, *_ = result if put.prev_kv else (None, None)
@@ -295,11 +336,12 @@ class _Response:
             if is_plain_get(read):
                 return _RANGE, [responses.single(self._header, read.key, result)]
             total, more, found = result
-            body = self._past.get(id(read)) or responses.kvs(found) + responses.counted(total, more)
-            return _RANGE, [self._header, body]
+            body = self._past.get(id(read)) or [responses.kvs(found), responses.counted(total, more)]
+            return _RANGE, [self._header, *body]
         if one.request_txn:
             return _TXN, self.build(responses.inner_header(0), one.request_txn, *result)
         count, _, found = result
         if count:
             self._header = self._after
-        return _DELETE, [responses.deleted(self._header, count), responses.prev_kvs(found)]
+        previous = self._past.get(id(one.request_delete_range)) or [responses.prev_kvs(found)]
+        return _DELETE, [responses.deleted(self._header, count), *previous]

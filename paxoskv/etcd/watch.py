@@ -16,7 +16,6 @@ from paxoskv.etcd.messages import FilterType, WatchCreateRequest, WatchRequest, 
 from paxoskv.etcd.ranges import interval
 from paxoskv.grpc.protobuf import decode, encode
 from paxoskv.grpc.status import RpcError
-from paxoskv.kv.queries import emptying
 from paxoskv.kv.rights import BOUND_BYTES_MAX
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal
@@ -256,7 +255,8 @@ def _encode(events: Events) -> tuple[list[bytes], list[bytes]]:
 def _messages(head: bytes, parts: list[list[bytes]], may_fragment: bool) -> Iterator[bytes]:
     """Yield one response with all events, or fragments if the watch allows them and they are needed."""
     if not may_fragment:
-        yield b"".join([head, *map(b"".join, emptying(parts))])
+        parts.reverse()  # each is freed as soon as it is copied
+        yield b"".join([head, *[b"".join(parts.pop()) for _ in range(len(parts))]])
         return
     events: list[bytes] = []
     size = 0

@@ -367,12 +367,13 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         self.messages_sent += 1
         head = MESSAGE_HEAD.pack(0, len(message))
         if len(message) > TURN_WRITE_BYTES_MAX:  # a copy of it would hold up the event loop
-            self._send_data(stream, head)
-            self._send_data(stream, message)
+            self.send_data(stream, head)
+            self.send_data(stream, message)
         else:
-            self._send_data(stream, head + message)
+            self.send_data(stream, head + message)
 
-    def _send_data(self, stream: S, data: bytes) -> None:
+    def send_data(self, stream: S, data: bytes) -> None:
+        """Send a message with its head, or a part of one."""
         rest = memoryview(data) if stream in self._blocked else self._send_allowed(stream, memoryview(data))
         if rest and not self.transport.is_closing():
             self._blocked.setdefault(stream, deque()).append(rest)

@@ -9,7 +9,8 @@ may be one that the enum does not name.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import cache
 from typing import Annotated, Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
 
@@ -88,7 +89,21 @@ def delimited(number: int, value: bytes) -> bytes:
     return varint(number << 3 | _DELIMITED) + varint(len(value)) + value
 
 
-def delimited_parts(number: int, parts: list[bytes]) -> list[bytes]:
+@dataclass(frozen=True, slots=True)
+class Deferred:
+    """A part of a large message that is encoded only when it is sent. `len` gives its size."""
+
+    size_bytes: int
+    encode: Callable[[], bytes]
+
+    def __len__(self) -> int:
+        return self.size_bytes
+
+
+Part = bytes | Deferred
+
+
+def delimited_parts(number: int, parts: Sequence[Part]) -> list[Part]:
     """Return the same field for a value that is in parts, without copying them."""
     return [varint(number << 3 | _DELIMITED) + varint(sum(map(len, parts))), *parts]
 

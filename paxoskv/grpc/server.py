@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterator
+from contextlib import contextmanager
 from functools import partial
 from struct import Struct
 from typing import Any
@@ -330,12 +331,37 @@ class ServerCall(http2.Stream):
 
     def send(self, message: bytes) -> None:
         """Send one of many responses."""
-        if not self.is_open:
-            return
+        if self.is_open:
+            self._begin_response()
+            self.peer.send_message(self, message)
+
+    @contextmanager
+    def in_parts(self, size_bytes: int, held_bytes: int) -> Iterator[Callable[[bytes], None]]:
+        """Begin the only response, and yield the function that sends its next part. The call ends with the block.
+
+        held_bytes: the memory of the parts that are still to come. It counts as waiting for the client (H5).
+        """
+        peer = self.peer
+
+        def send_part(part: bytes) -> None:
+            if self.is_open:
+                self._begin_response()
+                peer.messages_sent += 1
+                peer.send_data(self, part)
+                peer.count_blocked(0)  # the client is reading
+
+        send_part(http2.MESSAGE_HEAD.pack(0, size_bytes))
+        peer.count_blocked(held_bytes)
+        try:
+            yield send_part
+        finally:
+            peer.count_blocked(-held_bytes)
+        self.end()
+
+    def _begin_response(self) -> None:
         if not self._has_answered:
             self._has_answered = True
             self.peer.write(frame(HEADERS, END_HEADERS, self.id, _RESPONSE_BLOCK))
-        self.peer.send_message(self, message)
 
     def finish(self, message: bytes) -> None:
         """Send the only response, and end the call."""

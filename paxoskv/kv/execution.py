@@ -103,7 +103,7 @@ def plain_transaction(store: Store, txn: schema.Txn) -> Result | None:
     for target, relation, key, end, operand in txn.compares:
         if end is not None:
             return None
-        if not _holds_for(store.packed(key), target, relation, operand):
+        if not holds_for(store.packed(key), target, relation, operand):
             succeeded = 0
             break
     branch = txn.then if succeeded else txn.otherwise
@@ -160,16 +160,16 @@ def holds(store: Store, compare: Compare) -> bool:
     """Whether a compare holds now. Every key of an interval must pass. An empty interval counts as an absent key."""
     target, relation, start, end, operand = compare
     if end is None:
-        return _holds_for(store.packed(start), target, relation, operand)
+        return holds_for(store.packed(start), target, relation, operand)
     if not store.count(start, end):
-        return _holds_for(None, target, relation, operand)
+        return holds_for(None, target, relation, operand)
     if target == ABSENT:
         return relation != EQUAL
     keys = store.paced(store.keys_between(start, end))
-    return all(_holds_for(store.packed(key), target, relation, operand) for key in keys)
+    return all(holds_for(store.packed(key), target, relation, operand) for key in keys)
 
 
-def _holds_for(packed: bytes | None, target: int, relation: int, operand: Any) -> bool:
+def holds_for(packed: bytes | None, target: int, relation: int, operand: Any) -> bool:
     """Compare a packed record."""
     if place := _PLACES[target]:
         return _RELATIONS[relation](header(packed)[place] if packed is not None else 0, operand)

@@ -6,13 +6,14 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, replace
 from enum import IntEnum
 from functools import cached_property
 from heapq import merge, nlargest, nsmallest
 from itertools import accumulate, chain, islice
-from typing import Any, NamedTuple, TypeVar
+from operator import itemgetter
+from typing import Any, NamedTuple
 
 from paxoskv.kv.operations import (
     BY_CREATED,
@@ -37,8 +38,6 @@ from paxoskv.kv.records import (
 )
 from paxoskv.kv.schema import Range, RangeWith
 from paxoskv.kv.store import Store
-
-T = TypeVar("T")
 
 PAGE_KEYS_MAX = 2_000
 """The most keys that one page scans, whether or not it returns them. That takes about 2 ms (P42, H17)."""
@@ -135,6 +134,15 @@ class Matches:
         """The size of all values."""
         return sum(map(len, self.packed)) - HEADER_BYTES * len(self)
 
+    def parts(self, has_values: bool) -> Iterator[Matches]:
+        """Yield the matches in parts that are as large as pages."""
+        for at in range(0, len(self), PAGE_KEYS_MAX):
+            rest = Matches(self.keys[at : at + PAGE_KEYS_MAX], self.packed[at : at + PAGE_KEYS_MAX])
+            while rest:
+                count = _fitting(rest, has_values, PAGE_BYTES_MAX)
+                yield rest.first(count)
+                rest = Matches(rest.keys[count:], rest.packed[count:])
+
     def first(self, count: int) -> Matches:
         """Return the first `count` matches."""
         return self if count >= len(self) else Matches(self.keys[:count], self.packed[:count])
@@ -164,12 +172,18 @@ class Page:
 
 
 class Selection(NamedTuple):
-    """A whole answer. total: keys in the interval, ignoring limit and filters. more: the limit left records out."""
+    """A whole answer. It refers to the records of the store, and copies none."""
 
     revision: int
-    total: int
-    more: bool
-    records: list[tuple[bytes, Record]]
+    total: int  # the keys in the interval, ignoring limit and filters
+    more: bool  # whether the limit left records out
+    matches: Matches
+    has_values: bool
+
+    @property
+    def records(self) -> list[tuple[bytes, Record]]:
+        """The matches, unpacked."""
+        return unpack_all(self.matches, self.has_values)
 
 
 def select(store: Store, query: Query) -> Iterator[Selection | None]:
@@ -179,21 +193,23 @@ def select(store: Store, query: Query) -> Iterator[Selection | None]:
     """
     revision = query.revision or store.revision
     total = yield from _count(store, Query(query.start, query.end, revision=revision, scan_max=query.scan_max))
-    pages: list[list[tuple[bytes, Record]]] = []
-    limit, matches = query.limit or total, 0
+    pages: list[Matches] = []
+    limit, found, held = query.limit or total, 0, 0
     step = replace(query, revision=revision, limit=limit + 1)  # one more shows whether the limit cuts anything
+    if query.order != BY_VALUE:
+        step = replace(step, shape=Shape.KEYS)  # no value is copied, so their size need not end a page
     while query.shape is not Shape.COUNT:
         page = read(store, step)
-        pages.append(page.records)
-        matches += page.count
-        if page.resume is None or (query.order == BY_KEY and matches > limit):
+        pages.append(page.matches)
+        found, held = found + page.count, held + len(page.matches)
+        if page.resume is None or (query.order == BY_KEY and found > limit):
             break
-        if sum(map(len, pages)) > 2 * limit:
-            pages = [(yield from _joined(pages, query))]
+        if held > 2 * limit:
+            pages, held = [(yield from _joined(pages, query))], limit
         step = step.after(page)
         yield None
-    records = yield from _joined(pages, query, drops_values=query.order == BY_VALUE and query.shape is Shape.KEYS)
-    yield Selection(revision, total, matches > limit, records)
+    matches = yield from _joined(pages, query)
+    yield Selection(revision, total, found > limit, matches, query.shape is Shape.RECORDS)
 
 
 def _count(store: Store, query: Query) -> Generator[None, None, int]:
@@ -226,28 +242,26 @@ def _count(store: Store, query: Query) -> Generator[None, None, int]:
     return total
 
 
-def _joined(
-    pages: list[list[tuple[bytes, Record]]], query: Query, drops_values: bool = False
-) -> Generator[None, None, list[tuple[bytes, Record]]]:
-    """Return the first `limit` records of sorted pages, and empty those. Yield after each page's worth."""
-    rest: Iterator[tuple[bytes, Record]] = chain.from_iterable(map(emptying, pages))
+def _joined(pages: list[Matches], query: Query) -> Generator[None, None, Matches]:
+    """Return the first `limit` records of sorted pages. Yield after each page's worth."""
+    if len(pages) == 1:
+        return pages[0].first(query.limit or len(pages[0]))
+    rest: Iterator[tuple[bytes, bytes]] = chain.from_iterable(pages)
     if query.order != BY_KEY:
-        place = _SORTED_FIELD[query.order]
-        rest = iter(merge(*map(emptying, pages), key=lambda one: one[1][place], reverse=query.descending))
+        rest = iter(merge(*pages, key=_sort_key(query), reverse=query.descending))
     rest = islice(rest, query.limit or None)
-    records: list[tuple[bytes, Record]] = []
+    joined = Matches([], [])
     while part := list(islice(rest, query.scan_max)):
-        if records:
+        if joined.keys:
             yield None
-        records += [(key, (b"", *record[1:])) for key, record in part] if drops_values else part
-    return records
+        joined.keys.extend(map(itemgetter(0), part))
+        joined.packed.extend(map(itemgetter(1), part))
+    return joined
 
 
-def emptying(items: list[T]) -> Iterator[T]:
-    """Yield the items of a list and remove them. Freeing all records of a large range at once takes too long (P42)."""
-    items.reverse()
-    while items:
-        yield items.pop()
+def _sort_key(query: Query) -> Callable[[tuple[bytes, bytes]], Any]:
+    place, fields = _SORTED_FIELD[query.order], unpack if query.order == BY_VALUE else header
+    return lambda one: fields(one[1])[place]
 
 
 def read(store: Store, query: Query) -> Page:
@@ -306,9 +320,8 @@ def ordered(store: Store, found: Matches, query: Query) -> Matches:
     limit = query.limit or len(found)
     if query.order == BY_KEY:
         return found.first(limit)
-    place, first = _SORTED_FIELD[query.order], nlargest if query.descending else nsmallest
-    fields = unpack if query.order == BY_VALUE else header
-    chosen = first(limit, store.paced(found) if limit < len(found) else found, key=lambda one: fields(one[1])[place])
+    first = nlargest if query.descending else nsmallest
+    chosen = first(limit, store.paced(found) if limit < len(found) else found, key=_sort_key(query))
     return Matches([key for key, _ in chosen], [packed for _, packed in chosen])
 
 

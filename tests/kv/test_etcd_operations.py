@@ -52,7 +52,7 @@ def test_select_joins_pages_of_one_revision_while_the_store_changes(seed):
         steps = select(d.machine.store, query)
         while (selection := next(steps)) is None:
             disturb()
-        assert selection == (revision, total, len(wanted) < len(found), wanted)
+        assert (*selection[:3], selection.records) == (revision, total, len(wanted) < len(found), wanted)
 
 
 def test_a_transaction_finds_the_oldest_of_more_keys_than_it_may_return():
