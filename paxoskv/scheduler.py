@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
-from typing import Protocol
+from collections.abc import Callable, Generator
+from time import thread_time
+from typing import Protocol, TypeVar
 
 TURN_S = 0.02
 """The time for all such work in one turn."""
@@ -20,6 +21,11 @@ REST_S_MAX = 1.0
 """The longest pause after a step. One that seems to take longer was interrupted, as by a suspended machine."""
 _CARRIED_SHARE = 0.1
 """Less than this part of a budget is carried into the next turn, which saves a callback in most turns."""
+
+T = TypeVar("T")
+
+Steps = Generator[None, None, T]
+"""Work that yields about every 0.1 ms, and returns a result. The node's state may change at each yield."""
 
 
 class Timer(Protocol):
@@ -61,7 +67,7 @@ class Budget:
         self._is_scheduled = False
 
     def spend(self, seconds: float) -> None:
-        """Count work of this turn, measured or estimated. A negative time corrects an estimate that was too high."""
+        """Count work of this turn, measured or estimated."""
         self._spent_s += seconds
         self.has_time = self._spent_s < self._turn_s
         if self._whole is not None:
@@ -89,6 +95,26 @@ class Budget:
 
         self.defer(grant)
         await granted.wait()
+
+    async def run(self, steps: Steps[T]) -> T:
+        """Run as many steps in each turn as there is time for. Return or raise what the work does."""
+        outcome: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+
+        def run_slice() -> None:
+            began_s = thread_time()  # processor time: wall time would include other processes
+            try:
+                while not outcome.cancelled() and thread_time() - began_s < self._turn_s:
+                    next(steps)
+            except StopIteration as end:
+                outcome.set_result(end.value)
+            except Exception as error:  # noqa: BLE001 - it is raised to the caller
+                outcome.set_exception(error)
+            if not outcome.done():
+                self.defer(run_slice)
+            self.spend(thread_time() - began_s)
+
+        self.defer(run_slice)
+        return await outcome
 
     def _schedule(self) -> None:
         self._is_scheduled = True
@@ -118,4 +144,4 @@ class Scheduler(Budget):
         super().__init__(loop, clock, TURN_S)
         self.scans = Budget(loop, clock, SLICE_S, whole=self)
         self.watches = Budget(loop, clock, TURN_S, rest=1, whole=self)  # half of the time is left for writes
-        self.page = Budget(loop, clock, PAGE_SLICE_S, rest=10, whole=self)  # a tenth, however many visitors it has
+        self.page = Budget(loop, clock, PAGE_SLICE_S, rest=9, whole=self)  # a tenth, however many visitors it has

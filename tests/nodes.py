@@ -11,7 +11,7 @@ import pytest
 from paxoskv.launcher.nodes import Status, try_status
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.runtime.exits import NodeFailure
-from paxoskv.node.server import Door, serve
+from paxoskv.node.server import ExtraPort, serve
 from tests.support import LOOPBACK, PortLease, eventually
 
 PATIENCE_S = 60.0
@@ -33,15 +33,15 @@ def config_in(directory: Path, ports: PortLease, members: int = 1) -> NodeConfig
 class Running:
     """Starts a node. As a context manager it waits until the node has loaded, and stops it at the end."""
 
-    def __init__(self, config: NodeConfig, doors: Iterable[Door] = ()) -> None:
+    def __init__(self, config: NodeConfig, extra_ports: Iterable[ExtraPort] = ()) -> None:
         self.config = config
-        self._doors = doors
+        self._extra_ports = extra_ports
         self.start()
 
     def start(self) -> None:
         """Start the node again after `end`."""
         self.stop, self._loaded = asyncio.Event(), asyncio.Event()
-        self.task = asyncio.create_task(serve(self.config, self.stop, self._loaded.set, self._doors))
+        self.task = asyncio.create_task(serve(self.config, self.stop, self._loaded.set, self._extra_ports))
 
     async def status(self) -> Status:
         """Return the node's status, which is empty while the node does not answer."""
@@ -66,9 +66,9 @@ class Running:
 
 
 @asynccontextmanager
-async def running(config: NodeConfig, doors: Iterable[Door] = ()) -> AsyncIterator[Running]:
+async def running(config: NodeConfig, extra_ports: Iterable[ExtraPort] = ()) -> AsyncIterator[Running]:
     """The only node of a cluster, once it leads."""
-    async with Running(config, doors) as node:
+    async with Running(config, extra_ports) as node:
         await eventually(node.leads, PATIENCE_S, "a node that leads")
         yield node
 

@@ -1,8 +1,12 @@
 """The time budget of the event loop: long work takes turns, and leaves time for heartbeats and writes (P42)."""
 
+import asyncio
+import itertools
+import time
+
 import pytest
 
-from paxoskv.scheduler import REST_S_MAX, SLICE_S, TURN_S
+from paxoskv.scheduler import PAGE_SLICE_S, REST_S_MAX, SLICE_S, TURN_S, Scheduler
 from tests.node.lab import Lab
 
 
@@ -75,3 +79,52 @@ def test_watches_rest_as_long_as_they_took_up_to_a_limit(lab, step_s, rest_s):
     assert watches.done == 1
     lab.let_pass(0.2 * rest_s)
     assert watches.done == 2
+
+
+async def test_the_reads_of_all_visitors_of_the_page_take_a_tenth_of_the_time(lab, monkeypatch):
+    worked_s = [0.0]
+
+    def work(result):
+        for _ in range(20):
+            worked_s[0] += PAGE_SLICE_S / 4
+            lab.now_s += PAGE_SLICE_S / 4
+            yield
+        return result
+
+    monkeypatch.setattr("paxoskv.scheduler.thread_time", lambda: worked_s[0])
+    began_s, reads = lab.now_s, asyncio.gather(*(lab.scheduler.page.run(work(number)) for number in range(3)))
+    while not reads.done():
+        before_s = worked_s[0]
+        lab.end_turn()
+        lab.let_pass(PAGE_SLICE_S / 10)
+        assert worked_s[0] - before_s < 2 * PAGE_SLICE_S
+        await asyncio.sleep(0)
+    assert reads.result() == [0, 1, 2]
+    assert 0.09 < worked_s[0] / (lab.now_s - began_s) < 0.12
+
+
+async def test_work_that_fails_or_is_cancelled_stops_no_other():
+    def work(steps, error=None):
+        for _ in steps:
+            yield
+        if error:
+            raise error
+        return 1
+
+    budget = Scheduler(asyncio.get_running_loop(), time.monotonic).scans
+    endless = asyncio.create_task(budget.run(work(itertools.count())))
+    await asyncio.sleep(0)
+    endless.cancel()
+    runs = endless, budget.run(work([1], LookupError())), budget.run(work([1]))
+    results = await asyncio.gather(*runs, return_exceptions=True)
+    assert [type(result) for result in results] == [asyncio.CancelledError, LookupError, int]
+    assert not budget._waiting
+
+
+async def test_a_share_reserves_nothing_while_the_whole_is_used_up(lab):
+    lab.scheduler.spend(TURN_S)
+    reserving = asyncio.create_task(lab.scheduler.scans.reserve(SLICE_S))
+    await asyncio.sleep(0)
+    assert not reserving.done()
+    lab.settle()
+    await reserving

@@ -22,7 +22,7 @@ from paxoskv.node.process.main import run
 from paxoskv.node.runtime.credentials import Credentials
 from paxoskv.node.runtime.exits import USAGE, NodeFailure, Removed, as_failure
 from paxoskv.node.runtime.logs import structured_logs
-from paxoskv.node.server import HAND_OVER_TIMEOUT_S, Door
+from paxoskv.node.server import HAND_OVER_TIMEOUT_S, ExtraPort
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.directory import quarantine
 from paxoskv.storage.errors import StorageError
@@ -55,12 +55,12 @@ def main(options: Options, workers: Workers) -> int:
         _check_members(node, config.node, options)
         greet()
 
-    doors: list[Door] = [partial(_following, workers, on_serving)]
+    extra_ports: list[ExtraPort] = [partial(_following, workers, on_serving)]
     if config.http_address is not None:
         from paxoskv.web import http_port
 
-        doors.insert(0, http_port)
-    return run(config, doors)
+        extra_ports.insert(0, http_port)
+    return run(config, extra_ports)
 
 
 def _failed(failure: NodeFailure) -> int:
@@ -87,7 +87,7 @@ def _check_members(node: NodeApi, number: int, options: Options) -> None:
 async def _following(
     workers: Workers, on_serving: Callable[[NodeApi], None], config: NodeConfig, credentials: Credentials | None
 ) -> AsyncIterator[Callable[[NodeApi], None]]:
-    """Connect the node to its workers. With the first two arguments given, this is a `Door` that opens no port."""
+    """Connect the node to its workers. Given the first two arguments, this is an `ExtraPort` without a port."""
     loop = asyncio.get_running_loop()
 
     def hand_over(node: NodeApi) -> None:

@@ -32,11 +32,11 @@ from typing import TYPE_CHECKING
 from paxoskv.node.config import NodeConfig
 
 if TYPE_CHECKING:
-    from paxoskv.node.server import Door
+    from paxoskv.node.server import ExtraPort
 
 
-def run(config: NodeConfig, doors: Iterable[Door] = ()) -> int:
-    """Run a node until SIGTERM or SIGINT; return the exit code of its process. doors: further ports."""
+def run(config: NodeConfig, extra_ports: Iterable[ExtraPort] = ()) -> int:
+    """Run a node until SIGTERM or SIGINT; return the exit code of its process."""
     from paxoskv.node.process.main import run as run_process
 
-    return run_process(config, doors)
+    return run_process(config, extra_ports)

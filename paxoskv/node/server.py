@@ -80,7 +80,7 @@ DRAIN_TIMEOUT_S = 1.0
 HAND_OVER_TIMEOUT_S = 1.0
 
 
-Door = Callable[[NodeConfig, Credentials | None], AbstractAsyncContextManager[Callable[[NodeApi], None]]]
+ExtraPort = Callable[[NodeConfig, Credentials | None], AbstractAsyncContextManager[Callable[[NodeApi], None]]]
 """An additional port for another protocol. It is a context that is entered before the state is loaded and left after
 the node has stopped. It yields a function that receives the node's interface just before it starts serving."""
 
@@ -98,12 +98,12 @@ async def serve(
     config: NodeConfig,
     stop: asyncio.Event,
     on_loaded: Callable[[], None] = lambda: None,
-    doors: Iterable[Door] = (),
+    extra_ports: Iterable[ExtraPort] = (),
 ) -> None:
     """Run one node until `stop` is set, then finish the requests in flight and shut down in order (P37).
 
     The node takes over the running event loop: any error in the loop stops the node.
-    on_loaded: called when the state is in memory, before anything is served. doors: additional ports.
+    on_loaded: called when the state is in memory, before anything is served.
     Raises: NodeFailure, with the exit code and the reason.
     """
     config = replace(config, connections_max=room_for(config.connections_max))
@@ -117,7 +117,7 @@ async def serve(
             started_on = directory_id(config.directory)
             client_socket = stack.enter_context(await bind(config.listen_client, "clients"))
             peer_socket = stack.enter_context(await bind(config.listen_peer, "peers"))
-            on_built = [await stack.enter_async_context(door(config, credentials)) for door in doors]
+            on_built = [await stack.enter_async_context(extra_port(config, credentials)) for extra_port in extra_ports]
             opener = Journal.create if config.bootstrap or config.has_joined else Journal.open
             journal = await opener(config.directory, config.cluster_id, config.node, config.ballast_bytes)
             stack.push_async_callback(journal.close)

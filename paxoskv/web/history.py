@@ -7,10 +7,10 @@ from typing import Any
 
 from paxoskv.kv.records import LEASE, VALUE, Record, lend
 from paxoskv.node.browsing import Change, changes_of
+from paxoskv.scheduler import Steps
 from paxoskv.web.edits import may_change
 from paxoskv.web.entries import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
 from paxoskv.web.reading import State, Work
-from paxoskv.web.slices import Steps
 
 CHANGES = 50
 _REVISIONS = 1000

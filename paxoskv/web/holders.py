@@ -14,11 +14,11 @@ from paxoskv.kv.lines import etcd_lock_name, interval_of
 from paxoskv.kv.records import header, value_head
 from paxoskv.kv.rights import Rights
 from paxoskv.net.protocol import prefix_end
+from paxoskv.scheduler import Steps
 from paxoskv.web.entries import PREVIEW_BYTES, identity, name, readable, to_id, unrounded
 from paxoskv.web.history import prepare
 from paxoskv.web.logins import LEASE_MS as LOGIN_LEASE_MS
 from paxoskv.web.reading import State, Work
-from paxoskv.web.slices import Steps
 
 LOCKS = 50
 LEASES = 100

@@ -11,7 +11,6 @@ from paxoskv.client.admin import advice
 from paxoskv.client.admin.survey import ASK_TIMEOUT_S_MAX, Survey, answered, ask_one, silent
 from paxoskv.node.api import NodeApi
 from paxoskv.web.logins import Logins
-from paxoskv.web.slices import Slices
 
 _ROLES = {"leader": "leads", "follower": "follows", "candidate": "stands for election"}
 
@@ -19,14 +18,13 @@ _ROLES = {"leader": "leads", "follower": "follows", "candidate": "stands for ele
 class NodeView:
     """A running node with the parts that the page needs. dialling: the TLS context for querying other members.
 
-    logins: the page's logins. slices: schedules the page's reads.
+    logins: the page's logins.
     """
 
     def __init__(self, node: NodeApi, dialling: SSLContext | None) -> None:
         self.node = node
         self.members = Members(node, dialling)
         self.logins = Logins(node.state, node.cluster)
-        self.slices = Slices()
 
 
 FRESH_S = 0.5

@@ -9,10 +9,10 @@ from typing import Any
 
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node.browsing import children, counts
+from paxoskv.scheduler import Steps
 from paxoskv.web import history, holders
 from paxoskv.web.entries import PREVIEW_BYTES, entry, from_id, identity, name, to_id
 from paxoskv.web.reading import ReadRequest, State, Work
-from paxoskv.web.slices import Steps
 
 TEXT_CHARS_MAX = 1024
 _NUMBER = re.compile(r"[0-9]{1,20}")

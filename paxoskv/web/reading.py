@@ -14,8 +14,8 @@ from paxoskv.net import protocol
 from paxoskv.node.answers import Caller, Refusal
 from paxoskv.node.api import NodeApi
 from paxoskv.node.browsing import Expiring, Readable
+from paxoskv.scheduler import Steps
 from paxoskv.web.node_view import NodeView
-from paxoskv.web.slices import Steps
 
 SEARCH_S = 1.0
 """After this time, a search returns what it has found so far."""
@@ -80,7 +80,7 @@ async def read(view: NodeView, caller: Caller, asked: ReadRequest, mark: str | N
         if about["mark"] == mark:
             return {"is_same": True, **about}
         try:
-            found = await view.slices.run(asked.work(state))
+            found = await node.scheduler.page.run(asked.work(state))
         except Expiring as error:
             raise Refusal(protocol.OVERLOADED, str(error)) from None
         if _rights(state) == rights:  # otherwise permissions changed during the read

@@ -233,7 +233,7 @@ async def test_a_refusal_does_not_quarantine_a_disk_that_was_mounted_after_the_s
             config.directory.mkdir()
         node._handshake.on_forgotten(2, REMOVED_REMEDY)
 
-    door = nullcontext(lambda node: node.on_serving.append(lambda: refuse(node)))
+    extra_port = nullcontext(lambda node: node.on_serving.append(lambda: refuse(node)))
     with pytest.raises(Quarantined):
-        await server.serve(config, asyncio.Event(), doors=[lambda *_: door])
+        await server.serve(config, asyncio.Event(), extra_ports=[lambda *_: extra_port])
     assert is_obsolete(config.directory) != is_exchanged

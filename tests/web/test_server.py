@@ -214,7 +214,7 @@ async def test_a_port_that_was_asked_for_has_to_be_free(tmp_path: Path, ports: P
     config = config_in(tmp_path, ports)
     host, port = str(config.http_address).split(":")
     with socket.create_server((host, int(port))), pytest.raises(NodeFailure, match=f"{port} for HTTP: .* in use"):
-        await serve(config, asyncio.Event(), doors=[http_port])
+        await serve(config, asyncio.Event(), extra_ports=[http_port])
 
 
 async def test_a_default_port_that_is_taken_costs_a_warning(

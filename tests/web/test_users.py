@@ -15,7 +15,8 @@ from paxoskv.client.admin import users
 from paxoskv.kv import operations, rights
 from paxoskv.net import passwords
 from paxoskv.node.answers import Refusal
-from paxoskv.web import edits, slices
+from paxoskv.scheduler import Budget, Steps
+from paxoskv.web import edits
 from paxoskv.web.entries import to_id
 from paxoskv.web.logins import LOGIN_S
 from paxoskv.web.page import BODY_BYTES_MAX
@@ -160,15 +161,15 @@ async def test_what_is_being_read_is_not_told_once_the_right_is_taken(
     visitor, root, _ = town
     await logged_in(visitor)
     has_read, may_tell = asyncio.Event(), asyncio.Event()
-    run = slices.Slices.run
+    run = Budget.run
 
-    async def slowly(self: slices.Slices, steps: slices.Steps[object]) -> object:
+    async def slowly(self: Budget, steps: Steps[object]) -> object:
         found = await run(self, steps)
         has_read.set()
         await may_tell.wait()
         return found
 
-    monkeypatch.setattr(slices.Slices, "run", slowly)
+    monkeypatch.setattr(Budget, "run", slowly)
     asking = asyncio.create_task(visitor.get(f"/page/keys?prefix={to_id(b'jobs/')}"))
     await has_read.wait()
     await users.govern(root, (rights.TAKE, "ana", "team"))

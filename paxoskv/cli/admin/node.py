@@ -24,7 +24,7 @@ from paxoskv.storage.directory import directory_id
 from paxoskv.storage.errors import StorageError
 
 if TYPE_CHECKING:
-    from paxoskv.node.server import Door
+    from paxoskv.node.server import ExtraPort
 
 
 def _setting_options(command: Callable[..., int]) -> Callable[..., int]:
@@ -64,7 +64,7 @@ def node_command(file: Path | None, **flags: str | bool | None) -> int:
         if config.insecure:
             print_message(_warning(config))
         started_on = directory_id(config.directory)
-        code = node.run(config, _doors(config))
+        code = node.run(config, _extra_ports(config))
         if code != QUARANTINED or not config.rejoin:
             return code
         was_exchanged = started_on not in (None, directory_id(config.directory))  # as by a disk that is mounted late
@@ -98,7 +98,7 @@ async def _waiting(values: Mapping[str, Any]) -> AsyncIterator[None]:
         yield
 
 
-def _doors(config: NodeConfig) -> list[Door]:
+def _extra_ports(config: NodeConfig) -> list[ExtraPort]:
     """Return the node's additional ports. The HTTP code is imported only if that port is enabled."""
     if config.http_address is None:
         return [announced]

@@ -19,7 +19,7 @@ from paxoskv.node.process.service_manager import ServiceManager
 from paxoskv.node.runtime import memory
 from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, OK, OUT_OF_MEMORY, USAGE, NodeFailure
 from paxoskv.node.runtime.logs import LogPipe, structured_logs
-from paxoskv.node.server import Door, serve
+from paxoskv.node.server import ExtraPort, serve
 
 log = logging.getLogger(__name__)
 
@@ -31,8 +31,8 @@ BUFFER_BYTES_MIN = 8 << 20
 """Writes in flight may always take this much. Each is in memory several times."""
 
 
-def run(config: NodeConfig, doors: Iterable[Door] = ()) -> int:
-    """Run a node until SIGTERM or SIGINT; return the exit code of its process. doors: see `serve`."""
+def run(config: NodeConfig, extra_ports: Iterable[ExtraPort] = ()) -> int:
+    """Run a node until SIGTERM or SIGINT; return the exit code of its process. extra_ports: see `serve`."""
     if not __debug__:
         print("paxoskv does not run under python -O: its assertions must stay enabled", file=sys.stderr)  # noqa: T201
         return USAGE
@@ -43,7 +43,7 @@ def run(config: NodeConfig, doors: Iterable[Door] = ()) -> int:
     gc.freeze()  # the collection after loading need not visit the modules
     with structured_logs(level=config.log_level, format=config.log_format, node=config.node) as logs:
         try:
-            _run_loop()(_main(config, logs, doors))
+            _run_loop()(_main(config, logs, extra_ports))
         except NodeFailure as failure:
             if failure.code == OK:
                 log.warning(str(failure))
@@ -53,12 +53,12 @@ def run(config: NodeConfig, doors: Iterable[Door] = ()) -> int:
     return OK
 
 
-async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> None:
+async def _main(config: NodeConfig, logs: LogPipe, extra_ports: Iterable[ExtraPort]) -> None:
     stop, loaded = asyncio.Event(), asyncio.Event()
     loop = asyncio.get_running_loop()
 
     def on_signal() -> None:
-        ServiceManager().tell(STOPPING=1)
+        ServiceManager().notify(STOPPING=1)
         if not loaded.is_set():  # there is nothing to finish, and loading may take long
             _exit_now(NodeFailure(OK, "stopped during startup"), logs)
         stop.set()
@@ -71,7 +71,7 @@ async def _main(config: NodeConfig, logs: LogPipe, doors: Iterable[Door]) -> Non
         loop.add_signal_handler(number, on_signal)
     guard = asyncio.create_task(_guard_memory(logs), name="memory")
     try:
-        await serve(_fitted(config), stop, on_loaded, doors)
+        await serve(_fitted(config), stop, on_loaded, extra_ports)
     except MemoryError:
         _exit_now(memory.out_of_memory("an allocation has failed"), logs)
     except NodeFailure as failure:

@@ -27,7 +27,7 @@ EXTEND_EVERY_S = 5.0
 EXTENSION_S = 30.0
 ALONE_S = 10.0
 """A node that finds no quorum for this long counts as started, because its peers may start later or be dead."""
-LOOK_S = 0.05
+POLL_S = 0.05
 STATUS_EVERY_S = 1.0
 
 
@@ -45,7 +45,7 @@ class ServiceManager:
         """Whether there is a service manager to notify."""
         return bool(self._address)
 
-    def tell(self, **fields: object) -> None:
+    def notify(self, **fields: object) -> None:
         """Send a message such as READY=1. A failure is only logged, because the manager reports its own timeout."""
         if not self._address:
             return
@@ -69,40 +69,40 @@ class ServiceManager:
 
     async def _extend_timeout(self, status: str) -> None:
         while self.listens:
-            self.tell(EXTEND_TIMEOUT_USEC=round(EXTENSION_S * 1e6), STATUS=status)
+            self.notify(EXTEND_TIMEOUT_USEC=round(EXTENSION_S * 1e6), STATUS=status)
             await asyncio.sleep(EXTEND_EVERY_S)
 
     async def watch(self) -> None:
         """Send watchdog keepalives, if the manager expects them, until cancelled."""
         while self.watchdog_s:
-            self.tell(WATCHDOG=1)
+            self.notify(WATCHDOG=1)
             await asyncio.sleep(self.watchdog_s / 3)
 
 
 @asynccontextmanager
 async def announced(config: NodeConfig, credentials: Credentials | None) -> AsyncIterator[Callable[[NodeApi], None]]:
-    """Report the node's progress to the service manager. This is a `Door` that opens no port."""
+    """Report the node's progress to the service manager. This is an `ExtraPort` without a port."""
     manager = ServiceManager()
     if not manager.listens:
         yield lambda node: None
         return
     started: asyncio.Future[NodeApi] = asyncio.get_running_loop().create_future()
 
-    async def tell() -> None:
+    async def report() -> None:
         async with manager.extended_timeout("loading the state"):
             node = await started
             is_served = await _is_served(node)
         async with manager.extended_timeout("taking the place of a member whose directory is lost"):
             # Without a quorum the node counts as started, so that the operator can start the others.
             while node.status().predecessor is not None and (is_served or node.leadership.leader):
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_S)
                 is_served = await _is_served(node)
-        manager.tell(READY=1, STATUS=_status_line(is_served))
+        manager.notify(READY=1, STATUS=_status_line(is_served))
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(manager.watch())
             tasks.create_task(_update_status_line(manager, node, is_served))
 
-    task = asyncio.create_task(tell(), name="service manager")
+    task = asyncio.create_task(report(), name="service manager")
     try:
         yield started.set_result
     finally:
@@ -122,7 +122,7 @@ async def _update_status_line(manager: ServiceManager, node: NodeApi, was_served
         has_leader = bool(node.leadership.leader)
         is_served = has_leader and (was_served or await _is_served(node))
         if is_served != was_served:
-            manager.tell(STATUS=_status_line(is_served))
+            manager.notify(STATUS=_status_line(is_served))
         was_served = is_served
 
 
@@ -136,5 +136,5 @@ async def _is_served(node: NodeApi) -> bool:
                 with suppress(Refusal):
                     await node.probe()
                     return True
-                await asyncio.sleep(LOOK_S)  # the read was refused at once, for example without a leader
+                await asyncio.sleep(POLL_S)  # the read was refused at once, for example without a leader
     return False

@@ -27,9 +27,10 @@ from paxoskv.node.peers.messages import Piece
 from paxoskv.node.replication.membership import configurations
 from paxoskv.node.replication.reasons import Reasons
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot, Value
-from paxoskv.paxos.effects import Effects, Load, Write
+from paxoskv.paxos.effects import Effects, Load
 from paxoskv.paxos.messages import Accept, AcceptAgain, Envelope, Heartbeat, HeartbeatAck, Learn, Message
 from paxoskv.paxos.replica import Replica, Role
+from paxoskv.storage.writer import JournalWriter
 
 BACKLOG_BYTES_MAX = 64 << 20
 """Above this backlog for the disk, messages with values are dropped (P33). They are resent or requested again."""
@@ -51,15 +52,6 @@ _NOTHING = None, None
 
 def _refuse_while_loading(*_: object, **__: object) -> NoReturn:
     raise Refusal(protocol.UNAVAILABLE, LOADING)
-
-
-class Journal(Protocol):
-    """The part of the journal's writer that the engine uses."""
-
-    backlog_bytes: int
-
-    def submit(self, ticket: int, writes: list[Write]) -> None:
-        """Hand over records; `Engine.on_written` is called when they are durable."""
 
 
 class EngineEvents(Protocol):
@@ -94,7 +86,7 @@ class Engine:
     on_busy: called at the first step after `idle_s` that is more than an exchange of heartbeats.
     """
 
-    _journal: Journal
+    _writer: JournalWriter
     _events: EngineEvents
     _load: Callable[[Load], None]
     _on_behind: Callable[[NodeId], None]
@@ -126,14 +118,18 @@ class Engine:
         mesh.on(Gone, self._on_gone)
 
     def connect(
-        self, journal: Journal, events: EngineEvents, load: Callable[[Load], None], on_behind: Callable[[NodeId], None]
+        self,
+        writer: JournalWriter,
+        events: EngineEvents,
+        load: Callable[[Load], None],
+        on_behind: Callable[[NodeId], None],
     ) -> None:
         """Name the receivers of the effects.
 
         load: requests chosen slots from the journal for a lagging peer.
         on_behind: called when a peer has trimmed the slots that this node needs next, so it needs a checkpoint (P15).
         """
-        self._journal, self._events, self._load, self._on_behind = journal, events, load, on_behind
+        self._writer, self._events, self._load, self._on_behind = writer, events, load, on_behind
         self._report_applied()
 
     @property
@@ -164,7 +160,7 @@ class Engine:
     @property
     def backlog_bytes(self) -> int:
         """The bytes that wait to be written to the journal."""
-        return self._journal.backlog_bytes
+        return self._writer.backlog_bytes
 
     def why_starved(self) -> str | None:
         """Return which full disks keep this leader from getting anything chosen, None if none do (P9)."""
@@ -191,7 +187,7 @@ class Engine:
 
     def on_message(self, sender: NodeId, message: Message) -> None:
         """Handle a peer's message. Raises: Implausible, if no correct peer would send it."""
-        if self._journal.backlog_bytes > BACKLOG_BYTES_MAX and type(message) in _BRINGING_VALUES:
+        if self._writer.backlog_bytes > BACKLOG_BYTES_MAX and type(message) in _BRINGING_VALUES:
             return
         self._carry_out(self.replica.on_message(sender, message, self.clock()), type(message) in _ROUTINE)
 
@@ -331,7 +327,7 @@ class Engine:
             self._dispatch(out.send_now)
         if out.persist:
             self._ticket = out.ticket
-            self._journal.submit(out.ticket, out.persist)
+            self._writer.submit(out.ticket, out.persist)
         if out.send_synced:
             if self._written >= self._ticket:
                 self._dispatch(out.send_synced)

@@ -157,7 +157,7 @@ def test_a_node_that_was_just_added_waits_for_no_disk(tmp_path, monkeypatch):
 
 
 def test_a_route_to_the_number_that_a_node_gets_is_ignored(tmp_path):
-    joining._keep(tmp_path, NODE_4)
+    save_joined(tmp_path, NODE_4)
     values = {**FOUNDER, "directory": tmp_path, "routes": {1: "proxy:1", 4: "proxy:4"}}
     assert join(values, settings(), print)["routes"] == {1: "proxy:1"}
 
@@ -265,7 +265,7 @@ async def test_systemd_waits_for_the_vote_of_a_rejoined_node_only_with_a_quorum(
 
     monkeypatch.setenv("NOTIFY_SOCKET", "@nobody")
     monkeypatch.setattr(service_manager, "_is_served", is_served)
-    monkeypatch.setattr(service_manager.ServiceManager, "tell", lambda self, **fields: told.extend(fields))
+    monkeypatch.setattr(service_manager.ServiceManager, "notify", lambda self, **fields: told.extend(fields))
     node = SimpleNamespace(leadership=SimpleNamespace(leader=None))
     node.status = lambda: SimpleNamespace(predecessor=predecessors.pop(0))
     async with service_manager.announced(None, None) as on_started:
