@@ -25,6 +25,9 @@ every test run of every project that has paxoskv installed.
 PYTEST_DONT_REWRITE: this marker stops pytest from warning if the module was imported before pytest started.
 """
 
+# `__all__` lists the names. Type checkers find them through `import *`, and programs through `__getattr__`.
+# ruff: noqa: F403, F405
+
 from __future__ import annotations
 
 from importlib import import_module
@@ -34,105 +37,9 @@ from paxoskv.version import __version__
 
 if TYPE_CHECKING:
     from paxoskv import sync
-    from paxoskv.client import (
-        JSON,
-        AppendResult,
-        BackupResult,
-        Barrier,
-        Batch,
-        Cache,
-        CasResult,
-        Change,
-        Child,
-        Claim,
-        Client,
-        Codec,
-        Consistency,
-        Contender,
-        Continuation,
-        Counter,
-        CountOfKeys,
-        CountResult,
-        DeleteRangeResult,
-        DeleteResult,
-        Election,
-        Entry,
-        Event,
-        GetManyResult,
-        GetResult,
-        GrantResult,
-        HistoryResult,
-        Hit,
-        Item,
-        Lease,
-        LeaseInfo,
-        Lock,
-        LsResult,
-        Partitioner,
-        PeriodicJob,
-        PutResult,
-        Queue,
-        RangeResult,
-        RateLimiter,
-        Registration,
-        RevokeResult,
-        RWLock,
-        Semaphore,
-        Settings,
-        SortedResult,
-        Store,
-        Transaction,
-        TransferResult,
-        TxnResult,
-        TypedEntry,
-        TypedEvent,
-        TypedStore,
-        TypedWatch,
-        Watch,
-        WriteResult,
-        connect,
-        node_status,
-        ops,
-        tls_context,
-    )
+    from paxoskv.client import *
     from paxoskv.embedded.client import ConfigError, EmbeddedClient, NodeFailure, serve
-    from paxoskv.errors import (
-        BadRequest,
-        CertificateExpired,
-        CertificateRefused,
-        Compacted,
-        DiskFull,
-        FutureRevision,
-        GuardFailed,
-        InternalError,
-        InvalidValue,
-        LeaseExists,
-        LeaseLost,
-        LeaseNotFound,
-        LoginFailed,
-        NoAnswer,
-        NotANumber,
-        NotHeld,
-        NumberOverflow,
-        OutcomeUnknown,
-        Overloaded,
-        PaxoskvError,
-        PermissionDenied,
-        ProtocolMismatch,
-        QuotaExceeded,
-        Refused,
-        SessionExpired,
-        TlsError,
-        TlsNotOffered,
-        TlsRequired,
-        TooLarge,
-        TooManyLeaseKeys,
-        TooManyLeases,
-        Unavailable,
-        UnknownAuthority,
-        WrongHostName,
-        WrongLoop,
-    )
+    from paxoskv.errors import *
 
 __all__ = [
     "JSON",

@@ -24,7 +24,7 @@ import paxoskv
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.process import THIS, Build
 from paxoskv.proof.testbed.cluster import Cluster
-from paxoskv.proof.testbed.shim.compiled import Shim
+from paxoskv.proof.testbed.shim.library import Shim
 
 PREVIOUS_RELEASE = "d556886b"
 ROOT = Path(__file__).parents[1]

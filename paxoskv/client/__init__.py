@@ -27,6 +27,9 @@ Where to start reading: `client` (connecting) and `store` (the API, with `calls`
 - Built on the API: `typed` with `codecs` (Python values), `recipes`, and `admin` (for operators).
 """
 
+# `__all__` lists the names. Type checkers find them through `import *`, and programs through `__getattr__`.
+# ruff: noqa: F403, F405
+
 from __future__ import annotations
 
 from importlib import import_module
@@ -72,25 +75,7 @@ from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, TypedWatch
 from paxoskv.client.watch import Watch
 
 if TYPE_CHECKING:
-    from paxoskv.client.recipes import (
-        Barrier,
-        Cache,
-        Claim,
-        Contender,
-        Counter,
-        Election,
-        Hit,
-        Item,
-        Lock,
-        Partitioner,
-        PeriodicJob,
-        Queue,
-        RateLimiter,
-        Registration,
-        RWLock,
-        Semaphore,
-        Settings,
-    )
+    from paxoskv.client.recipes import *
 else:  # a type checker would accept every name
 
     def __getattr__(name: str) -> Any:

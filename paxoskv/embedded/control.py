@@ -81,10 +81,7 @@ class Options(msgspec.Struct, frozen=True):
 
     def provisional(self) -> NodeConfig:
         """Return the configuration with placeholders for what the node will choose. Raises: ConfigError."""
-        return made({**self.values, **self.as_founder(self.me or DEFAULT_ADDRESS), **self._placeholder()})
-
-    def _placeholder(self) -> dict[str, str]:
-        return {} if "listen_client" in self.given else {"listen_client": "localhost:1"}
+        return made({"listen_client": "localhost:1", **self.values, **self.as_founder(self.me or DEFAULT_ADDRESS)})
 
 
 def to_options(

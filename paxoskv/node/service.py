@@ -22,8 +22,7 @@ from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.freshness import Freshness
 from paxoskv.node.replication.upgrade import Upgrade
-from paxoskv.node.status.counts import Counts
-from paxoskv.node.status.report import Status
+from paxoskv.node.status.report import Counts, Status
 from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.scheduler import Scheduler
 

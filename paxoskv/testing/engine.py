@@ -15,7 +15,7 @@ from paxoskv.proof.testbed import changes
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.links.disturbance import CLIENTS, Disturbance
 from paxoskv.proof.testbed.links.network import Direction
-from paxoskv.proof.testbed.shim.compiled import prepare
+from paxoskv.proof.testbed.shim.library import prepare
 
 NODES_MAX = 9
 PATIENCE_S = 60.0
@@ -72,7 +72,14 @@ class ClusterEngine:
             self._remove()
             raise
         try:
-            await self._start(root)
+            self._cluster.on_end = self._on_end
+            if self._is_temporary:
+                await self._cluster.network.sweep(root)
+            for node in self.nodes:
+                await self._cluster.start(node)
+            for node in self.nodes:
+                await self._wait_for_answer(node)
+            await self.leader()
         except BaseException:
             await self._cluster.close()
             self._remove()
@@ -197,16 +204,6 @@ class ClusterEngine:
         return "\n".join(f"--- node {node}\n{self.log(node)}" for node in self.nodes)
 
     # Internals
-
-    async def _start(self, root: Path) -> None:
-        self._cluster.on_end = self._on_end
-        if self._is_temporary:
-            await self._cluster.network.sweep(root)
-        for node in self.nodes:
-            await self._cluster.start(node)
-        for node in self.nodes:
-            await self._wait_for_answer(node)
-        await self.leader()
 
     async def _wait_for_answer(self, node: int) -> None:
         if not await self._cluster.wait_until_it_answers(node, PATIENCE_S):

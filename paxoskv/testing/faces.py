@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 from paxoskv import Client, connect, sync
 from paxoskv.sync.facade import Facade, awaiting, blocking
@@ -197,7 +197,7 @@ class EngineContext(Generic[B, C]):
     async def __aenter__(self) -> C:
         thread = self._begin()
         try:
-            await _elsewhere(thread, self._engine.open())
+            await asyncio.wrap_future(thread.submit(self._engine.open()))
         except BaseException:
             await _stopped(thread)
             raise
@@ -210,7 +210,7 @@ class EngineContext(Generic[B, C]):
         if thread.is_inherited:
             return
         try:
-            await _elsewhere(thread, self._engine.close())
+            await asyncio.wrap_future(thread.submit(self._engine.close()))
         finally:
             await _stopped(thread)
 
@@ -223,10 +223,6 @@ class EngineContext(Generic[B, C]):
     def _running(self) -> LoopThread:
         assert self._thread is not None, "what is left was entered"
         return self._thread
-
-
-async def _elsewhere(thread: LoopThread, work: Coroutine[Any, Any, None]) -> None:
-    await asyncio.wrap_future(thread.submit(work))
 
 
 async def _stopped(thread: LoopThread) -> None:

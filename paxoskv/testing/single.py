@@ -51,7 +51,9 @@ class NodeEngine:
             self.endpoint = config.listen_client
             self._serving = asyncio.create_task(serve(config, self._stop), name="node")
             try:
-                await self._wait_until_it_leads()
+                async with asyncio.timeout(PATIENCE_S):
+                    while not await self._leads():
+                        await asyncio.wait([self._serving], timeout=_POLL_S)
             except BaseException:
                 await self._end()
                 raise
@@ -87,11 +89,6 @@ class NodeEngine:
                 " paxoskv.testing.cluster in a test, or paxoskv.serve in an application"
             )
         return config
-
-    async def _wait_until_it_leads(self) -> None:
-        async with asyncio.timeout(PATIENCE_S):
-            while not await self._leads():
-                await asyncio.wait([self._serving], timeout=_POLL_S)
 
     async def _leads(self) -> bool:
         if self._serving.done():

@@ -10,9 +10,8 @@ from pathlib import Path
 import pytest
 
 from paxoskv.node.runtime.exits import JOURNAL_FAILED
-from paxoskv.proof.testbed.shim import compiled
-from paxoskv.proof.testbed.shim.compiled import Shim
-from paxoskv.proof.testbed.shim.page import Page
+from paxoskv.proof.testbed.shim import library
+from paxoskv.proof.testbed.shim.library import Page, Shim
 from tests.cluster.clusters import Cluster, Node
 from tests.cluster.workload import Workload, check
 from tests.support import PortLease
@@ -23,7 +22,7 @@ WARM = 200
 @pytest.fixture(scope="module")
 def shim(tmp_path_factory: pytest.TempPathFactory) -> Shim:
     """The library that makes disks bad. Skips where it cannot be built."""
-    shim = compiled.prepare(tmp_path_factory.mktemp("shim"))
+    shim = library.prepare(tmp_path_factory.mktemp("shim"))
     if shim.trouble is not None:
         pytest.skip(f"disks cannot be made bad here: {shim.trouble}")
     return shim

@@ -13,8 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.proof.testbed.shim.compiled import Shim, prepare
-from paxoskv.proof.testbed.shim.page import Page
+from paxoskv.proof.testbed.shim.library import Page, Shim, prepare
 from paxoskv.storage.directory import has_room
 from tests.storage.journals import opened, vote
 

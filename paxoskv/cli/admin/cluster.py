@@ -17,7 +17,7 @@ from paxoskv.cli.common.hints import HelpfulGroup
 from paxoskv.cli.common.options import as_user, output_option
 from paxoskv.cli.common.output import OutputLost, print_message, print_result
 from paxoskv.cli.diagnose import status
-from paxoskv.cli.local import layout as files, members, processes, startup, waiting
+from paxoskv.cli.local import layout as files, members, processes, startup
 from paxoskv.cli.local.foreground import Narrator, follow
 from paxoskv.cli.local.layout import Layout
 from paxoskv.cli.local.processes import Started, with_processes
@@ -111,7 +111,7 @@ def up_command(
             for node in missing:  # one by one, so that a failure does not hide the nodes that were started before it
                 started.append(processes.start(layout, node, startup.http_address(layout, node)))
             if detach:
-                found = asyncio.run(waiting.wait_for_leader(layout, started))
+                found = asyncio.run(processes.wait_for_leader(layout, started))
                 return _end_of_detached(layout, started, found, as_json)
     return _in_foreground(layout, started, as_json)
 
@@ -143,7 +143,7 @@ def start_command(node: int, directory: Path, as_json: bool) -> int:
             files.write_configs(layout)
             _warn_ignored(layout)
             started = processes.start(layout, node, startup.http_address(layout, node))
-            asyncio.run(waiting.wait_for_answer(layout, started))
+            asyncio.run(processes.wait_for_answer(layout, started))
     return _report(as_json, node, "already runs" if pid else "started", pid or processes.pid_of(layout, node))
 
 
@@ -254,7 +254,7 @@ def _number(directory: Path, named: int | str) -> int:
         return named
     layout = files.read(directory)
     _check_runs(layout)
-    return asyncio.run(waiting.find_leader(layout))
+    return asyncio.run(processes.find_leader(layout))
 
 
 def _check_runs(layout: Layout) -> None:
@@ -344,7 +344,7 @@ def _end_of_detached(layout: Layout, started: list[Started], found: Survey, as_j
     """Show the state of the started cluster. Raises: Failure if a node has exited."""
     for item in started:
         if not item.process.runs:
-            raise waiting.ended(item)
+            raise processes.ended(item)
     pages = [row["http"] for row in found.rows if row.get("http")]
     if pages and not as_json:
         print_message(f"in a browser: {' '.join(pages)}")

@@ -10,7 +10,7 @@ from paxoskv.cli.common.failures import UsageFailure
 from paxoskv.cli.common.member_changes import PATIENCE_S, adding, change, promote
 from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.common.runner import perform
-from paxoskv.cli.local import layout as files, processes, startup, waiting
+from paxoskv.cli.local import layout as files, processes, startup
 from paxoskv.cli.local.layout import Layout
 from paxoskv.client import Client
 from paxoskv.client.admin import members
@@ -41,7 +41,7 @@ def add(layout: Layout, access: Access, old: int = 0) -> tuple[Layout, int]:
         files.write_configs(layout)
         if processes.pid_of(layout, node) is None:
             started = processes.start(layout, node, startup.http_address(layout, node))
-            asyncio.run(waiting.wait_for_answer(layout, started))
+            asyncio.run(processes.wait_for_answer(layout, started))
         _ask(layout, access, lambda kv: promote(kv, node, old, PATIENCE_S))
     return (layout if not old else _retire(layout, old)), node
 

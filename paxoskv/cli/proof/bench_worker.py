@@ -22,7 +22,7 @@ from random import Random
 from typing import Any
 
 from paxoskv.cli.common.runner import run_fast
-from paxoskv.client import Client, Event, Watch, connect, ops
+from paxoskv.client import Client, Watch, connect, ops
 from paxoskv.environment.access import Access
 from paxoskv.errors import PaxoskvError
 from paxoskv.garbage import collect_seldom
@@ -183,16 +183,12 @@ async def _count(watch: Watch, start_s: float, seconds: float, tally: Tally) -> 
         async for batch in watch.batches():
             now_ns = time.monotonic_ns()
             if start_ns <= now_ns < end_ns:
-                _record(batch.events, now_ns, tally)
+                for event in batch.events:
+                    value = event.value
+                    if value is not None and len(value) >= STAMP_BYTES:
+                        tally.histogram.record(max(0, now_ns - written_ns(value)))
     except PaxoskvError as error:
         tally.errors[type(error).__name__] += 1
-
-
-def _record(events: Sequence[Event], now_ns: int, tally: Tally) -> None:
-    for event in events:
-        value = event.value
-        if value is not None and len(value) >= STAMP_BYTES:
-            tally.histogram.record(max(0, now_ns - written_ns(value)))
 
 
 CONNECTING_MAX = 50

@@ -18,13 +18,10 @@ from paxoskv.proof.checker import BUDGET_STEPS, Counterexample, HistoryError, Op
 from paxoskv.proof.checker.judge import verdict_document
 from paxoskv.proof.checker.page import verdict_page
 from paxoskv.proof.checker.words import (
+    TABLE_HEADS,
     answers_text,
-    call_text,
-    completion_text,
     count_text,
-    elapsed_text,
-    number_text,
-    outcome_text,
+    table_row,
     value_text,
 )
 
@@ -138,25 +135,11 @@ def _text(verdict: Verdict, wall_s: float) -> str:
 
 def _contradiction(found: Counterexample) -> str:
     since_ns = min(op.invoked_ns for op in found.operations)
-    rows = [["", "LINE", "PROCESS", "KEY", "OPERATION", "OUTCOME", "INVOKED", "COMPLETED", "REVISION"]]
-    rows += [_row(op, since_ns, found.accused) for op in found.operations[-ROWS_MAX:]]
+    rows = [["", *map(str.upper, TABLE_HEADS)]]
+    rows += [[">" if op is found.accused else "", *table_row(op, since_ns)] for op in found.operations[-ROWS_MAX:]]
     lines = [f"{found.kind}: {found.why}", table(rows)]
     if len(found.operations) > ROWS_MAX:
         lines.append(f"and {len(found.operations) - ROWS_MAX:,} operations before these: see --html or -o json")
     if found.right_answers:
         lines.append(f"A correct answer would have been {answers_text(found.right_answers)}.")
     return "\n".join(lines)
-
-
-def _row(op: Operation, since_ns: int, accused: Operation) -> list[str]:
-    return [
-        ">" if op is accused else "",
-        str(op.line),
-        str(op.process),
-        value_text(op.key),
-        call_text(op),
-        outcome_text(op),
-        elapsed_text(op.invoked_ns, since_ns),
-        completion_text(op, since_ns),
-        number_text(op.revision),
-    ]

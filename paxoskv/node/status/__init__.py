@@ -1,4 +1,4 @@
 """What a node reports about itself.
 
-Where to start reading: `report`. It draws on `counts` (since the start) and `recent` (samples, disk and memory).
+Where to start reading: `report`, with the counters since the start. It draws on `recent` (samples, disk and memory).
 """

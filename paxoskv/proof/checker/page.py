@@ -14,13 +14,11 @@ from paxoskv.proof.checker.events import CAS, FAIL, GET, INFO, OK
 from paxoskv.proof.checker.history import Operation
 from paxoskv.proof.checker.judge import KeyVerdict, Verdict
 from paxoskv.proof.checker.words import (
+    TABLE_HEADS,
     answers_text,
-    call_text,
-    completion_text,
     elapsed_text,
-    number_text,
     operation_text,
-    outcome_text,
+    table_row,
     value_text,
 )
 from paxoskv.proof.report.document import (
@@ -126,21 +124,8 @@ def _count(found: Counterexample) -> str:
 
 def _table(operations: Sequence[Operation], accused: Operation) -> Table:
     since_ns = min(op.invoked_ns for op in operations)
-    heads = ("Line", "Process", "Key", "Operation", "Outcome", "Invoked", "Completed", "Revision", "Slot")
-    rows = [
-        (
-            str(op.line),
-            str(op.process),
-            value_text(op.key),
-            call_text(op),
-            outcome_text(op),
-            elapsed_text(op.invoked_ns, since_ns),
-            completion_text(op, since_ns),
-            number_text(op.revision),
-            number_text(op.slot),
-        )
-        for op in operations
-    ]
+    heads = (*TABLE_HEADS, "Slot")
+    rows = [[*table_row(op, since_ns), "" if op.slot is None else str(op.slot)] for op in operations]
     return Table(heads, rows, marked=[number for number, op in enumerate(operations) if op is accused])
 
 

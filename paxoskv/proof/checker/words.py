@@ -8,6 +8,7 @@ from paxoskv.proof.checker.events import CAS, FAIL, GET, INCR, INFO, Step
 from paxoskv.proof.checker.history import Operation
 from paxoskv.proof.checker.model import HIDDEN, Group, State
 
+TABLE_HEADS = ("Line", "Process", "Key", "Operation", "Outcome", "Invoked", "Completed", "Revision")
 VALUE_SHOWN_MAX = 40
 ANSWERS_SHOWN_MAX = 5
 NS_PER_US = 1_000
@@ -115,11 +116,15 @@ def elapsed_text(time_ns: int, since_ns: int) -> str:
     return f"{elapsed_ns / NS_PER_S:,.3f} s"
 
 
-def completion_text(operation: Operation, since_ns: int) -> str:
-    """Return when an operation completed or its client gave up, relative to `since_ns`."""
-    return "never" if operation.completed_ns is None else elapsed_text(operation.completed_ns, since_ns)
-
-
-def number_text(number: int | None) -> str:
-    """Return a revision or a slot, or "" for None."""
-    return "" if number is None else str(number)
+def table_row(operation: Operation, since_ns: int) -> list[str]:
+    """Return the cells of `TABLE_HEADS`. Times are relative to `since_ns`."""
+    return [
+        str(operation.line),
+        str(operation.process),
+        value_text(operation.key),
+        call_text(operation),
+        outcome_text(operation),
+        elapsed_text(operation.invoked_ns, since_ns),
+        "never" if operation.completed_ns is None else elapsed_text(operation.completed_ns, since_ns),
+        "" if operation.revision is None else str(operation.revision),
+    ]

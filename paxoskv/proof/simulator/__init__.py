@@ -14,11 +14,10 @@ Where to start reading: `world` (time), `run` (one run), `plan` and `swarm` (fro
 - The environment: `loop`, `process`, `network`, `links`, `transport`, `disk`.
 - Faults: `faults`, `scene` (where they are injected), `knobs` (tiny limits).
 - Servers: `cluster`, `node`.
-- Workloads: `client`, `calls`, `onlooker` (watches), `bulk`, `rude`, `users`, `replacement` (of members),
-  `sessionless` (as etcd's clients).
+- Workloads: `client`, `calls`, `watches`, `bulk`, `rude`, `users`, `replacement` (of members), `sessionless`
+  (as etcd's clients).
 - Plans for rare situations: `read_leases`, `changing_members`.
-- Checks: `agreement` (Paxos safety), `oracle` (disks and state machines), `judge` (replies to clients), `ending`
-  (progress after healing), `watch_check`.
+- Checks: `oracle` (disks and state machines), `judge` (replies to clients), `ending` (progress after healing).
 - The reference state machine: `model`, `model_operations`, `model_history`, `key_leases`, `permissions`, `electorate`.
 - Many runs: `runner`, `worker`, `shrink`, `saved`.
 - Traces and coverage of rare events: `trace`, `sightings`, `marks`.

@@ -16,8 +16,8 @@ from paxoskv.proof.simulator.calls import Desk, draw
 from paxoskv.proof.simulator.cluster import CLIENT_PORT
 from paxoskv.proof.simulator.judge import Judge, Open
 from paxoskv.proof.simulator.network import Network
-from paxoskv.proof.simulator.onlooker import Onlooker
 from paxoskv.proof.simulator.process import Process
+from paxoskv.proof.simulator.watches import Onlooker
 from paxoskv.proof.simulator.world import World
 
 _SHARES_OF_READS = (0.1, 0.4, 0.9, 1.0)

@@ -2,7 +2,7 @@
 
 A run of thousands of seeds that never met a faulty slot in phase 1 proves nothing about faulty slots. `MARKS` names
 what has to happen sooner or later. Every note of the core is a mark. `sightings` finds others in the messages,
-`logbook` in the log, and faults mark their own.
+`trace` in the log, and faults mark their own.
 """
 
 from __future__ import annotations

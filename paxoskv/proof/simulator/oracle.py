@@ -1,10 +1,14 @@
-"""Extends the rules of `agreement` with those about disks, state machines and leases (docs/rules.md)."""
+"""Checks the safety rules of Paxos, and those about disks, state machines and leases.
+
+Only votes decide what is chosen: a phase-2 quorum of distinct nodes has to send `Accepted` for one ballot. The names of
+the rules are those of docs/rules.md.
+"""
 
 from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from paxoskv.kv import members
@@ -14,10 +18,9 @@ from paxoskv.kv.machine import Machine
 from paxoskv.kv.replies import Reply
 from paxoskv.paxos.ballot import NO_BALLOT, Ballot, NodeId, Slot, Value, Vote
 from paxoskv.paxos.effects import Effects, SaveVote
-from paxoskv.paxos.messages import Accept, Accepted, Message, Promise
+from paxoskv.paxos.messages import Accept, Accepted, Learn, Message, Prepare, Promise
 from paxoskv.paxos.quorum import Quorums
 from paxoskv.paxos.replica import Replica, Role
-from paxoskv.proof.simulator.agreement import Agreement
 from paxoskv.proof.simulator.disk import Disk
 from paxoskv.proof.simulator.model import Model
 from paxoskv.proof.simulator.model_history import EVERYTHING
@@ -27,6 +30,113 @@ from paxoskv.storage.scan import Recovered
 
 _TICK_S = 0.001
 """The resolution of log time."""
+
+
+# The safety rules of Paxos, checked from outside the cores. The simulator and the scripted scenarios both use them.
+
+
+class Agreement:
+    """What was proposed, voted for and chosen.
+
+    quorums_of: returns the quorums of a slot. fail: called with the broken rule and a description.
+    chosen_in: the lowest ballot that chose each slot. promised: the highest promise that each node has made.
+    lives: the number of each node's current process.
+    """
+
+    def __init__(self, quorums_of: Callable[[Slot], Quorums], fail: Callable[[str, str], None]) -> None:
+        self.chosen: dict[Slot, Value] = {}
+        self.chosen_in: dict[Slot, Ballot] = {}
+        self.proposed: dict[Slot, dict[Ballot, Value]] = defaultdict(dict)
+        self.voters: dict[tuple[Ballot, Slot], set[NodeId]] = defaultdict(set)
+        self.promised: dict[NodeId, Ballot] = defaultdict(lambda: NO_BALLOT)
+        self.lives: dict[NodeId, int] = defaultdict(int)
+        self._quorums_of = quorums_of
+        self._fail = fail
+        self._leaders: dict[Ballot, tuple[NodeId, int]] = {}
+        self._candidates: dict[Ballot, tuple[NodeId, int]] = {}
+        self._prepares_heard: set[Ballot] = set()
+
+    @property
+    def ballots_used(self) -> int:
+        """How many ballots were prepared."""
+        return len(self._candidates)
+
+    def on_said(self, node: NodeId, message: Message) -> None:
+        """A core has produced a message. A crash may still keep it from leaving the node."""
+        match message:
+            case Prepare(ballot, _):
+                user = (node, self.lives[node])
+                first = self._candidates.get(ballot, user)
+                if first != user and ballot in self._prepares_heard:
+                    self._fail("P2", f"ballot {ballot} of (node, incarnation) {first} is reused by {user}")
+                self._candidates[ballot] = user
+            case Promise(ballot=ballot):
+                self.promised[node] = max(self.promised[node], ballot)
+            case Accepted(ballot, slot) if ballot < (promised := self.promised[node]):
+                self._fail("P1a", f"node {node} votes in {ballot}, slot {slot}, after it promised {promised}")
+
+    def on_heard(self, sender: NodeId, message: Message) -> None:
+        """A message has left its sender, so others may act on it."""
+        match message:
+            case Accepted(ballot, slot):
+                voters, quorums = self.voters[ballot, slot], self._quorums_of(slot)
+                voters.add(sender)
+                if quorums.is_phase2(voters.intersection(quorums.members)):
+                    self._on_quorum(ballot, slot)
+            case Prepare(ballot, _):
+                self._prepares_heard.add(ballot)
+            case Learn(votes=votes):
+                for slot, vote in votes:
+                    self.check_chosen(slot, vote.value, f"node {sender} taught")
+
+    def on_proposal(self, ballot: Ballot, slot: Slot, value: Value, known_to: Slot) -> None:
+        """A value appears in an Accept or a vote. known_to: the last slot whose members any node can know."""
+        if slot > known_to:
+            self._fail("P17", f"{ballot} proposes in slot {slot}, but members are known only up to slot {known_to}")
+        first = self.proposed[slot].setdefault(ballot, value)
+        if first != value:
+            self._fail("one value per ballot", f"{ballot}, slot {slot}: {first!r:.80}, then {value!r:.80}")
+        if slot in self.chosen_in:
+            self._check_p2b(slot, ballot)
+
+    def on_leader(self, node: NodeId, ballot: Ballot) -> None:
+        """A node leads under a ballot."""
+        leader = (node, self.lives[node])
+        first = self._leaders.setdefault(ballot, leader)
+        if first != leader:
+            self._fail("I12", f"ballot {ballot} has two leaders: (node, incarnation) {first} and {leader}")
+
+    def check_chosen(self, slot: Slot, value: Value, who: str) -> None:
+        """Check a claim that a value is chosen. who: the beginning of the error message."""
+        chosen = self.chosen.get(slot)
+        if chosen is None:
+            self._fail("I3", f"{who} {value!r:.80} in slot {slot}, which no quorum has voted for")
+        elif chosen != value:
+            self._fail("I3", f"{who} {value!r:.80} in slot {slot}, but the chosen value is {chosen!r:.80}")
+
+    def _on_quorum(self, ballot: Ballot, slot: Slot) -> None:
+        proposed = self.proposed[slot]
+        if ballot not in proposed:
+            self._fail("I1", f"slot {slot} has votes in {ballot}, which proposed nothing there")
+            return
+        value = proposed[ballot]
+        first = self.chosen.setdefault(slot, value)
+        if first != value:
+            self._fail("I1", f"slot {slot} is chosen twice: {first!r:.80}, then {value!r:.80} in {ballot}")
+        if slot not in self.chosen_in or ballot < self.chosen_in[slot]:
+            self.chosen_in[slot] = ballot
+            for proposed_in in proposed:
+                self._check_p2b(slot, proposed_in)
+
+    def _check_p2b(self, slot: Slot, ballot: Ballot) -> None:
+        """Every proposal not below the ballot of the choice has the chosen value."""
+        value, chosen_in = self.proposed[slot][ballot], self.chosen_in[slot]
+        if ballot >= chosen_in and value != self.chosen[slot]:
+            chosen = f"slot {slot} is chosen in {chosen_in} as {self.chosen[slot]!r:.80}"
+            self._fail("P2b", f"{chosen}, {ballot} proposes {value!r:.80}")
+
+
+# The checks that need the disks and state machines of the simulator
 
 
 class _Origin(NamedTuple):
@@ -90,7 +200,10 @@ class Oracle(Agreement):
             case Accepted(ballot, slot) if sender not in self.voters[ballot, slot]:
                 self._hear_vote(sender, ballot, slot)
             case Promise(ballot=ballot):
-                self._hear_promise(sender, ballot)
+                disk = self.disks[sender]
+                if not disk.ruined and not disk.foreign and disk.promised() < ballot:
+                    self._fail("I2", f"node {sender} reports promise {ballot}, but its disk has {disk.promised()}")
+                self._promise_heard[sender] = max(self._promise_heard[sender], ballot)
         self.on_heard(sender, message)
 
     def on_step(self, replica: Replica, out: Effects) -> None:
@@ -232,12 +345,6 @@ class Oracle(Agreement):
     def _on_proposal(self, ballot: Ballot, slot: Slot, value: Value) -> None:
         self._origins[slot].setdefault(value, _Origin(ballot, self._world.now))
         self.on_proposal(ballot, slot, value, self.model.applied_slot + members.ALPHA)
-
-    def _hear_promise(self, sender: NodeId, ballot: Ballot) -> None:
-        disk = self.disks[sender]
-        if not disk.ruined and not disk.foreign and disk.promised() < ballot:
-            self._fail("I2", f"node {sender} reports promise {ballot}, but its disk has {disk.promised()}")
-        self._promise_heard[sender] = max(self._promise_heard[sender], ballot)
 
     def _hear_vote(self, voter: NodeId, ballot: Ballot, slot: Slot) -> None:
         heard = self._votes_heard[voter]

@@ -90,18 +90,15 @@ class Replacement:
         self._electorate.is_replacing = False
         for leaving in (self._old, self._new):
             if leaving.node not in self._left:
-                self._let_go(leaving)
+                if leaving is self._old and leaving.disk.ruined:
+                    leaving.disk.marks.hit("member with a lost disk replaced")
+                if leaving is self._old and self._is_at_old_address:
+                    leaving.disk.marks.hit("member replaced at its own address")
+                self._cluster.vanish(leaving)
 
     async def _see_who_is_left(self, kv: Client) -> None:
         """Wait until the members have settled. The leader may have replaced a node that died soon after."""
         self._left = {member.node for member in (await members.settled(kv)).members if member.part != "removed"}
-
-    def _let_go(self, leaving: SimulatedNode) -> None:
-        if leaving is self._old and leaving.disk.ruined:
-            leaving.disk.marks.hit("member with a lost disk replaced")
-        if leaving is self._old and self._is_at_old_address:
-            leaving.disk.marks.hit("member replaced at its own address")
-        self._cluster.vanish(leaving)
 
     async def _promote(self, old: int, new: int) -> bool:
         """Make the new node a voter as soon as possible; return False if it loses its disk first."""

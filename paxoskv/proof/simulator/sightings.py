@@ -26,8 +26,8 @@ from paxoskv.paxos.messages import (
     TakeOver,
 )
 from paxoskv.paxos.replica import Replica, Role
-from paxoskv.proof.simulator.agreement import Agreement
 from paxoskv.proof.simulator.marks import Marks
+from paxoskv.proof.simulator.oracle import Agreement
 
 
 class Overtaking:
@@ -145,20 +145,17 @@ class Sightings:
             if type(heard) is TakeOver:
                 self._called.add(replica.promised)
         elif role is Role.LEADER and before is not role:
-            self._on_won(replica, now)
+            if replica.ballot in self._called:
+                self._hit("transfer succeeded")
+            if now - self._stood_s.get(replica.node, now) > self._config.election_timeout_s:
+                self._hit("phase 1 outlasts a timeout")
+            self._led_slot = max(self._led_slot, replica.first_slot)
+            if replica.first_slot < self._led_slot:
+                self._former.add(replica.ballot)
+                self._hit("leader of former members")
         elif role is Role.FOLLOWER and before is Role.LEADER and out.reads_failed:
             self._hit("read round dropped by a change of leadership")
         self._roles[replica.node] = role
-
-    def _on_won(self, replica: Replica, now: float) -> None:
-        if replica.ballot in self._called:
-            self._hit("transfer succeeded")
-        if now - self._stood_s.get(replica.node, now) > self._config.election_timeout_s:
-            self._hit("phase 1 outlasts a timeout")
-        self._led_slot = max(self._led_slot, replica.first_slot)
-        if replica.first_slot < self._led_slot:
-            self._former.add(replica.ballot)
-            self._hit("leader of former members")
 
     def _on_promise(self, replica: Replica, sender: NodeId, message: Promise) -> None:
         if message.faulty:

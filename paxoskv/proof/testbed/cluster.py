@@ -16,8 +16,7 @@ from paxoskv.launcher.process import THIS, Build, Child, NodeProcess, config_tex
 from paxoskv.node.config import NO_HTTP, NodeConfig, load
 from paxoskv.proof.testbed.links.disturbance import CLIENTS
 from paxoskv.proof.testbed.links.network import Addresses, Network
-from paxoskv.proof.testbed.shim.compiled import Shim
-from paxoskv.proof.testbed.shim.page import Page
+from paxoskv.proof.testbed.shim.library import Page, Shim
 from paxoskv.storage.journal import Journal
 
 STOP_TIMEOUT_S = 60.0

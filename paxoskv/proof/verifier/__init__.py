@@ -11,8 +11,8 @@ once, and never reports a fault as passed if it could not be injected. Its check
 
 Where to start reading: `run` (the steps of a run).
 
-- Faults: `faults` (the kinds), `nemesis` (timing), `stage` (their targets).
-- Recording: `workload` (clients), `watch_recorder` (watches), `observer` (node status).
+- Faults: `faults` (the kinds), `nemesis` (timing), `stage` (their targets, and the status of the nodes).
+- Recording: `workload` (clients), `watch_recorder` (watches).
 - Through etcd's API: `etcd_workload`.
 - Locks, elections and queues: `recipes`, `recipe_worker`.
 - Results: `verdict`, `report`.

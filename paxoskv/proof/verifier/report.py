@@ -15,7 +15,7 @@ from paxoskv.proof.checker.page import counterexample_section
 from paxoskv.proof.report.document import Chart, Legend, Plot, Point, Report, Section, Span, Table, Text
 from paxoskv.proof.report.viewer import render
 from paxoskv.proof.verifier.faults import FAULTS
-from paxoskv.proof.verifier.observer import Sample
+from paxoskv.proof.verifier.stage import Sample
 from paxoskv.proof.verifier.verdict import Evidence, Verdict
 
 BUCKETS_MAX = 240

@@ -14,13 +14,12 @@ from paxoskv.launcher.process import THIS, Build
 from paxoskv.proof.checker import HistoryWriter
 from paxoskv.proof.testbed.builds import NEXT
 from paxoskv.proof.testbed.cluster import Cluster
-from paxoskv.proof.testbed.shim.compiled import prepare
+from paxoskv.proof.testbed.shim.library import prepare
 from paxoskv.proof.verifier.etcd_workload import EtcdWatch, EtcdWorkload
 from paxoskv.proof.verifier.faults import Fault
 from paxoskv.proof.verifier.nemesis import Nemesis, mend, unavailable
-from paxoskv.proof.verifier.observer import Observer
 from paxoskv.proof.verifier.recipes import RecipeWorkers
-from paxoskv.proof.verifier.stage import Stage
+from paxoskv.proof.verifier.stage import Observer, Stage
 from paxoskv.proof.verifier.verdict import Counter, Evidence, Final
 from paxoskv.proof.verifier.watch_recorder import WatchRecorder, last_changes
 from paxoskv.proof.verifier.workload import CONNECT_TIMEOUT_S, Workload

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from paxoskv.proof.checker import Operation, Verdict as HistoryVerdict, judge
 from paxoskv.proof.checker.unknowns import product
 from paxoskv.proof.verifier.nemesis import Injection
-from paxoskv.proof.verifier.observer import Sample
+from paxoskv.proof.verifier.stage import Sample
 from paxoskv.proof.verifier.watch_recorder import WatchEvent, unseen
 from paxoskv.proof.verifier.workload import counter_number
 

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from paxoskv.cli.common.failures import UNAVAILABLE, USAGE, Failure
-from paxoskv.cli.local import waiting
+from paxoskv.cli.local import processes
 from paxoskv.cli.local.layout import Layout, plan, read
 from paxoskv.cli.local.processes import Started
 from paxoskv.cli.local.startup import create, http_address, ignored, prepare
@@ -140,8 +140,8 @@ def line(message: str, slot: int) -> str:
 
 
 WAITS: list[Callable[[Layout, Started], Any]] = [
-    lambda layout, started: waiting.wait_for_leader(layout, [started], PATIENCE_S),
-    lambda layout, started: waiting.wait_for_answer(layout, started, PATIENCE_S),
+    lambda layout, started: processes.wait_for_leader(layout, [started], PATIENCE_S),
+    lambda layout, started: processes.wait_for_answer(layout, started, PATIENCE_S),
 ]
 
 

@@ -12,7 +12,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.proof.simulator.marks import Marks
 from paxoskv.proof.simulator.model import Model
 from paxoskv.proof.simulator.model_history import EVERYTHING, Interval
-from paxoskv.proof.simulator.watch_check import WatchCheck, Wish
+from paxoskv.proof.simulator.watches import WatchCheck, Wish
 from paxoskv.proof.simulator.world import World
 
 Told = tuple[bytes, Entry | None, Entry | None]

@@ -13,10 +13,9 @@ import pytest_asyncio
 
 from paxoskv import PaxoskvError, connect
 from paxoskv.proof.testbed.cluster import Cluster
-from paxoskv.proof.testbed.shim.compiled import prepare
+from paxoskv.proof.testbed.shim.library import prepare
 from paxoskv.proof.verifier.nemesis import mend
-from paxoskv.proof.verifier.observer import Observer
-from paxoskv.proof.verifier.stage import Stage
+from paxoskv.proof.verifier.stage import Observer, Stage
 from tests.support import eventually
 
 START_TIMEOUT_S = 60

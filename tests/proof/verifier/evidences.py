@@ -8,7 +8,7 @@ from typing import Any
 
 from paxoskv.proof.checker import HistoryWriter, Operation
 from paxoskv.proof.verifier.nemesis import Injection
-from paxoskv.proof.verifier.observer import Sample
+from paxoskv.proof.verifier.stage import Sample
 from paxoskv.proof.verifier.verdict import Counter, Evidence, Final
 from paxoskv.proof.verifier.watch_recorder import WatchEvent
 

@@ -11,7 +11,7 @@ import pytest
 
 from paxoskv.cli.app import run as run_command
 from paxoskv.proof.testbed.cluster import PipedProcess
-from paxoskv.proof.testbed.shim.compiled import prepare
+from paxoskv.proof.testbed.shim.library import prepare
 from paxoskv.proof.verifier.exhaustive import flips, syncs
 from paxoskv.proof.verifier.exhaustive.crash import Loss
 from paxoskv.proof.verifier.exhaustive.syncs import Ledger, SyncRun, Tally

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.proof.testbed.shim.page import Counters, Page
+from paxoskv.proof.testbed.shim.library import Counters, Page
 from paxoskv.proof.verifier.faults import FAULTS, Need
 from tests.proof.verifier.conftest import Live
 from tests.support import eventually

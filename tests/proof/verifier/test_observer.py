@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from paxoskv.proof.testbed.cluster import Cluster
-from paxoskv.proof.verifier import observer as module
-from paxoskv.proof.verifier.observer import Observer
+from paxoskv.proof.verifier import stage as module
+from paxoskv.proof.verifier.stage import Observer
 
 NODES = cast(Cluster, SimpleNamespace(nodes=[1, 2, 3]))
 

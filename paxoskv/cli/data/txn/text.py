@@ -224,12 +224,8 @@ def _compare(words: Sequence[Word]) -> ops.Compare:
     if len(rest) not in (0, 2):
         raise BadRequest("a compare must end with a relation and an operand")
     relation = rest[0].text.decode(errors="replace") if rest else None
-    operand = _operand(target, rest[1]) if rest else None
+    operand = _value(target, rest[1], int if target in fields.NUMBERS else bytes) if rest else None
     return fields.compare(target, _span(given, "key"), relation, operand)
-
-
-def _operand(target: str, word: Word) -> Any:
-    return _value(target, word, int if target in fields.NUMBERS else bytes)
 
 
 def _step(words: Iterator[Word]) -> Step:

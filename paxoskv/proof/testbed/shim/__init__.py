@@ -4,5 +4,5 @@ A small C library, shim.c, is compiled at the start of a run and loaded with LD_
 syncs, fail writes, shift or speed up clocks, and kill the process at the k-th sync. It is controlled through one page
 of shared memory per node, so commands take effect immediately and need no reply.
 
-Start with `page` (the commands), then `compiled` (the build and its self-test), then shim.c.
+Start with `library` (the build, its self-test and the commands), then shim.c.
 """

@@ -19,7 +19,7 @@ from pathlib import Path
 from paxoskv import PaxoskvError, connect
 from paxoskv.node.runtime.exits import QUARANTINED
 from paxoskv.proof.testbed.cluster import Cluster
-from paxoskv.proof.testbed.shim.compiled import Shim
+from paxoskv.proof.testbed.shim.library import Shim
 from paxoskv.proof.verifier.exhaustive.crash import Files, read_files, write_files
 from paxoskv.proof.verifier.exhaustive.flip import Batch, Flip, Found, Outcome
 from paxoskv.proof.verifier.run import agree, start_all
@@ -161,7 +161,10 @@ class FlipRun:
         held = asyncio.create_task(self._all_hold_the_same())
         try:
             await asyncio.wait([ended, held], return_when=asyncio.FIRST_COMPLETED)
-            outcome = self._real_outcome(victim.exit_code, held)
+            if (code := victim.exit_code) is None:
+                outcome = held.result()
+            else:
+                outcome = "quarantined" if code == QUARANTINED else f"ends with exit code {code}"
         finally:
             for task in (ended, held):
                 task.cancel()
@@ -174,11 +177,6 @@ class FlipRun:
             self._violate(f"{flip}: {expected.value} when opened, but a real node's outcome is '{outcome}': {words}")
         for node in cluster.nodes:
             await cluster.kill(node)
-
-    def _real_outcome(self, exit_code: int | None, held: asyncio.Task[str]) -> str:
-        if exit_code is not None:
-            return "quarantined" if exit_code == QUARANTINED else f"ends with exit code {exit_code}"
-        return held.result()
 
     async def _all_hold_the_same(self) -> str:
         """Return `serves` if all nodes reach the same state and it has the written data, or else the problem."""

@@ -18,8 +18,7 @@ from random import Random
 from paxoskv import Client, PaxoskvError, connect
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.links.disturbance import HEALTHY, Disturbance
-from paxoskv.proof.testbed.shim.compiled import prepare
-from paxoskv.proof.testbed.shim.page import Page
+from paxoskv.proof.testbed.shim.library import Page, prepare
 from paxoskv.proof.verifier.exhaustive.crash import Files, Loss, read_crash_state, read_files, write_files
 from paxoskv.proof.verifier.run import CannotRun, agree
 
@@ -224,7 +223,8 @@ class SyncRun:
         await self._cluster.start(VICTIM, "--bootstrap")
         await self._cluster.start(NEWCOMER)
         try:
-            found = await self._read_all()
+            async with connect(self._cluster.endpoints, timeout_s=READ_TIMEOUT_S) as kv:
+                found = {entry.key.decode(): entry.value.decode() async for entry in kv.scan()}
             for what in ledger.contradictions(found):
                 self._violate(what)
             await self._cluster.start(PARTNER)
@@ -235,8 +235,3 @@ class SyncRun:
             self._violate(f"the crashed node and the new node do not serve: {error}")
         for node in self._cluster.nodes:
             await self._cluster.kill(node)
-
-    async def _read_all(self) -> dict[str, str]:
-        """Return every key and value. Raises: PaxoskvError."""
-        async with connect(self._cluster.endpoints, timeout_s=READ_TIMEOUT_S) as kv:
-            return {entry.key.decode(): entry.value.decode() async for entry in kv.scan()}

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from random import Random
 
 from paxoskv.node.runtime.exits import JOURNAL_FAILED
-from paxoskv.proof.testbed.shim.page import Page
+from paxoskv.proof.testbed.shim.library import Page
 from paxoskv.proof.verifier.faults.base import Lane, Need, fault
 from paxoskv.proof.verifier.stage import Stage
 
