@@ -120,12 +120,12 @@ class Api:
 
     def __init__(self, node: NodeApi, refusal: str = "") -> None:
         streaming = {path for path, route in ROUTES.items() if route.method.has_requests}
-        self.grpc = Server(self.dispatch, streaming, node.backlog)
+        self.grpc = Server(self.dispatch, streaming, node.backlog, node.scheduler)
         self._node = node
         room_bytes = max(REQUEST_BYTES_MIN, node.config.kv_limits.quota_bytes // 4)
         self.grpc.request_bytes_max = min(self.grpc.request_bytes_max, room_bytes)
         self.grpc.refuse = self.refuse
-        self._backend = Backend(node, self.grpc.pacer, self._run)
+        self._backend = Backend(node, self._run)
         self._deadlines = Deadlines(self._expire)
         self._refusal = refusal
         self._is_ready = False

@@ -12,7 +12,6 @@ from typing import Any, Protocol, TypeVar
 
 from paxoskv.etcd import errors
 from paxoskv.etcd.messages import ResponseHeader
-from paxoskv.grpc.pacer import Pacer
 from paxoskv.grpc.protobuf import BadMessage, encode, varint
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.history import Compacted, FutureRevision
@@ -69,10 +68,9 @@ class Backend:
     run: continues a call in a task.
     """
 
-    def __init__(self, node: NodeApi, pacer: Pacer, run: Callable[[Context, Awaitable[bytes | None]], None]) -> None:
+    def __init__(self, node: NodeApi, run: Callable[[Context, Awaitable[bytes | None]], None]) -> None:
         self.run = run
         self.node = node
-        self.pacer = pacer
         self.large_scans, self.small_scans = asyncio.Semaphore(SCANS_MAX), asyncio.Semaphore(SCANS_MAX)
         self.lock_waiters: set[Callable[[], None]] = set()
         self.snapshot_turn = asyncio.Lock()

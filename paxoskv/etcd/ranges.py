@@ -20,6 +20,7 @@ from paxoskv.kv.queries import Matches, Query, Selection, Shape, select
 from paxoskv.kv.records import unpack_all
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal
+from paxoskv.scheduler import SLICE_S
 
 RESPONSE_BYTES_MAX = (2 << 30) - (1 << 20)
 """Just below the largest message that gRPC's clients accept."""
@@ -31,7 +32,7 @@ _DEFERRED_RATIO = 8
 """A deferred part counts as this much smaller. It only keeps records alive that are overwritten meanwhile."""
 _EXPIRY_POLL_S = 0.05
 _TURN_KEYS_MAX = 2_000
-_TURN_BYTES_MAX = 4 << 20
+_JOINED_BYTES_MAX = 4 << 20
 _SCAN_S, _KEY_S, _BYTE_S = 100e-6, 2e-6, 2e-9
 """Estimated time for a call, for a key that it looks at, and for a byte of its response."""
 
@@ -135,7 +136,7 @@ async def scanning(context: Context, keys: int) -> AsyncIterator[Scan]:
     while True:
         await context.writable()
         async with backend.large_scans if keys > _TURN_KEYS_MAX else backend.small_scans:
-            await backend.pacer.reserve(_SCAN_S)
+            await backend.node.scheduler.reserve(_SCAN_S)
             if context.call.is_writable:
                 context.check_login()  # this node may have lagged when the call arrived
                 yield Scan(context)
@@ -149,7 +150,7 @@ async def respond(context: Context, parts: list[Part]) -> bytes | None:
     """
     call, size_bytes = context.call, sum(map(len, parts))
     encoded = [part for part in parts if isinstance(part, bytes)]
-    if len(encoded) == len(parts) and size_bytes <= _TURN_BYTES_MAX:
+    if len(encoded) == len(parts) and size_bytes <= _JOINED_BYTES_MAX:
         return b"".join(encoded)
     is_streamed = len(encoded) < len(parts)
     held_bytes = sum(map(len, encoded)) + size_bytes // _DEFERRED_RATIO
@@ -174,7 +175,7 @@ async def _each_encoded(context: Context, parts: list[Part]) -> AsyncIterator[by
         part = parts.pop()
         await asyncio.sleep(0)
         if isinstance(part, Deferred):
-            await context.backend.pacer.reserve(len(part) * _BYTE_S)
+            await context.backend.node.scheduler.reserve(len(part) * _BYTE_S)
             part = part.encode()
         yield part
 
@@ -184,7 +185,8 @@ class Scan:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._bytes = self._turn_bytes = 0
+        self._bytes = 0
+        self._spent_s = 0.0
         self._bytes_max = RESPONSE_BYTES_MAX if isinstance(context.call, ServerCall) else HTTP1_BYTES_MAX
 
     async def select(self, query: Query) -> Selection:
@@ -237,11 +239,10 @@ class Scan:
         if self._bytes > self._bytes_max:
             text = f"the response would have more than {self._bytes_max} bytes: read in pages, with a limit"
             raise errors.own(Code.RESOURCE_EXHAUSTED, text)
-        await self._context.backend.pacer.reserve(keys * _KEY_S + size_bytes * _BYTE_S)
-        self._turn_bytes += size_bytes + keys * (_TURN_BYTES_MAX // _TURN_KEYS_MAX)
-        if self._turn_bytes >= _TURN_BYTES_MAX:
-            self._turn_bytes = 0
-            await asyncio.sleep(0)
+        seconds, scheduler = keys * _KEY_S + size_bytes * _BYTE_S, self._context.backend.node.scheduler
+        self._spent_s += seconds
+        # Only a long read draws on the share for scans, so that a short one never waits behind it.
+        await (scheduler if self._spent_s < SLICE_S else scheduler.scans).reserve(seconds)
 
 
 def _encode(encoder: Encoder, found: Matches, has_values: bool) -> bytes:

@@ -66,7 +66,7 @@ def _are_plain(operations: list[RequestOp]) -> bool:
 
 async def _transact(context: Context, request: TxnRequest, operations: list[RequestOp]) -> bytes | None:
     if len(operations) > OPERATIONS_MAX:  # with nesting there may be thousands
-        await context.backend.pacer.reserve(len(operations) * _OPERATION_S)
+        await context.backend.node.scheduler.reserve(len(operations) * _OPERATION_S)
     command = translate(request)
     ranges = [one.request_range for one in operations if one.request_range]
     if len(ranges) == len(operations):

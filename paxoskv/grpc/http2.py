@@ -11,7 +11,7 @@ from time import perf_counter
 from typing import Generic, TypeVar, cast
 
 from paxoskv.grpc import hpack
-from paxoskv.grpc.pacer import Pacer
+from paxoskv.scheduler import Budget
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
@@ -96,7 +96,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
     blocked_bytes: of the messages that have not been sent completely.
     """
 
-    def __init__(self, expected_preface: bytes, pacer: Pacer) -> None:
+    def __init__(self, expected_preface: bytes, budget: Budget) -> None:
         self.streams: dict[int, S] = {}
         self.last_stream = 0
         self.window = self.stream_window = WINDOW_DEFAULT
@@ -105,7 +105,7 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         self.streams_max = STREAMS_ASSUMED
         self.messages_sent = 0
         self.loop = asyncio.get_running_loop()
-        self._pacer = pacer
+        self._budget = budget
         self._preface = expected_preface
         self._decoder = hpack.Decoder()
         self._input = b""
@@ -185,15 +185,15 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
     def _read(self) -> None:
         """Handle one turn's worth of the input. The socket is not read while input is left."""
         began_s = perf_counter()
-        is_done = self._pacer.has_time and self._handle_input()
-        self._pacer.spend(perf_counter() - began_s)
+        is_done = self._budget.has_time and self._handle_input()
+        self._budget.spend(perf_counter() - began_s)
         if self.transport.is_closing():
             return
         if is_done != self._is_reading:
             self._is_reading = is_done
             (self.transport.resume_reading if is_done else self.transport.pause_reading)()
         if not is_done:
-            self._pacer.defer(self._read)
+            self._budget.defer(self._read)
 
     def _handle_input(self) -> bool:
         is_done = True

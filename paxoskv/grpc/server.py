@@ -14,8 +14,8 @@ from paxoskv.backlog import Backlog
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, Violation, frame
 from paxoskv.grpc.inbox import Inbox
-from paxoskv.grpc.pacer import Pacer
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.scheduler import Budget
 
 MESSAGE_BYTES_MAX = 2 << 20
 STREAMS_MAX = 4096
@@ -67,14 +67,18 @@ class Server:
     """
 
     def __init__(
-        self, dispatch: Callable[[ServerCall, bytes, bytes], None], streaming: Container[bytes], backlog: Backlog
+        self,
+        dispatch: Callable[[ServerCall, bytes, bytes], None],
+        streaming: Container[bytes],
+        backlog: Backlog,
+        budget: Budget,
     ) -> None:
         self.backlog = backlog
         self.dispatch = dispatch
         self.streaming = streaming
         self.refuse: Callable[[ServerCall, RpcError], None] = ServerCall.fail
         self.connections: dict[ServerConnection, None] = {}
-        self.pacer = Pacer()
+        self.budget = budget
         self.request_bytes = 0
         self.request_bytes_max = SERVER_BYTES_MAX
         self.is_leaving = False
@@ -101,7 +105,7 @@ class ServerConnection(http2.Connection["ServerCall"]):
     """The connection of one client. peername: its address. certificate: its verified one, if it has shown any."""
 
     def __init__(self, server: Server) -> None:
-        super().__init__(http2.PREFACE, server.pacer)
+        super().__init__(http2.PREFACE, server.budget)
         self.server = server
         self.request_bytes = 0
         self._next_pong_s = 0.0
@@ -232,15 +236,15 @@ class ServerCall(http2.Stream):
         """Wait for the next request. Return None after the last one. Raises: RpcError."""
         if self._inbox is None or (request := await self._inbox.receive()) is None:
             return None
-        await self.peer.server.pacer.reserve(_MESSAGE_S + len(request) * _BYTE_S)
+        await self.peer.server.budget.reserve(_MESSAGE_S + len(request) * _BYTE_S)
         return request
 
     def take(self) -> bytes | None:
         """Return the next request if it is there already, and this turn has time for it. Raises: RpcError."""
-        pacer = self.peer.server.pacer
-        if self._inbox is None or not pacer.has_time or (request := self._inbox.take()) is None:
+        budget = self.peer.server.budget
+        if self._inbox is None or not budget.has_time or (request := self._inbox.take()) is None:
             return None
-        pacer.spend(_MESSAGE_S + len(request) * _BYTE_S)
+        budget.spend(_MESSAGE_S + len(request) * _BYTE_S)
         return request
 
     def charge(self, size: int) -> bool:

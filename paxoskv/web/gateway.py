@@ -18,10 +18,10 @@ from paxoskv.etcd import errors
 from paxoskv.etcd.api import ROUTES, Api
 from paxoskv.etcd.context import FIELDS_MAX
 from paxoskv.etcd.methods import Method
-from paxoskv.grpc.pacer import Pacer
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import from_json, transcode
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.scheduler import Budget
 from paxoskv.web.calls import QUEUED_BYTES_MAX, HttpCall
 
 BODY_BYTES_MAX = 3 << 20
@@ -55,7 +55,7 @@ class Gateway:
     def __init__(self, api: Api) -> None:
         self.api = api
         self._bodies_bytes = 0
-        self._pacer = api.grpc.pacer
+        self._budget = api.grpc.budget
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
         """Answer one request. The path of the method is in `match_info`."""
@@ -69,10 +69,10 @@ class Gateway:
                 self.begin(method, call)
                 response = await call.next_response()
                 if method.has_responses:
-                    return await _stream(request, method, call, response, self._pacer)
+                    return await _stream(request, method, call, response, self._budget)
                 if response is not None and len(response) > QUEUED_BYTES_MAX:
                     return await self._send_large(request, method, call, response)
-                text = await _json(method, response or b"", self._pacer)
+                text = await _json(method, response or b"", self._budget)
                 return web.Response(body=text, content_type="application/json")
         except RpcError as error:
             self.api.refuse(call, error)
@@ -102,7 +102,7 @@ class Gateway:
         response = _streamed_response(request)
         with disconnecting(request):
             await response.prepare(request)
-            async for text in _slices(method, message, self._pacer):
+            async for text in _slices(method, message, self._budget):
                 await call.write(response, text)
         return response
 
@@ -113,7 +113,7 @@ class Gateway:
                 async for received in request.content.iter_any():
                     chunk = received
                     if inflater is not None and not inflater.eof:
-                        await self._pacer.reserve(_INFLATE_S)
+                        await self._budget.reserve(_INFLATE_S)
                         chunk = inflater.decompress(received, BODY_BYTES_MAX + 1 - len(body))
                     body += chunk
                     self._bodies_bytes += len(chunk)
@@ -149,19 +149,19 @@ def parse(method: Method[Any, Any], body: bytes | bytearray) -> list[bytes]:
     return requests or [b""]
 
 
-async def _slices(method: Method[Any, Any], response: bytes, pacer: Pacer) -> AsyncIterator[bytes]:
+async def _slices(method: Method[Any, Any], response: bytes, budget: Budget) -> AsyncIterator[bytes]:
     """Yield the JSON of a response. Other work runs between its slices."""
     for number, text in enumerate(transcode(method.response, response)):
         if number:
             await asyncio.sleep(0)
-            await pacer.reserve(_SLICE_S)
+            await budget.reserve(_SLICE_S)
         yield text
 
 
-async def _json(method: Method[Any, Any], response: bytes, pacer: Pacer) -> bytes:
+async def _json(method: Method[Any, Any], response: bytes, budget: Budget) -> bytes:
     if len(response) <= _SMALL_BYTES:
         return b"".join(transcode(method.response, response))
-    return b"".join([text async for text in _slices(method, response, pacer)])
+    return b"".join([text async for text in _slices(method, response, budget)])
 
 
 def json_response(document: dict[str, Any], status: int = 200) -> web.Response:
@@ -177,7 +177,7 @@ def failure(error: RpcError) -> web.Response:
 
 
 async def _stream(
-    request: web.Request, method: Method[Any, Any], call: HttpCall, message: bytes | None, pacer: Pacer
+    request: web.Request, method: Method[Any, Any], call: HttpCall, message: bytes | None, budget: Budget
 ) -> web.StreamResponse:
     """Send each response as one line in one chunk: some clients parse chunks, not lines."""
     response = _streamed_response(request)
@@ -185,7 +185,7 @@ async def _stream(
     with disconnecting(request):
         writer = await response.prepare(request)
         assert isinstance(writer, StreamWriter), "the response was not prepared before"
-        async with aclosing(documents(method, call, message, pacer)) as lines:
+        async with aclosing(documents(method, call, message, budget)) as lines:
             async for line in lines:
                 if len(line) < QUEUED_BYTES_MAX or not writer.chunked:
                     await call.write(response, line + b"\n")
@@ -198,12 +198,12 @@ async def _stream(
 
 
 async def documents(
-    method: Method[Any, Any], call: HttpCall, message: bytes | None, pacer: Pacer
+    method: Method[Any, Any], call: HttpCall, message: bytes | None, budget: Budget
 ) -> AsyncGenerator[bytes]:
     """Yield the JSON for each response of a stream, from `message` on, and for the error that ends it."""
     try:
         while message is not None:
-            text = b'{"result":%b}' % await _json(method, message, pacer)
+            text = b'{"result":%b}' % await _json(method, message, budget)
             del message  # only one copy waits for a slow client
             yield text
             del text

@@ -10,9 +10,9 @@ from typing import Any
 from aiohttp import WSMsgType, web
 
 from paxoskv.etcd.methods import Method
-from paxoskv.grpc.pacer import Pacer
 from paxoskv.grpc.server import STUCK_S
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.scheduler import Budget
 from paxoskv.web.calls import STREAMED_BYTES_MAX, HttpCall
 from paxoskv.web.gateway import METHODS, Gateway, disconnecting, documents, failure, parse, stream_failure
 
@@ -42,8 +42,8 @@ async def answer(gateway: Gateway, request: web.Request) -> web.StreamResponse:
 
 
 async def _serve(gateway: Gateway, method: Method[Any, Any], call: HttpCall, socket: web.WebSocketResponse) -> None:
-    pacer = gateway.api.grpc.pacer
-    call.read_more = partial(_read, method, call, socket, pacer)
+    budget = gateway.api.grpc.budget
+    call.read_more = partial(_read, method, call, socket, budget)
     reader: asyncio.Task[None] | None = None
     try:
         if not method.has_requests:
@@ -52,7 +52,7 @@ async def _serve(gateway: Gateway, method: Method[Any, Any], call: HttpCall, soc
             call.requests.appendleft(only)
             reader = asyncio.create_task(_ignore_requests(socket), name="WebSocket reader")
         gateway.begin(method, call)
-        async with aclosing(documents(method, call, await call.next_response(), pacer)) as texts:
+        async with aclosing(documents(method, call, await call.next_response(), budget)) as texts:
             async for text in texts:
                 await _send(socket, text)
     except RpcError as error:
@@ -62,12 +62,14 @@ async def _serve(gateway: Gateway, method: Method[Any, Any], call: HttpCall, soc
             reader.cancel()
 
 
-async def _read(method: Method[Any, Any], call: HttpCall, socket: web.WebSocketResponse, pacer: Pacer) -> bytes | None:
+async def _read(
+    method: Method[Any, Any], call: HttpCall, socket: web.WebSocketResponse, budget: Budget
+) -> bytes | None:
     """Wait for the next request. Return None once the socket closes. Raises: RpcError."""
     message = await socket.receive()
     if message.type not in (WSMsgType.TEXT, WSMsgType.BINARY):
         return None
-    await pacer.reserve(len(message.data) * _BYTE_S)
+    await budget.reserve(len(message.data) * _BYTE_S)
     call.requests.extend(parse(method, message.data.encode() if message.type == WSMsgType.TEXT else message.data))
     return call.take()
 

@@ -160,9 +160,9 @@ def test_systemd_understands_every_line(tmp_path: Path) -> None:
 def test_a_service_manager_that_is_not_there_or_not_ours_costs_nothing(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    ServiceManager({}).tell(READY=1)
+    ServiceManager({}).notify(READY=1)
     assert not caplog.records
-    ServiceManager({"NOTIFY_SOCKET": str(tmp_path / "gone")}).tell(READY=1)
+    ServiceManager({"NOTIFY_SOCKET": str(tmp_path / "gone")}).notify(READY=1)
     assert "cannot notify" in caplog.text
     assert ServiceManager({"WATCHDOG_USEC": "9000000", "WATCHDOG_PID": "1"}).watchdog_s == 0
     assert ServiceManager({"WATCHDOG_USEC": "9000000"}).watchdog_s == 9
@@ -174,5 +174,5 @@ def test_an_abstract_socket_is_told_as_well() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind("")  # the kernel chooses a name
         manager.settimeout(START_TIMEOUT_S)
-        ServiceManager({"NOTIFY_SOCKET": "@" + manager.getsockname()[1:].decode()}).tell(READY=1, STATUS="serving")
+        ServiceManager({"NOTIFY_SOCKET": "@" + manager.getsockname()[1:].decode()}).notify(READY=1, STATUS="serving")
         assert manager.recv(100) == b"READY=1\nSTATUS=serving"

@@ -1,19 +1,26 @@
 """A gRPC server that echoes, and the rule that no exception reaches the event loop, where it would end a node."""
 
 import asyncio
+import time
 
 import pytest
 
 from paxoskv.backlog import Backlog
 from paxoskv.grpc.server import Server
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.scheduler import Scheduler
 
 
 class Echo(Server):
     """calls: all that were dispatched. Those of unknown paths are left to the test. echoed: messages of /t/stream."""
 
     def __init__(self):
-        super().__init__(self._dispatch, {b"/t/stream", b"/t/unread"}, Backlog())
+        super().__init__(
+            self._dispatch,
+            {b"/t/stream", b"/t/unread"},
+            Backlog(),
+            Scheduler(asyncio.get_running_loop(), time.monotonic),
+        )
         self.calls, self.cancelled, self.tasks, self.echoed = [], [], [], 0
 
     def _dispatch(self, call, path, request):

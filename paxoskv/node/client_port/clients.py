@@ -261,7 +261,9 @@ class Clients:
         self.requests = Requests(api)
         self.bundles = Bundles(api, self.requests.reads)
         self.requests_max = api.config.requests_in_flight_max
-        self.misdirected = Server(lambda call, *_: call.fail(RpcError(Code.UNIMPLEMENTED, NOT_HTTP)), (), api.backlog)
+        self.misdirected = Server(
+            lambda call, *_: call.fail(RpcError(Code.UNIMPLEMENTED, NOT_HTTP)), (), api.backlog, api.scheduler
+        )
         self._connections_max = api.config.connections_max
         self._streams: dict[ClientStream, None] = {}
         api.on_state_replaced.append(self.close)
