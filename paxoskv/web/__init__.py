@@ -13,7 +13,7 @@ Where to start reading: `server` (the port) and `site` (the routes).
 - Formatting: `entries`.
 - Logins and changes: `logins`, `edits`.
 
-The port also serves `paxoskv.etcd`: `switch` finds the gRPC connections, and `gateway` translates JSON. `websocket`
+The port also serves `paxoskv.etcd`: `server` finds the gRPC connections, and `gateway` translates JSON. `websocket`
 and `grpc_over_http1` are further ways to the same `calls`.
 
 aiohttp (`http1`) and the site are imported for the first HTTP/1 request.

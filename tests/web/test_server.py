@@ -17,7 +17,7 @@ from paxoskv import tls_context
 from paxoskv.client.admin.survey import ask
 from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.node.server import serve
-from paxoskv.web import http1, http_port, server, switch
+from paxoskv.web import http1, http_port, server
 from tests import nodes
 from tests.certificates import Certificates
 from tests.support import PortLease, eventually
@@ -163,7 +163,7 @@ async def test_whoever_connects_and_says_nothing_is_sent_away(
 ) -> None:
     """aiohttp before 3.14.4 waits for ever: then as many as may connect keep everybody else out."""
     monkeypatch.setattr(http1, "IDLE_S", 0.05)
-    monkeypatch.setattr(switch, "SILENT_S", 0.5)
+    monkeypatch.setattr(server, "SILENT_S", 0.5)
     config = config_in(tmp_path, ports)
     async with running(config):
         silent, writer = await asyncio.open_connection(*config.http_address.split(":"))

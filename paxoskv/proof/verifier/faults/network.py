@@ -12,7 +12,7 @@ from paxoskv import PaxoskvError, connect
 from paxoskv.proof.testbed.links.disturbance import CLIENTS, HEALTHY, Disturbance
 from paxoskv.proof.testbed.links.network import Direction
 from paxoskv.proof.verifier.faults.base import Lane, Need, fault, in_background
-from paxoskv.proof.verifier.faults.disks import page_of
+from paxoskv.proof.verifier.faults.shim import page_of
 from paxoskv.proof.verifier.stage import Stage
 
 FLAP_S = 0.1
