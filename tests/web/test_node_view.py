@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from paxoskv.web.node_view import _duration
+from paxoskv.client.admin.survey import Survey
+from paxoskv.web.node_view import _duration, overview
+from tests.client.admin.rows import answering
 
 
 @pytest.mark.parametrize(
@@ -21,3 +23,10 @@ from paxoskv.web.node_view import _duration
 )
 def test_a_duration_is_told_as_people_say_it(seconds: float, told: str) -> None:
     assert _duration(seconds) == told
+
+
+def test_the_overview_shows_the_use_of_the_quota() -> None:
+    quota = {"quota_bytes": 2_000_000, "quota_used_bytes": 1_700_000, "keys": 3, "revision": 3, "leader_for_s": 1.0}
+    shown = overview(Survey((answering(1, **quota),)), 1)
+    assert "85 % of the quota is used" in shown["summary"]
+    assert any("nearly full" in problem["what"] for problem in shown["problems"])

@@ -61,7 +61,7 @@ class Quota:
             level, message = logging.WARNING, "the store is nearly full"
         if level != self._level and self._engine.clock() >= self._log_s:
             self._level, self._log_s = level, self._engine.clock() + LOG_S
-            log.log(level, message, extra={"used_bytes": usage.used_bytes, "quota_bytes": quota_bytes})
+            log.log(level, message, extra={"used_bytes": usage.used_bytes, "quota_bytes": quota_bytes, **usage.parts})
 
     def recount(self, bytes_in_flight: int) -> bool:
         """Set `unchecked_bytes` from the present state. Return whether all the commands in flight are sure to fit."""
@@ -91,8 +91,9 @@ class Quota:
                 yield Refusal(protocol.OVERLOADED, "the writes in flight may use up the quota")
             elif usage.is_full:
                 why = (
-                    f"not applied, the store is full: it has reached the quota of {megabytes(usage.quota_bytes)} that"
-                    f" node {self._smallest} sets. Delete keys, or give the nodes more memory or a higher quota_bytes"
+                    "the store is full, so this attempt was not applied. It has reached the quota of"
+                    f" {megabytes(usage.quota_bytes)} that node {self._smallest} sets. Delete keys, or give the nodes"
+                    " more memory or a higher quota_bytes"
                 )
                 yield Refusal(protocol.NOT_CHANGED, why, 0, protocol.OVER_QUOTA)
             else:

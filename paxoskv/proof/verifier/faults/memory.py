@@ -60,6 +60,7 @@ async def _fill(stage: Stage, way: Way, random: Random, replaces: bool) -> None:
             await asyncio.wait_for(is_full.wait(), ALONE_S)
         async with in_background(write_forever(cluster.endpoints, LARGE_VALUES, is_full)):
             await asyncio.wait_for(is_full.wait(), CATCH_UP_TIMEOUT_S)
+            await _all_catch_up(stage)
             victim = stage.victim(random)
             if replaces:
                 await cluster.kill(victim)
@@ -70,6 +71,13 @@ async def _fill(stage: Stage, way: Way, random: Random, replaces: bool) -> None:
         await empty(kv)
         await kv.put(PREFIX, bytes(1 << 20))
         await kv.revoke((await kv.grant(LEASE_TTL_S)).lease)
+    await _all_catch_up(stage)
+
+
+async def _all_catch_up(stage: Stage) -> None:
+    """A node that is far behind cannot vote, so killing another one would leave no quorum."""
+    for node in stage.cluster.nodes:
+        await stage.bring_up_to_date(node)
 
 
 async def _restart(stage: Stage, node: int) -> None:
