@@ -7,8 +7,8 @@ import hashlib
 import nacl.hashlib
 
 HASH_BYTES = 8
-SODIUM_BYTES_MIN = 8 << 10
-"""libsodium hashes two to three times as fast as hashlib, but takes longer to begin. Both give the same result."""
+SODIUM_BYTES_MIN = 16 << 10
+"""libsodium takes 10 µs longer to begin than hashlib, and is then 1.2 to 3 times as fast. The results are equal."""
 
 Hasher = hashlib.blake2b | nacl.hashlib.blake2b
 

@@ -32,6 +32,7 @@ KEYS = (20_000, 200_000)
 VALUE_BYTES = 5_000
 ROUNDS = 1
 WRITERS = 16
+TXN_PUTS = 100
 PREFIX, PREFIX_END = b"data/", b"data0"
 
 PATIENCE_S = 1_800.0
@@ -74,7 +75,7 @@ class Run:
 
     def _overwrite(self) -> None:
         """Overwrite every key twice."""
-        pause_s, disk_mb = self._write(2 * self._keys)
+        pause_s, disk_mb = self._write(2 * self._keys, is_measured=True)
         self.figures["longest pause of writes under overwrites, s"] = pause_s
         self.figures["peak disk under overwrites, times the data"] = disk_mb / self._data_mb
         self.figures["peak memory under overwrites, MB"] = peak_mb = max(map(self._peak_mb, self._nodes))
@@ -153,24 +154,31 @@ class Run:
         self._await_catch_up()
         self.figures[f"processor time of a restart {when}, s"] = self._processor_s()
 
-    def _write(self, puts: int) -> tuple[float, float]:
-        """Return the longest time without an acknowledgement, and the largest directory, in MB."""
+    def _write(self, puts: int, is_measured: bool = False) -> tuple[float, float]:
+        """Return the longest time without an acknowledgement, and the largest directory, in MB.
+
+        Writes that are not measured come from one client, in transactions, which is several times as fast.
+        """
         acknowledged_s: list[float] = []
-        numbers, value = iter(range(puts)), random.randbytes(VALUE_BYTES)
+        writers, step = (WRITERS, 1) if is_measured else (1, TXN_PUTS)
+        numbers, value, tenth = iter(range(0, puts, step)), random.randbytes(VALUE_BYTES), max(1, self._keys // 10)
 
         async def write(channel: Channel) -> None:
-            for number in numbers:
-                key = PREFIX + b"%08d" % (number * 1_000_003 % self._keys)  # a prime: each key in turn, out of order
-                header = (await call(channel, methods.PUT, m.PutRequest(key, value))).header
+            for first in numbers:
+                # The factor is a prime, so each key has its turn, out of order.
+                keys = {PREFIX + b"%08d" % (number * 1_000_003 % self._keys) for number in range(first, first + step)}
+                batch = [m.PutRequest(key, value) for key in keys]
+                txn = m.TxnRequest(success=[m.RequestOp(request_put=put) for put in batch])
+                done = await (call(channel, methods.PUT, batch[0]) if is_measured else call(channel, methods.TXN, txn))
                 acknowledged_s.append(time.monotonic())
                 # etcd keeps all versions until a client compacts them.
-                if header and isinstance(self._made, servers.Etcd) and not (number + 1) % max(1, self._keys // 10):
-                    await call(channel, methods.COMPACT, m.CompactionRequest(header.revision))
+                if done.header and isinstance(self._made, servers.Etcd) and (first + step) % tenth < step:
+                    await call(channel, methods.COMPACT, m.CompactionRequest(done.header.revision))
 
         async def watch_disks(endpoint: str) -> float:
             disk_mb = 0.0
             async with await _connect(endpoint) as channel:
-                writing = asyncio.gather(*(write(channel) for _ in range(WRITERS)))
+                writing = asyncio.gather(*(write(channel) for _ in range(writers)))
                 while not writing.done():
                     disk_mb = max(disk_mb, *map(self._disk_mb, self._nodes))
                     await asyncio.wait([writing], timeout=0.1)

@@ -130,6 +130,7 @@ class Shrinker:
     """Rewrites the files after much was deleted. A delete writes too little to make a checkpoint due."""
 
     def __init__(self, engine: Engine, journal: Journal, checkpointer: Checkpointer) -> None:
+        self._engine = engine
         self._machine = engine.machine
         self._journal = journal
         self._checkpointer = checkpointer
@@ -156,7 +157,7 @@ class Shrinker:
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_S):
                     await self._is_requested.wait()
-            size = self._machine.snapshot_bytes
+            size = self._largest_bytes if self._engine.is_loading else self._machine.snapshot_bytes
             self._largest_bytes = max(self._largest_bytes, size)
             if self._requests:
                 await self._serve_requests(size)

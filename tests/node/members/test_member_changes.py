@@ -17,6 +17,7 @@ from paxoskv.client.admin.members import ADD, MOVE, QUORUM, REMOVE
 from paxoskv.errors import BadRequest
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.node.members import member_changes
+from paxoskv.node.peers.messages import CopyProgress
 from paxoskv.node.replication.membership import ChangeRequest, Membership, plan
 from paxoskv.paxos.reads import LeaderReads
 from tests.node.lab import FakeMesh, configured
@@ -99,3 +100,18 @@ def test_two_nodes_that_are_gone_do_not_hold_up_each_others_replacement(
     changes = member_changes.MemberChanges(configured(), engine, mesh, journal=None, proposals=None, supervisor=None)
     why_not = changes._why_not(known, change, plan(known, change))
     assert why_not is None if holds_up is None else holds_up in str(why_not)
+
+
+async def test_the_progress_of_a_copy_is_listed_until_it_ends_or_its_node_falls_silent(tmp_path, ports, monkeypatch):
+    changes = []
+    listed = member_changes.MemberChanges.listed
+    monkeypatch.setattr(member_changes.MemberChanges, "listed", lambda self: changes.append(self) or listed(self))
+    config = config_in(tmp_path, ports)
+    async with running(config), paxoskv.connect(config.listen_client, timeout_s=20) as kv:
+        assert (await members.known(kv)).copies == ()
+        for peer, progress in ((4, (9, 5, 0)), (5, (9, 9, 1)), (5, (0, 0, 0))):
+            changes[0]._on_copy_progress(peer, CopyProgress(*progress))
+        monkeypatch.setattr(member_changes, "COPY_SILENCE_S", 1e9)
+        assert (await members.known(kv)).copies == (members.Copy(4, size_bytes=9, received_bytes=5, read_bytes=0),)
+        monkeypatch.setattr(member_changes, "COPY_SILENCE_S", 0)
+        assert (await members.known(kv)).copies == ()

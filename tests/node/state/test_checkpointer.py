@@ -379,7 +379,7 @@ async def test_deleted_data_leaves_the_disk_by_itself_or_on_request(tmp_path, mo
         for key in b"0123456789":
             machine.store.delete(bytes([key]))
         machine.store.history.restart(machine.revision)
-        shrinker = disk_room.Shrinker(SimpleNamespace(machine=machine), journal, checkpointer)
+        shrinker = disk_room.Shrinker(SimpleNamespace(machine=machine, is_loading=False), journal, checkpointer)
         assert disk_bytes() > 2_000_000
         async with in_background(shrinker.run()):
             if is_asked:
