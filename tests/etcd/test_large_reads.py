@@ -5,6 +5,7 @@ import json
 import tracemalloc
 from contextlib import closing
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,7 +16,9 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queries import Query, select
 from paxoskv.kv.store import Store
 from paxoskv.node.settings import parse_address
+from paxoskv.scheduler import SLICE_S
 from tests.etcd.conftest import error_of
+from tests.node.lab import Lab
 from tests.support import eventually
 
 
@@ -110,3 +113,15 @@ async def test_a_response_without_a_length_ends_an_http_1_0_connection(config, k
         async with asyncio.timeout(20):
             answer = await reader.read()
     assert field in json.loads(answer.partition(b"\r\n\r\n")[2])
+
+
+async def test_a_long_read_shares_the_time_for_scans_and_a_short_one_does_not_wait_for_it():
+    """P42."""
+    lab = Lab()
+    context = SimpleNamespace(backend=SimpleNamespace(node=lab), call=None)
+    lab.scheduler.scans.spend(SLICE_S)
+    short, long = (asyncio.create_task(ranges.Scan(context).count(0, keys)) for keys in (10, 3_000))
+    await short
+    assert not long.done()
+    lab.end_turn()
+    await long
