@@ -9,7 +9,7 @@ from typing import Any, NoReturn
 from paxoskv.kv import access, digest, milestones, queries
 from paxoskv.kv.founding import Founding, digest_of_rules, founding_of
 from paxoskv.kv.gate import FEATURES
-from paxoskv.kv.history import Change, Compacted, KeptEvent, unpack_event
+from paxoskv.kv.history import Change, Compacted, unpack_event
 from paxoskv.kv.leases import Leases, LeaseView
 from paxoskv.kv.limits import Caps, KvLimits
 from paxoskv.kv.members import Change as MembersChange, Members
@@ -257,12 +257,8 @@ class MachineState:
         """Yield what the revisions from `first` to `last` changed, see `History.walk`. Raises: Compacted."""
         if first <= self.compacted_revision:
             raise Compacted(first, self.compacted_revision)
-        for revision, events in self.kept_events(first, last):
+        for revision, events in self._store.history.walk(first, last):
             yield Change(revision, tuple(map(unpack_event, events)))
-
-    def kept_events(self, first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
-        """Like `events`, but packed, and with the compacted ones that are still in memory. Raises: Compacted."""
-        return self._store.history.walk(first, last)
 
     def trim_history(self, needed: int) -> None:
         """Let the history free some memory, see `History.trim`. No command's result depends on it."""
