@@ -24,6 +24,7 @@ from tests.support import PortLease, eventually
 from tests.web.nodes import Visitor, config_in, on_its_default_port, running
 
 LEFT_OUT = {
+    "limits",  # the command's own connection counts
     "uptime_s",
     "time_s",
     "clock_ahead_s",
