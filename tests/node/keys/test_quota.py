@@ -1,4 +1,4 @@
-"""The leader's quota: what it refuses, what goes on in a full store, and which sessions it closes."""
+"""The leader's quota: what it refuses, what goes on in a full store, and which sessions it closes (P60)."""
 
 from itertools import count
 

@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.linux, pytest.m
 
 async def test_no_node_runs_out_of_memory_and_one_is_replaced(live, monkeypatch):
     monkeypatch.setattr(memory, "ALONE_S", 1.0)
+    monkeypatch.setattr(memory, "FULL_S", 1.0)
     monkeypatch.setattr(memory, "WAYS", {name: memory.WAYS[name] for name in ("leases", "kept replies")})
     async with FAULTS["memory"].inject(live.stage, Random(1)) as hit:
         assert "300 MiB" in hit
