@@ -9,8 +9,7 @@ from typing import Any
 from paxoskv.kv.replies import Reply
 from paxoskv.node.access import audit
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.keys.commit_notices import CommitNotices
-from paxoskv.node.keys.forwards import Forwards
+from paxoskv.node.keys.forwards import CommitNotices, Forwards
 from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.keys.read_gates import ReadGate, RevisionWaits
 from paxoskv.node.keys.reads import Reads
@@ -132,7 +131,7 @@ class Service:
         if now < self._check_s:
             return
         self._check_s = now + CHECK_S
-        self.proposals.quota.look()
+        self.proposals.quota.check()
         self.freshness.update()
         self._trail.flush()
         self.forwards.on_timer()

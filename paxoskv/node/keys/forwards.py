@@ -1,22 +1,29 @@
-"""Forwards writes from a follower to the leader, and returns the answers."""
+"""A follower's part in a write: it forwards the write to the leader, and learns early that it was chosen."""
 
 from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from functools import partial
 
 from msgspec import Struct
 
 from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.keys.commit_notices import CommitNotices
+from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.peers.mesh import Disconnected, Mesh
 from paxoskv.node.peers.messages import Forwarded
+from paxoskv.node.replication.engine import Engine
+from paxoskv.paxos.ballot import NodeId, Slot
+from paxoskv.scheduler import Loop
 
 TIMEOUT_S = 5.0
 """A forwarded write that has no answer after this time counts as lost. A network can drop single frames without
 breaking the connection, and the write must not wait forever (P31, P33)."""
+
+QUIET_S = 0.002
+"""The next proposal announces a commit at no cost. The leader waits this long for one."""
 
 _NUMBER_BITS = 62
 
@@ -88,3 +95,36 @@ class Forwards:
             entry = self._open.pop(number)
             self.bytes_in_flight -= entry.size_bytes
             entry.waiter.unknown("the leader was lost before it answered: retry with the same number")
+
+
+class CommitNotices:
+    """Lets followers learn of a commit before the next heartbeat, so that their watches and reads are not late."""
+
+    def __init__(self, engine: Engine, proposals: Proposals, loop: Loop) -> None:
+        self._engine = engine
+        self._proposals = proposals
+        self._call_later = loop.call_later
+        self._is_waiting = False
+        self._heard_slot = 0
+
+    def on_applied(self) -> None:
+        """A slot was applied. A leader announces it, unless another proposal follows soon."""
+        if not self._is_waiting and self._engine.leads and self._proposals.is_idle:
+            self._is_waiting = True
+            self._call_later(QUIET_S, partial(self._announce, self._engine.machine.applied_slot))
+
+    def _announce(self, slot: Slot) -> None:
+        self._is_waiting = False
+        if slot != self._engine.machine.applied_slot:
+            self.on_applied()
+        elif self._proposals.is_idle:
+            self._engine.announce_commit()
+
+    def on_forwarded(self, peer: NodeId, forwarded: Forwarded) -> None:
+        """The leader has answered a forwarded write. Apply its slot here before the client gets the answer."""
+        match forwarded.answer:
+            case protocol.OK, ballot, (_, _, int(slot), *_) if (
+                slot > self._heard_slot and ballot == self._engine.ballot
+            ):
+                self._heard_slot = slot
+                self._engine.on_commit(peer, self._engine.ballot, slot)

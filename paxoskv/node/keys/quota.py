@@ -44,7 +44,7 @@ class Quota:
         self._log_s = 0.0
         self.unchecked_bytes = 0  # commands of this size in all are sure to fit, and are proposed without a check
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Follow the announcements of the members, and log when the store fills up or has room again."""
         machine = self._engine.machine
         announced, own = self._handshake.announcements.of, (self._limits.quota_bytes, self._engine.replica.node)

@@ -19,7 +19,8 @@ from paxoskv.client.admin import members
 from paxoskv.client.admin.members import ADD, PROMOTE, REMOVE
 from paxoskv.client.client import Client
 from paxoskv.errors import OutcomeUnknown, Overloaded, Unavailable
-from paxoskv.node.process.joining import Joined, JoinRequest, _wait_for_answer
+from paxoskv.node.peers.roster import Joined
+from paxoskv.node.process.joining import JoinRequest, _wait_for_answer
 from paxoskv.node.process.obsolete import is_final
 from paxoskv.node.runtime.exits import QUARANTINED
 from paxoskv.paxos.quorum import Quorums

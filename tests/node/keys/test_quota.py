@@ -141,7 +141,7 @@ def test_the_smallest_announced_quota_applies_at_once_and_a_released_member_has_
     assert is_applied(leader.run(leader.next(ops.put(b"a", bytes(50_000)))))
     leader.announced |= {2: Announcement(1, frozenset(), "", ""), 3: Announcement(1, frozenset(), "", "", 50_000)}
     leader.announced[9] = Announcement(1, frozenset(), "", "", 1)  # it is no member any more
-    leader.proposals.quota.look()
+    leader.proposals.quota.check()
     refused = leader.run(leader.next(ops.put(b"b", b"")))
     assert is_over_quota(refused)
     assert "0.1 MB that node 3 sets" in refused[1]
