@@ -56,6 +56,7 @@ class Machine(MachineState):
 
     def mark(self) -> None:
         """Keep the digest of the current slot, and drop the oldest one beyond MARKS_MAX."""
+        self.rights.contents(self._store.paced)  # the digest may have to catch up with a million owners
         self.marks[self.applied_slot] = self.digest()
         if len(self.marks) > MARKS_MAX:
             del self.marks[next(iter(self.marks))]
@@ -93,13 +94,13 @@ class Machine(MachineState):
             self.batch_slot = slot
         if self._store.history.settle(self.now_ms):
             self._store.history.make_room(self.usage())
-        self._store.pulse = None
         self._history = digest.mix(self._history, _checksum(value, replies))
         if not slot % MARK_SLOTS:
             self.mark()
             milestones.add(self.milestones, slot, self.marks[slot], MARK_SLOTS)
         elif self.now_ms // MARK_MS != period:
             self.mark()
+        self._store.pulse = None
         return replies
 
     def _end_leases(self, commands: list[Command]) -> None:

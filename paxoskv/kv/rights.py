@@ -363,7 +363,7 @@ class Rights:
 
     def held(self, by: bytes = b"") -> Iterator[Fields]:
         """Yield the current items, unaffected by later changes. There are none without users. by: see `inherited`."""
-        owners, rules = list(self.owners.items()), self._rules()
+        owners, rules = self.owners.copy().items(), self._rules()
         if rules and by:
             rules[0] = (*rules[0][:-1], self._secret_for(by))
         return chain(rules, ((_OWNER, *key, owner) for key, owner in owners))
@@ -433,12 +433,11 @@ class Rights:
 
     def mixed_into(self, history: int) -> int:
         """Return a digest of the log together with that of users and roles."""
-        for number in self.contents:
+        for number in self.contents():
             history = mix(history, number)
         return history
 
-    @property
-    def contents(self) -> tuple[int, ...]:
+    def contents(self, paced: Callable[[Iterable[Any]], Iterable[Any]] = iter) -> tuple[int, ...]:
         """Digests of users and roles, and of owners; nothing if there never was a user."""
         if not self.changes:
             return ()
@@ -446,7 +445,7 @@ class Rights:
             from hashlib import blake2b
 
             self._ruled = int.from_bytes(blake2b(pack(self._rules()), digest_size=8).digest())
-        for (kind, number), owner in islice(self.owners.items(), self._owned_count, None):
+        for (kind, number), owner in paced(islice(self.owners.items(), self._owned_count, None)):
             self._owned = mix(mix(self._owned, kind), number) ^ crc32(owner.encode())
         self._owned_count = len(self.owners)
         return self._ruled, self._owned

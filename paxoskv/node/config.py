@@ -257,10 +257,12 @@ class NodeConfig:
         default=0.5, metadata=_setting("lease_ttl_s_min", float, "minimum TTL of a lease", least=0.001, most=1e6)
     )
     leases_max: int = field(
-        default=50_000, metadata=_setting("leases_max", int, "maximum active leases", least=1, most=1 << 24)
+        default=50_000,
+        metadata=_setting("leases_max", int, "first limit on leases; see `paxoskv limit`", least=1, most=1 << 24),
     )
     sessions_max: int = field(
-        default=10_000, metadata=_setting("sessions_max", int, "maximum open sessions", least=1, most=1 << 24)
+        default=10_000,
+        metadata=_setting("sessions_max", int, "first limit on sessions; see `paxoskv limit`", least=1, most=1 << 24),
     )
     session_idle_s: float = field(
         default=600.0,

@@ -79,7 +79,7 @@ def check_identity(found: Identity, cluster: str, node: int, where: str) -> None
         raise WrongIdentity(
             f"{where} belongs to node {found.node} of cluster {found.cluster}, not to node {node} of cluster"
             f" {cluster}. Give each node its own directory, its original cluster list, and its original cluster-wide"
-            " settings: token, phase-2 quorum, session idle time, leases"
+            " settings: token, phase-2 quorum, session idle time, leases. To raise a limit, use `paxoskv limit set`"
         )
 
 

@@ -17,7 +17,7 @@ from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, LeaseLost, NotHeld
 
 PARTS_MAX = 4_000
-"""A member's parts and its own key share one lease, and nodes allow 4,096 keys per lease by default."""
+"""A member's parts and its own key share one lease, and an older cluster allows 4,096 keys per lease."""
 
 _OPERATIONS_MAX = 60
 
