@@ -70,7 +70,10 @@ class Run:
         for step in (self._overwrite, self._back_up, self._return, self._replace, self._read_all, self._delete_all):
             self._settle(*self._nodes)
             click.echo(f"{self._data_mb:,g} MB: {step.__doc__}", err=True)
+            known = len(self.figures)
             step()
+            for name, value in list(self.figures.items())[known:]:  # a large run takes long, and may be interrupted
+                click.echo(f"  {name}: {value:.3g}", err=True)
         return self.figures
 
     def _overwrite(self) -> None:

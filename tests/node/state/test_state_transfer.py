@@ -345,6 +345,7 @@ async def test_a_node_ends_and_keeps_its_own_checkpoints_if_the_disk_fails_after
         fetched = returning.checkpoints.folder.directory / FETCHED
         fetched.write_bytes(fetched.read_bytes()[:-1])
         returning.may_load.set()
+        await eventually(task.done)
         with pytest.raises(JournalFailed, match="start the node again"):
             await task
     assert returning.checkpoints.heads == [(NEWEST, Head(5, HIGH))]
