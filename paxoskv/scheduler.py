@@ -76,9 +76,9 @@ class Budget:
         if self._spent_s > self._carried_s and not self._is_scheduled:
             self._schedule()
 
-    def defer(self, step: Callable[[], None]) -> None:
-        """Call `step` when there is time, after all that was deferred before. It has to `spend` its time."""
-        self._waiting.append(step)
+    def defer(self, step: Callable[[], None], is_first: bool = False) -> None:
+        """Call `step` when there is time, after all that was deferred before, or first. It has to `spend` its time."""
+        (self._waiting.appendleft if is_first else self._waiting.append)(step)
         if not self._is_scheduled:
             self._schedule()
 
@@ -125,7 +125,9 @@ class Budget:
 
     def _next_turn(self) -> None:
         if self._whole is not None and not self._whole.has_time:
-            self._whole.defer(self._next_turn)
+            # A share limits itself, so it goes first: behind many busy connections, watches would fall ever further
+            # behind. Only one that has filled a whole turn, and takes no rest, could starve the others.
+            self._whole.defer(self._next_turn, is_first=self._rest > 0 or self._spent_s < TURN_S)
             return
         self.has_time, self._spent_s = True, 0.0
         for _ in range(len(self._waiting)):  # what a step defers belongs to the next turn

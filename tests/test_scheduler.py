@@ -58,14 +58,23 @@ def test_a_share_waits_while_other_work_has_used_up_the_turn(lab):
     assert scans.done == 1
 
 
-def test_a_share_is_not_starved_by_work_that_uses_up_every_turn(lab):
-    requests, scans = Work(lab, lab.scheduler, TURN_S), Work(lab, lab.scheduler.scans, SLICE_S)
-    requests.defer()
-    scans.defer()
-    for _ in range(3):
-        requests.defer()
+@pytest.mark.parametrize("share", ["scans", "watches", "page"])
+def test_a_share_does_not_wait_behind_all_other_work(lab, share):
+    requests, shared = Work(lab, lab.scheduler, TURN_S), Work(lab, getattr(lab.scheduler, share), SLICE_S)
+    requests.defer(100)
+    shared.defer()
+    for _ in range(2):
         lab.end_turn()
-    assert scans.done == 1
+    assert shared.done == 1
+
+
+def test_scans_that_use_up_whole_turns_take_turns_with_other_work(lab):
+    scans, requests = Work(lab, lab.scheduler.scans, TURN_S), Work(lab, lab.scheduler, TURN_S)
+    scans.defer(100)
+    requests.defer(3)
+    for _ in range(7):
+        lab.end_turn()
+    assert requests.done == 3
 
 
 @pytest.mark.parametrize(("step_s", "rest_s"), [(0.010, 0.010), (3600, REST_S_MAX)], ids=["busy", "suspended"])
