@@ -129,6 +129,7 @@ async def serve(
             recovered = Recovered(journal, checkpoints, machine, replica, None if joined is None else joined.roster)
             node = Node(config, recovered, Runtime(supervisor, scheduler, core_clock, credentials))
             stack.push_async_callback(node.close)
+            await node.service.timekeeper.load(config.directory)
             for listener in on_built:
                 listener(node.api)
             await node.start(client_socket, peer_socket)

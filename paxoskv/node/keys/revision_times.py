@@ -120,10 +120,13 @@ class Timekeeper:
         self._freshness = freshness
         self.times = Times()
 
+    async def load(self, directory: Path) -> None:
+        """Load the earlier samples. A read that is served before would date old changes to the present."""
+        self.times = await asyncio.to_thread(_read, directory / NAME)
+
     async def run(self, directory: Path) -> None:
-        """Load the earlier samples, and take new ones until cancelled."""
+        """Take samples until cancelled."""
         path = directory / NAME
-        self.times = await asyncio.to_thread(_read, path)
         saved_s = time.monotonic()
         try:
             while True:

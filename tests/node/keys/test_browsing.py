@@ -20,6 +20,7 @@ from paxoskv.net import passwords, protocol
 from paxoskv.node import browsing
 from paxoskv.node.browsing import Readable, children
 from paxoskv.node.client_port import reads
+from paxoskv.node.keys import revision_times
 from tests.cli.conftest import call as call
 from tests.client.fake import FakeStore, fake_cluster
 from tests.nodes import config_in, running
@@ -131,6 +132,8 @@ async def test_times_survive_a_restart_of_a_node_without_an_http_port(node, kv, 
     await kv.put("k", "v")
     await node.end()
     stopped_s = time.time()
+    read = revision_times._read
+    monkeypatch.setattr(revision_times, "_read", lambda path: time.sleep(1) or read(path))  # a slow disk
     node.start()
     await eventually(node.leads, 60)
     assert began_s - 0.001 <= (await kv.history("k")).changes[0].time_s <= stopped_s + 0.001
