@@ -217,16 +217,16 @@ class Page:
         """Set, restore or delete a key. This needs a login."""
         caller, sent = await self._edit(request)
         id, modified, value, revision = (sent.get(name) for name in ("id", "modified", "value", "restore"))
-        is_sound = (modified is None or type(modified) is int) and isinstance(value, str | None) and "modified" in sent
-        if not isinstance(id, str) or not is_sound or ("value" in sent) is (type(revision) is int):
+        are_numbers = all(one is None or type(one) is int for one in (modified, revision))
+        is_sound = are_numbers and isinstance(value, str | None) and "modified" in sent
+        if not isinstance(id, str) or not is_sound or ("value" in sent) is (revision is not None):
             raise web.HTTPBadRequest(
                 text="a change needs an id, the revision that was seen, and a value, null, or a revision to restore\n"
             )
         key, data = key_in(sent, "id"), None if value is None else value.encode()
         if revision is not None:
-            data = (await read(self._view(), caller, ReadRequest(key, key + b"\0", history.value(key, revision))))[
-                "value"
-            ]
+            asked = ReadRequest(key, key + b"\0", history.value(key, revision))
+            data = (await read(self._view(), caller, asked))["value"]
         return _json({"revision": await edits.change(self._view().node, caller, key, data, modified)})
 
     async def _delete_folder(self, request: web.Request) -> web.Response:

@@ -78,6 +78,7 @@ async def test_only_who_has_logged_in_changes_keys_and_only_what_was_seen(
         {"value": "\ud800"},
         {"id": ""},
         {"restore": 1},
+        {"restore": "1"},
     ):
         assert (await post("/page/key", job | wrong))[0] == 400, wrong
     assert "too long to save here" in (await post("/page/key", job | {"value": "x" * BODY_BYTES_MAX}))[1]
