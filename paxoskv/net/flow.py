@@ -96,7 +96,7 @@ class Lane:
 
     def has_room(self, share: float = 1.0) -> bool:
         """Whether another parcel would be sent soon. share: the part of the limit that this caller may use."""
-        return self.backlog_bytes <= min(BACKLOG_WINDOWS * self._window.size, self._bytes_max) * share
+        return self.position - self._confirmed <= min(BACKLOG_WINDOWS * self._window.size, self._bytes_max) * share
 
     def carries(self, key: Hashable) -> bool:
         """Whether the parcel with this key is not yet known to have arrived."""

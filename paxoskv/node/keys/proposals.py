@@ -60,6 +60,7 @@ BATCH_WEIGHT_MS_MAX = 50.0
 """A batch always takes one command, and takes more until applying it would last this long."""
 
 _COMMAND, _FIELDS = attrgetter("command"), attrgetter("fields")
+_OP = attrgetter("op")
 
 
 class Submitted(Struct, gc=False):
@@ -328,9 +329,9 @@ class Proposals:
             replies = replies[1:]
         assert len(commands) == len(replies), f"slot {slot}: {len(commands)} commands, {len(replies)} replies"
         ballot, ok = self._ballot, protocol.OK
+        self.bytes_in_flight -= sum(map(len, map(_COMMAND, commands)))
         sinks: dict[Sink, None] = {}
         for one, reply in zip(commands, replies, strict=True):
-            self.bytes_in_flight -= len(one.command)
             waiter = one.waiter
             sink = waiter.sink
             sink.answer(waiter.number, ok, ballot, reply)
@@ -509,6 +510,8 @@ class Proposals:
         return commands
 
 
-def _features_of(batch: Iterable[Command]) -> tuple[str, ...]:
+def _features_of(batch: Sequence[Command]) -> tuple[str, ...]:
     """Return what every member has to understand for a batch."""
-    return tuple(sorted({feature for fields in batch if fields.op > CLOSE_SESSION for feature in fields.features()}))
+    if max(map(_OP, batch), default=0) <= CLOSE_SESSION:  # the commands of the first release need nothing
+        return ()
+    return tuple(sorted({feature for fields in batch for feature in fields.features()}))

@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from paxoskv.kv import gate
+from paxoskv.kv.commands import PUT
 from paxoskv.kv.limits import SESSIONS_DEFAULT
 from paxoskv.kv.operations import EXPIRING
 from paxoskv.kv.schema import Command, DeleteRange, Grant, Txn
@@ -27,6 +28,8 @@ from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import Ballot
 
+_PUTS = {gate.COMMANDS[PUT]}
+"""A batch of plain puts brings no reason to add features, and is the most common one."""
 _GRANTS = frozenset(kind for kind in gate.COMMANDS.values() if issubclass(kind, Grant))
 _RANGED = frozenset(kind for kind in gate.COMMANDS.values() if issubclass(kind, DeleteRange | Txn))
 
@@ -53,12 +56,13 @@ class Upgrade:
 
     def features_for(self, batch: Iterable[Command], needed: tuple[str, ...]) -> tuple[str, ...]:
         """Return the features for the header of a batch, whose commands need those in `needed`."""
-        if not self._missing or not self._is_due(batch, needed):
+        kinds = set(map(type, batch))
+        if (kinds == _PUTS and self._asked_in is None) or not self._missing or not self._is_due(batch, kinds, needed):
             return needed
         self._asked_in = None
         return tuple(sorted({*needed, *filter(self._handshake.all_support, self._missing)}))
 
-    def _is_due(self, batch: Iterable[Command], needed: tuple[str, ...]) -> bool:
+    def _is_due(self, batch: Iterable[Command], kinds: set[type[Command]], needed: tuple[str, ...]) -> bool:
         machine = self._engine.machine
         if self._asked_in == self._engine.ballot or not gate.PREVIOUS_FEATURES.issuperset((*needed, *machine.features)):
             return True
@@ -66,7 +70,6 @@ class Upgrade:
             return False
         if EXPIRING in needed or machine.has_time_limits or 2 * machine.sessions > SESSIONS_DEFAULT:
             return True
-        kinds = set(map(type, batch))
         if not kinds.isdisjoint(_RANGED) and any(is_large(machine.store, command) for command in batch):
             return True
         return not kinds.isdisjoint(_GRANTS)
