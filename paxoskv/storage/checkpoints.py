@@ -106,13 +106,14 @@ class Checkpoints:
         """Return the further space that checkpoints of such a state need before the journal can be trimmed."""
         if not self.is_large:
             return state_bytes * (3 - len(self.heads))
-        return max(0, 2 * state_bytes - sum(self.sizes) - self._sizes.get(DRAFT, 0))
+        newest, *older = self.sizes  # the newest file makes room only for the second new one
+        return max(0, 2 * state_bytes - min(newest, state_bytes) - sum(older) - self._sizes.get(DRAFT, 0))
 
     async def make_room(self) -> bool:
         """Remove the older file before a large state is written, if the disk still returns the newest one intact.
 
         Until the next file is complete, the node then depends on one checkpoint and its journal. A damaged newest file
-        is distrusted instead, so that the next one replaces it. The caller holds `saving`.
+        is removed instead. The caller holds `saving`.
         Returns whether a file was removed. Raises: StorageError.
         """
         if not self.is_large or len(self.heads) < 2:
@@ -205,6 +206,7 @@ class Checkpoints:
         """
         async with self._renaming:
             head = await self.head(name)
+            self.distrust(OLDER)
             await self._remove(OLDER)
             await self._publish(name, NEWEST)
             self.heads = [(NEWEST, head)]

@@ -302,6 +302,22 @@ async def test_a_large_state_needs_space_for_two_files_and_a_small_one_for_three
     assert (checkpoints.needed_bytes(size), checkpoints.needed_bytes(size + 10)) == (0, 20)
     await checkpoints.make_room()
     assert checkpoints.needed_bytes(size) == size
+    assert checkpoints.needed_bytes(size // 2) == size // 2, "the newest file stays until the next one is complete"
+
+
+async def test_the_sizes_are_known_at_each_step_while_wrong_files_are_replaced(tmp_path, monkeypatch):
+    """The node checks its free space meanwhile."""
+    checkpoints, seen = await saved(tmp_path, 5, 9), []
+    content, remove = (tmp_path / OLDER).read_bytes(), checkpoints.folder.remove
+
+    async def noting(name):
+        seen.append(checkpoints.sizes)
+        await remove(name)
+
+    monkeypatch.setattr(checkpoints.folder, "remove", noting)
+    (tmp_path / FETCHED).write_bytes(content)
+    await checkpoints.replace(FETCHED)
+    assert seen == [[len(content)]] * 2
 
 
 async def test_a_duplicate_counts_only_if_it_is_intact(tmp_path):
