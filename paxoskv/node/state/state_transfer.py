@@ -102,9 +102,9 @@ class StateTransfer:
         while True:
             self._peer = await self._behind.get()
             self._parts = asyncio.Queue()
+            await self._checkpoints.saving.acquire()
             try:
-                async with self._checkpoints.saving:
-                    await (self._take_over if self._engine.distrusted is None else self._correct)(self._peer)
+                await (self._take_over if self._engine.distrusted is None else self._correct)(self._peer)
             except (_Unusable, CheckpointDamaged, BadSnapshot, DiskFull) as error:
                 if self._engine.is_loading:
                     raise JournalFailed(
@@ -113,6 +113,8 @@ class StateTransfer:
                     ) from error
                 log.warning("could not copy the state of a peer", extra={"peer": self._peer, "reason": str(error)})
             finally:
+                if not self._engine.is_loading:  # otherwise the node ends, and must not save its dropped state first
+                    self._checkpoints.saving.release()
                 self._peer = None
                 self._progress, self._reported_s = CopyProgress(0, 0, 0), float("-inf")
                 await self._folder.remove(FETCHED)

@@ -349,6 +349,7 @@ async def test_a_node_ends_and_keeps_its_own_checkpoints_if_the_disk_fails_after
         with pytest.raises(JournalFailed, match="start the node again"):
             await task
     assert returning.checkpoints.heads == [(NEWEST, Head(5, HIGH))]
+    assert returning.checkpoints.saving.locked(), "a checkpoint or a backup that has waited would be of no state"
 
 
 async def test_the_members_are_told_the_progress_of_a_copy_and_its_end(returning):
