@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from paxoskv.kv.history import Removed
 from paxoskv.kv.leases import Leases
 from paxoskv.kv.limits import BULK_KEYS_MAX, STORE_PASSES_MAX, KvLimits
-from paxoskv.kv.records import VALUE, Record
+from paxoskv.kv.records import MODIFIED, VALUE, Record, header
 from paxoskv.kv.replies import LEASE_NOT_FOUND, REPLY_TOO_LARGE, TOO_MANY_KEYS, TOO_MANY_LEASE_KEYS, Refused
 from paxoskv.kv.schema import Put
 from paxoskv.kv.store import Store
@@ -27,6 +28,7 @@ class Change:
     __slots__ = (
         "_leases",
         "_priors",
+        "_removed",
         "are_lifted",
         "bulk_left",
         "bytes_left",
@@ -41,6 +43,7 @@ class Change:
         self.store = store
         self._leases = leases
         self._priors: dict[bytes, bytes | None] = {}
+        self._removed: list[Removed] = []  # putting very many keys into `_priors` would double the time
         self.index = -1
         self.limits = limits
         self.now_ms = now_ms
@@ -102,14 +105,16 @@ class Change:
         return prior is not None
 
     def delete_all(self, keys: list[bytes]) -> None:
-        """Remove keys that exist."""
-        removed = self.store.remove(keys)
-        if len(removed) > len(self._priors):
-            removed.update(self._priors)  # an earlier write knows the record from before the command
-            self._priors = removed
-        else:
-            for key, prior in self.store.paced(removed.items()):
-                self._priors.setdefault(key, prior)
+        """Remove sorted keys that exist."""
+        if keys:
+            self._removed.append(self.store.remove(keys))
+
+    def _first_records(self) -> dict[bytes, bytes | None]:
+        """Return the record from before the command for each key that it has touched."""
+        for key, _, prior in self.store.paced(event for removed in self._removed for event in removed.events):
+            if prior and header(prior)[MODIFIED] <= self.store.revision:  # else this command has written it before
+                self._priors[key] = prior
+        return self._priors
 
     def _check_lease(self, lease: int, key: bytes) -> None:
         if lease not in self._leases:
@@ -125,10 +130,12 @@ class Change:
 
     def commit(self) -> None:
         """Make the writes one revision. Without writes, there is no new revision."""
-        if self._priors:
-            self.store.seal(self._priors)
+        if len(self._removed) == 1 and not self._priors:
+            self.store.seal_removed(self._removed[0])
+        elif self._priors or self._removed:
+            self.store.seal(self._first_records())
 
     def undo(self) -> None:
         """Restore the store to its state before the change."""
-        for key, prior in self.store.paced(self._priors.items()):
+        for key, prior in self.store.paced(self._first_records().items()):
             self.store.replace(key, prior)

@@ -81,6 +81,14 @@ class FutureRevision(ValueError):
         self.current = current
 
 
+class Removed(NamedTuple):
+    """Sorted keys that were deleted, an event for each, and the size of the keys and their records."""
+
+    keys: list[bytes]
+    events: list[KeptEvent]
+    size_bytes: int
+
+
 class History:
     """The changes of the revisions after `compacted_revision`, up to the present one.
 
@@ -191,7 +199,13 @@ class History:
                 size_bytes += len(key)
                 kept.append((key, packed, None))
                 self._tombstones.pop(key, None)
-        events = tuple(kept)
+        self._add_events(revision, tuple(kept), deleted, size_bytes)
+
+    def add_removed(self, revision: int, removed: Removed) -> None:
+        """Like `add_all`, if all keys were deleted. It visits none of them."""
+        self._add_events(revision, tuple(removed.events), removed.keys, removed.size_bytes)
+
+    def _add_events(self, revision: int, events: tuple[KeptEvent, ...], deleted: list[bytes], size_bytes: int) -> None:
         if is_large(events):
             self._large[revision] = events
             self._tail.large += spans_of(deleted, revision)

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import chain, islice, repeat
 from struct import Struct
 from typing import Any, TypeVar
 
 from sortedcontainers import SortedList
 
 from paxoskv.kv.digest import MASK, of_record
-from paxoskv.kv.history import History
+from paxoskv.kv.history import History, KeptEvent, Removed
 from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
 from paxoskv.kv.lines import etcd_lock_name
 from paxoskv.kv.quota import GROUP_BYTES, INDEX_BYTES, KEY_BYTES
@@ -118,10 +118,10 @@ class Store:
         groups = len(self._leased) + len(self._named)
         return self.size_bytes + self._index_bytes + KEY_BYTES * len(self._packed) + GROUP_BYTES * groups
 
-    def paced(self, items: Iterable[T]) -> Iterator[T]:
+    def paced(self, items: Iterable[T], every: int = _PULSE_KEYS) -> Iterator[T]:
         """Yield the items of a loop that may be long, and call `pulse` now and then."""
         for count, item in enumerate(items):
-            if not count % _PULSE_KEYS and self.pulse is not None:
+            if not count % every and self.pulse is not None:
                 self.pulse()
             yield item
 
@@ -284,44 +284,47 @@ class Store:
         self._move(key, prior_lease, lease)
         return prior
 
-    def remove(self, keys: Sequence[bytes]) -> dict[bytes, bytes | None]:
-        """Remove keys that exist, and return their records. For many keys this is much quicker than `replace`."""
-        records, walk = self._packed, self._walk
-        priors: dict[bytes, bytes | None] = {}
-        digests = size_bytes = 0
-        for key in self.paced(keys):
-            priors[key] = prior = records.pop(key)
-            digest, _, _, _, lease = header(prior)
-            digests += digest
-            size_bytes += len(key) + len(prior)
-            if lease:
-                self._move(key, lease, 0)
-            if walk is not None:
-                walk.keep(key, prior)
-        self.contents = (self.contents - digests) & MASK
-        self.size_bytes -= size_bytes
-        if len(keys) * _REBUILD_RATIO > len(records):
-            self._order = SortedList(filter(records.__contains__, self.paced(self._order)) if records else ())
-        else:
+    def remove(self, keys: list[bytes]) -> Removed:
+        """Remove sorted keys that exist. That is much quicker than `replace` for each."""
+        records, size_bytes = self._packed, self.size_bytes
+        events: list[KeptEvent] = []
+        for at in self.paced(range(0, len(keys), _PULSE_KEYS), every=1):  # a part stays in the processor's cache
+            priors = list(map(records.pop, part := keys[at : at + _PULSE_KEYS]))
+            for key, (digest, _, _, _, lease) in zip(part, map(header, priors), strict=True):
+                self.contents -= digest
+                if lease:
+                    self._move(key, lease, 0)
+            self.size_bytes -= sum(map(len, part)) + sum(map(len, priors))
+            if self._walk is not None:
+                self._walk.keep_all(part, priors)
+            events += zip(part, repeat(None), priors)
+        self.contents &= MASK
+        if len(keys) * _REBUILD_RATIO <= len(records):
             for key in self.paced(keys):
                 self._order.remove(key)
-        return priors
+        elif keys and self.stored_count(keys[0], keys[-1] + b"\0") == len(keys):
+            self._order = SortedList(chain(self.stored_keys(b"", keys[0]), self.stored_keys(keys[-1] + b"\0", b"")))
+        else:
+            self._order = SortedList(filter(records.__contains__, self.paced(self._order)))
+        return Removed(keys, events, size_bytes - self.size_bytes)
 
     def remove_leased(self, lease: int) -> int:
         """Remove the keys of a lease: one revision if it has any. Return how many."""
-        keys = list(self._leased_order.pop(lease, None) or self.leased(lease))
+        keys = sorted(self._leased_order.pop(lease, None) or self.leased(lease))
         if keys:
-            self.seal(self.remove(keys))
+            self.seal_removed(self.remove(keys))
         return len(keys)
+
+    def seal_removed(self, removed: Removed) -> None:
+        """End a revision that has only removed keys."""
+        self.revision += 1
+        self.history.add_removed(self.revision, removed)
 
     def seal(self, priors: dict[bytes, bytes | None]) -> None:
         """End a revision made of the preceding writes. priors: the previous record of every key that they touched."""
         self.revision += 1
-        if len(priors) < _PULSE_KEYS:
-            self.history.add_all(self.revision, sorted(priors.items()), self.packed)
-        else:
-            keys = sorted(priors)
-            self.history.add_all(self.revision, self.paced(zip(keys, map(priors.get, keys), strict=True)), self.packed)
+        large = len(priors) > _PULSE_KEYS and self.paced((key, priors[key]) for key in sorted(priors))
+        self.history.add_all(self.revision, large or sorted(priors.items()), self.packed)
 
     def _move(self, key: bytes, prior: int, lease: int) -> None:
         """Update the indexes when the lease field of `key` changes from `prior` to `lease`. 0 means none."""
@@ -398,7 +401,7 @@ class Store:
 
     def _remove_expired(self, keys: Sequence[bytes]) -> None:
         if keys:
-            self.seal({key: prior and expired(prior) for key, prior in self.remove(keys).items()})
+            self.seal({key: prior and expired(prior) for key, _, prior in self.remove(sorted(keys)).events})
 
     def _set_cutoff(self, cutoff: int) -> None:
         if cutoff != self.cutoff:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from itertools import islice
 
 from sortedcontainers import SortedList
@@ -25,6 +25,11 @@ class Walk:
         """Save the record of `key`, which is about to change."""
         if key >= self.next_key and key not in self.kept:
             self.kept[key] = prior
+
+    def keep_all(self, keys: Iterable[bytes], priors: Iterable[bytes]) -> None:
+        """The same for many keys."""
+        for key, prior in zip(keys, priors, strict=True):
+            self.keep(key, prior)
 
     def step(
         self, order: SortedList, records: Mapping[bytes, bytes], keys_max: int, bytes_max: int
