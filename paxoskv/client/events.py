@@ -100,7 +100,7 @@ class WatchResponse(NamedTuple):
         if self.last < part.revision:
             return self._replace(part=_joined(part, self.part))
         if self.first == part.revision:
-            whole = _joined(part, self.batches[0])
+            whole = Batch(part.revision, (*part.events, *self.batches[0].events))
             sizes_bytes = (_size_bytes(whole), *self.sizes_bytes[1:])
             return self._replace(batches=(whole, *self.batches[1:]), sizes_bytes=sizes_bytes)
         sizes_bytes = (_size_bytes(part), *self.sizes_bytes)
@@ -155,7 +155,12 @@ def _size_bytes(batch: Batch) -> int:
 
 
 def _joined(part: Batch, more: Batch | None) -> Batch:
-    return part if more is None else Batch(part.revision, part.events + more.events)
+    """Append to a partial revision. Its events become a list, so that very many parts take linear time."""
+    events: Any = part.events
+    if isinstance(events, tuple):  # it is still shared with the other watches of the message
+        events = list(events)
+    events += more.events if more else ()
+    return Batch(part.revision, events)
 
 
 def _completed(part: Batch) -> Batch:
