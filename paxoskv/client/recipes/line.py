@@ -17,6 +17,7 @@ from paxoskv.client.recipes.held_keys import HeldKeys
 from paxoskv.client.recipes.waiters import Rule, split, waiters_now
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
+from paxoskv.client.transport.background import FOREVER_S
 from paxoskv.client.transport.keeper import LeaseOwner
 from paxoskv.errors import (
     BadRequest,
@@ -249,6 +250,15 @@ async def through_outages(
             is_over = until_s is not None and loop.time() >= until_s
             if has_left() or (is_over and not isinstance(error, LeaseLost)):
                 raise
+        await asyncio.sleep(RETRY_S)
+
+
+async def put_eventually(kv: Store, key: bytes, value: Text) -> None:
+    """Put a value that must not be lost. Wait through any outage, and for room in a full store."""
+    while True:
+        with suppress(QuotaExceeded):
+            await kv.with_timeout(FOREVER_S).put(key, value)
+            return
         await asyncio.sleep(RETRY_S)
 
 

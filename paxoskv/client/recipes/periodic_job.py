@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from paxoskv.client.calls.base import Text
-from paxoskv.client.recipes.line import directory, unless_lost
+from paxoskv.client.recipes.line import directory, put_eventually, unless_lost
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.periods import period_now, to_period_s
 from paxoskv.client.recipes.terms import Work, check_work
 from paxoskv.client.store import Store
-from paxoskv.client.transport.background import FOREVER_S
 from paxoskv.errors import LeaseLost
 
 
@@ -71,6 +70,6 @@ class PeriodicJob(Holding):
     async def finish(self, period: int) -> None:
         """Record that the job has run in a period, as `run` does. Use this when holding the job in a block.
 
-        This waits through any outage. Raises: GuardFailed if the job was lost.
+        This waits through any outage, and for room in a full store. Raises: GuardFailed if the job was lost.
         """
-        await self._kv.with_timeout(FOREVER_S).guarded(self.guard).put(self._done, str(period))
+        await put_eventually(self._kv.guarded(self.guard), self._done, str(period))

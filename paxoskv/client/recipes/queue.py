@@ -23,10 +23,9 @@ from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.ops import Compare
 from paxoskv.client.recipes.free_items import ItemFinder, QueueKeys
 from paxoskv.client.recipes.held_keys import HeldKeys
-from paxoskv.client.recipes.line import asking, described, directory, to_store, until
+from paxoskv.client.recipes.line import asking, described, directory, put_eventually, to_store, until
 from paxoskv.client.results import Entry, TxnResult
 from paxoskv.client.store import Store
-from paxoskv.client.transport.background import FOREVER_S
 from paxoskv.errors import (
     LeaseLost,
     LeaseNotFound,
@@ -147,7 +146,7 @@ class Queue:
     async def _restored(self, item: Entry) -> Exception | None:
         """Put an item back, however long that takes. Return an error if its value may be lost."""
         try:
-            await self._kv.with_timeout(FOREVER_S).put(item.key, item.value)
+            await put_eventually(self._kv, item.key, item.value)
         except (PaxoskvError, RuntimeError) as error:  # a closed client raises RuntimeError
             log.warning("%s: a value may be lost: %s", self._what, error)
             return OutcomeUnknown(f"{_NOT_BACK}: {error}")

@@ -1,12 +1,14 @@
 """What the client does for the quota: it reports refusals, and confirms large replies."""
 
+import asyncio
+
 import pytest
 
 import paxoskv.client as client
-from paxoskv import Lock
+from paxoskv import Lock, PeriodicJob, Queue
 from paxoskv.errors import OutcomeUnknown, QuotaExceeded
 from paxoskv.net import protocol
-from tests.client.fake import refuse
+from tests.client.fake import hold, refuse
 from tests.support import eventually
 
 
@@ -34,6 +36,30 @@ async def test_a_timed_wait_for_a_lock_names_the_quota(node):
     async with client.connect(node.endpoint) as kv:
         with pytest.raises(QuotaExceeded):
             await Lock(kv, "job").acquire(timeout_s=0.01)
+
+
+async def test_the_value_of_a_cancelled_get_is_put_back_when_there_is_room(node, kv):
+    queue = Queue(kv, "jobs")
+    await queue.put("1")
+    node.plan["txn"].append(hold)
+    node.plan["put"].extend([over_quota, over_quota])
+    getting = asyncio.ensure_future(queue.get())
+    await eventually(lambda: node.held)
+    getting.cancel()
+    node.release()
+    with pytest.raises(asyncio.CancelledError):
+        await getting
+    assert await queue.get(0) == b"1"
+
+
+async def test_a_job_that_has_run_is_recorded_when_there_is_room(node, kv):
+    async def fill():
+        node.plan["txn"].extend([over_quota, over_quota])
+
+    job = PeriodicJob(kv, "nightly", 1e6)
+    period = job.period
+    assert await job.run(fill)
+    assert await job.is_done(period)
 
 
 async def test_an_idle_client_confirms_a_large_reply(node):
