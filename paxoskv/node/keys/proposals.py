@@ -384,11 +384,11 @@ class Proposals:
 
     def _within_quota(self, batch: list[Submitted]) -> list[Submitted]:
         """Refuse the commands that do not fit, and return the others."""
-        if self.quota.recount(self.bytes_in_flight):
-            return batch
-        proposed = [one.fields for commands in self._pending.values() for one in commands]
         first_slot = self._engine.replica.next_slot if self._ballot is None else self._first_slot
         is_behind = self._engine.machine.applied_slot + 1 < first_slot
+        if self.quota.recount(self.bytes_in_flight, is_behind):
+            return batch
+        proposed = [one.fields for commands in self._pending.values() for one in commands]
         refusals = list(self.quota.refusals([one.fields for one in batch], proposed, is_behind))
         for one, refusal in zip(batch, refusals, strict=True):
             if refusal is not None:

@@ -63,10 +63,14 @@ class Quota:
             self._level, self._log_s = level, self._engine.clock() + LOG_S
             log.log(level, message, extra={"used_bytes": usage.used_bytes, "quota_bytes": quota_bytes, **usage.parts})
 
-    def recount(self, bytes_in_flight: int) -> bool:
-        """Set `unchecked_bytes` from the present state. Return whether all the commands in flight are sure to fit."""
-        self.unchecked_bytes = self._engine.machine.usage().room_bytes // GROWTH_MAX - bytes_in_flight
-        return self.unchecked_bytes > 0
+    def recount(self, bytes_in_flight: int, is_behind: bool) -> bool:
+        """Set `unchecked_bytes` from the present state. Return whether all the commands in flight fit into its room.
+
+        is_behind: slots of an earlier leader are not applied yet. They may fill it, so the next batch asks again.
+        """
+        spare_bytes = self._engine.machine.usage().room_bytes // GROWTH_MAX - bytes_in_flight
+        self.unchecked_bytes = 0 if is_behind else spare_bytes
+        return spare_bytes > 0
 
     def refusals(
         self, batch: Iterable[Command], proposed: Iterable[Command], is_behind: bool
@@ -115,11 +119,11 @@ class Quota:
         closes: list[Entry] = []
         for session, size_bytes in machine.session_table.largest_idle():
             owner = rights.owners.get((Rights.SESSION, session))
-            if rights.owns(owner, Rights.SESSION, session):
+            if not rights.is_enforced or owner in rights.users:  # nobody can use or close any other, so it expires
                 closes.append(admit(close_session(session, NUMBER_MAX, NUMBER_MAX - 1), self._limits, owner))
-                excess_bytes -= size_bytes
-                if excess_bytes <= 0 or len(closes) == CLOSED_SESSIONS_MAX:
-                    break
+            excess_bytes -= size_bytes
+            if excess_bytes <= 0 or len(closes) == CLOSED_SESSIONS_MAX:
+                break
         return closes
 
     def gauges(self) -> dict[str, Callable[[], Any]]:

@@ -53,6 +53,19 @@ class Leader:
         seq = next(self.seqs)
         return commands.write(1, seq, max(0, seq - 5), operation)
 
+    def inherit(self, operation):
+        """Begin a new leadership, in which the slot of an operation is still open."""
+        lab = self.lab
+        self.submit(self.next(operation))
+        lab.wire.clear()
+        lab.engine.step_down()
+        while not lab.engine.leads:
+            lab.now_s += TICK_S
+            lab.engine.on_timer()
+            for seat in lab.seats.values():
+                seat.disk.sync()
+            lab.deliver()
+
     def fill(self):
         """Put new keys until the store is full; return the last command."""
         while not self.machine.usage().is_full:
@@ -120,20 +133,17 @@ def test_a_retry_of_a_write_in_flight_is_not_refused(leader):
 
 def test_nothing_is_refused_for_good_while_slots_of_an_earlier_leader_are_open(leader):
     leader.fill()
-    lab = leader.lab
-    leader.submit(leader.next(ops.delete(b"0")))
-    lab.wire.clear()
-    lab.engine.step_down()
-    while not lab.engine.leads:
-        lab.now_s += TICK_S
-        lab.engine.on_timer()
-        for seat in lab.seats.values():
-            seat.disk.sync()
-        lab.deliver()
+    leader.inherit(ops.delete(b"0"))
     put = leader.next(ops.put(b"new", VALUE))
     assert leader.run(put)[0] == protocol.OVERLOADED
-    lab.settle()
+    leader.lab.settle()
     assert is_applied(leader.run(put))
+
+
+def test_a_new_leader_notices_that_slots_of_an_earlier_one_have_filled_the_store(leader):
+    leader.inherit(ops.put(b"large", bytes(QUOTA_BYTES)))
+    leader.run(leader.next(ops.put(b"first", b"")))
+    assert is_over_quota(leader.run(leader.next(ops.put(b"second", b""))))
 
 
 def test_the_smallest_announced_quota_applies_at_once_and_a_released_member_has_none(leader):
@@ -167,3 +177,14 @@ def test_the_idlest_sessions_with_large_replies_are_closed_and_their_retries_do_
     assert leader.run(swaps[-1])[2][:2] == (replies.APPLIED, 40)
     assert 1 in leader.machine.session_table
     assert (leader.machine.revision, leader.proposals.bytes_in_flight) == (40, 0)
+
+
+def test_the_sessions_of_a_deleted_user_are_left_to_expire(leader):
+    """The log denies a command that closes one, and takes it for a sign of life."""
+    rights, sessions = leader.machine.rights, leader.machine.session_table
+    while (usage := leader.machine.usage()).sessions_bytes <= usage.sessions_room_bytes:
+        rights.own("deleted", Rights.SESSION, sessions.open(leader.machine.now_ms))
+    rights.is_enforced, slot = True, leader.lab.engine.replica.next_slot
+    leader.proposals.on_timer()
+    leader.lab.end_turn()
+    assert leader.lab.engine.replica.next_slot == slot
