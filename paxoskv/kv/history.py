@@ -21,6 +21,9 @@ from paxoskv.kv.quota import Usage
 from paxoskv.kv.records import MODIFIED, Record, as_it_was, header, unpack
 from paxoskv.kv.segments import EVENT_BYTES, KeptEvent as KeptEvent, KeyIndex, Segment, is_large
 
+SMALL_STORE_BYTES = 192 << 20
+"""The most history of a small store. A node beside an application must not take gigabytes for one busy key."""
+
 RETENTION_MS = 600_000
 """How long a change is kept. Kubernetes expects a paged list to stay valid for five minutes."""
 OLD_EVENTS_MAX = 100_000
@@ -250,7 +253,7 @@ class History:
         One command may delete more than they allow, and a prompt watcher must not miss that or the events around it
         (P29). So the segment that was closed last stays, and the largest may exceed the share while the quota has room.
         """
-        self._fit_segments(room_bytes := usage.history_room_bytes)
+        self._fit_segments(room_bytes := self._room_bytes(usage))
         if usage.history_bytes > room_bytes:
             largest_bytes = max(segment.memory_bytes for segment in self._segments)
             room_bytes = max(room_bytes, min(room_bytes + largest_bytes, usage.history_bytes + usage.free_bytes))
@@ -265,13 +268,19 @@ class History:
         oldest = self._segments[0]
         if oldest is self._tail:
             return
-        is_unwanted = usage.history_bytes > usage.history_room_bytes or oldest.last <= self.client_compaction
+        is_unwanted = usage.history_bytes > self._room_bytes(usage) or oldest.last <= self.client_compaction
         if now_ms - oldest.closed_ms > RETENTION_MS:
             is_unwanted |= self._closed_events > (self._limits.history_events_max or OLD_EVENTS_MAX)
             is_unwanted |= self._closed_bytes > (self._limits.history_bytes_max or OLD_BYTES_MAX)
         is_in_the_way = usage.free_bytes < 0 and usage.history_bytes > usage.history_room_bytes
         if is_in_the_way or (is_unwanted and oldest.last < needed):
             self._drop_oldest()
+
+    def _room_bytes(self, usage: Usage) -> int:
+        """Return the history's share of the quota. By default a small store takes only a part of a large share."""
+        if self._limits.history_bytes_max is not None:
+            return usage.history_room_bytes
+        return min(usage.history_room_bytes, max(SMALL_STORE_BYTES, 2 * usage.keys_bytes))
 
     def _fit_segments(self, room_bytes: int) -> None:
         """Choose the size of the next segments."""

@@ -190,6 +190,22 @@ def test_the_history_fills_its_share_of_the_quota_and_no_more(value_bytes):
     assert 0.85 * (1 << 18) < kv.machine.usage().history_bytes <= 1 << 18
 
 
+@pytest.mark.parametrize(
+    ("keys", "bytes_max", "kept_bytes"), [(0, None, 100_000), (30, None, 320_000), (0, 800_000, 800_000)]
+)
+def test_the_history_of_a_small_store_stays_small_unless_a_setting_says_otherwise(
+    keys, bytes_max, kept_bytes, monkeypatch
+):
+    monkeypatch.setattr(history, "SMALL_STORE_BYTES", 100_000)
+    monkeypatch.setattr(history, "_SEGMENT_BYTES_MAX", 10_000)
+    kv = Driver(KvLimits(history_bytes_max=bytes_max))
+    put_many(kv, [b"%d" % number for number in range(keys)], bytes(5000))
+    for _ in range(300):
+        kv.put(b"k", bytes(5000))
+    trim(kv)
+    assert 0.7 * kept_bytes < kv.machine.usage().history_bytes < 1.1 * kept_bytes
+
+
 def test_a_large_delete_stays_while_watches_need_it_and_the_quota_has_room():
     kv = Driver(KvLimits(quota_bytes=1 << 20))
     keys = [b"%d" % number for number in range(100)]
