@@ -28,6 +28,8 @@ DRAFT, FETCHED, COPY = "checkpoint.new", "checkpoint.fetched", "checkpoint.copy"
 WRONG, DRAFT_WRONG = "checkpoint.wrong", "checkpoint.wrong.new"
 
 READ_BYTES = 1 << 20
+LATE_FACTOR = 8
+"""A checkpoint that is late takes this many times as much in a step. Each step waits for a turn of the busy loop."""
 
 LARGE_BYTES = 32 << 20
 """From this size on, a node keeps two files at a time and not three: see `Checkpoints.make_room`."""
@@ -60,6 +62,8 @@ class Checkpoints:
         self.heads: list[tuple[str, Head]] = []
         self.saving = asyncio.Lock()
         self.wrong = ""
+        self.moved_bytes = 0  # read and written so far
+        self.is_late: Callable[[], bool] = lambda: False  # whether the journal grows faster than a checkpoint advances
         self._renaming = asyncio.Lock()
         self._sizes: dict[str, int] = {}
         self._crcs: dict[str, int] = {}
@@ -226,7 +230,7 @@ class Checkpoints:
                 row.accept()
                 data = b""
             else:
-                data = await self._read(name, row.at, READ_BYTES)
+                data = await self._read(name, row.at, self._step_bytes())
                 if not data:
                     raise CheckpointDamaged(f"{name} of slot {head.slot} is cut off after {row.at} bytes")
             try:
@@ -260,6 +264,7 @@ class Checkpoints:
 
     async def _read(self, name: str, offset: int, size: int) -> bytes:
         """Like `Folder.read`, but treat unreadable data as damaged data (P5)."""
+        self.moved_bytes += size
         try:
             return await self.folder.read(name, offset, size)
         except Unreadable as error:
@@ -274,13 +279,16 @@ class Checkpoints:
         if at < end or int.from_bytes(piece.hasher.digest()) != piece.checksum:
             raise CheckpointDamaged(f"{name} has a damaged piece of {piece.length} bytes")
 
+    def _step_bytes(self) -> int:
+        return READ_BYTES * (LATE_FACTOR if self.is_late() else 1)
+
     async def _compare(self, name: str, original: str) -> None:
         """Check that a file holds what `read` has verified in `original`. Raises: CheckpointDamaged, StorageError."""
         if original not in self._crcs:
             await _read_through(self.read(original))
-        crc = 0
-        for at in range(0, self._sizes[original], READ_BYTES):
-            crc = crc32(await self._read(name, at, READ_BYTES), crc)
+        crc, at, size = 0, 0, self._sizes[original]
+        while at < size and (data := await self._read(name, at, min(size - at, self._step_bytes()))):
+            crc, at = crc32(data, crc), at + len(data)
         if crc != self._crcs[original]:
             raise CheckpointDamaged(f"{name} differs from what was written")
         self._crcs[name] = crc
@@ -292,7 +300,7 @@ class Checkpoints:
         try:
             async for piece in pieces:
                 waiting.append(piece)
-                if sum(map(len, waiting)) >= READ_BYTES:
+                if sum(map(len, waiting)) >= self._step_bytes():
                     await self._append(name, await asyncio.to_thread(_framed, begun, framer, waiting))
                     begun, waiting = b"", []
             await self._append(name, await asyncio.to_thread(_framed, begun, framer, [*waiting, b""]))
@@ -302,6 +310,7 @@ class Checkpoints:
 
     async def _append(self, name: str, data: bytes) -> None:
         await self.folder.append(name, data)
+        self.moved_bytes += len(data)
         self._sizes[name] = self._sizes.get(name, 0) + len(data)
 
     async def _publish(self, name: str, new_name: str) -> None:

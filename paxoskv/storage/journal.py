@@ -56,7 +56,7 @@ STATEMENT_ROWS_MAX = 1024
 STATEMENT_BYTES_MAX = 2 << 20
 
 TRIM_ROWS_MAX = 256
-TRIM_BYTES_MAX = 1 << 20
+TRIM_BYTES_MAX = 8 << 20
 """Limits on the votes that one statement removes."""
 
 WAL_BYTES_MAX = 4 << 20

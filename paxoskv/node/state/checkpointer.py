@@ -7,6 +7,7 @@ import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import closing, suppress
+from functools import partial
 from typing import Any
 
 from paxoskv.histogram import Histogram
@@ -68,6 +69,9 @@ REST_SHARE = 4
 
 BUSY_S_MIN = 0.001
 """It pauses only after this much work, because waking the loop costs more than a piece of large values."""
+
+LATE_BUSY_S = 0.02
+"""A checkpoint that is late works this long at a time, and does not pause."""
 
 PIECE_S_MAX = 1.0
 """A piece that seems to take longer was interrupted, as by a suspended machine. That time earns no pause."""
@@ -241,6 +245,7 @@ class Checkpointer:
     async def _save(self, rest_share: int = REST_SHARE) -> bool:
         self._rest_share = rest_share
         began_bytes, began_s = self._journal.value_bytes, self._clock()
+        self.checkpoints.is_late = partial(self._is_late, began_bytes, self.checkpoints.moved_bytes)
         try:
             await self._check_room(1)
             if await self.checkpoints.make_room():
@@ -260,6 +265,8 @@ class Checkpointer:
             log.critical("a new checkpoint cannot be read: the journal grows", extra={"reason": str(error)})
             self._not_before_s = self._clock() + UNREADABLE_S
             return False
+        finally:
+            self.checkpoints.is_late = lambda: False
         self.problem = None
         self._began_bytes = began_bytes
         self.times.record_s(self._clock() - began_s)
@@ -267,6 +274,13 @@ class Checkpointer:
         log.info("checkpoint", extra={"slot": head.slot, "bytes": size, "seconds": seconds})
         await self._trim(self._trimmable_slot(self.checkpoints.safe_slot))
         return True
+
+    def _is_late(self, began_bytes: int, began_moved_bytes: int) -> bool:
+        """Whether the journal would grow by most of an interval during this checkpoint, and outgrow its disk space."""
+        if not self.checkpoints.is_large:
+            return False
+        done = (self.checkpoints.moved_bytes - began_moved_bytes) / (3 * self.checkpoints.sizes[0])  # three passes
+        return self._journal.value_bytes - began_bytes > self._interval_bytes * (0.1 + 0.6 * done)
 
     async def _save_second(self) -> None:
         """Give the journal a second checkpoint to continue: a copy of the first if that is intact (P5)."""
@@ -358,8 +372,8 @@ class Checkpointer:
 
     async def _rest(self, took_s: float) -> None:
         self._busy_s += min(took_s, PIECE_S_MAX)
-        if self._busy_s >= BUSY_S_MIN:
-            is_late = self.checkpoints.is_large and 2 * self.written_bytes > 3 * self._interval_bytes
+        is_late = self.checkpoints.is_late()
+        if self._busy_s >= (LATE_BUSY_S if is_late else BUSY_S_MIN):
             await asyncio.sleep(0 if is_late else self._rest_share * self._busy_s)
             self._busy_s = 0.0
 

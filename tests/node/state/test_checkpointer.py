@@ -389,3 +389,23 @@ async def test_deleted_data_leaves_the_disk_by_itself_or_on_request(tmp_path, mo
             assert disk_bytes() < 100_000
     async with opened(tmp_path) as journal:
         assert (await load(checkpoints, journal, new)).digest() == machine.digest()
+
+
+async def test_a_large_checkpoint_takes_larger_steps_while_the_journal_outgrows_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(files, "LARGE_BYTES", 1)
+    monkeypatch.setattr(files, "READ_BYTES", 100)
+    checkpoints, sizes = await directory(tmp_path, states=(4, 7), trimmed=4), set()
+    async with opened(tmp_path) as journal:
+        checkpointer = checkpointer_of(checkpoints, journal, await load(checkpoints, journal, new))
+        read = checkpoints.folder.read
+
+        async def read_beside_writes(name, offset, size):
+            journal.value_bytes += growth_bytes
+            sizes.add(size)
+            return await read(name, offset, size)
+
+        monkeypatch.setattr(checkpoints.folder, "read", read_beside_writes)
+        for growth_bytes, step_bytes in ((0, 100), (1 << 40, 100 * files.LATE_FACTOR)):  # noqa: B007
+            assert await checkpointer.save()
+            assert max(sizes) == step_bytes
+    assert not checkpoints.is_late()

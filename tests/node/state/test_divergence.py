@@ -305,7 +305,7 @@ async def test_votes_go_up_to_what_was_confirmed_and_all_of_them_when_nobody_spe
     )
     folder = SimpleNamespace(space=space)
     checkpoints = SimpleNamespace(save=save, safe_slot=40, heads=[], saving=asyncio.Lock(), folder=folder)
-    checkpoints.is_large, checkpoints.make_room = False, make_room
+    checkpoints.is_large, checkpoints.make_room, checkpoints.moved_bytes = False, make_room, 0
     journal = SimpleNamespace(trim=trim, compacted_slot=0, value_bytes=0, notes={})
     checkpointer = Checkpointer(configured(scrub_s=0), engine, FakeMesh(), journal, checkpoints, lambda: 0.0)
     checkpointer.digests.hear(2, {20: "a"})
