@@ -41,6 +41,11 @@ class GapSearch:
         """Examine some more keys. Return False if it had to index a part of the history, which takes longer."""
         store, start, end = self._machine.store, self._next_key, self._end
         history, oldest = store.history, store.history.dropped_revision
+        self._add(history.deletions.since, None)
+        if history.deletions.since >= self.last:
+            # No gap is left. This includes a node that is loading a state, whose keys cannot be read.
+            self.is_done = True
+            return True
         keys = merge(store.stored_keys(start, end), history.deleted_keys(start, end, descending=False))
         found: list[tuple[bytes, bytes]] = []
         for key in islice(keys, STEP_KEYS_MAX):
@@ -57,7 +62,6 @@ class GapSearch:
         self._next_key, self.is_done = following or end, following is None
         for key, packed in found:
             self._add(header(packed)[MODIFIED], (key, packed, None))
-        self._add(history.deletions.since, None)
         if not (self._is_one_key and found):  # a key that existed knows its last change, whatever went on around it
             for span in history.deletions.within(start, self._next_key):
                 self._add(span.revision, (span.first, None, None) if span.is_exact else None)

@@ -194,7 +194,7 @@ NO_DELETE = 4
 REPEATS_FIRST = 1 << 16
 """An option of a watch that no client may send. etcd's API sets it, because Go's client resumes a watch at the revision
 that it saw at the start, and so asks for a change that preceded the watch. If that revision has left the history, its
-events are rebuilt without their previous records.
+events are rebuilt, unless the watch needs their previous records.
 """
 
 LINE_SHIFT = 8

@@ -146,6 +146,20 @@ async def test_a_watch_resumes_at_the_last_change_before_it_began(etcd):
         assert [one.kv.mod_revision for one in (await stream.receive()).events] == [later]
 
 
+@short_history
+async def test_a_forgotten_revision_is_not_repeated_without_the_previous_values_that_a_watch_asks_for(etcd):
+    await etcd.put(b"updated")
+    await etcd.put(b"deleted")
+    revisions = {key: await etcd.put(key) for key in (b"created", b"updated")}
+    revisions[b"deleted"] = (await etcd(DELETE_RANGE, b"deleted")).header.revision
+    await forget(etcd)
+    for key, revision in revisions.items():
+        with etcd.watch(key, start_revision=revision, prev_kv=True) as stream:
+            assert (await stream.receive()).created
+            response = await stream.receive()
+            assert len(response.events) == 1 if key == b"created" else response.compact_revision > revision
+
+
 async def test_a_large_revision_comes_in_one_message_or_in_marked_fragments(etcd):
     for key in b"a", b"b", b"c":
         await etcd.put(key, bytes(900_000))

@@ -9,6 +9,7 @@ from functools import partial
 from paxoskv.kv.gaps import GapSearch
 from paxoskv.kv.history import unpack_event
 from paxoskv.kv.machine import Machine
+from paxoskv.kv.records import VERSION
 from paxoskv.net import protocol
 from paxoskv.node.keys.watch_groups import Cohort, Position, Subscription, Watch
 
@@ -119,8 +120,10 @@ class UnsyncedWatches:
         """Move watches to the end of their gap. Return those that begin before it."""
         gap, events, lost = search.gap, list(map(unpack_event, search.gap.events)), []
         cohort = Cohort(Position(gap.after))
+        lacks_previous = any(one.record is None or one.record[VERSION] > 1 for one in events)
         for watch in search.watches:
-            can_repeat = events and watch.options & protocol.REPEATS_FIRST and watch.position == cohort.position
+            is_whole = events and not (lacks_previous and watch.options & protocol.PREVIOUS)
+            can_repeat = is_whole and watch.options & protocol.REPEATS_FIRST and watch.position == cohort.position
             if watch.position.revision > gap.after or can_repeat:
                 cohort.join(watch)
             elif watch.position.revision > self._machine.store.history.dropped_revision:

@@ -77,6 +77,17 @@ def test_an_open_watch_outlives_a_state_that_is_far_ahead_unless_its_keys_change
     assert list(client.ended) == [loud]
 
 
+def test_a_watch_that_is_behind_reads_no_key_while_the_node_loads_a_state():
+    node, client = WatchHarness(), Watcher()
+    watch = node.watch(client, *PREFIX)
+    client.is_writable = False
+    node.put(b"p/a")
+    node.lab.engine.drop_state()
+    client.make_room()
+    node.lab.settle()
+    assert (client.told, list(client.ended)) == ({}, [watch])
+
+
 def test_a_compaction_in_the_same_turn_as_the_writes_ends_no_watch():
     """A follower that has lagged applies all of them before it sends any event."""
     node, client = WatchHarness(KvLimits(history_events_max=160)), Watcher()
