@@ -38,7 +38,7 @@ class GapSearch:
         return sorted(self._events) if self._doubt < self.after <= self.last else []
 
     def step(self) -> bool:
-        """Examine some more keys. Return False if it had to index a part of the history, which takes longer."""
+        """Examine some more keys. Return False if it only indexed a part of the history, which takes longer."""
         store, start, end = self._machine.store, self._next_key, self._end
         history, oldest = store.history, store.history.dropped_revision
         self._add(history.deletions.since, None)
@@ -51,7 +51,7 @@ class GapSearch:
         for key in islice(keys, STEP_KEYS_MAX):
             packed = store.stored(key)
             if packed is None or header(packed)[MODIFIED] > oldest:
-                if history.prepare(oldest):
+                if history.prepare(oldest) and history.prepare(oldest):  # one would only keep up with the writes
                     return False
                 if (changed := history.change_after(key, oldest)) is not None:
                     self.last = min(self.last, changed - 1)

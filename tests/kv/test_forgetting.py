@@ -146,6 +146,16 @@ def test_a_compaction_by_a_client_outlasts_a_restart(monkeypatch):
     assert (loaded.client_compaction, loaded.compacted_revision) == (2, 4)
 
 
+def test_a_search_ends_although_a_segment_closes_before_each_step():
+    kv = Driver(KvLimits(history_events_max=16))
+    kv.put(b"quiet", b"v")
+    gap = GapSearch(kv.machine, b"quiet", b"quiet\0")
+    for _ in range(3):
+        kv.put(b"loud", b"v")
+        gap.step()
+    assert gap.is_done
+
+
 def test_no_gap_spans_a_jump_of_the_revision():
     kv = Driver(sessions=2)
     kv.put(b"k", b"v")
