@@ -16,6 +16,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
+from functools import partial
+from typing import TypeVar
 
 from zlib_ng.zlib_ng import crc32
 
@@ -33,6 +35,8 @@ LATE_FACTOR = 8
 
 LARGE_BYTES = 32 << 20
 """From this size on, a node keeps two files at a time and not three: see `Checkpoints.make_room`."""
+
+T = TypeVar("T")
 
 Check = Callable[[AsyncIterator[bytes]], Awaitable[None]]
 """Reads all pieces of a state, and raises if they are not a valid state."""
@@ -234,7 +238,7 @@ class Checkpoints:
                 if not data:
                     raise CheckpointDamaged(f"{name} of slot {head.slot} is cut off after {row.at} bytes")
             try:
-                pieces = await asyncio.to_thread(row.feed, data)
+                pieces = await self._hashing(partial(row.feed, data))
             except PiecesDamaged as error:
                 raise CheckpointDamaged(f"{name} of slot {head.slot} {error}") from error
             crc = crc32(data, crc)
@@ -279,6 +283,10 @@ class Checkpoints:
         if at < end or int.from_bytes(piece.hasher.digest()) != piece.checksum:
             raise CheckpointDamaged(f"{name} has a damaged piece of {piece.length} bytes")
 
+    async def _hashing(self, work: Callable[[], T]) -> T:
+        """Compute checksums off the event loop (P42), unless late: a thread beside a busy loop starves for the GIL."""
+        return work() if self.is_late() else await asyncio.to_thread(work)
+
     def _step_bytes(self) -> int:
         return READ_BYTES * (LATE_FACTOR if self.is_late() else 1)
 
@@ -294,16 +302,16 @@ class Checkpoints:
         self._crcs[name] = crc
 
     async def _write(self, name: str, head: Head, pieces: AsyncIterable[bytes], framer: Framer) -> int:
-        """Write a stream and return its size. Checksums are computed off the event loop, as in `read` (P42)."""
+        """Write a stream and return its size."""
         await self._remove(name)
         begun, waiting = framer.begin(head), list[bytes]()
         try:
             async for piece in pieces:
                 waiting.append(piece)
                 if sum(map(len, waiting)) >= self._step_bytes():
-                    await self._append(name, await asyncio.to_thread(_framed, begun, framer, waiting))
+                    await self._append(name, await self._hashing(partial(_framed, begun, framer, waiting)))
                     begun, waiting = b"", []
-            await self._append(name, await asyncio.to_thread(_framed, begun, framer, [*waiting, b""]))
+            await self._append(name, await self._hashing(partial(_framed, begun, framer, [*waiting, b""])))
         except PiecesDamaged as error:
             raise CheckpointDamaged(f"{name} of slot {head.slot} {error}") from error
         return self._sizes[name]
