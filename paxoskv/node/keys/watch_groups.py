@@ -25,6 +25,8 @@ from paxoskv.node.keys.watch_index import WatchIndex
 T = TypeVar("T")
 
 PAGE_REVISIONS_MAX = 1_000
+PAGE_EVENTS_MAX = 2_000
+"""Encoding this many events of a large revision takes about 10 ms (P42)."""
 PAGE_BYTES_MAX = 512 << 10
 """The most bytes of keys and values in a page, which is sent in one turn of the loop and in one frame. A single event
 may be larger. Connections that watch the same keys share this budget, so that a turn stays short (P42)."""
@@ -295,7 +297,7 @@ class Cohort:
                 if groups := watching(key):
                     _, record, previous = event = unpack_event(kept)
                     left_bytes -= (len(record[VALUE]) if record else 0) + (len(previous[VALUE]) if previous else 0)
-                if left_bytes < 0 and (revision, offset) > begin:
+                if (left_bytes < 0 or len(watched) == PAGE_EVENTS_MAX) and (revision, offset) > begin:
                     return HistoryPage(begin, Position(revision, offset), watched)
                 if groups:
                     watched.append(WatchedEvent(revision, offset, event, groups))
