@@ -23,6 +23,7 @@ ARGUMENTS = {
     "cas": "k v --absent",
     "certs node": "1 --host localhost",
     "elect": "name value true",
+    "limit set": "leases_max 100",
     "lock": "name true",
     "login": "--user ana",
     "member add": "127.0.0.1:1",

@@ -115,7 +115,7 @@ LIN, STALE = protocol.LINEARIZABLE, protocol.STALE
         ((WATCH, 1, b"", b"", -1, 0), "expected a number"),
         ((WATCH, 1, None, b"", 0, 0), "expected bytes"),
         ((protocol.CANCEL, 1, "1"), "expected a number"),
-        ((protocol.SYNC, 1), "a sync has 3 or 4 items"),
+        ((protocol.SYNC, 1), "has 3 to 4 items, not 2"),
         ((protocol.LEASE, 1, LIN), "a request of kind 5 has 4 to 7 items"),
         ((protocol.LEASES, 1, LIN, "", 0), "expected a number"),
     ],

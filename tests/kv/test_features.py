@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.inspect import type_info
 
-from paxoskv.kv import commands, gate, machine, operations as ops, rights, schema
+from paxoskv.kv import commands, gate, operations as ops, rights, schema, state
 from paxoskv.kv.commands import CLOSE_SESSION, BadCommand, UnknownCommand, encode_batch
 from paxoskv.kv.gate import admit, decode_command, features_needed
 from paxoskv.kv.limits import KvLimits
@@ -69,7 +69,7 @@ def newer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(schema.Append, "feature", "texts")
     monkeypatch.setattr(schema.PutWith, "newer_options", {ops.IF_ABSENT: "absence"})
     monkeypatch.setattr(schema.Compact, "feature", "forgetting")
-    for module in (gate, machine):
+    for module in (gate, state):
         monkeypatch.setattr(module, "FEATURES", frozenset({"texts", "absence", ops.ETCD, "forgetting"}))
 
 
@@ -127,7 +127,7 @@ def test_a_state_remembers_what_its_log_has_taken_and_older_versions_refuse_both
     again.loaded(loading)
     assert (again.features, again.digest()) == (filled.features, filled.digest())
 
-    for module in (gate, machine):
+    for module in (gate, state):
         monkeypatch.setattr(module, "FEATURES", frozenset())
     before = again.digest()
     with pytest.raises(UnknownCommand, match="slot 3 requires a newer version, which understands 'texts'"):

@@ -39,12 +39,11 @@ async def test_a_port_that_nobody_has_asked_for_is_not_opened() -> None:
 
 @pytest.mark.parametrize(("predecessor", "is_ready"), [(3, False), (None, True)])
 async def test_a_node_that_serves_reads_is_not_ready_while_it_has_a_predecessor(monkeypatch, predecessor, is_ready):
-    async def read(service):
+    async def read(node):
         return health.Check("linearizable_read", True)
 
     monkeypatch.setattr(health, "_linearizable_read", read)
-    report = {"leader": 1, "failure_tolerance": 0, "failure_tolerance_max": 1}
-    status = SimpleNamespace(report=lambda: report, gauges={"predecessor": lambda: predecessor})
-    passed, text = health.report("readyz", await health.readiness(SimpleNamespace(status=status, service=None)), True)
+    report = {"leader": 1, "failure_tolerance": 0, "failure_tolerance_max": 1, "predecessor": predecessor}
+    passed, text = health.report("readyz", await health.readiness(SimpleNamespace(report=lambda: report)), True)
     assert passed == is_ready
     assert ("has not taken the place of node 3" in text) != is_ready

@@ -23,7 +23,8 @@ from tests.cli.conftest import PATIENCE_S, PIPE, Call
 
 HALF = """
 import asyncio, sys
-from paxoskv.cli import app, restore
+from paxoskv.cli import app
+from paxoskv.cli.backups import restore
 
 whole = restore.found_node
 

@@ -16,7 +16,7 @@ import msgpack
 import pytest
 
 from paxoskv.backup import reader
-from paxoskv.kv import commands, operations as ops, rights, sessions, snapshot
+from paxoskv.kv import commands, deletions, operations as ops, rights, sessions, snapshot
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import VOTER, Member
@@ -58,6 +58,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "PIECE_BYTES", 300)
     monkeypatch.setattr(snapshot, "EVENT_BYTES_MAX", 1_000)
     monkeypatch.setattr(snapshot, "EVENTS_MAX", 30)
+    monkeypatch.setattr(deletions, "SPANS_MAX", 2)
     monkeypatch.setattr(sessions, "SESSION_BYTES_MAX", LARGEST_BYTES // 2)
     monkeypatch.setattr(pieces, "PIECE_BYTES_MAX", LARGEST_BYTES)
 

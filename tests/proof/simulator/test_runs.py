@@ -125,4 +125,4 @@ def test_every_log_line_that_is_a_mark_exists():
     sources = "".join(
         path.read_text() for path in Path(paxos.__file__).parents[1].rglob("*.py") if "proof" not in path.parts
     )
-    assert [mark for mark in trace._MARKS if f'"{mark[0]}"' not in sources or mark[1] not in sources] == []
+    assert [mark for mark in trace._LOG_MARKS if f'"{mark[0]}"' not in sources or mark[1] not in sources] == []
