@@ -38,7 +38,7 @@ KNOBS: dict[str, tuple[float, ...]] = {
     "paxoskv.node.state.checkpointer.VERIFIED_S": (0.1, 3.0),
     "paxoskv.node.state.checkpointer.SERVED_S": (0.1, 2.0),
     "paxoskv.node.state.checkpointer.BUSY_S_MIN": (0.000001,),
-    "paxoskv.node.state.state_transfer.KEPT_BYTES_MAX": (0,),
+    "paxoskv.node.state.state_transfer.KEPT_BYTES_MAX": (1,),
     "paxoskv.node.state.disk_room.SHRINK_BYTES_MIN": (1, 200),
     "paxoskv.node.state.disk_room.SHRINK_DELAY_S": (0.001, 1.0),
     "paxoskv.kv.machine.MARK_SLOTS": (1, 7, 64),
