@@ -27,6 +27,13 @@ def test_any_cut_of_the_stream_gives_the_same_payloads(payloads: list[bytes], cu
     assert got == payloads
 
 
+def test_a_read_may_end_anywhere_after_a_whole_frame() -> None:
+    stream = frame(b"first") + frame(b"second")
+    for cut in range(len(stream)):
+        reader = FrameReader()
+        assert reader.feed(stream[:cut]) + reader.feed(stream[cut:]) == [b"first", b"second"]
+
+
 def test_byte_by_byte() -> None:
     """A slow-loris costs patience, not data (H5)."""
     reader, got = FrameReader(), []
