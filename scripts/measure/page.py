@@ -46,7 +46,7 @@ def machine(seconds: float) -> dict[str, str]:
     processor = re.search(r"^model name\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
     return {
         "processor": processor[1] if processor else platform.machine(),
-        "cores": str(len(os.sched_getaffinity(0))),
+        "cores": str(os.cpu_count()),
         "memory": f"{os.sysconf('SC_PHYS_PAGES') * os.sysconf('SC_PAGE_SIZE') / 2**30:.0f} GiB",
         "system": platform.freedesktop_os_release()["PRETTY_NAME"],
         "software": f"Python {platform.python_version()}, SQLite {sqlite3.sqlite_version}",
