@@ -72,7 +72,7 @@ def pack(digest: int, created: int, modified: int, version: int, lease: int, val
 
 def unpack(packed: bytes) -> Record:
     """Return a packed record as a tuple."""
-    _, created, modified, version, lease = _HEADER.unpack_from(packed)
+    created, modified, version, lease = _numbers(packed)
     return packed[HEADER_BYTES:], created, modified, version, lease
 
 
