@@ -13,6 +13,7 @@ from random import Random
 from paxoskv.proof.simulator.disk import ROOM_BYTES
 from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
+from paxoskv.storage.checkpoints import WRONG
 
 PROGRESS_S = 30.0
 """Every program must complete some operations within this time after the healing."""
@@ -253,9 +254,13 @@ class Ending:
 
 
 def _can_tell(nodes: list[SimulatedNode]) -> bool:
-    """Whether a majority of the current members, who may be fewer than all nodes, has the correct state (P49)."""
+    """Whether a majority of the current members, who may be fewer than all nodes, has the correct state (P49).
+
+    A node that has recorded its state as wrong sends no digests, even if a restart has corrected the state.
+    """
     voters = {voter for node in nodes if node.replica is not None for voter in node.replica.members}
     right = [node for node in nodes if node.node in voters and not node.disk.has_wrong_state]
+    right = [node for node in right if WRONG not in node.disk.files]
     return len(right) > len(voters) // 2
 
 
