@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Self
 
@@ -31,7 +31,7 @@ def config_in(directory: Path, ports: PortLease, members: int = 1) -> NodeConfig
 
 
 class Running:
-    """Starts a node. As a context manager it waits until the node has loaded, and stops it at the end."""
+    """Starts a node. As a context manager it waits until its ports are open, and stops it at the end."""
 
     def __init__(self, config: NodeConfig, extra_ports: Iterable[ExtraPort] = ()) -> None:
         self.config = config
@@ -40,8 +40,13 @@ class Running:
 
     def start(self) -> None:
         """Start the node again after `end`."""
-        self.stop, self._loaded = asyncio.Event(), asyncio.Event()
-        self.task = asyncio.create_task(serve(self.config, self.stop, self._loaded.set, self._extra_ports))
+        self.stop, serving = asyncio.Event(), asyncio.Event()
+        self._serving = serving
+
+        def follow(config: NodeConfig, credentials: object) -> nullcontext:
+            return nullcontext(lambda node: node.on_serving.append(serving.set))
+
+        self.task = asyncio.create_task(serve(self.config, self.stop, extra_ports=[*self._extra_ports, follow]))
 
     async def status(self) -> Status:
         """Return the node's status, which is empty while the node does not answer."""
@@ -58,7 +63,7 @@ class Running:
             await self.task
 
     async def __aenter__(self) -> Self:
-        await eventually(lambda: self._loaded.is_set() or self.task.done(), PATIENCE_S, "a node that has loaded")
+        await eventually(lambda: self._serving.is_set() or self.task.done(), PATIENCE_S, "a node that serves")
         return self
 
     async def __aexit__(self, *_: object) -> None:
