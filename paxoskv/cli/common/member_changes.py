@@ -17,6 +17,9 @@ from paxoskv.errors import Unavailable
 CAUGHT_UP_SLOTS = 64
 """A learner is promoted when it is at most this many slots behind."""
 
+COPIES_MAX = 5
+"""A learner that starts more copies of the state than this fails at each, or falls too far behind during each."""
+
 PATIENCE_S = 60.0
 _POLL_S = 0.2
 _PRINT_S = 5.0
@@ -60,10 +63,49 @@ class _Stalled(Unavailable):
     """A learner makes no progress."""
 
 
+class _Progress:
+    """Tells progress from a lag that only goes up and down, and from a copy that starts over again and again."""
+
+    def __init__(self) -> None:
+        self._least_behind = float("inf")  # since the last copy
+        self._copies = 0
+        self._copy: Copy | None = None
+        self._most_bytes = 0  # that any copy has received and read
+
+    def advances(self, behind: int | None, copy: Copy | None) -> bool:
+        """Take the latest report, and return whether it shows progress."""
+        if copy is not None and self._copy_advances(copy):
+            self._least_behind = float("inf")
+            return True
+        if copy is None and behind is not None and behind < self._least_behind:
+            self._least_behind = behind
+            return True
+        return False
+
+    def _copy_advances(self, copy: Copy) -> bool:
+        former, self._copy = self._copy, copy
+        if former is None or _done_bytes(copy) < _done_bytes(former):
+            self._copies += 1
+        is_furthest = _done_bytes(copy) > self._most_bytes
+        self._most_bytes = max(self._most_bytes, _done_bytes(copy))
+        return is_furthest or (copy != former and self._copies <= COPIES_MAX)
+
+    def advice(self, behind: int | None, copy: Copy | None) -> str:
+        """Return what to do about a learner that makes no progress."""
+        if self._copies > COPIES_MAX:
+            return f"It has started to copy the state {self._copies} times. Its log says why"
+        if behind is None or copy is not None:
+            return "Check that it is running, and read its log"
+        return "It does not gain on the leader. Read its log, and reduce the writes or give it a faster machine"
+
+
+def _done_bytes(copy: Copy) -> int:
+    return copy.received_bytes + copy.read_bytes
+
+
 async def _wait_until_caught_up(kv: Client, node: int, patience_s: float) -> None:
     line, clock = ProgressLine(), asyncio.get_running_loop().time
-    former_behind, former_copy = float("inf"), None
-    since_s, printed_s = clock(), float("-inf")
+    progress, since_s, printed_s = _Progress(), clock(), float("-inf")
     try:
         while True:
             found = await members.known(kv)
@@ -71,25 +113,24 @@ async def _wait_until_caught_up(kv: Client, node: int, patience_s: float) -> Non
             behind = None if member is None else member.behind
             if copy is None and behind is not None and behind <= CAUGHT_UP_SLOTS:
                 return
-            text = f"waiting for node {node}: {_progress(behind, copy)}"
+            text = f"waiting for node {node}: {_described(behind, copy)}"
             if copy is not None and not sys.stderr.isatty() and clock() - printed_s >= _PRINT_S:
                 line.print(text)
                 printed_s = clock()
             line.show(text)
-            if copy not in (None, former_copy) or (behind is not None and behind < former_behind):
+            if progress.advances(behind, copy):
                 since_s = clock()
-            former_behind, former_copy = former_behind if behind is None else behind, copy
             if clock() - since_s > patience_s:
                 raise _Stalled(
                     f"node {node} is a learner and has not caught up: it has made no progress for {patience_s:g} s"
-                    f" ({_progress(behind, copy)}). Check that it is running, and read its log"
+                    f" ({_described(behind, copy)}). {progress.advice(behind, copy)}"
                 )
             await asyncio.sleep(_POLL_S)
     finally:
         line.end()
 
 
-def _progress(behind: int | None, copy: Copy | None) -> str:
+def _described(behind: int | None, copy: Copy | None) -> str:
     if copy is None:
         return "not connected" if behind is None else f"{behind} slots to go"
     if copy.received_bytes >= copy.size_bytes:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from itertools import cycle
+
 from paxoskv.cli.admin.member import _how_to_start
 from paxoskv.cli.common import member_changes
-from paxoskv.client.admin.members import Member, Membership
+from paxoskv.client.admin.members import Copy, Member, Membership
 from paxoskv.kv.members import LEARNER, VOTER
 from paxoskv.net import protocol
 from tests.cli.conftest import Shell
@@ -78,6 +80,41 @@ async def test_add_outlasts_its_patience_while_the_copy_advances_and_names_the_l
     assert done.code == 3
     assert "copied 3.0 of 4.0 MB, 75%" in done.document["error"]
     assert "`paxoskv member remove 4`" in done.document["error"]
+
+
+async def test_add_gives_up_on_a_learner_whose_lag_only_goes_up_and_down(shell, monkeypatch):
+    reports_of_lag = cycle(Membership(4, 0, True, (Member(4, "learner", "a:4", "", lag),)) for lag in (900, 700))
+
+    async def known(kv):
+        return next(reports_of_lag)
+
+    monkeypatch.setattr(member_changes, "_POLL_S", 0.001)
+    monkeypatch.setattr(member_changes.members, "known", known)
+    node = shell.nodes[0]
+    node.always["change"] = with_learner(900)
+    done = await shell("member", "add", "a:4", "--wait", "0.1", "--endpoints", node.endpoint)
+    assert done.code == 3
+    assert "It does not gain on the leader" in done.err
+
+
+def test_only_a_lag_below_all_since_the_last_copy_is_progress():
+    progress = member_changes._Progress()
+    lags = (900, 700, 900, 800, None, 700, 699)
+    assert [lag for lag in lags if progress.advances(lag, None)] == [900, 700, 699]
+    assert progress.advances(5_000, Copy(4, 100, 10, 0))
+    assert [lag for lag in (5_000, 6_000, 4_000) if progress.advances(lag, None)] == [5_000, 4_000]
+
+
+def test_a_copy_that_keeps_starting_over_is_progress_only_where_it_gets_further():
+    progress = member_changes._Progress()
+
+    def attempt(*received):
+        return [progress.advances(900, Copy(4, 100, one, 0)) for one in received]
+
+    for _ in range(member_changes.COPIES_MAX):
+        assert attempt(10, 20, 20) == [True, True, False]
+    assert attempt(10, 20, 30) == [False, False, True]
+    assert "has started to copy the state 6 times" in progress.advice(900, None)
 
 
 async def test_replace_names_the_learner_that_any_other_failure_leaves(shell):
