@@ -2,5 +2,6 @@
 
 Where to start reading: `checkpointer`, with `disk_room` (space for the next checkpoint). `state_transfer` copies the
 state from a peer. `digests` and `divergence` compare it with peers, and `scrubber` checks the files for damage.
-`health` collects what they have found. `backups` copies the state for clients.
+`health` collects what they have found. `backups` copies the state for clients. `receivers` follows the peers
+that copy a checkpoint.
 """

@@ -19,6 +19,7 @@ from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.peers.messages import StatePart, StateRequest
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.state.digests import HEARD_S, Digests
+from paxoskv.node.state.receivers import Receivers
 from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.storage.checkpoints import CheckpointDamaged, Checkpoints
 from paxoskv.storage.errors import DiskFull, JournalCorrupt, Shortage, UnknownFormat
@@ -77,7 +78,7 @@ PIECE_S_MAX = 1.0
 """A piece that seems to take longer was interrupted, as by a suspended machine. That time earns no pause."""
 
 PART_BYTES_MAX = 256 << 10
-"""The most bytes of a checkpoint that are sent to a peer at once."""
+"""The bytes of a checkpoint that are sent to a peer at once. `Receivers` raises this under heavy writes."""
 ASKED_MAX = 16
 
 VERIFIED_S = 60.0
@@ -129,6 +130,7 @@ class Checkpointer:
         self._rest_share = REST_SHARE
         self._served_s = self._not_before_s = float("-inf")
         self._asked: asyncio.Queue[tuple[NodeId, StateRequest]] = asyncio.Queue(ASKED_MAX)
+        self._receivers = Receivers(journal, clock)
         mesh.on(StateRequest, self._on_request)
 
     @property
@@ -249,7 +251,7 @@ class Checkpointer:
         try:
             await self._check_room(1)
             if await self.checkpoints.make_room():
-                await self._trim(self._confirmed_part(self.checkpoints.slot))
+                await self._trim(self._unneeded_part(self._confirmed_part(self.checkpoints.slot)))
             head, snapshot = self._begin(self._form())
             with closing(snapshot):
                 if head.slot == self._confirmed_slot:  # faulty memory may have changed the state without a command
@@ -272,7 +274,7 @@ class Checkpointer:
         self.times.record_s(self._clock() - began_s)
         seconds = round(self._clock() - began_s, 3)
         log.info("checkpoint", extra={"slot": head.slot, "bytes": size, "seconds": seconds})
-        await self._trim(self._trimmable_slot(self.checkpoints.safe_slot))
+        await self._trim(self._unneeded_part(self._trimmable_slot(self.checkpoints.safe_slot)))
         return True
 
     def _is_late(self, began_bytes: int, began_moved_bytes: int) -> bool:
@@ -348,6 +350,11 @@ class Checkpointer:
         """Return `slot`, or the last slot before it that another member has confirmed."""
         return slot if self.digests.is_confirmed(slot) else self.digests.confirmed_slot
 
+    def _unneeded_part(self, slot: Slot) -> Slot:
+        """Return `slot`, or an earlier one that a peer continues from. An urgent checkpoint waits for no peer."""
+        growth_bytes = SERVED_GROWTH * max(GROWTH_BYTES_MIN, max(self.checkpoints.sizes, default=0) // 2)
+        return self._receivers.trimmable(slot, growth_bytes) if self._rest_share else slot
+
     async def _throttled(self, snapshot: Snapshot) -> AsyncIterator[bytes]:
         """Yield the pieces, with pauses in which the node does its other work (P42). Raises: BadSnapshot."""
         pieces = iter(snapshot)
@@ -412,23 +419,25 @@ class Checkpointer:
                 continue
             if not request.offset and self._clock() - self._verified_s > VERIFIED_S:
                 self._is_verify_due = True  # the peer would give up on us meanwhile, and it verifies what it gets
+            size = self._receivers.part_bytes(peer, request.offset, PART_BYTES_MAX)
             try:
-                part = await self._part(request.slot, request.offset)
+                part = await self._part(request.slot, request.offset, size)
             except CheckpointDamaged:
                 await self.verify()  # this writes a new one, and the peer asks again
             except Shortage:
                 continue  # the peer asks again
             else:
+                self._receivers.on_sent(peer, part)
                 self._mesh.send(peer, part)
 
-    async def _part(self, slot: Slot, offset: int) -> StatePart:
+    async def _part(self, slot: Slot, offset: int, size: int) -> StatePart:
         """Return a part of a checkpoint that peers may have, or an empty one. Raises: as `Checkpoints.part`."""
         if not self._sends_only_confirmed:
-            return StatePart(*await self.checkpoints.part(slot, offset, PART_BYTES_MAX))
+            return StatePart(*await self.checkpoints.part(slot, offset, size))
         right = self._confirmed_slot
         if slot > right or all(head.slot != slot for _, head in self.checkpoints.heads):
             slot, offset = right, 0
-        part = StatePart(*await self.checkpoints.part(slot, offset, PART_BYTES_MAX))
+        part = StatePart(*await self.checkpoints.part(slot, offset, size))
         return part if part.slot == slot else StatePart(0, 0, 0, b"")
 
     @property

@@ -18,7 +18,6 @@ PREFIX = b"fill/"
 LEASE_TTL_S = 987_654
 """It tells the leases of these clients from all others."""
 _PAUSE_S = 0.2
-_SLOW_WRITE_S = 0.5
 
 
 class Way(NamedTuple):
@@ -47,11 +46,8 @@ WAYS = {
 }
 
 
-async def write_forever(endpoints: Sequence[str], way: Way, is_full: asyncio.Event, is_slow: asyncio.Event) -> None:
-    """Write until cancelled, whatever the answers are.
-
-    is_full: set at the first refusal. is_slow: once it is set, the writers leave a node the time to catch up.
-    """
+async def write_forever(endpoints: Sequence[str], way: Way, is_full: asyncio.Event) -> None:
+    """Write until cancelled, whatever the answers are. is_full: set at the first refusal."""
     numbers = count()
 
     async def write(kv: Client) -> None:
@@ -62,8 +58,6 @@ async def write_forever(endpoints: Sequence[str], way: Way, is_full: asyncio.Eve
                 if isinstance(error, QuotaExceeded):
                     is_full.set()
                 await asyncio.sleep(_PAUSE_S)
-            if is_slow.is_set():
-                await asyncio.sleep(way.writers * _SLOW_WRITE_S)
 
     async with connect(endpoints, wait=False) as kv, asyncio.TaskGroup() as group:
         for _ in range(way.writers):

@@ -271,6 +271,23 @@ async def test_a_peer_gets_another_state_when_one_cannot_be_read(tmp_path: Path)
         serving.cancel()
 
 
+async def test_the_journal_keeps_the_slots_after_a_state_that_a_peer_copies_unless_space_is_short(tmp_path):
+    checkpoints = await directory(tmp_path, states=(4,))
+    async with opened(tmp_path) as journal:
+        machine = await load(checkpoints, journal, new)
+        checkpointer = checkpointer_of(checkpoints, journal, machine)
+        serving = asyncio.create_task(checkpointer.serve())
+        checkpointer._mesh.receive(2, StateRequest(4, 1))
+        await eventually(lambda: checkpointer._mesh.sent)
+        serving.cancel()
+        for slot in (5, 6):
+            machine.apply(slot, encode_batch(0, [OPEN]))
+            assert await checkpointer.save()
+        assert journal.compacted_slot == 4
+        assert await checkpointer.save(rest_share=0)
+        assert journal.compacted_slot == 6
+
+
 @pytest.mark.parametrize(("is_known", "is_costly"), [(True, True), (True, False), (False, True)])
 async def test_older_versions_can_read_the_states_here(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_known: bool, is_costly: bool

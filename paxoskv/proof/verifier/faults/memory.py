@@ -20,7 +20,7 @@ MEMORY_BYTES = 300 << 20
 ALONE_S = 30.0
 """If a writer has not filled the store by then, large values fill the rest while it continues."""
 FULL_S = 5.0
-"""The writers keep their full speed for this long in a full store."""
+"""The store is full for this long before a node is killed."""
 LOCK_TTL_S = 30.0
 
 
@@ -56,14 +56,13 @@ async def _memory(stage: Stage, random: Random) -> AsyncIterator[str]:
 
 async def _fill(stage: Stage, way: Way, random: Random, replaces: bool) -> None:
     """Fill the store, kill or replace a node while the writers go on, and empty the store. Raises: PaxoskvError."""
-    cluster, is_full, is_slow = stage.cluster, asyncio.Event(), asyncio.Event()
-    async with in_background(write_forever(cluster.endpoints, way, is_full, is_slow)):
+    cluster, is_full = stage.cluster, asyncio.Event()
+    async with in_background(write_forever(cluster.endpoints, way, is_full)):
         with suppress(TimeoutError):
             await asyncio.wait_for(is_full.wait(), ALONE_S)
-        async with in_background(write_forever(cluster.endpoints, LARGE_VALUES, is_full, is_slow)):
+        async with in_background(write_forever(cluster.endpoints, LARGE_VALUES, is_full)):
             await asyncio.wait_for(is_full.wait(), CATCH_UP_TIMEOUT_S)
             await asyncio.sleep(FULL_S)
-            is_slow.set()
             await _all_catch_up(stage)
             victim = stage.victim(random)
             if replaces:
