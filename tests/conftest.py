@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import os
 import signal
 import sys
 import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import suppress
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from paxoskv.garbage import collect_seldom
+from tests.loops import close_late_connections, close_patiently
 from tests.support import POLL_S, RESERVED_PORTS, PortLease, processes_with
 
 SESSION_VARIABLE = "PYTEST_SESSION_MARK"
@@ -38,6 +40,7 @@ for number, usual in (
     if signal.getsignal(number) is signal.SIG_IGN:  # begun with `&` or nohup: what tests start would inherit it
         signal.signal(number, usual)
 
+close_late_connections()
 
 gc.disable()  # thousands of tests are there to stay: to look at them again and again takes a fifth of collecting them
 
@@ -56,6 +59,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.skip(reason="takes long: PAXOSKV_LONG_TESTS=1 runs it"))
         if sys.platform != "linux" and item.get_closest_marker("linux"):
             item.add_marker(pytest.mark.skip(reason="needs Linux"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup() -> Generator[None, object, object]:
+    """Prepare each event loop that pytest-asyncio makes."""
+    value = yield
+    if isinstance(value, asyncio.Runner):
+        close_patiently(value.get_loop())
+    return value
 
 
 def pytest_runtest_logfinish() -> None:
