@@ -192,13 +192,15 @@ async def test_who_says_nothing_is_told_so_in_time(house: House, monkeypatch: py
     monkeypatch.setattr(stream, "HELLO_TIMEOUT_S", 0.1)
     house.wires.append(wire := await Wire.dial(house.port))
     hello = frame(protocol.encode("hello there, how are you"))
-    dripping = asyncio.create_task(_drip(wire, hello))
+    dripping = asyncio.create_task(_drip(wire, hello, house))
     assert await asyncio.wait_for(wire.until_closed(), 20) == [("refused", "no hello within 0.1 s")]
     dripping.cancel()
 
 
-async def _drip(wire: Wire, data: bytes) -> None:
+async def _drip(wire: Wire, data: bytes, house: House) -> None:
     for byte in data:
+        if any(listener.closed_because for listener in house.streams):
+            return  # a write that fails would discard the unread refusal
         wire.write(bytes([byte]))
         await asyncio.sleep(0.02)
 

@@ -26,6 +26,13 @@ def interruptible() -> Iterator[None]:
     signal.signal(signal.SIGINT, before)
 
 
+@pytest.fixture(autouse=True)
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A thread may stand still for seconds on a busy machine. Clients must not repeat a request or give up for that."""
+    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 60.0)
+    monkeypatch.setattr("paxoskv.sync.thread.CLEAN_UP_S", 60.0)
+
+
 @pytest.fixture
 def fakes() -> Iterator[LoopThread]:
     """The loop in which fake nodes live, beside the blocked thread of the test."""

@@ -139,6 +139,7 @@ def test_ctrl_c_ends_a_watch_that_waits(kv: sync.Client, node: FakeNode) -> None
     assert kv.put("k", "v").written, "the client stays usable"
 
 
+@pytest.mark.usefixtures("unwatched")
 def test_ctrl_c_gives_the_place_in_a_line_back(kv: sync.Client, node: FakeNode) -> None:
     with sync.Lock(kv, "name"):
         pressing = interrupt_when(lambda: await_true(lambda: watches(node) == 1))

@@ -154,7 +154,7 @@ def test_a_lock_that_nothing_refers_to_lives_as_long_as_its_thread(
 ) -> None:
     """`Lock(kv, "cron").acquire(); main()` is a program that works."""
     sync.Lock(kv, "cron", ttl_s=TTL_S).acquire()
-    await_true(lambda: len(node.received("keep_alive")) > 1)
+    await_true(lambda: len(node.received("keep_alive")) > 1 and "cron" in caplog.text)
     assert not sync.Lock(kv, "cron").acquire(blocking=False)
     (record,) = [record for record in caplog.records if "cron" in record.message]
     assert record.levelno == logging.WARNING
@@ -168,7 +168,7 @@ def test_a_lock_that_others_refer_to_outlives_its_thread(
     lock = sync.Lock(kv, "name", ttl_s=TTL_S)
     in_a_thread(lock.acquire)
     await_true(lambda: len(node.received("keep_alive")) > 1)
-    assert "the lock 'name' is kept" in caplog.text
+    await_true(lambda: "the lock 'name' is kept" in caplog.text)
     assert not lock.acquire(blocking=False), "it may have been a thread of a pool, and somebody gives it back"
     lock.release()
     with lock:

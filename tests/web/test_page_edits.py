@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from contextlib import suppress
 
 import pytest
 
@@ -94,8 +93,10 @@ async def test_what_others_write_is_shown_before_it_can_be_replaced(stage: Stage
 
 
 async def test_a_key_that_always_changes_can_be_edited(stage: Stage) -> None:
+    stop = asyncio.Event()
+
     async def change() -> None:
-        while True:
+        while not stop.is_set():
             await stage.kv.put("busy/a", "busy")
             await asyncio.sleep(0.05)
 
@@ -106,16 +107,18 @@ async def test_a_key_that_always_changes_can_be_edited(stage: Stage) -> None:
             await tab.click(".keys a", "a")
             await tab.click("#edit")
             await tab.replace("#draft textarea", "mine")
-            await tab.click("#draft .main", "Save")
-            await tab.click("#draft .main", "Overwrite")
+            for button in ("Save", "Overwrite"):
+                await tab.sees(button, "#draft .main")
+                await stage.kv.put("busy/a", "busy")  # the click may come before the next change
+                await tab.click("#draft .main", button)
             await tab.sees("Force overwrite", "#draft")
-            changing.cancel()
+            stop.set()
+            await changing
             await tab.click("#draft button", "Force overwrite")
             await tab.sees("mine", "#entry pre")
     finally:
-        changing.cancel()
-        with suppress(asyncio.CancelledError):
-            await changing
+        stop.set()
+        await changing
 
 
 async def test_a_double_click_deletes_nothing_and_what_is_deleted_comes_back(stage: Stage) -> None:

@@ -80,7 +80,7 @@ async def test_all_of_it_works_by_keyboard(stage: Stage) -> None:
         await tab.type("by keyboard ")
         await tab.press("Tab", "Enter")
         await tab.sees("by keyboard", "#entry > pre")
-        assert await tab.run("document.activeElement.id") == "edit"
+        await tab.until("document.activeElement.id === 'edit'")
         await tab.press("Tab", "Tab", "Tab", "Enter")
         await tab.sees("Delete this key?", "dialog")
         await tab.press("Escape")
