@@ -193,7 +193,7 @@ class ClusterEngine:
 
     async def status(self, node: int) -> dict[str, Any] | None:
         """Return a node's status, as `paxoskv.node_status` does, or None if it does not answer."""
-        return await self._cluster.status(self._known(node))
+        return await self._cluster.member(self._known(node)).patient_status()
 
     def log(self, node: int) -> str:
         """Return the end of a node's log, including earlier runs."""

@@ -18,7 +18,6 @@ from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.node.server import serve
 
 PATIENCE_S = 60.0
-STATUS_TIMEOUT_S = 1.0
 
 SETTINGS = {"heartbeat_s": 0.005, "ballast_bytes": 0, "connections_max": 100}
 """The default settings. A short heartbeat makes the node lead at once, and costs nothing without peers."""
@@ -70,7 +69,7 @@ class NodeEngine:
 
     async def status(self) -> dict[str, Any]:
         """Return the node's status, as `paxoskv.node_status` does."""
-        return await node_status(self.endpoint, timeout_s=STATUS_TIMEOUT_S)
+        return await node_status(self.endpoint, timeout_s=PATIENCE_S)
 
     def _config(self) -> NodeConfig:
         client, peer = (f"{LOOPBACK}:{self._ports.take()}" for _ in range(2))
@@ -93,7 +92,7 @@ class NodeEngine:
     async def _leads(self) -> bool:
         if self._serving.done():
             self._serving.result()
-        status = await try_status(self.endpoint, STATUS_TIMEOUT_S)
+        status = await try_status(self.endpoint)
         return status is not None and status["role"] == "leader"
 
     async def _end(self) -> None:

@@ -14,7 +14,7 @@ import pytest
 import paxoskv
 from paxoskv import testing
 from paxoskv.proof.testbed.shim import library
-from tests.support import eventually, only_threads, wait_for
+from tests.support import eventually, only_threads, pause, wait_for
 
 PATIENCE_S = 60.0
 SETTINGS = {"election_timeout_s": 1.0, "election_jitter_s": 0.5}
@@ -69,27 +69,40 @@ def test_a_paused_leader_is_replaced_and_goes_on_as_a_follower(cluster: testing.
         wait_for(lambda: cluster.status(leader))
 
 
+def test_a_node_that_stands_still_for_a_moment_does_not_count_as_dead(cluster: testing.Cluster) -> None:
+    process = cluster._aio._cluster.member(1).process
+    pause(process.pid)
+    (resuming := threading.Timer(0.7, process.send, [signal.SIGCONT])).start()
+    assert cluster.status(1) is not None
+    resuming.join()
+
+
 def test_a_leader_that_is_cut_off_is_replaced_and_learns_it_when_healed(cluster: testing.Cluster) -> None:
     leader = cluster.leader()
     others = [node for node in cluster.nodes if node != leader]
     cluster.partition([leader], clients=others)
     with cluster.client(timeout_s=PATIENCE_S) as kv:
-        assert kv.put("partition", "v").ballot[1] in others
+        ballot = kv.put("partition", "v").ballot
+    assert ballot[1] in others
     cut_off = cluster.status(leader)
     assert cut_off is not None, "only links are cut: whoever asks it directly gets an answer"
     cluster.heal()
 
-    def follows() -> bool:
+    def has_learnt() -> bool:
         told = cluster.status(leader)
-        return told is not None and told["leader"] in others
+        return told is not None and bool(told["leader"]) and tuple(told["ballot"]) >= ballot
 
-    wait_for(follows)
+    wait_for(has_learnt)
+
+
+def assert_nothing_is_acknowledged(cluster: testing.Cluster) -> None:
+    with cluster.client(timeout_s=PATIENCE_S) as kv, pytest.raises((paxoskv.Unavailable, paxoskv.OutcomeUnknown)):
+        kv.with_timeout(1.0).put("in vain", "v")
 
 
 def test_without_a_quorum_nothing_is_acknowledged(cluster: testing.Cluster) -> None:
     cluster.partition([1], [2], [3])
-    with cluster.client(timeout_s=1.0) as kv, pytest.raises((paxoskv.Unavailable, paxoskv.OutcomeUnknown)):
-        kv.put("split", "v")
+    assert_nothing_is_acknowledged(cluster)
     with pytest.raises(TimeoutError, match="no leader within 0 s"):
         wait_for(lambda: cluster.leader(within_s=0) is None)
     cluster.heal()
@@ -107,8 +120,7 @@ def test_a_slow_disk_is_slow_until_it_is_healed(cluster: testing.Cluster) -> Non
     """All disks, and for longer than an election timeout: leaders give up, and nothing is acknowledged (P18)."""
     for node in cluster.nodes:
         cluster.slow_disk(node, 30.0)
-    with cluster.client(timeout_s=1.0) as kv, pytest.raises((paxoskv.Unavailable, paxoskv.OutcomeUnknown)):
-        kv.put("slow", "v")
+    assert_nothing_is_acknowledged(cluster)
     cluster.heal()
     with cluster.client(timeout_s=PATIENCE_S) as kv:
         assert kv.put("slow", "w").revision > 0

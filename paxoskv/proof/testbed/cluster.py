@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from paxoskv.launcher.nodes import LocalNode, Status, deadline, leader_of, poll, statuses_of
+from paxoskv.launcher.nodes import LocalNode, Status, deadline, leader_of, poll, statuses_of, try_status
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.launcher.process import THIS, Build, Child, NodeProcess, config_text
 from paxoskv.node.config import NO_HTTP, NodeConfig, load
@@ -20,6 +20,7 @@ from paxoskv.proof.testbed.shim.library import Page, Shim
 from paxoskv.storage.journal import Journal
 
 STOP_TIMEOUT_S = 60.0
+SLOW_STATUS_TIMEOUT_S = 20.0
 LATER_MAX = 16
 """The most nodes that can join later. Their routes are in the founders' configuration files from the start."""
 
@@ -54,6 +55,10 @@ class Member(LocalNode):
         self.page = page
         self.is_paused = False
         self.was_removed = False
+
+    async def patient_status(self) -> Status | None:
+        """Like `try_status`, for a caller that asks only once: a node on a busy machine must not count as dead."""
+        return None if self.is_paused else await try_status(self.endpoint, SLOW_STATUS_TIMEOUT_S)
 
 
 class Cluster:
@@ -292,7 +297,8 @@ class Cluster:
 
     async def wait_until_caught_up(self, node: int, within_s: float) -> bool:
         """Return whether a node applies, within the time, everything that any node has applied now."""
-        goal = max((status["applied_slot"] for status in await statuses_of(map(self.member, self.nodes))), default=0)
+        statuses = await asyncio.gather(*(self.member(other).patient_status() for other in self.nodes))
+        goal = max((status["applied_slot"] for status in statuses if status is not None), default=0)
         found = await self._members[node].wait_for(within_s, lambda now: now["healthy"] and now["applied_slot"] >= goal)
         return found is not None
 
