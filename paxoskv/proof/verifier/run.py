@@ -231,12 +231,14 @@ class Run:
 
 
 async def start_all(cluster: Cluster) -> None:
-    """Start all nodes. Raises: CannotRun if one of them does not answer."""
+    """Start all nodes, and wait for a leader. Raises: CannotRun if a node does not answer, or none is elected."""
     for node in cluster.nodes:
         await cluster.start(node)
     for node in cluster.nodes:
         if not await cluster.wait_until_it_answers(node, START_TIMEOUT_S):
             raise CannotRun(f"node {node} does not start: {cluster.member(node).last_words()}")
+    if await cluster.wait_for_leader(START_TIMEOUT_S) is None:
+        raise CannotRun(f"the nodes have not elected a leader within {START_TIMEOUT_S:g} s")
 
 
 async def agree(cluster: Cluster, within_s: float = AGREE_TIMEOUT_S) -> dict[int, tuple[int, str]] | None:
