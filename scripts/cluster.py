@@ -25,8 +25,8 @@ from paxoskv.launcher.process import THIS, Build, NodeProcess
 T = TypeVar("T")
 
 NODES = (1, 2, 3)
-BASE_PORTS = range(10_000, 29_600)
-"""The kernel hands out higher ports to outgoing connections."""
+BASE_PORTS = range(8_200, 9_600)
+"""Tests lease the ports from 10,000 on, and the kernel hands out still higher ones to outgoing connections."""
 PATIENCE_S = 60.0
 
 
