@@ -264,17 +264,13 @@ async def test_an_odd_founder_takes_no_part_and_nothing_acknowledged_is_lost(
         async with paxoskv.connect(places[:2], timeout_s=30) as kv:
             await kv.put("new", "acknowledged")
 
-        async def told() -> dict[str, object]:
-            return await paxoskv.node_status(places[2])
+        async def all_know() -> bool:
+            return [(await node.status()).get("founded_otherwise") for node in nodes] == [(3,), (3,), (1, 2)]
 
-        async def is_out() -> bool:
-            return "it is not participating" in str((await told())["error"])
-
-        await eventually(is_out, 20, "the odd one knows")
-        odd = await told()
-        assert (odd["role"], odd["healthy"], odd["founded_otherwise"]) == ("follower", False, (1, 2))
-        for node in (0, 1):
-            assert (await paxoskv.node_status(places[node]))["founded_otherwise"] == (3,)
+        await eventually(all_know, 60, "every node knows which ones were founded otherwise")
+        odd = await eventually(nodes[2].status, 60)
+        assert (odd["role"], odd["healthy"]) == ("follower", False)
+        assert "it is not participating" in odd["error"]
 
         async def is_silent() -> bool:
             try:

@@ -46,6 +46,12 @@ def feed(monkeypatch: pytest.MonkeyPatch, data: bytes, *, is_terminal: bool = Fa
     monkeypatch.setattr(sys, "stdin", SimpleNamespace(buffer=io.BytesIO(data), isatty=lambda: is_terminal))
 
 
+@pytest.fixture(autouse=True)
+def patient_surveys(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only --timeout limits the wait for a status. A busy machine stands still for longer than the usual limit."""
+    monkeypatch.setattr("paxoskv.client.admin.survey.ASK_TIMEOUT_S_MAX", PATIENCE_S)
+
+
 @pytest.fixture
 def call(capfdbinary: pytest.CaptureFixture[bytes], monkeypatch: pytest.MonkeyPatch) -> Call:
     """Run one command line in this process."""

@@ -159,7 +159,7 @@ async def test_one_node_becomes_three_and_then_five(replicas: Replicas, caplog) 
     async with paxoskv.serve(replicas.root / "0", listen_peer=members[4], **replicas.settings) as kv:
         await kv.put("k", "kept")
     await replicas.start(0, 1, 2)
-    assert f"paxoskv member move 1={members[0]}" in caplog.text
+    await eventually(lambda: f"paxoskv member move 1={members[0]}" in caplog.text, PATIENCE_S)
     await replicas.member("move", f"1={members[0]}")
     for address in members[1:3]:
         await replicas.member("add", address)

@@ -101,11 +101,16 @@ async def test_a_follower_with_and_without_a_quorum(cluster):
                 etcd(methods.RANGE, b"k", serializable=True) if number % 2 else Etcd(elsewhere)(methods.RANGE, b"k")
             )
             assert (await reader).kvs[0].mod_revision == revision
-        members = (await etcd(methods.MEMBER_LIST)).members
-        assert [one.clientURLs for one in members] == [[f"http://{address(node)}"] for node in cluster]
-        term = (await etcd(methods.STATUS)).raftTerm
-        await eventually(lambda: moves_leader(etcd, other.number), 60.0)
-        assert (await etcd(methods.RANGE, b"k")).header.raft_term > term
+
+        async def lists_all():  # the two followers may not have met yet
+            members = (await etcd(methods.MEMBER_LIST)).members
+            return [one.clientURLs for one in members] == [[f"http://{address(node)}"] for node in cluster]
+
+        await eventually(lists_all, 60.0)
+        before = await etcd(methods.STATUS)
+        successor = next(node.number for node in cluster if node.number not in (follower.number, before.leader))
+        await eventually(lambda: moves_leader(etcd, successor), 60.0)
+        assert (await etcd(methods.RANGE, b"k")).header.raft_term > before.raftTerm
 
         channel.metadata[b"hasleader"] = b"true"
         with etcd.watch(b"k") as stream:

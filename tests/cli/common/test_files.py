@@ -8,6 +8,7 @@ import signal
 import stat
 import sys
 import tarfile
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -105,8 +106,9 @@ async def test_a_signal_leaves_no_draft(shell: Shell, spawn: Spawn, folder: Path
         node.always |= {"range": hold, "backup": hold}
     process = await spawn(*line.split())
     await eventually(lambda: os.listdir(folder) != [], within_s=60)
-    process.send_signal(signal.SIGTERM)
-    process.send_signal(signal.SIGTERM)
+    with suppress(ProcessLookupError):  # `send_signal` would reap a process that has ended, and lose its exit code
+        for _ in range(2):
+            os.kill(process.pid, signal.SIGTERM)
     code, out, err = await ending(process)
     assert (code, out, err.strip()) in ((-signal.SIGTERM, b"", ""), (130, b"", ""))
     assert os.listdir(folder) == []

@@ -63,6 +63,17 @@ async def started(process: Process) -> None:
     assert await line(process) == b"started\n"
 
 
+async def holding_briefly(spawn: Spawn, *arguments: str) -> tuple[Process, bytes]:
+    """Spawn a holder with a short TTL, and return it with its first line. Try again if a stall has cost it the lock."""
+    for _ in range(5):
+        process = await spawn(*arguments)
+        if first := await line(process):
+            return process, first
+        code, _, err = await ending(process)
+        assert code == failures.OUTCOME_UNKNOWN, err
+    pytest.fail("the lock is lost before anything has begun")
+
+
 async def test_the_command_finds_its_token_and_its_exit_code_is_ours(shell: Shell, spawn: Spawn) -> None:
     first = await spawn("lock", "jobs", *python(PRINTING + "; exit(7)"))
     code, out, err = await ending(first)
@@ -134,8 +145,8 @@ def test_under_nohup_a_closed_terminal_ends_nothing() -> None:
 
 async def test_a_command_ends_when_its_keeper_stands_still(spawn: Spawn) -> None:
     """The lease runs out, and the keeper cannot even notice."""
-    locked = await spawn("lock", "--ttl", "1.5", "jobs", *IN_THE_BACKGROUND)
-    worker = int((await line(locked)).split()[0])
+    locked, pids = await holding_briefly(spawn, "lock", "--ttl", "1.5", "jobs", *IN_THE_BACKGROUND)
+    worker = int(pids.split()[0])
     locked.send_signal(signal.SIGSTOP)
     await eventually(lambda: not is_alive(worker), PATIENCE_S)
     locked.send_signal(signal.SIGCONT)
@@ -334,8 +345,7 @@ async def test_a_holder_of_etcd_is_shown_and_waited_for(shell: Shell, spawn: Spa
 
 async def test_a_lock_that_is_lost_ends_the_command(shell: Shell, spawn: Spawn) -> None:
     """P27: the holder may have lost the lock, so its command is signalled, and the exit code reports the doubt."""
-    locked = await spawn("lock", "--ttl", "1.5", "jobs", *python(WAITING))
-    await started(locked)
+    locked, _ = await holding_briefly(spawn, "lock", "--ttl", "1.5", "jobs", *python(WAITING))
     shell.nodes[0].store.pass_time(60)
     code, _, err = await ending(locked)
     assert code == failures.OUTCOME_UNKNOWN
@@ -381,7 +391,7 @@ async def test_a_leader_runs_a_command(spawn: Spawn) -> None:
 
 
 async def test_a_lost_leadership_is_told(shell: Shell, spawn: Spawn) -> None:
-    leading = await spawn("elect", "--ttl", "1.5", "jobs", "host7")
-    assert await line(leading) == b"elected, token 1\n"
+    leading, elected = await holding_briefly(spawn, "elect", "--ttl", "1.5", "jobs", "host7")
+    assert re.fullmatch(rb"elected, token \d+\n", elected)
     shell.nodes[0].store.pass_time(60)
     assert (await ending(leading))[0] == failures.OUTCOME_UNKNOWN

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from random import Random
 
 import pytest
@@ -215,7 +216,9 @@ async def test_doubled_frames_come_twice_and_none_is_lost(path: Path) -> None:
     await path.treat(Disturbance(duplicate=0.3))
     _, writer = await path.dial()
     writer.write(b"".join(map(frame, payloads(300))))
-    doubled = await eventually(lambda: path.forth.counts["duplicated"])
+    await eventually(lambda: path.forth.counts["frames"] == 300)
+    doubled = path.forth.counts["duplicated"]
+    assert doubled > 0
     await eventually(lambda: len(path.listener.payloads) == 300 + doubled)
     assert set(path.listener.payloads) == set(payloads(300))
 
@@ -329,25 +332,19 @@ async def test_a_reset_hits_both_ends(path: Path) -> None:
 async def test_a_dead_target_looks_dead_and_lives_again(path: Path) -> None:
     """A node draws conclusions from a refused connection: the proxy must not hide it."""
     await path.listener.stop()
-
-    async def is_refused() -> bool:
-        try:
-            _, writer = await path.dial()
-        except ConnectionRefusedError:
-            return True
-        except ConnectionResetError:  # the proxy closed its port with this connection in the queue
-            return False
-        writer.close()
-        return False
-
-    await eventually(is_refused)
+    with suppress(ConnectionResetError):  # the first connection shows the proxy that its target is dead
+        assert await read_end((await path.dial())[0]) == b""
+    with pytest.raises(ConnectionRefusedError):
+        await path.dial()
     await path.listener.listen()
-    before = path.listener.connections
 
-    async def is_served() -> bool:
-        return not await is_refused() and path.listener.connections > before
+    async def connected() -> asyncio.StreamWriter | None:
+        with suppress(ConnectionRefusedError):
+            return (await path.dial())[1]
+        return None
 
-    await eventually(is_served)
+    (await eventually(connected)).write(frame(b"again"))
+    await eventually(lambda: path.listener.payloads == [b"again"])
 
 
 async def test_what_a_dead_process_has_sent_still_arrives(path: Path) -> None:

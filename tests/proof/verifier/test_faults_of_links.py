@@ -130,7 +130,7 @@ async def test_a_node_finds_the_others_while_names_are_looked_up_slowly(live: Li
         endpoint = f"127.0.0.1:{live.cluster.member(int(hit.removeprefix('node '))).addresses.client}"
 
         async def is_connected() -> bool:
-            return len((await node_status(endpoint))["peers"]) == 2
+            return len((await node_status(endpoint, timeout_s=60))["peers"]) == 2
 
         await eventually(is_connected, within_s=60)
     await live.progresses()

@@ -37,4 +37,4 @@ async def test_what_is_new_waits_for_the_last_node(live: Live) -> None:
     cluster.member(away).build = THIS
     process = await cluster.start(away, may_end=True)
     words = ("runs a version that does not understand", "requires a newer version")
-    await eventually(lambda: any(word in process.last_words() for word in words), 30, "a word about its version")
+    await eventually(lambda: any(word in process.output() for word in words), 30, "a word about its version")
