@@ -7,6 +7,7 @@ import re
 import sqlite3
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -100,6 +101,15 @@ def test_aimed_faults_reach_their_rare_events(kind: str, marks: set[str]) -> Non
         if marks <= seen:
             return
     raise AssertionError(f"never seen: {marks - seen}")
+
+
+def test_writes_meet_overdue_keys_if_a_slot_removes_few():
+    for seed in range(1, 21):
+        result = run_plan(replace(draw(seed, kinds=()), limits={"expiry_keys_max": 1}, safety_s=2.0))
+        assert result.passed, result.violation
+        if result.marks["write beside overdue keys"]:
+            return
+    raise AssertionError("no write has met an overdue key")
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"format": 1}', '{"format": 99, "events": []}'])

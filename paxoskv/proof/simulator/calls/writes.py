@@ -58,7 +58,10 @@ async def transfer(desk: Desk) -> None:
 
 
 async def txn(desk: Desk) -> None:
-    """Run a random transaction."""
+    """Run a random transaction. If a slot removes few expired keys, often let more than those expire just before."""
+    if desk.judge.model.limits.expiry_keys_max < len(ANY) and desk.rng.random() < 0.3:
+        ttl_ms = desk.rng.choice((1, 20))
+        await _transact(desk, raw.txn((), [raw.put_with(key, desk.value(), ttl_ms, raw.EXPIRES) for key in ANY]))
     await _transact(desk, _any_txn(desk))
 
 
