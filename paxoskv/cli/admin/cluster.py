@@ -14,7 +14,7 @@ import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE, Failure, UsageFailure
 from paxoskv.cli.common.hints import HelpfulGroup
-from paxoskv.cli.common.options import as_user, output_option
+from paxoskv.cli.common.options import TIMEOUT_S, as_user, output_option
 from paxoskv.cli.common.output import OutputLost, print_message, print_result
 from paxoskv.cli.diagnose import status
 from paxoskv.cli.local import layout as files, members, processes, startup
@@ -122,7 +122,7 @@ def up_command(
 def status_command(directory: Path, as_json: bool) -> int:
     """Show every node and its process. The exit code is 3 unless there is a leader that can commit writes."""
     layout = files.read(directory)
-    found = asyncio.run(survey.ask(layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **layout.access.tls()))
+    found = asyncio.run(survey.ask(layout.endpoints, TIMEOUT_S, **layout.access.tls()))
     return status.show(with_processes(layout, found), as_json)
 
 

@@ -18,6 +18,7 @@ from paxoskv.environment.defaults import ENDPOINTS_VARIABLE, completed, remember
 from paxoskv.errors import TooLarge
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 
+TIMEOUT_S = 5.0
 TIMEOUT_S_MIN = 0.05
 TIMEOUT_S_MAX = 3600.0
 
@@ -74,7 +75,7 @@ def root_options(command: Command) -> Command:
     return _add(command, is_root=True)
 
 
-def client_options(timeout_s: float = 5.0) -> Callable[[Callable[..., int]], Callable[..., int]]:
+def client_options(timeout_s: float = TIMEOUT_S) -> Callable[[Callable[..., int]], Callable[..., int]]:
     """Add the client options to a command, and pass them as `client`. They override those before the verb.
 
     timeout_s: the command's own default.

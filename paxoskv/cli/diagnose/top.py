@@ -19,7 +19,7 @@ from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import print_document, table
 from paxoskv.cli.diagnose.surveys import directory_option, find_target
 from paxoskv.client.admin import advice
-from paxoskv.client.admin.survey import Survey
+from paxoskv.client.admin.survey import ASK_TIMEOUT_S_MAX, Survey
 
 INTERVAL_S = 2.0
 """Nodes update their figures at this interval."""
@@ -60,14 +60,15 @@ def top_command(client: ClientOptions, directory: Path | None, interval: float, 
     latency. QUEUE is the size of the writes that await a reply, and BACKLOG of those that await the disk.
     """
     target = find_target(client, directory)
+    timeout_s = min(client.timeout_s, ASK_TIMEOUT_S_MAX)  # the screen reacts to keys only between samples
     rounds = count() if limit is None else range(limit)
     if not client.as_json and _has_screen():
-        curses.wrapper(_fill, (target.survey(client.timeout_s) for _ in rounds), interval)
+        curses.wrapper(_fill, (target.survey(timeout_s) for _ in rounds), interval)
         return DONE
     for number in rounds:
         if number:
             time.sleep(interval)
-        survey = target.survey(client.timeout_s)
+        survey = target.survey(timeout_s)
         if client.as_json:
             print_document(document(survey))
         else:

@@ -17,7 +17,7 @@ from paxoskv.client.transport.probe import node_status
 from paxoskv.errors import PaxoskvError, ProtocolMismatch
 
 ASK_TIMEOUT_S_MAX = 1.0
-"""A node that does not return its status within this time is not healthy."""
+"""A node that takes this much longer than another to return its status is not healthy."""
 
 REFUSED, SILENT, MISMATCH = "refused", "silent", "mismatch"
 """Why a node is unreachable: nothing listens, it does not answer, or its certificates or version do not match."""
@@ -183,16 +183,29 @@ async def ask_all(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext
 async def _ask_member(member: Member, timeout_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
     if not member.endpoint:
         return silent(None, "no contact yet, so its client address is unknown")
-    return await ask_one(member.endpoint, timeout_s, ssl)
+    return await ask_one(member.endpoint, min(timeout_s, ASK_TIMEOUT_S_MAX), ssl)
 
 
 async def ask(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None) -> Survey:
     """Query the nodes at `endpoints` within `timeout_s`. No failure of a node raises an error.
 
-    ssl: as for `connect`.
+    The first answer may take all of that time, because a busy machine slows every node. ssl: as for `connect`.
     """
-    answers = await asyncio.gather(*(ask_one(endpoint, timeout_s, ssl) for endpoint in endpoints))
-    return Survey(tuple(answers))
+    asking = [asyncio.create_task(ask_one(endpoint, timeout_s, ssl)) for endpoint in endpoints]
+    try:
+        for row in asyncio.as_completed(asking):
+            if "unreachable" not in await row:
+                await asyncio.wait(asking, timeout=ASK_TIMEOUT_S_MAX)
+                break
+        rows = (
+            task.result() if task.done() else silent(endpoint, f"{endpoint}: no answer within {ASK_TIMEOUT_S_MAX:g} s")
+            for endpoint, task in zip(endpoints, asking, strict=True)
+        )
+        return Survey(tuple(rows))
+    finally:
+        for task in asking:
+            task.cancel()
+        await asyncio.gather(*asking, return_exceptions=True)
 
 
 async def ask_one(endpoint: str, timeout_s: float, ssl: SSLContext | None) -> dict[str, Any]:
@@ -200,7 +213,7 @@ async def ask_one(endpoint: str, timeout_s: float, ssl: SSLContext | None) -> di
     clock = asyncio.get_running_loop().time
     began_s = clock()
     try:
-        reported = await node_status(endpoint, timeout_s=min(timeout_s, ASK_TIMEOUT_S_MAX), ssl=ssl)
+        reported = await node_status(endpoint, timeout_s=timeout_s, ssl=ssl)
     except PaxoskvError as error:
         return silent(endpoint, str(error), _how(error))
     return answered(endpoint, reported, clock() - began_s)
