@@ -12,7 +12,7 @@ from paxoskv.client.caller import BLOCKED, Holder
 from paxoskv.client.calls.base import Text
 from paxoskv.client.calls.watches import read_all
 from paxoskv.client.lease import GIVE_UP_S, Lease
-from paxoskv.client.ops import Compare, guard
+from paxoskv.client.ops import Compare, delete, guard
 from paxoskv.client.recipes.held_keys import HeldKeys
 from paxoskv.client.recipes.waiters import Rule, split, waiters_now
 from paxoskv.client.results import Entry
@@ -139,7 +139,18 @@ class Place:
     async def leave(self, timeout_s: float | None = None) -> bool:
         """Give up the place, and return whether it was still held. timeout_s: as in `Lease.end`."""
         self.has_left = True
-        return await self.lease.end(timeout_s) if self.lease.is_entered else True
+        if not self.lease.is_entered:
+            return True
+        was_lost = self.lease.is_lost
+        return await self.lease.end(timeout_s) or (await self._delete_overwritten() and not was_lost)
+
+    async def _delete_overwritten(self) -> bool:
+        """Delete the key if a put has detached it from the lease, because it would never expire. Return True if so."""
+        if self.lease._entered().has_lost_key and not self._kv._state.keeper.is_closed:
+            with suppress(PaxoskvError):  # the caller reports the loss
+                kv = self._kv.with_timeout(GIVE_UP_S)
+                return (await kv.txn(compare=[self.guard], then=[delete(self.key)])).succeeded
+        return False
 
     async def wait_for_turn(self, rule: Rule, until_s: float | None) -> Sequence[Entry]:
         """Wait until no waiter blocks this one, or until the loop time `until_s`. Return the remaining blockers.

@@ -53,6 +53,28 @@ async def test_a_block_that_ends_before_the_watch_starts_is_told_too(kv, make):
             await kv.delete_range("name/")
 
 
+@pytest.mark.parametrize("make", HOLDINGS.values(), ids=HOLDINGS)
+async def test_a_release_deletes_a_key_that_a_put_has_detached_from_its_lease(kv, other, make):
+    holding = make(kv)
+    await holding.acquire()
+    (entry,) = [entry async for entry in other.scan("name/")]
+    await other.put(entry.key, "busy")
+    await holding.release()
+    assert not await other.get(entry.key)
+
+
+async def test_a_holder_that_was_told_of_a_detached_key_deletes_it_and_stays_lost(kv, other, monkeypatch):
+    monkeypatch.setattr(held_keys, "WATCHES_MAX", 0)
+    lock = Lock(kv, "name", ttl_s=10)
+    await lock.acquire()
+    await other.put(lock.key, "busy")
+    await asyncio.wait_for(lock.lost.wait(), PATIENCE_S)
+    with pytest.raises(LeaseLost):
+        async with lock:
+            pytest.fail("the block runs without the lock")
+    assert await lock.holder() is None
+
+
 async def test_a_brief_lock_takes_four_requests(node, kv):
     await kv.put("name/1", "data")
     before = len(node.payloads)
