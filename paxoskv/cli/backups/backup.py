@@ -2,26 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Literal
 
 import click
 
-from paxoskv.backup.founding import NotEmpty
-from paxoskv.backup.schema import BackupDamaged, NotABackup
 from paxoskv.cli.common.atomic_files import FileName, print_written, written_to
-from paxoskv.cli.common.failures import CORRUPT, DONE, USAGE, Failure, UsageFailure, unwritable
+from paxoskv.cli.common.failures import DONE, USAGE, Failure, unwritable
 from paxoskv.cli.common.options import ClientOptions, client_options
-from paxoskv.cli.common.output import print_document
+from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import connected, run_loop
-from paxoskv.cli.migration.import_formats import name_of
 from paxoskv.errors import PaxoskvError
-from paxoskv.node.runtime.exits import as_failure
-from paxoskv.proof.checker.words import count_text
-from paxoskv.storage.errors import StorageError
 
 
 @click.command("backup")
@@ -74,30 +66,3 @@ def backup_command(
         keys = count_text(made.keys, "key")
         print_written(path, f"revision {made.revision}, {keys}, {made.size_bytes:,} bytes, from node {made.node}")
     return DONE
-
-
-@contextmanager
-def explained(path: Path) -> Iterator[None]:
-    """Translate errors of a backup file, or of a directory restored from it. Raises: Failure."""
-    try:
-        yield
-    except BackupDamaged as error:
-        raise Failure(CORRUPT, "corrupt", str(error)) from None
-    except NotABackup as error:
-        raise UsageFailure(f"{error}{_what_else(path)}") from None
-    except NotEmpty as error:
-        raise UsageFailure(str(error)) from None
-    except StorageError as error:
-        raise Failure(as_failure(error).code, "storage", str(error)) from None
-    except OSError as error:
-        raise UsageFailure(f"{error.filename or path}: {error.strerror or error}") from None
-
-
-def _what_else(path: Path) -> str:
-    """Return a hint about a file that is not a backup."""
-    beginning = b""
-    with suppress(OSError), path.open("rb") as file:
-        beginning = file.read(64)
-    if name := name_of(beginning, "restore"):
-        return f". This is {name}"
-    return ". If it is an export, `paxoskv import` reads it" if beginning.lstrip()[:1] in (b"{", b"[") else ""

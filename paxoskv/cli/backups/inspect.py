@@ -13,15 +13,14 @@ from typing import Any
 import click
 
 from paxoskv.backup.reader import open_backup
-from paxoskv.cli.backups.backup import explained
+from paxoskv.cli.backups.failures import explained
 from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, read_from
 from paxoskv.cli.common.failures import CORRUPT, DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
-from paxoskv.cli.common.output import print_document, print_result, table
+from paxoskv.cli.common.output import count_text, print_document, print_result, table
 from paxoskv.environment.choices import FILE_NAME
 from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.node.process.offline import Found, examine
-from paxoskv.proof.checker.words import count_text
 from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.storage.precheck import JOURNAL_NAME, MARK_NAME, WAL_NAME
 

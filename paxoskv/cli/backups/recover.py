@@ -11,15 +11,14 @@ import click
 
 from paxoskv.backup.draft import Draft
 from paxoskv.backup.schema import Facts
-from paxoskv.cli.backups.backup import explained
+from paxoskv.cli.backups.failures import explained
 from paxoskv.cli.backups.inspect import check_directory, configuration_of
 from paxoskv.cli.common.atomic_files import FileName, print_written, written_to
 from paxoskv.cli.common.failures import CORRUPT, DONE, Failure
 from paxoskv.cli.common.options import output_option
-from paxoskv.cli.common.output import print_document
+from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.signals import interruptible
 from paxoskv.node.process.rescue import NothingLeft, Rescued, rescue
-from paxoskv.proof.checker.words import count_text
 from paxoskv.storage.directory import check_finished
 from paxoskv.storage.pieces import Framer, Head
 

@@ -12,16 +12,15 @@ import click
 
 from paxoskv.backup.founding import GAP, found_node, whole_or_nothing
 from paxoskv.backup.reader import Backup, open_backup
-from paxoskv.cli.backups.backup import explained
+from paxoskv.cli.backups.failures import explained
 from paxoskv.cli.common.atomic_files import FileName, read_from
 from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
-from paxoskv.cli.common.output import print_document
+from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.signals import interruptible
 from paxoskv.cli.local import layout as files, startup
 from paxoskv.environment.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
 from paxoskv.node.config import ConfigError, NodeConfig, load
-from paxoskv.proof.checker.words import count_text
 
 COMMAND = "paxoskv restore"
 

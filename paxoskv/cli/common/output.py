@@ -27,6 +27,11 @@ def print_result(as_json: bool, document: Mapping[str, Any], text: object) -> No
     click.echo(json.dumps(document) if as_json else text)
 
 
+def count_text(number: int, noun: str) -> str:
+    """Return `1 key`, `4,000 keys`."""
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+
+
 def blob_field(name: str, data: bytes) -> dict[str, str]:
     """Return `data` as the field `name` if it is UTF-8, else as `name_base64`."""
     try:

@@ -17,7 +17,7 @@ import click
 
 from paxoskv.cli.common.failures import DONE, NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.options import ClientOptions, client_options, shown, standard_input
-from paxoskv.cli.common.output import print_document, print_message
+from paxoskv.cli.common.output import count_text, print_document, print_message
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import perform
 from paxoskv.cli.migration.from_etcd.command import EtcdOptions, import_from_etcd
@@ -26,7 +26,6 @@ from paxoskv.cli.migration.import_parser import BadLine, Line, Remarks, WrongFil
 from paxoskv.client import Store, TxnResult, ops
 from paxoskv.client.ops import Operation
 from paxoskv.errors import BadRequest, TooLarge
-from paxoskv.proof.checker.words import count_text
 from paxoskv.textfiles import NotText
 
 BATCH_KEYS = 60

@@ -18,7 +18,7 @@ from click.core import ParameterSource
 
 from paxoskv.cli.common.failures import BUG, DENIED, DONE, UNAVAILABLE, Failure, failure_of
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
-from paxoskv.cli.common.output import print_message, print_result
+from paxoskv.cli.common.output import count_text, print_message, print_result
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import perform
 from paxoskv.cli.proof.bench_worker import ANY_KEY, OPERATIONS, PREFIX, STAMP_BYTES, VALUES, Job, Keys, job_line
@@ -27,7 +27,6 @@ from paxoskv.client.arguments import parse_endpoints
 from paxoskv.errors import LoginFailed, PaxoskvError, PermissionDenied
 from paxoskv.histogram import Histogram
 from paxoskv.interpreter import module_command
-from paxoskv.proof.checker.words import count_text
 
 CLIENTS_PER_PROCESS = 64
 CLIENTS_PER_CONNECTION = 8

@@ -12,7 +12,7 @@ import click
 from paxoskv.cli.common.atomic_files import FileName
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE, USAGE, Failure, unwritable
 from paxoskv.cli.common.options import output_option, standard_input
-from paxoskv.cli.common.output import print_document, table
+from paxoskv.cli.common.output import count_text, print_document, table
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.proof.checker import BUDGET_STEPS, Counterexample, HistoryError, Operation, Verdict, judge, read_history
 from paxoskv.proof.checker.judge import verdict_document
@@ -20,7 +20,6 @@ from paxoskv.proof.checker.page import verdict_page
 from paxoskv.proof.checker.words import (
     TABLE_HEADS,
     answers_text,
-    count_text,
     table_row,
     value_text,
 )

@@ -26,11 +26,6 @@ def value_text(value: State) -> str:
     return repr(text if len(text) <= VALUE_SHOWN_MAX else f"{text[:VALUE_SHOWN_MAX]}...")
 
 
-def count_text(number: int, noun: str) -> str:
-    """Return `1 key`, `4,000 keys`."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
-
-
 def held_text(value: State | Group) -> str:
     """Return the end of the sentence "the key ...": `held '1'`, `was absent`; of several: `held '1' and nothing`."""
     if isinstance(value, tuple):

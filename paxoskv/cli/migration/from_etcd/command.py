@@ -13,7 +13,7 @@ import click
 
 from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.options import ClientOptions
-from paxoskv.cli.common.output import print_document
+from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.runner import perform
 from paxoskv.cli.common.signals import stop_signals
@@ -21,7 +21,6 @@ from paxoskv.cli.migration.from_etcd.mirror import Mirror, Revision
 from paxoskv.cli.migration.from_etcd.source import Source
 from paxoskv.client import Client
 from paxoskv.client.arguments import parse_endpoints
-from paxoskv.proof.checker.words import count_text
 
 PASSWORD_VARIABLE = "ETCDCTL_PASSWORD"
 OUTAGE_S = 60.0

@@ -16,6 +16,7 @@ from typing import NoReturn
 
 from paxoskv.cli.common.failures import NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.options import shown
+from paxoskv.cli.common.output import count_text
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.migration.from_etcd.plan import Change, batches, differences, holds_the_same, turned_back
 from paxoskv.cli.migration.from_etcd.source import OutOfStep, Source
@@ -24,7 +25,6 @@ from paxoskv.client.transport import answers
 from paxoskv.errors import LeaseNotFound, PermissionDenied, TooLarge
 from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
-from paxoskv.proof.checker.words import count_text
 
 POLL_S = 0.1
 POLLS_PER_LEASE_LIST = 10
