@@ -123,7 +123,7 @@ class Gateway:
                         raise errors.too_many_requests()
         except TimeoutError:  # the node itself may have been paused, so the client should try again
             raise errors.own(Code.UNAVAILABLE, f"the request was not complete after {BODY_S:g} s") from None
-        except (ConnectionError, web.RequestPayloadError, zlib.error):
+        except (ConnectionError, zlib.error):
             raise errors.own(Code.INVALID_ARGUMENT, "the request is damaged") from None
 
 

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from aiohttp import HttpVersion11, web
-from aiohttp.http import StreamWriter
+from aiohttp.http import HttpProcessingError, StreamWriter
 
 from paxoskv.etcd.api import ROUTES
 from paxoskv.etcd.methods import Method
@@ -72,7 +72,7 @@ async def _read(request: web.Request, inbox: Inbox) -> bytes | None:
             return message
         try:
             data = await request.content.readany()
-        except (ConnectionError, web.RequestPayloadError):
+        except (ConnectionError, HttpProcessingError, web.RequestPayloadError):
             raise RpcError(Code.UNAVAILABLE, "grpc: the stream of requests is broken") from None
         inbox.add(data, is_last=not data)
     return await inbox.receive()

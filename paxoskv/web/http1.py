@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable
-from typing import Protocol
+from typing import Any, Protocol
 
-from aiohttp import web
+from aiohttp import EMPTY_PAYLOAD, StreamReader, web
+from aiohttp.http import HttpProcessingError, RawRequestMessage
 from aiohttp.typedefs import Handler, Middleware
 
 from paxoskv.etcd import errors
 from paxoskv.grpc.status import Code
+from paxoskv.untrusted import prose
 from paxoskv.web import grpc_over_http1
 from paxoskv.web.allowed_hosts import AllowedHosts
 from paxoskv.web.gateway import failure
@@ -41,6 +43,8 @@ HEADERS = {
     "Server": "paxoskv",
 }
 
+_MALFORMED = (HttpProcessingError, web.RequestPayloadError)
+
 
 class Answers(Protocol):
     """The routes to serve; see `Site`."""
@@ -48,6 +52,28 @@ class Answers(Protocol):
     def routes(self) -> Iterable[web.RouteDef]: ...
 
     async def close(self) -> None: ...
+
+
+class _Connection(web.RequestHandler):
+    """aiohttp's protocol, except that a malformed request fails at once and is not logged as an error of the node."""
+
+    _body: StreamReader = EMPTY_PAYLOAD
+    """The body of the newest request."""
+
+    def data_received(self, data: bytes) -> None:
+        super().data_received(data)
+        if self._messages:
+            message, body = self._messages[-1]
+            if isinstance(message, RawRequestMessage):
+                self._body = body
+            elif not self._body.is_eof():  # aiohttp queues the error behind the request that waits for this body
+                self._body.set_exception(web.RequestPayloadError(message.message))
+
+    def log_exception(self, *args: Any, **kw: Any) -> None:
+        if isinstance(error := kw.get("exc_info"), _MALFORMED):
+            log.debug("malformed HTTP request", extra={"reason": prose(str(error))})
+        else:
+            super().log_exception(*args, **kw)
 
 
 class Http1:
@@ -67,14 +93,7 @@ class Http1:
         app = web.Application(middlewares=[_guard(hosts, wants_certificate, surplus)], client_max_size=BODY_BYTES_MAX)
         app.on_response_prepare.append(_add_headers)
         app.add_routes(site.routes())
-        runner = web.AppRunner(
-            app,
-            handler_cancellation=True,
-            access_log=None,
-            keepalive_timeout=IDLE_S,
-            shutdown_timeout=END_S,
-            auto_decompress=False,  # aiohttp would inflate even a refused body, all in one turn of the loop (P42)
-        )
+        runner = web.AppRunner(app, handler_cancellation=True, shutdown_timeout=END_S)
         await runner.setup()
         return cls(site, runner, surplus)
 
@@ -85,10 +104,17 @@ class Http1:
 
     def accept(self, transport: asyncio.Transport, has_room: bool) -> asyncio.Protocol:
         """Return the protocol for a new connection. Without room, it serves a probe or gets an error (H7)."""
-        protocol = self._server()
+        loop = asyncio.get_running_loop()
+        protocol = _Connection(
+            self._server,
+            loop=loop,
+            access_log=None,
+            keepalive_timeout=IDLE_S,
+            auto_decompress=False,  # aiohttp would inflate even a refused body, all in one turn of the loop (P42)
+        )
         if not has_room:
             self._surplus.add(protocol)
-            asyncio.get_running_loop().call_later(SURPLUS_S, self._end_surplus, protocol, transport)
+            loop.call_later(SURPLUS_S, self._end_surplus, protocol, transport)
         return protocol
 
     def _end_surplus(self, protocol: object, transport: asyncio.Transport) -> None:
@@ -124,6 +150,8 @@ def _guard(hosts: AllowedHosts, wants_certificate: bool, surplus: set[object]) -
             return await handler(request)
         except web.HTTPException:
             raise
+        except _MALFORMED:
+            return web.Response(status=400, text="the body of the request is malformed\n")
         except Exception as error:
             log.error(
                 "unexpected error in an HTTP request: please report this", extra={"path": request.path}, exc_info=error

@@ -36,6 +36,25 @@ async def test_grpc_streams_in_both_directions_over_http1_and_ends_with_trailers
     await writer.wait_closed()
 
 
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize("path", ["/v3/kv/put", "/page/key", methods.PUT.path])
+async def test_a_malformed_chunk_gets_400_and_no_traceback(etcd, config, path, is_late):
+    """The fixture `http` fails on a traceback in the log. is_late: the handler already waits for the body."""
+    reader, writer = await asyncio.open_connection(*config.http_address.split(":"))
+    kind = "grpc" if path == methods.PUT.path else "json"
+    head = f"POST {path} HTTP/1.1\r\nHost: {config.http_address}\r\nOrigin: http://{config.http_address}\r\n"
+    head += f"Content-Type: application/{kind}\r\nTransfer-Encoding: chunked\r\n"
+    if is_late:
+        writer.write(f"{head}Expect: 100-continue\r\n\r\n".encode())
+        assert b" 100 " in await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"zz\r\n")
+    else:
+        writer.write(f"{head}\r\nzz\r\n".encode())
+    assert (await reader.read()).split()[1] == b"400"
+    writer.close()
+    await writer.wait_closed()
+
+
 async def test_grpc_calls_over_http1_are_answered_or_refused(http, etcd):
     async def call(path, body, **headers):
         async with http.post(path, data=body, headers=GRPC | headers) as answer:
