@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any
 
 import click
@@ -46,11 +45,11 @@ def _plan(document: Any, depth: int) -> Plan:
         raise BadRequest("a transaction must be an object with compare, then and else")
     plan = Plan()
     for place, item in _items(document, "compare"):
-        with _place(place):
+        with fields.located(place):
             plan.compare.append(_compare(item))
     for name, branch in (("then", plan.then), ("else", plan.otherwise)):
         for place, item in _items(document, name):
-            with _place(place):
+            with fields.located(place):
                 branch.append(_step(item, depth))
     return plan
 
@@ -112,12 +111,3 @@ def _text(value: str, is_base64: bool) -> bytes:
         raise BadRequest(error.message) from None
     except UnicodeEncodeError as error:
         raise BadRequest(f"{error}: use base64 for binary data") from None
-
-
-@contextmanager
-def _place(name: str) -> Iterator[None]:
-    """Prefix errors with their position in the document."""
-    try:
-        yield
-    except BadRequest as error:
-        raise type(error)(f"{name}: {error}") from None

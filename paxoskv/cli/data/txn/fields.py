@@ -5,7 +5,8 @@ A field is bytes, a number or a flag. Keys are selected by `key`, by `prefix`, o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, get_args
 
@@ -139,3 +140,12 @@ def _where(span: Fields) -> bytes | ops.Interval:
         raise BadRequest("a compare takes only one of: a key, a prefix, or start and end")
     key: bytes = span["key"]
     return key
+
+
+@contextmanager
+def located(place: str) -> Iterator[None]:
+    """Prefix the errors of a block with their place in the input."""
+    try:
+        yield
+    except BadRequest as error:
+        raise type(error)(f"{place}: {error}") from None

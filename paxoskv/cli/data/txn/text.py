@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import takewhile
@@ -170,7 +170,7 @@ def parse(text: bytes) -> Plan:
     is_etcdctl = not any(_label(line) in SECTIONS or _ONLY_OURS.match(line) for line in lines)
     section = 0
     for number, line in enumerate(lines, start=1):
-        with _line(number):
+        with fields.located(f"line {number}"):
             heading = _heading(line)
             if heading is not None:
                 section = _next_section(section, heading)
@@ -319,15 +319,6 @@ def _value(name: str, word: Word, kind: type) -> Any:
 
 def _shown(word: Word) -> str:
     return shown(word.text.decode(errors="backslashreplace"))
-
-
-@contextmanager
-def _line(number: int) -> Iterator[None]:
-    """Prefix errors with their line number."""
-    try:
-        yield
-    except BadRequest as error:
-        raise type(error)(f"line {number}: {error}") from None
 
 
 # Translates etcdctl's forms of put, get and del into the fields of our operations
