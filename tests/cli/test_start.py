@@ -36,3 +36,11 @@ async def test_a_plain_command_imports_no_heavy_module(shell: Shell, line: str) 
     assert code == 0, loaded
     assert "paxoskv.client" in loaded.split()
     assert UNNEEDED.intersection(loaded.split()) == set()
+
+
+async def test_a_backup_imports_neither_the_node_nor_the_checker() -> None:
+    command = sys.executable, "-c", PROGRAM, "backup", "--help"
+    code, _, loaded = await ending(await asyncio.create_subprocess_exec(*command, stdout=PIPE, stderr=PIPE))
+    assert code == 0, loaded
+    assert "paxoskv.cli.backups.backup" in loaded.split()
+    assert {"paxoskv.node", "paxoskv.proof"}.intersection(loaded.split()) == set()
