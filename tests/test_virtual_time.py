@@ -19,7 +19,7 @@ async def test_a_sleep_ends_exactly_on_time():
 @on_virtual_time
 async def test_neither_a_blocked_loop_nor_a_slow_thread_uses_up_a_timeout():
     async with asyncio.timeout(0.001):
-        time.sleep(0.02)  # noqa: ASYNC251
+        time.sleep(0.02)  # noqa: ASYNC251 - blocks the loop on purpose
         await asyncio.to_thread(time.sleep, 0.02)
 
 

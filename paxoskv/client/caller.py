@@ -98,6 +98,7 @@ def noting_caller(call: CallT) -> CallT:
     if hasattr(inspect, "markcoroutinefunction"):
         inspect.markcoroutinefunction(call)
         return call
+    # Python 3.11 has only this private mark.
     call._is_coroutine = asyncio.coroutines._is_coroutine  # type: ignore[attr-defined]
     return call
 

@@ -2,7 +2,7 @@
 
 Field names are etcd's, because the JSON gateway shows them. Messages that have the same fields share one class.
 """
-# ruff: noqa: N815
+# ruff: noqa: N815 - some of etcd's names are in mixed case
 
 from __future__ import annotations
 

@@ -115,7 +115,8 @@ def admit(
         _check_lengths(command, limits)
     if user is not None and (has_users or isinstance(command, OpenSession | Grant)):
         _check_user(user)
-        encoded, command.user = pack((ON_BEHALF, 0, 0, 0, user, encoded)), user  # type: ignore[misc]
+        encoded = pack((ON_BEHALF, 0, 0, 0, user, encoded))
+        command.user = user  # type: ignore[misc]  # a ClassVar, so that it is not encoded
     return Entry((encoded, command))
 
 
@@ -250,7 +251,7 @@ def decode_command(encoded: bytes, is_within: bool = False) -> Command:
         raise BadCommand(f"the command {command.name!r} cannot be sent for a user")
     if isinstance(command, OnBehalf):
         user, command = command.sender, decode_command(command.command, is_within=True)
-        command.user = user  # type: ignore[misc]
+        command.user = user  # type: ignore[misc]  # a ClassVar, so that it is not encoded
     return command
 
 

@@ -18,7 +18,7 @@ def main(count: int) -> int:
         print(f"seed {seed}", flush=True)  # noqa: T201 (the workplace reads it)
         violation = violation_in(seed)
         if violation:
-            print(f"killed {' '.join(violation.split()):.{REASON_CHARS_MAX}}")  # noqa: T201
+            print(f"killed {' '.join(violation.split()):.{REASON_CHARS_MAX}}")  # noqa: T201 (the workplace reads it)
             return 1
     return 0
 

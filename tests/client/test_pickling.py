@@ -20,7 +20,7 @@ ERRORS = [kind for _, kind in inspect.getmembers(errors, inspect.isclass) if iss
 
 def there(thing: object) -> Any:
     """Return what arrives in another process."""
-    return pickle.loads(pickle.dumps(thing))  # noqa: S301  (what this test has just made)
+    return pickle.loads(pickle.dumps(thing))  # noqa: S301 - the test made it
 
 
 @pytest.mark.parametrize("kind", ERRORS)

@@ -70,7 +70,7 @@ async def test_a_watch_goes_on_after_any_event(kv: client.Client) -> None:
     with pytest.raises(BadRequest, match="revision or after, not both"):
         kv.watch("k", revision=1, after=told[0])
     with pytest.raises(TypeError, match="after must be an event"):
-        kv.watch("k", after=told[0].revision)  # type: ignore[arg-type]
+        kv.watch("k", after=told[0].revision)
 
 
 async def test_an_event_of_other_keys_leaves_nothing_out(kv: client.Client) -> None:

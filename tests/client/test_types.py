@@ -37,7 +37,7 @@ CALLS: dict[str, tuple[Callable[[Any], Awaitable[Any]], str]] = {
     "operation for a compare": (lambda kv: kv.txn(compare=[ops.put("a", "b")]), "compare must be compares"),
     "time to live": (lambda kv: kv.grant(WRONG), "time to live must be a number of seconds, not str"),
     "endpoint": (lambda kv: kv.status(7301), "an endpoint must be str"),
-    "endpoint of a status": (lambda kv: client.node_status(b"a:1"), "an endpoint must be str"),  # type: ignore[arg-type]
+    "endpoint of a status": (lambda kv: client.node_status(b"a:1"), "an endpoint must be str"),
     "timeout of a status": (lambda kv: client.node_status("a:1", timeout_s=WRONG), "timeout must be a number"),
 }
 HUGE = 10**5000
@@ -51,13 +51,13 @@ OUT_OF_RANGE: dict[str, tuple[Callable[[Any], Awaitable[Any]], str]] = {
 MAKERS: dict[str, tuple[Callable[[client.Client], Any], str]] = {
     "lease": (lambda kv: kv.lease(WRONG), "time to live must be a number of seconds"),
     "with_timeout": (lambda kv: kv.with_timeout(WRONG), "timeout must be a number of seconds"),
-    "guarded": (lambda kv: kv.guarded([ops.absent("k")]), "guards must be compares"),  # type: ignore[arg-type]
+    "guarded": (lambda kv: kv.guarded([ops.absent("k")]), "guards must be compares"),
     "typed": (lambda kv: kv.typed(WRONG), "a codec must have encode and decode methods"),
     "no client": (lambda kv: client.Lock(WRONG, "a"), "a recipe needs a client"),
-    "blocking client": (lambda kv: client.Queue(sync.connect("a:1"), "a"), "recipe of the same name"),  # type: ignore[arg-type]
+    "blocking client": (lambda kv: client.Queue(sync.connect("a:1"), "a"), "recipe of the same name"),
     "semaphore": (lambda kv: client.Semaphore(kv, "a", WRONG), "the limit must be an int"),
     "barrier": (lambda kv: client.Barrier(kv, "a", WRONG), "the number of parties must be an int"),
-    "value of a lock": (lambda kv: client.Lock(kv, "a", value=5), "the value must be str or bytes"),  # type: ignore[arg-type]
+    "value of a lock": (lambda kv: client.Lock(kv, "a", value=5), "the value must be str or bytes"),
     "claim": (lambda kv: client.Queue(kv, "a").claim(WRONG), "timeout must be a number of seconds"),
 }
 WAITS: dict[str, Callable[[client.Client], Awaitable[Any]]] = {
@@ -138,9 +138,9 @@ def test_connecting_with_wrong_types_says_what_it_expects(connect: Callable[...,
 async def test_an_unknown_choice_is_refused_whatever_its_type(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv:
         with pytest.raises(BadRequest, match="choose linearizable"):
-            await kv.get("k", consistency=["stale"])  # type: ignore[arg-type]
+            await kv.get("k", consistency=["stale"])
     with pytest.raises(BadRequest, match="choose =, !="):
-        ops.version("k", ["="], 1)  # type: ignore[arg-type]
+        ops.version("k", ["="], 1)
 
 
 @pytest.mark.usefixtures("each_client")
@@ -148,13 +148,13 @@ async def test_a_flag_is_what_python_takes_for_true(node: FakeNode) -> None:
     """A number must never turn into another flag than the one it was given for."""
     async with client.connect(node.endpoint) as kv:
         await kv.put("a", "v", previous=WRONG)
-        await kv.put("b", "v", previous=2)  # type: ignore[arg-type]
-        page = await kv.range(descending=WRONG, keys_only=0)  # type: ignore[arg-type]
+        await kv.put("b", "v", previous=2)
+        page = await kv.range(descending=WRONG, keys_only=0)
     assert [(entry.key, entry.value) for entry in page.entries] == [(b"b", b"v"), (b"a", b"v")]
 
 
 async def test_a_counter_is_set_to_numbers_only(node: FakeNode) -> None:
     async with client.connect(node.endpoint) as kv:
         with pytest.raises(TypeError, match="the value must be an int, not float"):
-            await client.Counter(kv, "visits").set(1.5)  # type: ignore[arg-type]
+            await client.Counter(kv, "visits").set(1.5)
     assert node.payloads == []

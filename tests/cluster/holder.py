@@ -59,7 +59,7 @@ def make(kv: paxoskv.Client, kind: str, name: str, ttl_s: float) -> Any:
 
 def say(word: str) -> None:
     """Answer."""
-    print(word, flush=True)  # noqa: T201
+    print(word, flush=True)  # noqa: T201 - the test reads this output
 
 
 def state(held: Any) -> str:

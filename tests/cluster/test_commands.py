@@ -253,7 +253,7 @@ async def test_the_foreground_ends_with_all_its_nodes_and_finds_the_data_again(s
 async def test_the_foreground_ends_with_all_its_nodes_when_nobody_reads_it_any_more(shell: Shell) -> None:
     async with foreground(shell) as process:
         assert process.stdout is not None
-        process.stdout._transport.close()  # type: ignore[attr-defined]
+        process.stdout._transport.close()
         await shell.cluster("kill", "1")
         await eventually(lambda: [shell.pid_of(node) for node in (1, 2, 3)] == [None] * 3, 60)
         assert await process.wait() == 141

@@ -95,17 +95,17 @@ async def test_a_watch_through_the_death_of_every_node_in_turn(cluster: testing.
         writers = [asyncio.ensure_future(write(writing, number, stop, acked)) for number in range(WRITERS)]
         for node in cluster.nodes:
             before = len(acked)
-            await eventually(lambda before=before: len(acked) > before + 50, PATIENCE_S)  # type: ignore[misc]
+            await eventually(lambda before=before: len(acked) > before + 50, PATIENCE_S)
             await cluster.kill(node)
             before = len(acked)
-            await eventually(lambda before=before: len(acked) > before + 50, PATIENCE_S)  # type: ignore[misc]
+            await eventually(lambda before=before: len(acked) > before + 50, PATIENCE_S)
             await cluster.restart(node)
-            await eventually(lambda node=node: cluster.status(node), PATIENCE_S)  # type: ignore[misc]
+            await eventually(lambda node=node: cluster.status(node), PATIENCE_S)
         stop.set()
         await asyncio.gather(*writers)
         revision = (await writing.sync()).revision
         for record, task in zip(records, watching, strict=True):
-            await eventually(lambda record=record, task=task: task.done() or record.revision == revision, PATIENCE_S)  # type: ignore[misc]
+            await eventually(lambda record=record, task=task: task.done() or record.revision == revision, PATIENCE_S)
             assert not task.done(), task
             judge(record, acked, revision)
             task.cancel()
@@ -131,7 +131,7 @@ async def test_a_watch_leaves_a_node_that_stands_still_or_is_cut_off(cluster: te
             else:
                 await cluster.partition([fed_by], others)
             revision = (await writing.put("k", disturb)).revision
-            await eventually(lambda revision=revision: record.revision == revision, PATIENCE_S)  # type: ignore[misc]
+            await eventually(lambda revision=revision: record.revision == revision, PATIENCE_S)
             if disturb == "pause":
                 await cluster.resume(fed_by)
             else:

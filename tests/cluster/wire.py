@@ -70,11 +70,11 @@ class Wire:
 
     def pause_reading(self) -> None:
         """Read nothing more: what the other side sends fills the buffers of both."""
-        self._writer.transport.pause_reading()  # type: ignore[attr-defined]  # a stream's transport reads as well
+        self._writer.transport.pause_reading()
 
     def resume_reading(self) -> None:
         """Read again."""
-        self._writer.transport.resume_reading()  # type: ignore[attr-defined]
+        self._writer.transport.resume_reading()
 
     async def receive(self) -> tuple[Any, ...] | None:
         """Return the next array, None when the other side has closed. Raises: TimeoutError."""

@@ -81,7 +81,7 @@ def test_a_walk_that_is_given_up_costs_nothing_more() -> None:
     d.put(b"a", b"1")
     taken = iter(d.machine.snapshot())
     next(taken)
-    taken.close()  # type: ignore[attr-defined]
+    taken.close()
     assert d.machine._store._walk is None
     assert restored(list(d.machine.snapshot()), KvLimits()).digest() == d.machine.digest()
 
@@ -96,7 +96,7 @@ def test_an_iteration_that_ends_late_leaves_the_next_snapshot_alone() -> None:
     first.close()
     following = iter(d.machine.snapshot())
     begun = next(following)
-    given_up.close()  # type: ignore[attr-defined]
+    given_up.close()
     assert restored([begun, *following], KvLimits()).digest() == d.machine.digest()
 
 
@@ -125,7 +125,7 @@ def pieces_of_two_keys() -> list[bytes]:
 )
 def test_what_is_no_whole_state_is_refused(spoil: object, complaint: str) -> None:
     with pytest.raises(BadSnapshot, match=complaint):
-        restored(spoil(pieces_of_two_keys()), KvLimits())  # type: ignore[operator]
+        restored(spoil(pieces_of_two_keys()), KvLimits())
 
 
 @pytest.mark.parametrize("seed", range(40))

@@ -305,7 +305,7 @@ def test_replies_with_records_count_among_the_bytes_that_a_session_keeps() -> No
     reading = [commands.write(1, seq, 0, ops.txn([], [ops.get(b"k")])) for seq in (2, 3, 4)]
     assert [d.one(one)[0] for one in reading] == [APPLIED, APPLIED, 4]
     assert d.one(commands.write(1, 5, 3, ops.txn([], [ops.get(b"k")])))[0] == APPLIED
-    assert d.machine._sessions.touch(1, 0).reply_bytes == 60  # type: ignore[union-attr]
+    assert d.machine._sessions.touch(1, 0).reply_bytes == 60
 
 
 # Bounds at apply: part of the rules, the same on every replica

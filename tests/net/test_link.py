@@ -280,7 +280,7 @@ async def test_a_peer_that_does_not_read_costs_a_bounded_queue(owner: Owner, pee
     running = asyncio.create_task(link.run())
     await eventually(lambda: link.is_up)
     for writer in peer._writers:
-        writer.transport.pause_reading()  # type: ignore[attr-defined]  # a stream's transport reads as well
+        writer.transport.pause_reading()
     for _ in range(1000):
         link.send(b"x" * (1 << 18))
         if not link.is_up:

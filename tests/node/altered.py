@@ -9,7 +9,7 @@ from paxoskv.kv.machine import Machine
 def reloaded(machine: Machine, without: str = "", **changed: object) -> Machine:
     """Return a new machine with the state of another one, whose head was changed."""
     snapshot = machine.snapshot()
-    snapshot._head |= changed  # type: ignore[arg-type]
+    snapshot._head |= changed
     snapshot._head.pop(without, None)
     new = Machine(KvLimits())
     loading = new.loading()

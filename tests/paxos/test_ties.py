@@ -66,7 +66,7 @@ def test_a_lower_ballot_of_the_promised_round_is_rejected(message: Message) -> N
     """P1a: both would get the promise of a quorum, and each could choose a value of its own."""
     one, out = acceptor(MID), Effects()
     handler = {Prepare: one.on_prepare, Accept: one.on_accept, AcceptAgain: one.on_accept_again}[type(message)]
-    assert not handler(1, message, out)  # type: ignore[operator]
+    assert not handler(1, message, out)
     assert out == Effects(send_now=[Envelope(1, Rejected(LOW, MID))])
 
 
@@ -74,7 +74,7 @@ def test_a_lower_ballot_of_the_promised_round_is_rejected(message: Message) -> N
 def test_a_higher_ballot_of_the_promised_round_is_a_new_promise(message: Message) -> None:
     """P1: it has to be durable, or a crash takes it back."""
     one, out = acceptor(MID), Effects()
-    (one.on_prepare if isinstance(message, Prepare) else one.on_accept)(3, message, out)  # type: ignore[arg-type]
+    (one.on_prepare if isinstance(message, Prepare) else one.on_accept)(3, message, out)
     assert out.persist[0] == SavePromise(HIGH)
     assert one.promised == HIGH
 

@@ -161,4 +161,4 @@ def _fields(document: Any, path: str = "") -> set[str]:
 
 
 if __name__ == "__main__":
-    print(json.dumps(surface()))  # noqa: T201
+    print(json.dumps(surface()))  # noqa: T201 - the test reads this output

@@ -25,9 +25,9 @@ async def write_when_told(directory: Path) -> None:
             try:
                 await journal.write([vote(slot, bytes(10_000))])
             except Exception as error:  # noqa: BLE001 - the test names the one that it expects
-                print(type(error).__name__, flush=True)  # noqa: T201
+                print(type(error).__name__, flush=True)  # noqa: T201 - the test reads this output
             else:
-                print("written", flush=True)  # noqa: T201
+                print("written", flush=True)  # noqa: T201 - the test reads this output
 
 
 @contextmanager

@@ -120,7 +120,7 @@ def test_a_recipe_says_that_it_needs_a_blocking_client(name: str) -> None:
     ):
         getattr(sync, name)(aio.connect("a:1"), "jobs", *more)
     with pytest.raises(TypeError, match=r"needs a client from `paxoskv\.sync\.connect`"):
-        sync.Registration.members(aio.connect("a:1"), "web")  # type: ignore[arg-type]
+        sync.Registration.members(aio.connect("a:1"), "web")
 
 
 def test_waiting_for_a_time_that_is_none_is_refused(node: FakeNode) -> None:

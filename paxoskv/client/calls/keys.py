@@ -257,7 +257,8 @@ class KeyCalls(Calls):
             (ballot, at, slot, record), age_s = answer, None
         else:
             ballot, at, slot, record, age_s = answer
-        return _new(GetResult, (record and _new(Entry, (name,) + record), at, slot, ballot, age_s))  # noqa: RUF005
+        entry = record and _new(Entry, (name,) + record)  # noqa: RUF005 - unpacking would build a list first
+        return _new(GetResult, (entry, at, slot, ballot, age_s))
 
     async def _get_with(
         self, name: bytes, consistency: str, revision: int | None, min_revision: int | None

@@ -103,7 +103,7 @@ class _PydanticFields(Fields[T]):
         self._failure = pydantic.ValidationError
         lenient = pydantic.ConfigDict(arbitrary_types_allowed=True)
         self._probes: dict[str, pydantic.TypeAdapter[Any]] = {  # lists, because a model takes no `config`
-            name: pydantic.TypeAdapter(list[annotation], config=lenient)  # type: ignore[valid-type]
+            name: pydantic.TypeAdapter(list[annotation], config=lenient)  # type: ignore[valid-type]  # a run-time type
             for name, annotation in self.types.items()
         }
 

@@ -43,7 +43,7 @@ class RecipeWorkers:
             name = next(self._names)
             command = [*module_command("paxoskv.proof.verifier.recipe_worker"), ",".join(self._cluster.endpoints), name]
             with self._notes.open("ab") as notes, self._log.open("ab") as log:
-                self.processes[name] = process = subprocess.Popen(  # noqa: ASYNC220
+                self.processes[name] = process = subprocess.Popen(  # noqa: ASYNC220 - `kill` reaps it without awaiting
                     command, stdin=subprocess.PIPE, stdout=notes, stderr=log, bufsize=0, start_new_session=True
                 )
             await self._cluster.network.guard(process.pid)

@@ -91,7 +91,7 @@ async def test_work_that_cannot_be_done_is_refused_at_once(node: FakeNode, kv: c
         raise AssertionError
 
     begun = work()
-    for refused in (Election(kv, "name").lead(begun), PeriodicJob(kv, "name", 60).run(begun)):  # type: ignore[arg-type]
+    for refused in (Election(kv, "name").lead(begun), PeriodicJob(kv, "name", 60).run(begun)):
         with pytest.raises(TypeError, match="not coroutine: pass it without calling it"):
             await asyncio.wait_for(refused, PATIENCE_S)
     begun.close()
@@ -159,7 +159,7 @@ def test_pauses_grow_while_the_work_fails() -> None:
 
     def pauses(lasted_s: float) -> Iterator[float]:
         for _ in range(8):
-            with one.term(), one.work(None):  # type: ignore[arg-type]  # which is not looked at after a failure
+            with one.term(), one.work(None):
                 clock.now_s += lasted_s
                 raise ValueError
             yield one.pause_s

@@ -97,7 +97,7 @@ async def test_the_parts_of_a_dead_member_go_to_the_others(
 async def test_a_share_is_whole_through_lost_answers(node: FakeNode, kv: client.Client, wrong: object) -> None:
     names = [f"{number:03}" for number in range(150)]
     async with Partitioner(kv, "feeds", names) as feeds:
-        node.plan["txn"].extend([wrong, wrong])  # type: ignore[list-item]
+        node.plan["txn"].extend([wrong, wrong])
         assert await feeds.share() == names
 
 

@@ -66,7 +66,7 @@ def test_a_masked_secret_is_not_stored():
 def test_what_cannot_be_decoded_is_an_invalid_value(codec, data):
     with pytest.raises(InvalidValue) as caught:
         codec.decode(data)
-    assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)  # noqa: S301
+    assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)  # noqa: S301 - the test made it
 
 
 async def test_a_typed_watch_starts_when_it_is_entered_and_passes_a_bad_value(kv):

@@ -70,7 +70,7 @@ async def test_whoever_has_the_old_password_hears_of_it(place: Place) -> None:
     tasks = {}
     for name, work in WORK.items():
         begun = asyncio.Event()
-        tasks[name] = asyncio.create_task(work(await place.client("ana"), begun))  # type: ignore[arg-type]
+        tasks[name] = asyncio.create_task(work(await place.client("ana"), begun))
         await begun.wait()
     await users.govern(place.root, (rights.SET_USER, "ana", passwords.make_verifier("another one"), b""))
     async with asyncio.timeout(20):

@@ -307,7 +307,7 @@ def test_reads_that_were_given_up_leave_nothing_behind() -> None:
     lab, answers = Lab(), Answers()
     waits = RevisionWaits(lab.engine, lab.clock)
     for number in range(1_000):
-        waits.submit(9, Waiter.fail, answers.waiter(number))  # type: ignore[arg-type]
+        waits.submit(9, Waiter.fail, answers.waiter(number))
         lab.now_s += TIMEOUT_S / 10
         waits.on_timer()
     assert len(answers.got) > 980

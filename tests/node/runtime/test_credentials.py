@@ -209,7 +209,7 @@ async def test_where_clients_have_authorities_of_their_own_members_get_in_as_wel
     class Greeting(asyncio.Protocol):
         def connection_made(self, transport: asyncio.BaseTransport) -> None:
             greeted.append("somebody")
-            transport.write(b"welcome")  # type: ignore[attr-defined]
+            transport.write(b"welcome")
             transport.close()
 
     sock = socket.create_server((LOOPBACK, 0))

@@ -422,7 +422,7 @@ async def test_a_large_checkpoint_takes_larger_steps_while_the_journal_outgrows_
             return await read(name, offset, size)
 
         monkeypatch.setattr(checkpoints.folder, "read", read_beside_writes)
-        for growth_bytes, step_bytes in ((0, 100), (1 << 40, 100 * files.LATE_FACTOR)):  # noqa: B007
+        for growth_bytes, step_bytes in ((0, 100), (1 << 40, 100 * files.LATE_FACTOR)):  # noqa: B007 - a closure reads it
             assert await checkpointer.save()
             assert max(sizes) == step_bytes
     assert not checkpoints.is_late()

@@ -23,7 +23,7 @@ TERMS = LeaseTerms(length_s=0.3, drift_max=0.0)
 
 def led(lease: LeaseTerms = TERMS, **more: object) -> Cluster:
     """A cluster that node 1 leads with a lease."""
-    c = Cluster(lease=lease, **more)  # type: ignore[arg-type]
+    c = Cluster(lease=lease, **more)
     c.elect(1)
     assert c.has_lease(1)
     return c

@@ -18,7 +18,7 @@ TIMING = Timing()
 
 
 def led(nodes: int = 3, **more: object) -> Cluster:
-    c = Cluster(nodes, **more)  # type: ignore[arg-type]
+    c = Cluster(nodes, **more)
     c.elect(1)
     c.write(1, b"before")
     return c

@@ -45,7 +45,7 @@ class Bench:
         """Begin a process that writes rows one after the other, until an error."""
 
         async def work() -> None:
-            process = asyncio.get_running_loop()._process  # type: ignore[attr-defined]  # the simulated loop
+            process = asyncio.get_running_loop()._process
             connection = self.disk.connect(process)
             for number in numbers:
                 try:
@@ -219,7 +219,7 @@ def test_a_bad_sector_stays_with_its_file(new_bench: NewBench) -> None:
     bench, seen = new_bench(), []
 
     async def work() -> None:
-        folder = SimulatedFolder(bench.disk, asyncio.get_running_loop()._process)  # type: ignore[attr-defined]
+        folder = SimulatedFolder(bench.disk, asyncio.get_running_loop()._process)
         await folder.append(DRAFT, bytes(100))
         await folder.publish(DRAFT, NEWEST)
         bench.disk.unreadable = NEWEST

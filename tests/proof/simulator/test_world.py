@@ -10,7 +10,7 @@ from paxoskv.proof.simulator.world import EventsExhausted, Violation, World
 def test_events_happen_in_the_order_of_time_then_of_scheduling() -> None:
     world, seen = World(seed=1), []
     for name, at in (("c", 2.0), ("a", 1.0), ("b", 1.0)):
-        world.at(at, lambda name=name: seen.append((name, world.now)))  # type: ignore[misc]
+        world.at(at, lambda name=name: seen.append((name, world.now)))
     world.run_until(1.5)
     assert seen == [("a", 1.0), ("b", 1.0)]
     assert world.now == 1.5
