@@ -108,7 +108,7 @@ class Http1:
         protocol = _Connection(
             self._server,
             loop=loop,
-            access_log=None,
+            access_log=None,  # type: ignore[arg-type]  # aiohttp documents None
             keepalive_timeout=IDLE_S,
             auto_decompress=False,  # aiohttp would inflate even a refused body, all in one turn of the loop (P42)
         )
