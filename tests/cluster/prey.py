@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-import paxoskv
 from paxoskv.net.frames import frame
 from paxoskv.net.peering import PEER_MAGIC, Hello, Life
 from tests.cluster.clusters import Cluster, Node
@@ -77,7 +76,7 @@ async def prey_in(directory: Path) -> AsyncIterator[Prey]:
     lease = PortLease()
     try:
         async with Cluster(directory, lease, absent=[MEMBER]) as cluster:
-            cluster_id = (await paxoskv.node_status(cluster[1].endpoint))["cluster"]
+            cluster_id = (await cluster[1].status())["cluster"]
             yield Prey(cluster, cluster_id)
     finally:
         lease.release()

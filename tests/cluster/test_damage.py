@@ -15,6 +15,8 @@ from tests.support import PortLease, eventually
 
 QUARANTINED = 5
 CHANGES = 200
+SLOTS = 60
+"""The damage lies below this slot. A follower that lags may not have voted in these slots yet."""
 
 
 async def test_damaged_and_lost_votes_are_repaired_from_the_peers(cluster: Cluster) -> None:
@@ -22,6 +24,7 @@ async def test_damaged_and_lost_votes_are_repaired_from_the_peers(cluster: Clust
     async with Workload(cluster) as load:
         await load.progress(CHANGES)
         victim = (await cluster.followers())[0]
+        assert await victim.wait_for(60, lambda status: status["applied_slot"] > SLOTS)
         assert await victim.stop() == 0
         # After a change of leader a slot may hold the empty value of a no-op.
         hurt(victim.directory, "UPDATE votes SET value = zeroblob(max(length(value), 1)) WHERE slot IN (2, 20, 21)")
@@ -42,10 +45,12 @@ async def test_damaged_and_lost_votes_are_repaired_from_the_peers(cluster: Clust
 async def test_damage_at_every_node_is_repaired_as_long_as_one_has_the_record(cluster: Cluster) -> None:
     """All start at once; each lost other slots."""
     async with Workload(cluster) as load:
-        await load.progress(CHANGES)
+        for node in cluster:
+            assert await node.wait_for(60, lambda status: status["applied_slot"] > SLOTS)
+    await cluster.agreement()
     for node in cluster:
         assert await node.stop() == 0
-        slots = range(node.number + 1, 60, 3)
+        slots = range(node.number + 1, SLOTS, 3)
         hurt(node.directory, f"UPDATE votes SET value = x'00' WHERE slot IN {tuple(slots)}")
     cluster.start()
     for node in cluster:

@@ -49,7 +49,6 @@ async def test_a_cluster_forms_and_tells_about_itself(tmp_path: Path, ports: Por
 async def test_any_node_serves_any_request(tmp_path: Path, ports: PortLease, count: int) -> None:
     """Followers pass writes on to the leader, and answer linearizable reads themselves."""
     async with Cluster(tmp_path, ports, count) as cluster:
-        leader = await cluster.leader()
         for node in cluster:
             key = b"by/%d" % node.number
             async with plain_client(node.client_port) as client:
@@ -58,8 +57,10 @@ async def test_any_node_serves_any_request(tmp_path: Path, ports: PortLease, cou
                     await client.done(W, commands.put(session, seq, seq - 1, key, value))
                 *_, record = await client.done(G, LIN, key)
                 assert (record[0], record[3]) == (b"second", 2)
+                before = (await node.status())["ballot"]  # the leader may change at any time
                 ballot, reply = await client.done(W, commands.cas(session, 3, 2, key, b"third", 0, b"first"))
-                assert (reply[0], reply[3][0], ballot[1]) == (1, b"second", leader.number)
+                assert (reply[0], reply[3][0]) == (1, b"second")
+                assert tuple(before) <= ballot <= tuple((await (await cluster.leader()).status())["ballot"])
                 await client.done(W, commands.delete(session, 4, 3, key))
                 await client.done(W, commands.put(session, 5, 4, key, b"last"))
                 await client.done(W, commands.close_session(session, 6, 5))
@@ -100,10 +101,9 @@ async def test_a_read_after_a_write_sees_it_on_every_node(cluster: Cluster) -> N
 
 
 async def test_clients_of_a_follower_are_told_who_leads_now(cluster: Cluster) -> None:
-    follower = (await cluster.followers())[0]
-
     async def welcomed() -> tuple[PlainClient, int] | None:
         """Return a client, and who leads according to its welcome, once somebody does."""
+        follower = (await cluster.followers())[0]
         client = await PlainClient.dial(follower.client_port)
         _, _, _, node, leader, endpoint, *_ = await client.hello()
         assert node == follower.number

@@ -83,10 +83,14 @@ async def test_a_write_that_no_disk_has_room_for_is_refused_by_name(
         impatient = kv.with_timeout(1.5)
         await kv.put(b"k", b"before")
         fill(cluster[1].directory)
-        with suppress(Unavailable, OutcomeUnknown):
-            while True:
-                await impatient.put(b"big", bytes(VALUE_BYTES))
-        await eventually(lambda: says_full(cluster[1]), 30, "a node that says that its disk is full")
+
+        async def fills_up() -> bool:
+            with suppress(Unavailable, OutcomeUnknown):  # a pause of the machine causes these too
+                while True:
+                    await impatient.put(b"big", bytes(VALUE_BYTES))
+            return await says_full(cluster[1])
+
+        await eventually(fills_up, 30, "a node that says that its disk is full")
         await eventually(lambda: is_refused(impatient), 60, "a refusal that names the disk")
         empty(cluster[1].directory)
         await eventually(lambda: is_healthy(cluster[1]), 30, "a node that has recovered")

@@ -114,7 +114,7 @@ async def test_a_flood_of_watches_ends_at_the_limit(prey: Prey) -> None:
 
 
 async def _watches(endpoint: str, count: int) -> bool:
-    return bool((await paxoskv.node_status(endpoint))["watches"] == count)
+    return bool((await paxoskv.node_status(endpoint, timeout_s=PATIENCE_S))["watches"] == count)
 
 
 async def test_watchers_that_never_read_cost_no_memory_and_no_writes(prey: Prey) -> None:
@@ -167,9 +167,9 @@ async def test_a_session_that_asks_for_large_replies_is_stopped(prey: Prey) -> N
         put = operations.put_with(b"greedy", b"x" * 100_000, 0, operations.PREVIOUS)
         statuses: list[Any] = []
         for seq in range(1, 200):
-            status, _, reply, *_ = await client.request(protocol.WRITE, commands.write(session, seq, 0, put))
-            statuses.append((status, reply[0]))
-        assert statuses[0] == (protocol.OK, 0)
-        assert statuses[-1][1] != 0, "no bound was met"
+            _, reply, *_ = await client.done(protocol.WRITE, commands.write(session, seq, 0, put))
+            statuses.append(reply[0])
+        assert statuses[0] == 0
+        assert statuses[-1] != 0, "no bound was met"
         sweep = commands.write(session, 200, 199, operations.delete(b"greedy"))
-        assert (await client.request(protocol.WRITE, sweep))[2][0] == 0, "what is acknowledged makes room"
+        assert (await client.done(protocol.WRITE, sweep))[1][0] == 0, "what is acknowledged makes room"

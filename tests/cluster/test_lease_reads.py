@@ -36,7 +36,7 @@ async def test_a_leader_that_slept_answers_nothing_old_under_its_lease(tmp_path:
         leader = await cluster.leader()
         others = [number for number in cluster.nodes if number != leader.number]
         async with plain_client(leader.client_port) as client:
-            assert (await client.request(protocol.GET, protocol.LEASE_READ, b"k"))[0] == protocol.OK
+            await client.done(protocol.GET, protocol.LEASE_READ, b"k")
             leader.pause()
             await cluster.leader(others)
             async with cluster.connect() as kv:

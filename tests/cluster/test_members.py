@@ -35,16 +35,15 @@ async def test_a_node_joins_takes_the_place_of_a_dead_one_and_outlives_the_found
         settled = await members.settled(kv)
         assert {one.node: one.part for one in settled.members} == {1: "voter", 2: "voter", 3: "removed", 4: "voter"}
 
-        async def refusal() -> str | None:
+        async def is_refused() -> bool:
             try:
                 await members.change(kv, REMOVE, 1, is_rehearsal=True)
             except Unavailable as refused:
-                return str(refused)
-            return None
+                return "node 2 cannot be reached" in str(refused)
+            return False
 
         cluster.kill(2)
-        why = await eventually(refusal, 60.0, "node 2 to be missed: without node 1 as well the cluster stands still")
-        assert "node 2 cannot be reached" in why
+        await eventually(is_refused, 60.0, "node 2 to be missed: without node 1 as well the cluster stands still")
         cluster.start(3)
         assert await cluster[3].ended() == 0, "it was away, and hears that it was removed"
         await members.change(kv, REMOVE, 2)

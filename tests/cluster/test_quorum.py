@@ -35,8 +35,9 @@ async def test_the_last_node_refuses_and_serves_again_when_another_returns(clust
         await eventually(knows_its_age, 20)
     cluster.kill(*(node.number for node in dead))
     await _knows_no_leader(last)
-    async with cluster.connect(TIMEOUT_S) as kv:
-        calls = kv.get("k"), kv.range(""), kv.put("x", "1"), kv.cas("k", "w", expect="v")
+    async with cluster.connect() as kv:
+        brief = kv.with_timeout(TIMEOUT_S)
+        calls = brief.get("k"), brief.range(""), brief.put("x", "1"), brief.cas("k", "w", expect="v")
         await asyncio.gather(*map(_ends_unavailable, calls))
         assert (await kv.get("k", consistency="stale")).value == b"v"
     async with plain_client(last.client_port) as client:
@@ -115,16 +116,18 @@ async def test_five_nodes_bear_two_deaths_and_not_three(tmp_path: Path, ports: P
 
 async def test_a_small_phase_2_quorum_writes_on_with_two_of_five(tmp_path: Path, ports: PortLease) -> None:
     """Flexible quorums: two votes choose, so four promises elect. What two chose, the next leader finds (P2c)."""
-    async with Cluster(tmp_path, ports, count=5, flags=["--phase2-quorum", "2"]) as cluster:
-        leader, *others = await cluster.leader(), *await cluster.followers()
+    patience = ("--election-timeout-s", "4")  # two nodes cannot elect a leader again after a pause of the machine
+    async with Cluster(tmp_path, ports, count=5, flags=["--phase2-quorum", "2"], patience=patience) as cluster:
+        others = await cluster.followers()
+        (leader,) = set(cluster) - set(others)
         cluster.kill(*(node.number for node in others[:3]))
         async with cluster.connect() as kv:
             for number in range(20):
                 await kv.put(f"k{number}", "v")
         leader.kill()
         await _knows_no_leader(others[3])
-        async with cluster.connect(TIMEOUT_S) as kv:
-            await _ends_unavailable(kv.get("k1"))
+        async with cluster.connect() as kv:
+            await _ends_unavailable(kv.with_timeout(TIMEOUT_S).get("k1"))
         for node in others[:3]:
             node.start()
         async with cluster.connect() as kv:
