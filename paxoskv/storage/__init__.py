@@ -31,8 +31,8 @@ recreates a lost journal (P3).
 
 Where to start reading: `journal` (the interface) and `writer` (the only task that writes).
 
-- Below them: `connection` (SQLite settings and errors), `records` (tables and checksums), `hashing`, `errors`
-  (classified by remedy).
+- Below them: `connection` (SQLite settings and errors), `records` (tables and checksums), `peer_table` (what is known
+  of peers), `hashing`, `errors` (classified by remedy).
 - Startup, in order: `lockfile`, `directory` (and quarantine), `precheck` (before SQLite opens the files), `creation`,
   `identity`, `recovery` and `scan` (reading and verifying).
 - While running: `inspection` (rereading), `files` (reserved space, vanished files).

@@ -171,10 +171,10 @@ class Connection:
         assert page_bytes == PAGE_BYTES, f"page size {page_bytes} passed the check of the header"
 
 
-def variables_max() -> int:
-    """Return the maximum number of parameters in a statement. Before SQLite 3.32 the default is 999."""
+def rows_max(columns: str) -> int:
+    """Return how many rows of these columns one statement may write. Before SQLite 3.32 it has 999 parameters."""
     with closing(sqlite3.connect(":memory:")) as connection:
-        return connection.getlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER)
+        return connection.getlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER) // len(columns.split(","))
 
 
 def existing_uri(path: Path) -> str:

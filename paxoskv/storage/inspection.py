@@ -9,7 +9,7 @@ from itertools import islice
 from paxoskv.paxos.ballot import Slot
 from paxoskv.storage.connection import Connection
 from paxoskv.storage.identity import IDENTITY_SEAL
-from paxoskv.storage.records import PEER_COLUMNS, Row, Seal, checked_payload, decode_peer, decode_vote
+from paxoskv.storage.records import Row, Seal, checked_payload, decode_vote
 from paxoskv.storage.recovery import SLOT_MAX, Reader
 
 ROWS_MAX = 32
@@ -63,11 +63,6 @@ class Inspector:
             else:
                 await self._connection.query(_MEND_META, (*good()[name], name, *row))
         return len(damaged)
-
-    async def damaged_peers(self) -> list[tuple[int, object]]:
-        """Return the stored (node, checksum) of each damaged row of `peers`. Raises: StorageError."""
-        rows = await self._connection.query(f"SELECT {PEER_COLUMNS} FROM peers")
-        return [(row[0], row[-1]) for row in rows if decode_peer(self._seal, row) is None]
 
     def _is_sound(self, name: str, row: Row | None) -> bool:
         seal = IDENTITY_SEAL if name == "identity" else self._seal

@@ -7,13 +7,12 @@ import logging
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from itertools import chain
 from pathlib import Path
 from typing import Any
 
 from paxoskv.paxos.ballot import Ballot, Slot, Vote
 from paxoskv.paxos.effects import SavePromise, SaveVote, Write
-from paxoskv.storage.connection import Connection, translated_os, variables_max
+from paxoskv.storage.connection import Connection, rows_max, translated_os
 from paxoskv.storage.creation import create_journal, mark_failed, rebuild_if_needed
 from paxoskv.storage.directory import make_directory
 from paxoskv.storage.errors import DiskFull, JournalCorrupt, JournalFailed, VoteDamaged
@@ -21,6 +20,7 @@ from paxoskv.storage.files import Ballast, PageCache
 from paxoskv.storage.identity import FORMAT_TRIMMED, Identity, check_identity, decode_identity, encode_identity
 from paxoskv.storage.inspection import Inspection, Inspector
 from paxoskv.storage.lockfile import DirectoryLock
+from paxoskv.storage.peer_table import PeerTable
 from paxoskv.storage.precheck import (
     JOURNAL_NAME,
     PAGE_BYTES,
@@ -31,8 +31,6 @@ from paxoskv.storage.precheck import (
     unmark_open,
 )
 from paxoskv.storage.records import (
-    DROP_PEER,
-    PEER_COLUMNS,
     SAVE_META,
     TABLES,
     VOTE_COLUMNS,
@@ -43,7 +41,6 @@ from paxoskv.storage.records import (
     Seal,
     VoteRecord,
     encode_compaction,
-    encode_peer,
     encode_promise,
     encode_vote,
     insert_rows,
@@ -112,14 +109,12 @@ class Journal:
         self._directory = directory
         self._path = directory / JOURNAL_NAME
         self._connection = connection
-        self._variables_max = variables_max()
-        self._votes_max = min(STATEMENT_ROWS_MAX, self._rows_max(VOTE_COLUMNS))
+        self._votes_max = min(STATEMENT_ROWS_MAX, rows_max(VOTE_COLUMNS))
         self._seal = Seal(identity.cluster)
         self._reader = Reader(connection, self._seal, self._path)
         self._promised = recovered.promised
-        self._peers = peers
+        self._peers = PeerTable(connection, self._seal, peers)
         self._loading = asyncio.Lock()
-        self._peering = asyncio.Lock()
         self._compacting = asyncio.Lock()
         self._inspector = Inspector(connection, self._seal, self._reader)
         self._cache: PageCache | None = None
@@ -261,13 +256,7 @@ class Journal:
 
     async def save_peers(self, peers: Mapping[int, PeerRecord]) -> None:
         """Store the records of some peers durably. Raises: StorageError, as `write`."""
-        for node, peer in peers.items():
-            known = self._peers.get(node, peer)
-            assert known.incarnation == peer.incarnation, f"node {node} is known as {known.incarnation}, not {peer}"
-            assert known.seq <= peer.seq, f"node {node} had announced {known.seq}, not {peer.seq}"
-        async with self._peering:
-            await self._write_peers(peers)
-            self._peers.update(peers)
+        await self._peers.save(peers)
 
     async def save_note(self, name: str, payload: bytes) -> None:
         """Store an optional row durably. Raises: StorageError, as `write`."""
@@ -351,7 +340,7 @@ class Journal:
     @property
     def peers(self) -> dict[int, PeerRecord]:
         """A copy of the durable records of all peers met so far (P3, P4)."""
-        return dict(self._peers)
+        return dict(self._peers.records)
 
     async def replay(self, from_slot: Slot, to_slot: Slot) -> AsyncIterator[list[tuple[Slot, Vote]]]:
         """Yield the chosen votes of from..to in order, verified, in pieces of about 1 MiB.
@@ -416,15 +405,7 @@ class Journal:
 
         The copy in memory was verified at startup and includes every change since. Raises: StorageError.
         """
-        mended = await self._inspector.mend_meta(self._meta_rows)
-        async with self._peering:
-            damaged = await self._inspector.damaged_peers()
-            if damaged and self._peers:
-                await self._write_peers(self._peers)
-            for node, checksum in damaged:
-                if node not in self._peers:
-                    await self._connection.query(DROP_PEER, (node, checksum))
-        return mended + len(damaged)
+        return await self._inspector.mend_meta(self._meta_rows) + await self._peers.mend()
 
     def file_bytes(self) -> int:
         """Return the size of the database, without the write-ahead log. Raises: OSError."""
@@ -462,17 +443,6 @@ class Journal:
             "promise": encode_promise(self._seal, PromiseRecord(self._promised, self.seq)),
             "compaction": encode_compaction(self._seal, self._compaction),
         }
-
-    def _rows_max(self, columns: str) -> int:
-        """Return how many rows of these columns one statement may write."""
-        return self._variables_max // len(columns.split(","))
-
-    async def _write_peers(self, peers: Mapping[int, PeerRecord]) -> None:
-        rows = [encode_peer(self._seal, node, peer) for node, peer in peers.items()]
-        rows_max = self._rows_max(PEER_COLUMNS)
-        for begin in range(0, len(rows), rows_max):
-            piece = rows[begin : begin + rows_max]
-            await self._connection.query(insert_rows("peers", PEER_COLUMNS, len(piece)), [*chain.from_iterable(piece)])
 
     async def _save_promise(self, ballot: Ballot, seq: int) -> None:
         await self._connection.query(SAVE_META, ("promise", *encode_promise(self._seal, PromiseRecord(ballot, seq))))
@@ -513,7 +483,7 @@ class Journal:
         self.unsettled_bytes += (_FRAMES_PER_STATEMENT + value_bytes // PAGE_BYTES) * _FRAME_BYTES
 
 
-def _chunks(votes: Sequence[SaveVote], rows_max: int) -> list[list[SaveVote]]:
+def _chunks(votes: Sequence[SaveVote], votes_max: int) -> list[list[SaveVote]]:
     """Split votes, in order, into chunks that fit into one transaction.
 
     Replaced votes are dropped only within a chunk, because a vote's commit_slot refers to the votes before it.
@@ -522,7 +492,7 @@ def _chunks(votes: Sequence[SaveVote], rows_max: int) -> list[list[SaveVote]]:
     size = 0
     for save in votes:
         size += len(save.vote.value)
-        if not chunks or len(chunks[-1]) == rows_max or size > STATEMENT_BYTES_MAX:
+        if not chunks or len(chunks[-1]) == votes_max or size > STATEMENT_BYTES_MAX:
             chunks.append([])
             size = len(save.vote.value)
         chunks[-1].append(save)
