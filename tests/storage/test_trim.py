@@ -1,6 +1,7 @@
 """Trimming removes the votes that a checkpoint covers, and loses nothing else (P4, P15)."""
 
 import asyncio
+import shutil
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -237,3 +238,24 @@ async def test_a_trimmed_journal_gives_its_space_back_unless_much_would_have_to_
     async with opened(tmp_path) as journal:
         assert await journal.load(10, 10, 1 << 20) == [(10, Vote(B1, value))]
         assert (journal.compacted_slot, list(journal.recovered.open_votes)) == (9, [11])
+
+
+async def test_a_kill_at_any_step_of_shrinking_leaves_the_whole_journal(tmp_path, monkeypatch):
+    """A kill leaves the files as they are, so a copy of them stands for it. Some are made inside the VACUUM."""
+    live, value, copies = tmp_path / "live", bytes(20_000), []
+    await written(live, *(vote(slot, value) for slot in range(1, 11)))
+
+    def copy(*_):
+        copies.append(shutil.copytree(live, tmp_path / str(len(copies))))
+
+    async with opened(live) as journal:
+        await journal.trim(8)
+        await journal._connection._connection.set_trace_callback(copy)
+        await journal.shrink()
+        await journal._connection._connection.set_trace_callback(None)
+        copy()
+    assert len({(one / "journal.db").stat().st_size for one in copies}) > 1
+    for one in copies:
+        async with opened(one) as journal:
+            assert await journal.load(9, 9, 1 << 20) == [(9, Vote(B1, value))]
+            assert (journal.compacted_slot, journal.recovered.open_votes) == (8, {10: Vote(B1, value)})
