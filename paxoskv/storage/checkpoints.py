@@ -22,6 +22,7 @@ from typing import TypeVar
 from zlib_ng.zlib_ng import crc32
 
 from paxoskv.paxos.ballot import Slot
+from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.folder import Folder, HeldFile, Unreadable
 from paxoskv.storage.pieces import HEAD_BYTES, Framer, Head, LargePiece, PiecesDamaged, Unframer, head_of
 
@@ -35,6 +36,10 @@ LATE_FACTOR = 8
 
 LARGE_BYTES = 32 << 20
 """From this size on, a node keeps two files at a time and not three: see `Checkpoints.make_room`."""
+
+LEFT_BYTES_MAX = 16 << 20
+LEFT_SHARE = 32
+"""A checkpoint leaves 1/LEFT_SHARE of the disk free, up to LEFT_BYTES_MAX, because a full disk stops the journal."""
 
 T = TypeVar("T")
 
@@ -110,21 +115,41 @@ class Checkpoints:
         """Whether the older file makes room for the next one."""
         return bool(self.heads) and self.sizes[0] >= LARGE_BYTES
 
+    @property
+    def removable_bytes(self) -> int:
+        """The space that `make_room` frees: that of the second file of a large state, whether it is usable or not."""
+        if not self.is_large:
+            return 0
+        return self._sizes.get(NEWEST, 0) + self._sizes.get(OLDER, 0) - self.sizes[0]
+
     def needed_bytes(self, state_bytes: int) -> int:
         """Return the further space that checkpoints of such a state need before the journal can be trimmed."""
         if not self.is_large:
-            return state_bytes * (3 - len(self.heads))
-        newest, *older = self.sizes  # the newest file makes room only for the second new one
-        return max(0, 2 * state_bytes - min(newest, state_bytes) - sum(older) - self._sizes.get(DRAFT, 0))
+            return state_bytes * min(3 - len(self.heads), 2 if state_bytes >= LARGE_BYTES else 3)
+        newest = min(self.sizes[0], state_bytes)  # it makes room only for the second new file
+        return max(0, 2 * state_bytes - newest - self.removable_bytes - self._sizes.get(DRAFT, 0))
+
+    async def check_room(self, size_bytes: int) -> None:
+        """Check that so many bytes fit after `make_room`, and leave room for the journal. Raises: DiskFull."""
+        free, total = await self.folder.space()
+        needed = size_bytes - self.removable_bytes + min(LEFT_BYTES_MAX, total // LEFT_SHARE)
+        if free < needed:
+            raise DiskFull(
+                f"the disk of {self.folder.directory} has {free / 1e6:.1f} MB free, but needs"
+                f" {needed / 1e6:.1f} MB: free space there or raise the quota"
+            )
 
     async def make_room(self) -> bool:
         """Remove the older file before a large state is written, if the disk still returns the newest one intact.
 
         Until the next file is complete, the node then depends on one checkpoint and its journal. A damaged newest file
         is removed instead. The caller holds `saving`.
-        Returns whether a file was removed. Raises: StorageError.
+        Returns whether a usable file was given up. Raises: StorageError.
         """
-        if not self.is_large or len(self.heads) < 2:
+        if not self.is_large:
+            return False
+        if len(self.heads) < 2:
+            await self._remove(OLDER if self.heads[0][0] == NEWEST else NEWEST)  # if it is there, it is damaged
             return False
         try:
             await self.folder.flush(NEWEST)

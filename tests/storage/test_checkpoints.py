@@ -299,10 +299,24 @@ async def test_a_large_state_needs_space_for_two_files_and_a_small_one_for_three
     size = (tmp_path / NEWEST).stat().st_size
     assert checkpoints.needed_bytes(size) == size
     monkeypatch.setattr(module, "LARGE_BYTES", 1_000)
+    without_files = Checkpoints(checkpoints.folder)
+    assert (without_files.needed_bytes(999), without_files.needed_bytes(1_000)) == (3 * 999, 2 * 1_000)
     assert (checkpoints.needed_bytes(size), checkpoints.needed_bytes(size + 10)) == (0, 20)
     await checkpoints.make_room()
     assert checkpoints.needed_bytes(size) == size
     assert checkpoints.needed_bytes(size // 2) == size // 2, "the newest file stays until the next one is complete"
+
+
+@pytest.mark.parametrize(("damaged", "intact"), [(NEWEST, OLDER), (OLDER, NEWEST)])
+async def test_a_large_file_that_is_known_to_be_damaged_makes_room_too(tmp_path, monkeypatch, damaged, intact):
+    """On a disk with room for two files, it would otherwise never be replaced."""
+    monkeypatch.setattr(module, "LARGE_BYTES", 1_000)
+    checkpoints = await saved(tmp_path, 5, 9)
+    checkpoints.distrust(damaged)
+    assert checkpoints.needed_bytes(checkpoints.sizes[0]) == 0
+    await checkpoints.make_room()
+    assert os.listdir(tmp_path) == [intact]
+    assert checkpoints.removable_bytes == 0
 
 
 async def test_the_sizes_are_known_at_each_step_while_wrong_files_are_replaced(tmp_path, monkeypatch):

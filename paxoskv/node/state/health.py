@@ -10,6 +10,7 @@ from typing import Any
 from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.node.state.divergence import Divergence
 from paxoskv.node.state.scrubber import Scrubber
+from paxoskv.node.state.state_transfer import StateTransfer
 from paxoskv.paxos.replica import Replica
 from paxoskv.storage.writer import JournalWriter
 
@@ -31,9 +32,11 @@ class Health:
         scrubber: Scrubber,
         checkpointer: Checkpointer,
         divergence: Divergence,
+        transfer: StateTransfer,
     ) -> None:
         self._checkpointer = checkpointer
         self._divergence = divergence
+        self._transfer = transfer
         self._replica = replica
         self._writer = writer
         self._scrubber = scrubber
@@ -41,7 +44,7 @@ class Health:
     def error(self) -> str | None:
         """Return what is wrong, None if nothing is."""
         of_state = self._divergence.error() or self._checkpointer.problem
-        return of_state or self._writer.stalled or self._writer.held_back or self._damage()
+        return of_state or self._writer.stalled or self._writer.held_back or self._transfer.problem or self._damage()
 
     async def watch(self) -> None:
         """Log when the node becomes unhealthy and when it recovers, until cancelled."""

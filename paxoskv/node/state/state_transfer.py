@@ -40,6 +40,9 @@ TRIES_MAX = 10
 """A transfer is abandoned after this many unanswered requests in a row. A node that is still behind tries another peer.
 """
 
+FULL_S = 2.0
+"""The pause after a state did not fit on the disk."""
+
 KEPT_BYTES_MAX = 8 << 20
 """A state up to this size stays in service while the peer's is loaded. That saves reading the peer's file twice."""
 
@@ -81,7 +84,14 @@ class StateTransfer:
         self._parts: asyncio.Queue[StatePart] = asyncio.Queue()
         self._progress = CopyProgress(0, 0, 0)
         self._reported_s = float("-inf")
+        self._offered_slot = 0
+        self._no_room: str | None = None
         mesh.on(StatePart, self._on_part)
+
+    @property
+    def problem(self) -> str | None:
+        """Why this node cannot copy a state that it needs, or None."""
+        return self._no_room if self._engine.needs(self._offered_slot) else None
 
     def on_behind(self, peer: NodeId, needed_slot: Slot = 0) -> None:
         """Fetch the state of `peer`, because it has trimmed the slots that we need or because our state is wrong.
@@ -112,6 +122,8 @@ class StateTransfer:
                         " Check the disk, and start the node again"
                     ) from error
                 log.warning("could not copy the state of a peer", extra={"peer": self._peer, "reason": str(error)})
+                if isinstance(error, DiskFull):
+                    self._no_room = f"this node is far behind, and has no room for the state of a peer: {error}"
             finally:
                 if not self._engine.is_loading:  # otherwise the node ends, and must not save its dropped state first
                     self._checkpoints.saving.release()
@@ -119,6 +131,8 @@ class StateTransfer:
                 self._progress, self._reported_s = CopyProgress(0, 0, 0), float("-inf")
                 await self._folder.remove(FETCHED)
             self._mesh.broadcast(self._progress)
+            if self._no_room is not None:
+                await asyncio.sleep(FULL_S)
 
     async def _take_over(self, peer: NodeId) -> None:
         log.warning("far behind: copying the state of a peer", extra={"peer": peer})
@@ -209,12 +223,19 @@ class StateTransfer:
             if part.slot != slot:
                 await self._folder.remove(FETCHED)
                 slot, offset = part.slot, 0
-                if (await self._folder.space())[0] < 2 * part.size:
-                    await self._checkpoints.make_room()
+                await self._make_room(part)
             if part.offset == offset:
                 await self._folder.append(FETCHED, part.data)
                 offset, size = offset + len(part.data), part.size
                 self._report(CopyProgress(size, offset, 0))
+
+    async def _make_room(self, first: StatePart) -> None:
+        """Refuse a state that would fill the disk and stop the journal (P9). Raises: DiskFull."""
+        self._offered_slot = first.slot
+        await self._checkpoints.check_room(first.size)
+        self._no_room = None
+        if (await self._folder.space())[0] < 2 * first.size:
+            await self._checkpoints.make_room()
 
     def _on_read(self, piece: bytes) -> None:
         self._report(replace(self._progress, read_bytes=self._progress.read_bytes + len(piece)))

@@ -47,9 +47,9 @@ class HealthHarness:
         self.replica = Replica(settings, slots, NO_BALLOT, Random(1), 100.0)
         self.rest = Rest()
         checkpointer, divergence = SimpleNamespace(problem=None), SimpleNamespace(error=lambda: None)
-        self.health = Health(
-            self.replica, cast(JournalWriter, self.rest), cast(Scrubber, self.rest), checkpointer, divergence
-        )
+        self.transfer = SimpleNamespace(problem=None)
+        writer, scrubber = cast(JournalWriter, self.rest), cast(Scrubber, self.rest)
+        self.health = Health(self.replica, writer, scrubber, checkpointer, divergence, self.transfer)
 
     def status(self) -> dict[str, Any]:
         return {name: gauge() for name, gauge in self.health.gauges().items()}
@@ -64,6 +64,12 @@ def test_a_sound_node_has_nothing_to_say() -> None:
     status = HealthHarness(Log()).status()
     assert (status["healthy"], status["error"], status["quarantined"]) == (True, None, False)
     assert (status["repairing"], status["faulty_slots"], status["repaired_rows"]) == (False, [], 0)
+
+
+def test_a_node_that_cannot_copy_a_state_is_not_healthy() -> None:
+    harness = HealthHarness(Log())
+    harness.transfer.problem = "no room"
+    assert harness.status()["error"] == "no room"
 
 
 def test_a_repairing_node_says_what_it_waits_for() -> None:

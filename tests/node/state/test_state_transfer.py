@@ -154,6 +154,26 @@ async def test_a_state_that_was_damaged_on_its_way_is_not_taken_over(peer: Peer,
         await eventually(lambda: one.slot == 30)
 
 
+async def test_a_state_that_would_fill_the_disk_is_refused_by_name_until_there_is_room(peer, tmp_path, monkeypatch):
+    """P9: each attempt would otherwise take the journal's last byte."""
+    monkeypatch.setattr(state_transfer, "FULL_S", 0)
+    await peer.save(30)
+    free_bytes = peer.checkpoints.sizes[0]
+
+    async def space(folder):
+        return free_bytes, 1 << 20
+
+    monkeypatch.setattr(Folder, "space", space)
+    async with transferring(peer, tmp_path / "laggard") as one:
+        await eventually(lambda: one.slot or (peer.transfer.problem and peer.transfer._peer is None))
+        assert peer.asked == [(0, 0)]
+        assert "has no room for the state of a peer: the disk of" in peer.transfer.problem
+        free_bytes = 1 << 20
+        peer.transfer.on_behind(2)
+        await eventually(lambda: one.slot == 30)
+        assert peer.transfer.problem is None
+
+
 async def test_a_peer_without_a_state_is_given_up(peer: Peer, tmp_path: Path) -> None:
     async with transferring(peer, tmp_path / "laggard") as one:
         await eventually(lambda: peer.transfer._peer is None and bool(peer.asked))
