@@ -16,7 +16,7 @@ never skips a batch or command that it cannot read. It raises an error, and the 
 Where to start reading: `schema` (one class per command), `commands` and `operations` (their numbers and encoding),
 `gate` (which commands may enter the log), `machine` (applies each command once).
 
-- Running a command: `access` (permission checks), `execution`, `change` (atomicity), `replies`.
+- Running a command: `access` (permission checks), `execution`, `change` (atomicity), `bulk` (large deletes), `replies`.
 - The `state`: `store` and `records` (keys), `leases`, `members`, `rights` (users and roles), `sessions`, `kept_replies`
   (for retries), `history` and `segments` (recent changes), `deletions` and `gaps` (what is known of older ones).
 - Saving and comparing states: `snapshot`, `walk`, `digest`, `founding` (the initial state), `milestones` (earlier

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from paxoskv.kv.history import Removed
+from itertools import chain, product
+
+from paxoskv.kv.bulk import Removed
 from paxoskv.kv.leases import Leases
 from paxoskv.kv.limits import BULK_KEYS_MAX, STORE_PASSES_MAX, KvLimits
 from paxoskv.kv.records import MODIFIED, VALUE, Record, header
@@ -109,12 +111,18 @@ class Change:
         if keys:
             self._removed.append(self.store.remove(keys))
 
-    def _first_records(self) -> dict[bytes, bytes | None]:
-        """Return the record from before the command for each key that it has touched."""
-        for key, _, prior in self.store.paced(event for removed in self._removed for event in removed.events):
+    def _join_removed(self) -> Removed | None:
+        """Return the keys that were only deleted in bulk. `_priors` then has the first record of all others."""
+        if not self._removed:
+            return None
+        for key, removed in self.store.paced(product(self._priors, self._removed), every=1):
+            prior = removed.pop(key)
             if prior and header(prior)[MODIFIED] <= self.store.revision:  # else this command has written it before
                 self._priors[key] = prior
-        return self._priors
+        joined = self._removed.pop()
+        for earlier in self.store.paced(reversed(self._removed), every=1):
+            joined.insert(earlier)  # it left no key within its bounds for the later ones
+        return joined
 
     def _check_lease(self, lease: int, key: bytes) -> None:
         if lease not in self._leases:
@@ -130,12 +138,13 @@ class Change:
 
     def commit(self) -> None:
         """Make the writes one revision. Without writes, there is no new revision."""
-        if len(self._removed) == 1 and not self._priors:
-            self.store.seal_removed(self._removed[0])
-        elif self._priors or self._removed:
-            self.store.seal(self._first_records())
+        if self._priors or self._removed:
+            self.store.seal(self._priors, self._join_removed())
 
     def undo(self) -> None:
         """Restore the store to its state before the change."""
-        for key, prior in self.store.paced(self._first_records().items()):
+        removed = self._join_removed() or Removed()
+        for key, prior in self.store.paced(
+            chain(self._priors.items(), zip(removed.keys, removed.records, strict=True))
+        ):
             self.store.replace(key, prior)

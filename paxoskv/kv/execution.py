@@ -274,8 +274,9 @@ def _delete_range(change: Change, operation: schema.DeleteRange) -> Result:
     else:
         count = min(total, limit, change.keys_left) if limit else total
         change.spend(count)
-    keys = list(islice(change.store.keys_between(start, end), count))
-    previous = tuple([(key, change.give(key, change.get(key))) for key in keys]) if options & PREVIOUS else ()
+    returned = islice(change.store.keys_between(start, end), count) if options & PREVIOUS else ()
+    previous = tuple([(key, change.give(key, change.get(key))) for key in returned])
+    keys = list(islice(change.store.paced(change.store.keys_between(start, end)), count))
     change.delete_all(keys)
     return len(keys), int(total > len(keys)), previous
 

@@ -9,17 +9,18 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from heapq import merge
-from itertools import chain, filterfalse, groupby
+from itertools import chain, filterfalse, groupby, repeat
 from operator import attrgetter, itemgetter
 from typing import Any, NamedTuple
 
 from sortedcontainers import SortedDict
 
+from paxoskv.kv.bulk import BulkEvents, KeptEvent as KeptEvent, Removed
 from paxoskv.kv.deletions import Deletions, spans_of
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.quota import Usage
 from paxoskv.kv.records import MODIFIED, Record, as_it_was, header, unpack
-from paxoskv.kv.segments import EVENT_BYTES, KeptEvent as KeptEvent, KeyIndex, Segment, is_large
+from paxoskv.kv.segments import EVENT_BYTES, KeyIndex, Segment, is_large
 
 SMALL_STORE_BYTES = 192 << 20
 """The most history of a small store. A node beside an application must not take gigabytes for one busy key."""
@@ -84,14 +85,6 @@ class FutureRevision(ValueError):
         self.current = current
 
 
-class Removed(NamedTuple):
-    """Sorted keys that were deleted, an event for each, and the size of the keys and their records."""
-
-    keys: list[bytes]
-    events: list[KeptEvent]
-    size_bytes: int
-
-
 class History:
     """The changes of the revisions after `compacted_revision`, up to the present one.
 
@@ -119,7 +112,7 @@ class History:
         self._segments = [self._tail]
         self._closed_events = self._closed_bytes = self._closed_memory_bytes = 0
         self._index = KeyIndex()
-        self._large: dict[int, tuple[KeptEvent, ...]] = {}
+        self._large: dict[int, BulkEvents] = {}
         """The large revisions, which have neither tombstones nor entries in the index."""
         self._tombstones: SortedDict = SortedDict()
         """The absent keys, and when they were deleted."""
@@ -182,11 +175,16 @@ class History:
         self._tail.bytes += size_bytes
 
     def add_all(
-        self, revision: int, priors: Iterable[tuple[bytes, bytes | None]], present: Callable[[bytes], bytes | None]
+        self,
+        revision: int,
+        priors: Iterable[tuple[bytes, bytes | None]],
+        present: Callable[[bytes], bytes | None],
+        removed: Removed | None = None,
     ) -> None:
         """Record all changes of the next revision. A key that is absent both before and after has no event.
 
         priors: the sorted keys, each with its previous record. present: returns the current record of a key.
+        removed: further keys, which were deleted. They are not visited if there are very many.
         """
         kept: list[KeptEvent] = []
         deleted: list[bytes] = []
@@ -202,23 +200,23 @@ class History:
                 size_bytes += len(key)
                 kept.append((key, packed, None))
                 self._tombstones.pop(key, None)
-        self._add_events(revision, tuple(kept), deleted, size_bytes)
-
-    def add_removed(self, revision: int, removed: Removed) -> None:
-        """Like `add_all`, if all keys were deleted. It visits none of them."""
-        self._add_events(revision, tuple(removed.events), removed.keys, removed.size_bytes)
-
-    def _add_events(self, revision: int, events: tuple[KeptEvent, ...], deleted: list[bytes], size_bytes: int) -> None:
-        if is_large(events):
-            self._large[revision] = events
-            self._tail.large += spans_of(deleted, revision)
-        elif deleted:
+        events: Sequence[KeptEvent] = tuple(kept)
+        if removed is not None and not is_large(len(kept) + len(removed.keys)):
+            events = tuple(sorted(chain(kept, zip(removed.keys, repeat(None), removed.records)), key=_KEY))
+            deleted = sorted(deleted + removed.keys)
+        elif removed is not None or is_large(len(kept)):
+            self._tail.large += spans_of(removed.keys if removed else (), revision) + spans_of(deleted, revision)
+            events = self._large[revision] = BulkEvents(removed or Removed())
+            for event in kept:
+                events.insert(*event)
+            deleted = []
+        if deleted:
             tombstones = [(key, revision) for key in deleted]
             self._tombstones.update(tombstones)
             self._tail.deleted += tombstones
         self._fresh += events[0] if len(events) == 1 else (events, None, None)
         self._tail.events += max(0, len(events) - 1)
-        self._tail.bytes += size_bytes
+        self._tail.bytes += size_bytes + (removed.size_bytes if removed else 0)
 
     # Forgetting
 
@@ -321,7 +319,7 @@ class History:
 
     # The newest part, for snapshots
 
-    def newest(self, events_max: int, bytes_max: int) -> tuple[Forgotten, Iterator[tuple[int, tuple[KeptEvent, ...]]]]:
+    def newest(self, events_max: int, bytes_max: int) -> tuple[Forgotten, Iterator[tuple[int, Sequence[KeptEvent]]]]:
         """Return as many of the last revisions as fit, with their events, and what is known about the earlier ones.
 
         The events are produced lazily (P42). Later writes do not affect them.
@@ -338,7 +336,7 @@ class History:
                 break
             first -= 1
         forgotten = Forgotten(self.client_compaction, self._deletions_up_to(first - 1))
-        return forgotten, self._between(first, self._tail.last)
+        return forgotten, ((revision, tuple(events)) for revision, events in self._between(first, self._tail.last))
 
     def take(
         self, forgotten: Forgotten | None, changes: Sequence[tuple[int, Sequence[KeptEvent]]], revision: int
@@ -387,7 +385,7 @@ class History:
         self._index_after(revision)
         changed = self._index.after(key, revision)
         for large, events in self._large.items():
-            if large > revision and (changed is None or large < changed) and _find(events, key):
+            if large > revision and (changed is None or large < changed) and events.find(key):
                 return large
         return changed
 
@@ -410,7 +408,7 @@ class History:
         Call `prepare` first to make it fast. Consume the iterator before the next command is applied.
         """
         self._index_after(oldest := self.compacted_revision)
-        large = [revision for revision, events in self._large.items() if revision < before and _find(events, key)]
+        large = [revision for revision, events in self._large.items() if revision < before and events.find(key)]
         for revision in merge(self._index.before(key, before), reversed(large), reverse=True):
             if revision <= oldest:
                 return
@@ -436,11 +434,11 @@ class History:
         keys: Iterator[bytes] = self._tombstones.irange(start, end or None, (True, False), reverse=descending)
         if not self._large:
             return keys
-        large = [_keys_between(events, start, end, descending) for events in self._large.values()]
+        large = [events.keys_between(start, end, descending) for events in self._large.values()]
         distinct = map(_KEY, groupby(merge(keys, *large, reverse=descending)))
         return filterfalse(self._present.__contains__, distinct)
 
-    def walk(self, first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
+    def walk(self, first: int, last: int) -> Iterator[tuple[int, Sequence[KeptEvent]]]:
         """Yield the revisions from `first` to `last`, as far as they exist, each with all its events (P28, P29).
 
         The events stay packed, so that a caller that needs a few events of a large revision pays only for those (P42).
@@ -451,7 +449,7 @@ class History:
             raise Compacted(first, self.compacted_revision)
         yield from filter(itemgetter(1), self._between(first, last))
 
-    def _between(self, first: int, last: int) -> Iterator[tuple[int, tuple[KeptEvent, ...]]]:
+    def _between(self, first: int, last: int) -> Iterator[tuple[int, Sequence[KeptEvent]]]:
         """Yield the revisions from `first` to `last` with their events, even if they are dropped meanwhile."""
         return (
             (revision, segment.kept(revision))
@@ -464,7 +462,8 @@ class History:
         return bisect_right(self._segments, revision, key=_FIRST) - 1
 
     def _event(self, key: bytes, revision: int) -> KeptEvent:
-        event = _find(self._segments[self._place_of(revision)].kept(revision), key)
+        events = self._segments[self._place_of(revision)].kept(revision)
+        event = events.find(key) if isinstance(events, BulkEvents) else _find(events, key)
         assert event is not None, f"{key!r} did not change at {revision}"
         return event
 
@@ -472,11 +471,6 @@ class History:
 def _find(events: Sequence[KeptEvent], key: bytes) -> KeptEvent | None:
     at = bisect_left(events, key, key=_KEY)
     return events[at] if at < len(events) and events[at][0] == key else None
-
-
-def _keys_between(events: Sequence[KeptEvent], start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
-    places = range(bisect_left(events, start, key=_KEY), bisect_left(events, end, key=_KEY) if end else len(events))
-    return (events[at][0] for at in (reversed(places) if descending else places))
 
 
 def unpack_event(kept: KeptEvent) -> Event:

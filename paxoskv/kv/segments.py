@@ -10,14 +10,9 @@ from operator import itemgetter
 from struct import pack
 from typing import Any
 
+from paxoskv.kv.bulk import KeptEvent
 from paxoskv.kv.deletions import Deletions, Span, spans_of
 from paxoskv.kv.limits import BULK_KEYS_MAX
-
-KeptEvent = tuple[bytes, bytes | None, bytes | None]
-"""`(key, packed, before)`: an event with packed records, which are the store's own objects and not copies.
-
-It is a plain tuple, because the garbage collector would keep scanning millions of named ones.
-"""
 
 EVENT_BYTES = 110
 """The memory of an event besides its key and its previous record."""
@@ -67,7 +62,7 @@ class Segment:
         """Its estimated memory."""
         return self.bytes + EVENT_BYTES * self.event_count + DELETION_BYTES * len(self.deleted)
 
-    def kept(self, revision: int) -> tuple[KeptEvent, ...]:
+    def kept(self, revision: int) -> Sequence[KeptEvent]:
         """Return the events of one revision."""
         at = 3 * (revision - self.first)
         entry = self.entries[at : at + 3]
@@ -81,9 +76,9 @@ class Segment:
         return [span for span in spans if span.revision <= last]
 
 
-def is_large(events: Sequence[KeptEvent]) -> bool:
+def is_large(events: int) -> bool:
     """Whether a revision has too many events to index or unindex in one turn (P42). It is searched by bisection."""
-    return len(events) > BULK_KEYS_MAX
+    return events > BULK_KEYS_MAX
 
 
 class KeyIndex:
@@ -155,7 +150,7 @@ def _by_key(segment: Segment, start: int, stop: int) -> dict[bytes, list[int]]:
     for revision, entry in enumerate(segment.entries[3 * start : 3 * stop : 3], segment.first + start):
         if type(entry) is bytes:
             found[entry].append(revision)
-        elif not is_large(entry):
+        elif not is_large(len(entry)):
             for key, _, _ in entry:
                 found[key].append(revision)
     return found

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from itertools import chain, islice, repeat
+from itertools import chain, islice
 from struct import Struct
 from typing import Any, TypeVar
 
 from sortedcontainers import SortedList
 
+from paxoskv.kv.bulk import Removed
 from paxoskv.kv.digest import MASK, of_record
-from paxoskv.kv.history import History, KeptEvent, Removed
+from paxoskv.kv.history import History
 from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
 from paxoskv.kv.lines import etcd_lock_name
 from paxoskv.kv.quota import GROUP_BYTES, INDEX_BYTES, KEY_BYTES
@@ -286,19 +287,19 @@ class Store:
 
     def remove(self, keys: list[bytes]) -> Removed:
         """Remove sorted keys that exist. That is much quicker than `replace` for each."""
-        records, size_bytes = self._packed, self.size_bytes
-        events: list[KeptEvent] = []
+        records, removed, digests = self._packed, Removed(keys), 0
         for at in self.paced(range(0, len(keys), _PULSE_KEYS), every=1):  # a part stays in the processor's cache
             priors = list(map(records.pop, part := keys[at : at + _PULSE_KEYS]))
             for key, (digest, _, _, _, lease) in zip(part, map(header, priors), strict=True):
-                self.contents -= digest
+                digests += digest
                 if lease:
                     self._move(key, lease, 0)
-            self.size_bytes -= sum(map(len, part)) + sum(map(len, priors))
+            removed.size_bytes += sum(map(len, part)) + sum(map(len, priors))
             if self._walk is not None:
                 self._walk.keep_all(part, priors)
-            events += zip(part, repeat(None), priors)
-        self.contents &= MASK
+            removed.records += priors
+        self.contents = (self.contents - digests) & MASK
+        self.size_bytes -= removed.size_bytes
         if len(keys) * _REBUILD_RATIO <= len(records):
             for key in self.paced(keys):
                 self._order.remove(key)
@@ -306,25 +307,20 @@ class Store:
             self._order = SortedList(chain(self.stored_keys(b"", keys[0]), self.stored_keys(keys[-1] + b"\0", b"")))
         else:
             self._order = SortedList(filter(records.__contains__, self.paced(self._order)))
-        return Removed(keys, events, size_bytes - self.size_bytes)
+        return removed
 
     def remove_leased(self, lease: int) -> int:
         """Remove the keys of a lease: one revision if it has any. Return how many."""
-        keys = sorted(self._leased_order.pop(lease, None) or self.leased(lease))
-        if keys:
-            self.seal_removed(self.remove(keys))
-        return len(keys)
+        order = self._leased_order.pop(lease, None)
+        keys = sorted(self.leased(lease)) if order is None else list(self.paced(order))
+        if count := len(keys):
+            self.seal({}, self.remove(keys))
+        return count
 
-    def seal_removed(self, removed: Removed) -> None:
-        """End a revision that has only removed keys."""
+    def seal(self, priors: dict[bytes, bytes | None], removed: Removed | None = None) -> None:
+        """End a revision. priors: the previous record of every key that it touched, except those of `removed`."""
         self.revision += 1
-        self.history.add_removed(self.revision, removed)
-
-    def seal(self, priors: dict[bytes, bytes | None]) -> None:
-        """End a revision made of the preceding writes. priors: the previous record of every key that they touched."""
-        self.revision += 1
-        large = len(priors) > _PULSE_KEYS and self.paced((key, priors[key]) for key in sorted(priors))
-        self.history.add_all(self.revision, large or sorted(priors.items()), self.packed)
+        self.history.add_all(self.revision, sorted(priors.items()), self.packed, removed)
 
     def _move(self, key: bytes, prior: int, lease: int) -> None:
         """Update the indexes when the lease field of `key` changes from `prior` to `lease`. 0 means none."""
@@ -401,7 +397,9 @@ class Store:
 
     def _remove_expired(self, keys: Sequence[bytes]) -> None:
         if keys:
-            self.seal({key: prior and expired(prior) for key, _, prior in self.remove(sorted(keys)).events})
+            removed = self.remove(sorted(keys))
+            removed.records = list(map(expired, removed.records))
+            self.seal({}, removed)
 
     def _set_cutoff(self, cutoff: int) -> None:
         if cutoff != self.cutoff:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxoskv.kv import change, commands, leases, operations as ops, replies, store, weights
+from paxoskv.kv import change, commands, leases, operations as ops, replies, segments, store, weights
 from paxoskv.kv.gate import decode_command
 from paxoskv.kv.limits import COUNT_MAX, Caps, KvLimits
 from tests.kv.driver import Driver
@@ -19,6 +19,7 @@ def lift(kv):
 @pytest.fixture
 def kv(monkeypatch):
     monkeypatch.setattr(change, "BULK_KEYS_MAX", 8)
+    monkeypatch.setattr(segments, "BULK_KEYS_MAX", 8)
     monkeypatch.setattr(store, "BULK_KEYS_MAX", 8)
     monkeypatch.setattr(store, "_PULSE_KEYS", 4)
     driver = Driver(LIMITS)
@@ -55,6 +56,31 @@ def test_a_lease_holds_any_number_of_keys_and_ends_at_one_revision(kv, end):
     assert list(kv.machine.store.leased_from(lease, b"k28")) == KEYS[28:]
     end(kv, lease)
     assert [(revision, [key for key, *_ in events]) for revision, events in kv.changes(3)] == [(3, KEYS)]
+
+
+def test_a_transaction_mixes_large_deletes_with_other_writes(kv):
+    lift(kv)
+    steps = [ops.put(b"k05", b"1"), ops.put(b"k055", b"1"), ops.delete_range(b"k04", b"k10"), ops.put(b"k06", b"2")]
+    steps += [ops.delete_range(b"k20", b"k22"), ops.delete_range(b"k", b"l"), ops.put(b"k07", b"3"), ops.delete(b"z")]
+    before = kv.items()
+    assert kv.do(ops.txn([], [*steps, ops.put(b"a", b"", 99)]))[0] == replies.LEASE_NOT_FOUND
+    assert kv.items() == before
+    kv.do(ops.txn([], steps))
+    left = {b"k07": kv.machine.get(b"k07")}
+    assert kv.changes(2) == [(2, tuple((key, left.get(key), record) for key, record in before))]
+    assert [(key, kv.machine.get_at(key, 1)) for key, _ in before] == list(before)
+
+
+def test_a_large_delete_pulses_before_it_has_listed_its_keys(kv, monkeypatch):
+    """The followers must hear of the slot before the leader falls silent, or they elect another one (P57)."""
+    lift(kv)
+    seen = []
+    monkeypatch.setattr(store.Store, "stored_keys", lambda *_: (seen.append(key) or key for key in KEYS))
+    monkeypatch.setattr(store.Store, "remove", lambda *_: None)
+    monkeypatch.setattr(change.Change, "commit", lambda _: None)
+    batch = commands.encode_batch(0, [commands.write(1, 2, 1, ops.delete_range(b"k", b"l"))])
+    kv.machine.apply(kv.machine.applied_slot + 1, batch, pulse=lambda: seen.append("pulse"))
+    assert seen.index("pulse") < len(KEYS)
 
 
 def test_a_transaction_visits_the_store_only_a_few_times(kv):

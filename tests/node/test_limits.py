@@ -9,7 +9,7 @@ import pytest
 import paxoskv
 from paxoskv.cli.app import run
 from paxoskv.kv import operations, store, weights
-from paxoskv.kv.commands import encode_batch, open_session, write
+from paxoskv.kv.commands import encode_batch, grant, open_session, write
 from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import header
@@ -17,6 +17,7 @@ from paxoskv.net import protocol
 from paxoskv.node.answers import Waiter
 from paxoskv.paxos.messages import Heartbeat
 from tests.node.lab import Answers, Lab, serve
+from tests.node.watching import WatchHarness
 from tests.nodes import config_in, running
 
 
@@ -84,6 +85,26 @@ def test_a_leader_sends_heartbeats_while_it_applies_a_long_slot(monkeypatch):
     lab.settle()
     beats = [event[2] for event in lab.seat.take() if event[:2] == ("send", 2) and type(event[2]) is Heartbeat]
     assert [(beat.commit_slot, beat.connected) for beat in beats[:4]] == [(lab.engine.machine.applied_slot, True)] * 4
+
+
+def test_the_time_of_a_long_slot_ends_no_lease_on_a_single_node(monkeypatch):
+    node = WatchHarness()
+    node.operate(operations.txn([], [operations.put(b"%d" % number, b"") for number in range(5)]))
+    node.write(grant(*node.header(), 2000))
+
+    def slow_header(packed):
+        node.lab.now_s += 1
+        return header(packed)
+
+    monkeypatch.setattr(store, "_PULSE_KEYS", 1)
+    monkeypatch.setattr(store, "header", slow_header)
+    node.operate(operations.delete_range(b"", b""))
+    monkeypatch.undo()
+    node.put(b"a")
+    assert node.machine.leases == 1
+    node.lab.now_s += 3
+    node.put(b"a")
+    assert node.machine.leases == 0
 
 
 def test_a_write_over_many_expired_keys_is_refused_until_they_are_removed(monkeypatch):

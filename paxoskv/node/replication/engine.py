@@ -39,6 +39,8 @@ LOADING = "this node is far behind, and is loading the state of a peer"
 
 PULSE_S = 0.05
 """The interval between the heartbeats of a leader that applies a long slot."""
+LONG_SLOT_S = 0.25
+"""Log time leaves out a slot that takes longer to apply, because no lease can be renewed meanwhile (P18)."""
 
 COLLECTED_SLOTS_MAX = 16
 COLLECTED_BYTES_MAX = 8 << 10
@@ -83,6 +85,7 @@ class Engine:
     clock: the replica's clock, in seconds. disk_full: why the disk takes no more votes, or None (P9).
     times: how long slots took to apply. reasons: why the core refused or omitted something.
     is_loading: the machine has dropped its contents to make room for a peer's state. Chosen slots are not applied.
+    long_slot_s: when this node was last busy with a slot that took longer than LONG_SLOT_S.
     on_busy: called at the first step after `idle_s` that is more than an exchange of heartbeats.
     """
 
@@ -108,6 +111,7 @@ class Engine:
         self._unapplied: deque[tuple[Slot, Value]] = deque()
         self._proposed: dict[Slot, tuple[Value, Decoded]] = {}
         self._began_s = self._pulsed_s = 0.0
+        self.long_slot_s = float("-inf")
         self._stepping = False
         self._members: tuple[Change, ...] = ()
         self.on_busy: Callable[[], None] = lambda: None
@@ -373,6 +377,8 @@ class Engine:
         now = self.clock()
         if now - self._pulsed_s >= PULSE_S:
             self._pulsed_s = now
+            if now - self._began_s > LONG_SLOT_S:
+                self.long_slot_s = now
             self._dispatch(self.replica.on_applying(self._began_s, now))
 
     def _report_applied(self) -> None:

@@ -59,13 +59,13 @@ class LogClock:
     def elapsed_ms(self) -> int:
         """Return the whole milliseconds that no batch has carried yet.
 
-        Time without a quorum is left out, because no lease could be renewed then (P18). The time before it still
-        counts: otherwise nothing would ever expire under a leader that stalls often (P57).
+        Time without a quorum or within a long slot is left out, because no lease could be renewed then (P18). The time
+        before it still counts: otherwise nothing would ever expire under a leader that stalls often (P57).
         """
         now = self._clock()
         if not self.is_running:
             self._since_s = now
-        elif not self._engine.is_in_touch():
+        elif not self._engine.is_in_touch() or self._engine.long_slot_s > self._counted_s:
             self._since_s += now - max(self._counted_s, self._since_s)
         self._counted_s = now
         return min(int((now - self._since_s) * 1000), ELAPSED_MS_MAX)

@@ -24,13 +24,15 @@ class Redial:
         self._mesh = mesh
         self._silence_s = SILENCE_S + 2 * config.heartbeat_s
         self._fine_s: dict[int, float] = {}
+        self._checked_s = engine.clock()
 
     def check(self) -> None:
         """Redial the links that have been connected and silent for too long. To be called every CHECK_S."""
         now, connected = self._engine.clock(), self._mesh.connected
         self._fine_s = {peer: self._fine_s.get(peer, now) for peer in self._mesh.links}
+        has_stalled, self._checked_s = now - self._checked_s > self._silence_s / 2, now  # it could hear nothing (P57)
         for peer, fine_s in self._fine_s.items():
-            if peer not in connected or self._engine.replica.hears(peer, now):
+            if has_stalled or peer not in connected or self._engine.replica.hears(peer, now):
                 self._fine_s[peer] = now
             elif now - fine_s > self._silence_s:
                 self._fine_s[peer] = now

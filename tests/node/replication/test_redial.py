@@ -77,3 +77,11 @@ def test_a_link_has_time_for_its_first_heartbeat() -> None:
     assert harness.links.redialled == []
     harness.pass_time(4)
     assert harness.links.redialled == [2]
+
+
+def test_a_stall_of_this_node_is_not_the_silence_of_a_link() -> None:
+    harness = RedialHarness()
+    harness.heard = set()
+    harness.now += 2 * SILENCE_S
+    harness.pass_time(SILENCE_S * 0.9)
+    assert harness.links.redialled == []
