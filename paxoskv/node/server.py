@@ -47,10 +47,11 @@ from paxoskv.node.runtime.supervisor import Supervisor
 from paxoskv.node.runtime.watchdog import Watchdog
 from paxoskv.node.service import Service
 from paxoskv.node.state.backups import Backups
-from paxoskv.node.state.checkpointer import Checkpointer, load
+from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.node.state.disk_room import DiskRoom, Shrinker
 from paxoskv.node.state.divergence import Divergence
 from paxoskv.node.state.health import SLOTS_SHOWN, Health
+from paxoskv.node.state.loading import load
 from paxoskv.node.state.scrubber import Scrubber
 from paxoskv.node.state.state_transfer import StateTransfer
 from paxoskv.node.status.recent import Recent, Times

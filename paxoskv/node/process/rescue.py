@@ -26,7 +26,7 @@ from paxoskv.node.process.offline import (
     examine_checkpoint,
     identity_of,
 )
-from paxoskv.node.state.checkpointer import read
+from paxoskv.node.state.loading import read
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot
 from paxoskv.storage.checkpoints import NEWEST, OLDER, CheckpointDamaged, Checkpoints
 from paxoskv.storage.directory import reason_of_quarantine

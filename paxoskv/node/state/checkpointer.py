@@ -11,8 +11,7 @@ from functools import partial
 from typing import Any
 
 from paxoskv.histogram import Histogram
-from paxoskv.kv.machine import Machine
-from paxoskv.kv.snapshot import BadSnapshot, Form, NewerSnapshot, Snapshot, Verification, translated
+from paxoskv.kv.snapshot import BadSnapshot, Form, Snapshot, Verification, translated
 from paxoskv.node import features
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
@@ -22,7 +21,7 @@ from paxoskv.node.state.digests import HEARD_S, Digests
 from paxoskv.node.state.receivers import Receivers
 from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.storage.checkpoints import CheckpointDamaged, Checkpoints
-from paxoskv.storage.errors import DiskFull, JournalCorrupt, Shortage, UnknownFormat
+from paxoskv.storage.errors import DiskFull, Shortage
 from paxoskv.storage.folder import HeldFile
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.pieces import Head
@@ -60,10 +59,6 @@ FULL_S = 10.0
 
 UNREADABLE_S = 60.0
 """The pause after a new checkpoint could not be read back. The cause may be gone by then."""
-
-LEFT_BYTES_MAX = 16 << 20
-LEFT_SHARE = 32
-"""A checkpoint leaves 1/LEFT_SHARE of the disk free, up to LEFT_BYTES_MAX, because a full disk stops the journal."""
 
 REST_SHARE = 4
 """After making a piece, the checkpointer pauses this many times as long, so that the loop can do other work."""
@@ -155,16 +150,9 @@ class Checkpointer:
         return interval
 
     async def _check_room(self, states: int) -> None:
-        """Check that this many states fit on the disk and leave room for the journal. Raises: DiskFull."""
-        free, total = await self.checkpoints.folder.space()
+        """Check that this many states fit on the disk. Only one of them can replace a file. Raises: DiskFull."""
         size = self._engine.machine.snapshot_bytes
-        freed = min(size, sum(self.checkpoints.sizes[1:])) if self.checkpoints.is_large else 0
-        needed = states * size - freed + min(LEFT_BYTES_MAX, total // LEFT_SHARE)
-        if free < needed:
-            raise DiskFull(
-                f"the disk of {self.checkpoints.folder.directory} has {free / 1e6:.1f} MB free, but needs"
-                f" {needed / 1e6:.1f} MB: free space there or raise the quota"
-            )
+        await self.checkpoints.check_room(size + (states - 1) * max(size, self.checkpoints.removable_bytes))
 
     async def run(self) -> None:
         """Write and verify checkpoints when they are due, until cancelled. Raises: StorageError."""
@@ -388,7 +376,8 @@ class Checkpointer:
 
     def _on_request(self, peer: NodeId, request: StateRequest) -> None:
         """Queue a peer's request for a part of a checkpoint. On a full queue it is dropped, and repeated (P33)."""
-        self._served_s = self._clock()
+        if request.offset:  # a peer without room asks for the first part again and again
+            self._served_s = self._clock()
         if not self._asked.full():
             self._asked.put_nowait((peer, request))
 
@@ -453,61 +442,3 @@ class Checkpointer:
             "confirmed_slot": lambda: self.digests.confirmed_slot,
             "compacted_slot": lambda: self._journal.compacted_slot,
         }
-
-
-async def read(
-    checkpoints: Checkpoints,
-    name: str,
-    machine: Machine,
-    cluster: str = "",
-    on_piece: Callable[[bytes], None] = lambda piece: None,
-) -> None:
-    """Load a new machine from a checkpoint file, one piece per turn of the loop.
-
-    cluster: the cluster that the state must belong to, or "" for any. A state that names no cluster is accepted.
-    Raises: CheckpointDamaged or BadSnapshot, after which the machine is unusable; StorageError.
-    """
-    machine.cluster, loading = cluster, machine.loading()
-    async for piece in checkpoints.read(name):
-        loading.take(piece)
-        on_piece(piece)
-        await asyncio.sleep(0)
-    machine.loaded(loading)
-
-
-async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Machine]) -> Machine:
-    """Return a machine loaded from the newest intact checkpoint, and let the journal continue from it.
-
-    A journal that was never trimmed needs no checkpoint. Without one, the machine is empty.
-    Raises: JournalCorrupt, if the journal continues a checkpoint that is missing; UnknownFormat; StorageError.
-    """
-    await checkpoints.look()
-    problems = []
-    for name, head in list(checkpoints.heads):
-        if head.slot < journal.compacted_slot:
-            problems.append(f"{name} ends at slot {head.slot}")
-            continue
-        machine = new()
-        try:
-            await read(checkpoints, name, machine, journal.identity.cluster)
-        except NewerSnapshot as error:
-            raise UnknownFormat(f"cannot read {name}: {error}. Upgrade this node") from error
-        except (CheckpointDamaged, BadSnapshot) as error:
-            problems.append(str(error))
-            log.error("a checkpoint is damaged", extra={"file": name, "reason": str(error)})
-            checkpoints.distrust(name)
-            continue
-        log.info("loaded", extra={"slot": machine.applied_slot, "keys": machine.keys})
-        await journal.continue_from(head.slot, head.promised)
-        return machine
-    if journal.compacted_slot:
-        reasons = "; ".join(problems) or "there is none"
-        raise JournalCorrupt(
-            f"the journal begins after slot {journal.compacted_slot}, and no intact checkpoint reaches that slot:"
-            f" {reasons}. Copy the file checkpoint from another member into this directory, and restart the node. It"
-            f" must be of slot {journal.compacted_slot} or later: `paxoskv status -o json` shows each member's"
-            " checkpoint_slot. If no member has one, replace this node"
-        )
-    machine = new()
-    machine.cluster = journal.identity.cluster
-    return machine

@@ -23,7 +23,7 @@ from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.peers.messages import CopyProgress, StatePart, StateRequest
 from paxoskv.node.replication.engine import Engine
-from paxoskv.node.state.checkpointer import read
+from paxoskv.node.state.loading import read
 from paxoskv.paxos.ballot import NodeId, Slot
 from paxoskv.storage.checkpoints import FETCHED, CheckpointDamaged, Checkpoints
 from paxoskv.storage.errors import DiskFull, JournalFailed, VoteDamaged

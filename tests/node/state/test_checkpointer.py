@@ -20,7 +20,8 @@ from paxoskv.kv.snapshot import REPLIES
 from paxoskv.node import features
 from paxoskv.node.peers.messages import StateRequest
 from paxoskv.node.state import checkpointer as module, disk_room
-from paxoskv.node.state.checkpointer import Checkpointer, load
+from paxoskv.node.state.checkpointer import Checkpointer
+from paxoskv.node.state.loading import load, read
 from paxoskv.storage import checkpoints as files, pieces
 from paxoskv.storage.checkpoints import DRAFT, NEWEST, OLDER, Checkpoints
 from paxoskv.storage.errors import DiskFull, JournalCorrupt, UnknownFormat
@@ -248,7 +249,7 @@ async def test_one_bad_sector_costs_nothing(tmp_path: Path, bad: str) -> None:
         disk.bad = ""
         assert [head.slot for _, head in checkpoints.heads] == ([9, 4] if bad == NEWEST else [9, 7])
         for name, _ in checkpoints.heads:
-            await module.read(checkpoints, name, new())
+            await read(checkpoints, name, new())
 
 
 async def test_a_peer_gets_another_state_when_one_cannot_be_read(tmp_path: Path) -> None:
@@ -350,6 +351,32 @@ async def test_a_large_state_is_on_disk_twice_at_most_and_the_journal_is_trimmed
     assert seen == [([NEWEST, DRAFT], 7)]
 
 
+async def test_a_full_disk_has_room_for_a_small_state_in_the_place_of_a_large_one(tmp_path, monkeypatch):
+    """That is how deleted data leaves it. A backup gets no such room, because it removes nothing."""
+    monkeypatch.setattr(files, "LARGE_BYTES", 1)
+    checkpoints = await directory(tmp_path, states=(4, 7), trimmed=4)
+
+    async def space():
+        return 0, 100 * files.LEFT_SHARE
+
+    async with opened(tmp_path) as journal:
+        checkpointer = checkpointer_of(checkpoints, journal, await load(checkpoints, journal, new))
+        monkeypatch.setattr(Machine, "snapshot_bytes", 10)
+        monkeypatch.setattr(checkpoints.folder, "space", space)
+        with pytest.raises(DiskFull):
+            await checkpointer.copy()
+        assert await checkpointer.save()
+
+
+async def test_only_a_peer_that_goes_on_copying_postpones_the_next_checkpoint(tmp_path):
+    mesh = FakeMesh()
+    checkpointer = checkpointer_of(Checkpoints(Folder(tmp_path)), SimpleNamespace(notes={}), new(), mesh)
+    mesh.receive(2, StateRequest(0, 0))
+    assert checkpointer._interval_bytes == module.GROWTH_BYTES_MIN
+    mesh.receive(2, StateRequest(7, 100))
+    assert checkpointer._interval_bytes == module.GROWTH_BYTES_MIN * module.SERVED_GROWTH
+
+
 async def test_a_peer_gets_its_first_part_before_the_checkpoints_are_verified(tmp_path, monkeypatch):
     """The peer would give up on a node that first reads gigabytes."""
     monkeypatch.setattr(module, "CHECK_S", 0.001)
@@ -414,12 +441,12 @@ async def test_a_large_checkpoint_takes_larger_steps_while_the_journal_outgrows_
     checkpoints, sizes = await directory(tmp_path, states=(4, 7), trimmed=4), set()
     async with opened(tmp_path) as journal:
         checkpointer = checkpointer_of(checkpoints, journal, await load(checkpoints, journal, new))
-        read = checkpoints.folder.read
+        read_file = checkpoints.folder.read
 
         async def read_beside_writes(name, offset, size):
             journal.value_bytes += growth_bytes
             sizes.add(size)
-            return await read(name, offset, size)
+            return await read_file(name, offset, size)
 
         monkeypatch.setattr(checkpoints.folder, "read", read_beside_writes)
         for growth_bytes, step_bytes in ((0, 100), (1 << 40, 100 * files.LATE_FACTOR)):  # noqa: B007 - a closure reads it

@@ -282,8 +282,8 @@ async def test_votes_go_up_to_what_was_confirmed_and_all_of_them_when_nobody_spe
     async def trim(slot):
         trimmed.append(slot)
 
-    async def space():
-        return 1 << 40, 1 << 40
+    async def check_room(size_bytes):
+        pass
 
     async def make_room():
         return False
@@ -303,8 +303,8 @@ async def test_votes_go_up_to_what_was_confirmed_and_all_of_them_when_nobody_spe
         replica=SimpleNamespace(node=1, members=[1, 2, 3], promised=1, log=SimpleNamespace(chosen_ballot=1)),
         on_trim=lambda slot: None,
     )
-    folder = SimpleNamespace(space=space)
-    checkpoints = SimpleNamespace(save=save, safe_slot=40, heads=[], saving=asyncio.Lock(), folder=folder)
+    checkpoints = SimpleNamespace(save=save, safe_slot=40, heads=[], sizes=[], saving=asyncio.Lock())
+    checkpoints.check_room, checkpoints.removable_bytes = check_room, 0
     checkpoints.is_large, checkpoints.make_room, checkpoints.moved_bytes = False, make_room, 0
     journal = SimpleNamespace(trim=trim, compacted_slot=0, value_bytes=0, notes={})
     checkpointer = Checkpointer(configured(scrub_s=0), engine, FakeMesh(), journal, checkpoints, lambda: 0.0)

@@ -21,7 +21,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.kv.snapshot import Form, Verification
-from paxoskv.node.state.checkpointer import read
+from paxoskv.node.state.loading import read
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage import pieces
 from paxoskv.storage.checkpoints import NEWEST, Checkpoints
