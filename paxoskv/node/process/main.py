@@ -38,7 +38,7 @@ def run(config: NodeConfig, extra_ports: Iterable[ExtraPort] = ()) -> int:
         return USAGE
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     threading.stack_size(THREAD_STACK_BYTES)
-    memory.share_heap()
+    memory.tune_heap()
     collect_seldom()
     gc.freeze()  # the collection after loading need not visit the modules
     with structured_logs(level=config.log_level, format=config.log_format, node=config.node) as logs:

@@ -23,6 +23,7 @@ MARGIN_BYTES = 12 << 20
 GROWTH_BYTES_PER_S = 2e9
 """Memory is checked often enough for this rate, but at least every second."""
 
+_BUFFER_BYTES = 4 << 20
 _M_ARENA_MAX = -8
 _RESIDENT, _DATA, _ADDRESSES = "RssAnon", "VmData", "VmSize"
 
@@ -83,8 +84,13 @@ def quota(configured_bytes: int) -> int:
     return configured_bytes or safe_bytes
 
 
-def share_heap() -> None:
-    """Make all threads allocate from one heap. In glibc, each would otherwise reuse only what it has freed itself."""
+def tune_heap() -> None:
+    """Make glibc reuse freed memory.
+
+    All threads allocate from one heap, because each would otherwise reuse only what it has freed itself. The heap keeps
+    some free memory too. Returning each buffer to the kernel and faulting it in again doubles the cost of a backup.
+    """
+    bytes(_BUFFER_BYTES)  # glibc keeps up to twice the largest block that was freed: see M_MMAP_THRESHOLD in mallopt(3)
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
         mallopt(_M_ARENA_MAX, 1)
 
