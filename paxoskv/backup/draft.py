@@ -15,9 +15,9 @@ from paxoskv.backup import rights, schema
 from paxoskv.backup.reader import Backup, open_backup
 from paxoskv.backup.schema import APPLICATION_ID, FORMAT, NEWER_FORMAT, STATEMENTS, BackupDamaged, Facts, is_text, seal
 from paxoskv.kv.gate import FEATURES
-from paxoskv.kv.records import header, is_deadline, unpack
+from paxoskv.kv.records import HEADER_BYTES, header, is_deadline
 from paxoskv.kv.rights import Rights
-from paxoskv.kv.snapshot import LEASES, MEMBERS, RECORDS, RIGHTS, BadSnapshot, NewerSnapshot, Reading, translated
+from paxoskv.kv.snapshot import HEAD, LEASES, MEMBERS, RECORDS, RIGHTS, BadSnapshot, NewerSnapshot, Reading, translated
 from paxoskv.storage.directory import FILE_MODE, drop_cache, sync
 from paxoskv.storage.folder import FLUSH_BYTES
 from paxoskv.storage.identity import software
@@ -75,9 +75,6 @@ class Draft:
         """
         self._check_name()
         self._lock = _locked(self._draft)
-        with self._writing() as connection:
-            for statement in _BEGIN:
-                connection.execute(statement)
 
     def give_up(self) -> None:
         """Ask the running call to stop soon. This may be called from any thread."""
@@ -90,9 +87,10 @@ class Draft:
         with self._understood():
             for piece in self._pieces(data):
                 kind, items = self._reading.open(piece)
-                if kind == RECORDS:
-                    self._is_newer |= any(is_deadline(header(packed)[4]) for packed in items[1::2])
-                    self._add("keys", [_row(*pair) for pair in zip(items[::2], items[1::2], strict=True)])
+                if kind == HEAD:
+                    self._create_tables()
+                elif kind == RECORDS:
+                    self._add_keys(items)
                 elif kind == LEASES:
                     now_ms = self._reading.head["now_ms"]
                     self._leases += len(items)
@@ -187,6 +185,24 @@ class Draft:
         if self._path.exists() and not (self._overwrite and self._path.is_file()):
             raise FileExistsError(EEXIST, "the file already exists", str(self._path))
 
+    def _create_tables(self) -> None:
+        page_bytes = schema.page_bytes(self._reading.head.get("sizes", ()))  # older nodes send none
+        with self._writing() as connection:
+            for statement in (f"PRAGMA page_size = {page_bytes}", *_BEGIN):
+                connection.execute(statement)
+
+    def _add_keys(self, records: Sequence[bytes]) -> None:
+        """Insert keys, each followed by its record. sqlite3 looks for an adapter for bytes and bool, so use neither."""
+        rows = []
+        for name, packed in zip(records[::2], records[1::2], strict=True):
+            _, created, modified, version, lease = header(packed)
+            key, value = bytearray(memoryview(name)), bytearray(memoryview(packed)[HEADER_BYTES:])
+            if lease:
+                self._is_newer |= is_deadline(lease)
+                lease = schema.signed(lease)
+            rows.append((key, value, created, modified, version, lease, int(is_text(key)), int(is_text(value))))
+        self._add("keys", rows)
+
     def _add(self, table: str, rows: Sequence[Sequence[object]]) -> None:
         with self._writing() as connection:
             if rows:
@@ -231,11 +247,6 @@ class Draft:
             users=len(self._rights.users),
             shared_leases=" ".join(map(str, self._shared)),
         )
-
-
-def _row(key: bytes, packed: bytes) -> tuple[bytes, bytes, int, int, int, int, bool, bool]:
-    value, created, modified, version, lease = unpack(packed)
-    return key, value, created, modified, version, schema.signed(lease), is_text(key), is_text(value)
 
 
 def _locked(draft: Path) -> int:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from paxoskv.backup.rights import unpacked
 from paxoskv.backup.schema import RIGHTS, STATEMENTS, Facts, check_seal, damaged
 from paxoskv.kv import digest
-from paxoskv.kv.records import header, is_deadline, pack
+from paxoskv.kv.records import is_deadline, pack
 from paxoskv.kv.snapshot import PIECE_BYTES, PIECE_ITEMS
 
 _NUMBER_MAX = (1 << 63) - 1
@@ -43,12 +43,12 @@ class Backup:
             self.leases = [Lease(_lease(one), _number(ttl), _number(left, -_NUMBER_MAX)) for one, ttl, left in rows]
         self.contents = keys = 0
         self.has_expiring = False
-        for portion in self.records():
+        for _, _, of_record, _, _, _, lease in self._rows():
             check_abort()
-            keys += len(portion) // 2
-            headers = [header(packed) for packed in portion[1::2]]
-            self.contents += sum([one[0] for one in headers])
-            self.has_expiring = self.has_expiring or any(is_deadline(one[4]) for one in headers)
+            keys += 1
+            self.contents += of_record
+            if lease and is_deadline(lease):
+                self.has_expiring = True
         self.contents &= digest.MASK
         if (keys, len(self.leases)) != (self.facts.keys, self.facts.leases):
             raise damaged(
@@ -77,19 +77,27 @@ class Backup:
         """
         portion: list[bytes] = []
         size = 0
-        with self._query("SELECT key, value, created, modified, version, lease FROM keys") as rows:
-            for key, value, *numbers, signed in rows:
-                if type(key) is not bytes or type(value) is not bytes or not key:
-                    raise ValueError("a key or a value is invalid")
-                (created, modified, version), lease = map(_number, numbers), _lease(signed)
-                of_record = digest.of_record(key, value, created, modified, version, lease)
-                portion += (key, pack(of_record, created, modified, version, lease, value))
-                size += len(key) + len(value)
-                if size > PIECE_BYTES or len(portion) == 2 * PIECE_ITEMS:
-                    yield portion
-                    portion, size = [], 0
+        for key, value, of_record, created, modified, version, lease in self._rows():
+            portion += (key, pack(of_record, created, modified, version, lease, value))
+            size += len(key) + len(value)
+            if size > PIECE_BYTES or len(portion) == 2 * PIECE_ITEMS:
+                yield portion
+                portion, size = [], 0
         if portion:
             yield portion
+
+    def _rows(self) -> Iterator[tuple[bytes, bytes, int, int, int, int, int]]:
+        """Yield key, value, digest, created, modified, version and lease of each key. Raises: BackupDamaged."""
+        with self._query("SELECT key, value, created, modified, version, lease FROM keys") as rows:
+            for key, value, created, modified, version, signed in rows:
+                if type(key) is not bytes or type(value) is not bytes or not key:
+                    raise ValueError("a key or a value is invalid")
+                are_integers = type(created) is type(modified) is type(version) is type(signed) is int
+                if not are_integers or created | modified | version < 0:
+                    raise ValueError("a number is invalid")
+                lease = signed & digest.MASK
+                of_record = digest.of_record(key, value, created, modified, version, lease)
+                yield key, value, of_record, created, modified, version, lease
 
     @contextmanager
     def _query(self, sql: str) -> Iterator[sqlite3.Cursor]:

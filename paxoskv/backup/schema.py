@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import re
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import MISSING, dataclass, fields
 from hashlib import sha256
 from pathlib import Path
@@ -68,6 +68,9 @@ _LINE = re.compile(rb"paxoskv backup (\d) sha256 ([0-9a-f]{64})\n")
 SEAL_BYTES = 89
 _READ_BYTES = 1 << 20
 
+_PAGE_SIZES = (4096, 8192, 16384, 32768, 65536)
+"""From SQLite's default to its limit."""
+
 _SQLITE = b"SQLite format 3\0"
 _VERSIONS = struct.Struct(">16s 44x i 4x i")
 """The start of an SQLite file: the magic string, `PRAGMA user_version` and `PRAGMA application_id`."""
@@ -113,12 +116,31 @@ class Facts:
         return cls(**found)
 
 
+def page_bytes(sizes: Sequence[int]) -> int:
+    """Return the largest page size that costs at most a tenth more space than the default. sizes: a sample of rows.
+
+    Large pages halve the time, because SQLite copies a whole row for each comparison if it overflows its page.
+    """
+    allowed = _unused_bytes(sizes, _PAGE_SIZES[0]) + sum(sizes) // 10
+    return max(page for page in _PAGE_SIZES if _unused_bytes(sizes, page) <= allowed)
+
+
+def _unused_bytes(sizes: Sequence[int], page: int) -> int:
+    """Estimate the empty space in the first page of each table, and in the last overflow page of each row.
+
+    A row overflows if it exceeds a quarter of a page. An eighth of a page then stays, and the rest fills overflow
+    pages. A remainder of up to another eighth stays too. See "Cell Payload Overflow Pages" in SQLite's file format.
+    """
+    remainders = [(size - page // 8) % page for size in sizes if size > page // 4]
+    return len(STATEMENTS) * page + sum(page - one for one in remainders if one > page // 8)
+
+
 def signed(lease: int) -> int:
     """Return a lease number as the signed 64-bit integer that SQLite stores."""
     return lease - (lease >> 63 << 64)
 
 
-def is_text(data: bytes) -> bool:
+def is_text(data: bytearray) -> bool:
     """Whether `data` can be shown as text as it is."""
     if 0 in data:
         return False

@@ -57,6 +57,9 @@ EVENTS_MAX = 10_000
 EVENT_BYTES_MAX = 8 << 20
 """A snapshot holds only the newest history, enough for a watch that is slightly behind."""
 
+SAMPLES_MAX = 500
+"""The head for a backup has the sizes of this many records, from which the client chooses the file's page size."""
+
 
 class Form(Enum):
     """WHOLE: the entire state. OLD: the same, for versions that do not know REPLIES (P35).
@@ -114,7 +117,9 @@ class Snapshot:
             (RIGHTS, rights.held(by=b"copy" if form is Form.CONTENTS else b"")),
             (MEMBERS, members.changes),
         ]
-        if form is not Form.CONTENTS:
+        if form is Form.CONTENTS:
+            self._head["sizes"] = store.sample_sizes(SAMPLES_MAX)
+        else:
             held = sessions.held(form is Form.OLD)
             self._head["forgotten"], events = store.history.newest(EVENTS_MAX, EVENT_BYTES_MAX)
             self._small += [(SESSIONS, held.sessions()), (REPLIES, held.replies()), (EVENTS, events)]
@@ -172,6 +177,8 @@ class Reading:
         if not self.head:
             if kind != HEAD or len(items) != 2 or items[0] != FORMAT:
                 raise NewerSnapshot(f"it does not begin with a head of format {FORMAT}: a newer version may know it")
+            if type(items[1]) is not dict or not items[1]:
+                raise BadSnapshot("its head is invalid")
             self.head = items[1]
         elif self._is_whole:
             raise BadSnapshot("something follows its end")

@@ -430,6 +430,10 @@ class Store:
         assert self._walk is not None, "no walk has begun"
         return self._walk.step(self._order, self._packed, keys_max, bytes_max)
 
+    def sample_sizes(self, count: int) -> list[int]:
+        """Return the sizes of up to `count` records with their keys, evenly spread over all keys."""
+        return [len(key) + len(self._packed[key]) for key in self._order[:: len(self._order) // count + 1]]
+
     def take(self, records: Sequence[bytes]) -> None:
         """Load records, given as alternating keys and packed records. Call `end_taking` after the last ones."""
         for key, packed in zip(records[::2], records[1::2], strict=True):

@@ -9,6 +9,7 @@ from random import Random
 from paxoskv.backup.draft import Draft
 from paxoskv.backup.reader import Backup
 from paxoskv.kv.machine import Machine
+from paxoskv.kv.snapshot import Form
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage.pieces import Framer, Head
 from tests.kv.logs import LIMITS, random_log
@@ -25,11 +26,11 @@ def machine_of(seed: int) -> Machine:
     return machine
 
 
-def sent(machine: Machine) -> bytes:
+def sent(machine: Machine, form: Form = Form.WHOLE) -> bytes:
     """What a node sends of its state."""
     framer = Framer()
     parts = [framer.begin(Head(machine.applied_slot, Ballot(7, 2)))]
-    for piece in (*machine.snapshot(), b""):
+    for piece in (*machine.snapshot(form), b""):
         parts += framer.add(piece)
     return b"".join(parts)
 

@@ -18,6 +18,7 @@ from paxoskv.backup.schema import SEAL_BYTES, BackupDamaged, NotABackup, seal
 from paxoskv.kv import operations, rights, snapshot
 from paxoskv.kv.queries import Query
 from paxoskv.kv.records import unpack
+from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage import pieces
 from tests.backup.making import CLUSTER, machine_of, sent, write
 from tests.kv.driver import Driver
@@ -176,6 +177,8 @@ def test_a_forged_file_raises_nothing_else(tmp_path: Path, small: bytes, seed: i
         "DELETE FROM facts",
         "UPDATE keys SET value = 'text'",
         "UPDATE keys SET created = NULL",
+        "UPDATE keys SET version = -1",
+        "UPDATE keys SET lease = 0.5",
         "DELETE FROM keys WHERE key = (SELECT min(key) FROM keys)",
         "UPDATE leases SET ttl_ms = 1",
         "CREATE TABLE more(x)",
@@ -193,6 +196,29 @@ def test_a_forged_table_is_damage(tmp_path: Path, small: bytes, change: str) -> 
 
 
 # Writing
+
+
+@pytest.mark.parametrize(
+    ("sizes", "has_large_pages"),
+    [([], False), ([100] * 500, False), ([1200] * 500, True), ([5000] * 500, True), ([17_000] * 100, True)],
+)
+def test_large_values_get_large_pages_that_waste_no_space(tmp_path: Path, sizes, has_large_pages: bool) -> None:
+    """The wrong page size makes the file four times as large: 4 KiB for 1,200 bytes, 64 KiB for 17,000."""
+    d = Driver()
+    for number, size in enumerate(sizes):
+        d.put(b"%d" % number, bytes(size))
+    backup = write(tmp_path / "backup", sent(d.machine, snapshot.Form.CONTENTS))
+    with closing(sqlite3.connect(backup.path)) as connection:
+        assert (connection.execute("PRAGMA page_size").fetchone()[0] > 4096) == has_large_pages
+    assert backup.size_bytes < 2 * sum(sizes) + 50_000
+
+
+@pytest.mark.parametrize("head", [{}, (1,), {"sizes": 5}, {"sizes": ["5"]}])
+def test_a_state_with_an_invalid_head_is_damaged(tmp_path: Path, head) -> None:
+    framer = pieces.Framer()
+    state = framer.begin(pieces.Head(1, Ballot(1, 1))) + b"".join(framer.add(next(snapshot.compose(head, (), ()))))
+    with pytest.raises(StateDamaged, match="invalid"):
+        write(tmp_path / "backup", state)
 
 
 def test_a_file_that_exists_is_replaced_only_on_demand(tmp_path: Path) -> None:
