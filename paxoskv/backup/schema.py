@@ -117,11 +117,14 @@ class Facts:
 
 
 def page_bytes(sizes: Sequence[int]) -> int:
-    """Return the largest page size that costs at most a tenth more space than the default. sizes: a sample of rows.
+    """Return the largest page size that the overflowing rows fill about as well as the default. sizes: a sample.
 
     Large pages halve the time, because SQLite copies a whole row for each comparison if it overflows its page.
     """
-    allowed = _unused_bytes(sizes, _PAGE_SIZES[0]) + sum(sizes) // 10
+    default = _PAGE_SIZES[0]
+    if max(sizes, default=0) <= default // 4:
+        return default
+    allowed = _unused_bytes(sizes, default) + sum(sizes) // 10
     return max(page for page in _PAGE_SIZES if _unused_bytes(sizes, page) <= allowed)
 
 

@@ -200,7 +200,7 @@ def test_a_forged_table_is_damage(tmp_path: Path, small: bytes, change: str) -> 
 
 @pytest.mark.parametrize(
     ("sizes", "has_large_pages"),
-    [([], False), ([100] * 500, False), ([1200] * 500, True), ([5000] * 500, True), ([17_000] * 100, True)],
+    [([], False), ([900] * 500, False), ([1200] * 500, True), ([5000] * 500, True), ([17_000] * 100, True)],
 )
 def test_large_values_get_large_pages_that_waste_no_space(tmp_path: Path, sizes, has_large_pages: bool) -> None:
     """The wrong page size makes the file four times as large: 4 KiB for 1,200 bytes, 64 KiB for 17,000."""
