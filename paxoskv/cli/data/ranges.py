@@ -5,11 +5,14 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Sequence
+from contextlib import closing
+from itertools import islice
 from typing import Any, NoReturn
 
 import click
+from msgpack import unpackb
 
-from paxoskv.cli.common.failures import DONE, Unfinished
+from paxoskv.cli.common.failures import DONE, Unfinished, unwritable
 from paxoskv.cli.common.options import (
     ClientOptions,
     base64_option,
@@ -29,8 +32,9 @@ from paxoskv.cli.common.output import (
 )
 from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client, Continuation, Entry
-from paxoskv.client.ops import ORDERS
+from paxoskv.client.ops import ORDERS, Order
 from paxoskv.errors import PaxoskvError
+from paxoskv.packing import pack
 
 PAGE_ENTRIES = 1000
 _OPENING = '{"entries": ['
@@ -63,12 +67,13 @@ def range_command(
     descending: bool,
     keys_only: bool,
     min_revision: int | None,
-    sort_by: str | None,
+    sort_by: Order | None,
     **others: Any,
 ) -> int:
     """Print the keys that begin with PREFIX and their values, in order of the keys: KEY, a tab, VALUE.
 
     An empty PREFIX ("") means all keys. Long ranges are read in pages of 1,000 keys, all at one revision.
+    A long range is sorted in temporary files.
 
     \b
       paxoskv range config/
@@ -91,7 +96,10 @@ def range_command(
     if sort_by is not None:
         if after is not None or min_revision is not None:
             raise click.UsageError("--sort-by cannot be used with --after or --min-revision.")
-        return _sorted(client, keys_only, by=sort_by, limit=limit or 0, descending=descending, **which)
+        sort = _sort_in_memory if limit is not None and limit <= PAGE_ENTRIES else _sort_on_disk
+        listing = _Listing(client.as_json, keys_only)
+        perform(client, lambda kv: sort(kv, listing, sort_by, descending, limit or 0, **which))
+        return DONE
     last = None if after is None else to_bytes(after, is_base64)
     which |= {"after": last, "descending": descending, "min_revision": min_revision}
     count = perform(client, lambda kv: _read(kv, _Listing(client.as_json, keys_only), limit, **which))
@@ -128,12 +136,40 @@ class _Listing:
         raise Unfinished from error
 
 
-def _sorted(client: ClientOptions, keys_only: bool, **arguments: Any) -> int:
-    result = perform(client, lambda kv: kv.sorted_range(keys_only=keys_only, **arguments))
-    listing = _Listing(client.as_json, keys_only)
+async def _sort_in_memory(kv: Client, listing: _Listing, by: Order, descending: bool, limit: int, **which: Any) -> None:
+    """Print the first few entries. The node sends only the best ones of each page."""
+    result = await kv.sorted_range(by=by, descending=descending, limit=limit, keys_only=listing.keys_only, **which)
     listing.add(result.entries)
     listing.end(total=result.total, more=result.more, **place(result))
-    return DONE
+
+
+async def _sort_on_disk(kv: Client, listing: _Listing, by: Order, descending: bool, limit: int, **which: Any) -> None:
+    """Print any number of entries. SQLite sorts them in temporary files, once they outgrow a few megabytes."""
+    import sqlite3
+
+    count = await kv.count(**which | {"created": (0, 0), "modified": (0, 0)})
+    entries = kv.scan(
+        descending=descending,
+        limit=limit + 1 if limit and by == "key" else None,
+        keys_only=listing.keys_only and by != "value",
+        **which | {"revision": count.revision or None},
+    )
+    try:
+        with closing(sqlite3.connect("")) as database:
+            database.execute("CREATE TABLE entries (key, field, entry)")
+            async for entry in entries:
+                shown = entry._replace(value=b"") if listing.keys_only else entry
+                database.execute("INSERT INTO entries VALUES (?, ?, ?)", (entry.key, getattr(entry, by), pack(shown)))
+            order = f"field {'DESC' if descending else 'ASC'}, key"
+            rows = database.execute(f"SELECT rowid FROM entries ORDER BY {order}")
+            for row in islice(rows, limit or None):
+                (packed,) = database.execute("SELECT entry FROM entries WHERE rowid = ?", row).fetchone()
+                listing.add([Entry(*unpackb(packed))])
+            listing.end(total=count.keys, more=rows.fetchone() is not None, **place(count))
+    except sqlite3.OperationalError as error:
+        raise unwritable(
+            "a temporary file for the sort (set TMPDIR to another folder)", OSError(0, str(error))
+        ) from None
 
 
 async def _read(kv: Client, listing: _Listing, limit: int | None, **arguments: Any) -> int:

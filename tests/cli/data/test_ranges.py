@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from paxoskv import Client, Unavailable
+from paxoskv.client.calls.ranges import RangeCalls
 from tests.cli.conftest import Outcome, Shell, feed
 
 
@@ -109,6 +110,20 @@ async def test_delete_gives_back_what_was_there(shell: Shell) -> None:
     assert (await shell("delete", "b", "--prefix", "--previous")).out == b"b\t2\n"
     none = await shell("delete", "b", "--prefix")
     assert (none.code, none.out) == (1, b"")
+
+
+@pytest.mark.parametrize("by", ["key", "created", "modified", "version", "value"])
+@pytest.mark.parametrize("options", [(), ("--descending", "--keys-only"), ("--modified-since", "2")])
+async def test_a_sort_on_disk_prints_the_same_as_one_in_memory(shell, monkeypatch, by, options):
+    shell.seed({b"b": b"\xff", b"c": b"", b"a": b"3", b"d": b"3"})
+
+    async def printed(*limit):
+        return (await shell("range", "", "--sort-by", by, *options, *limit, "-o", "json")).document
+
+    expected = [await printed("--limit", "2"), await printed("--limit", "9")]
+    monkeypatch.setattr("paxoskv.cli.data.ranges.PAGE_ENTRIES", 1)
+    monkeypatch.delattr(RangeCalls, "sorted_range")
+    assert [await printed("--limit", "2"), await printed()] == expected
 
 
 async def test_a_range_is_sorted_alone_and_in_a_transaction(shell, monkeypatch):
