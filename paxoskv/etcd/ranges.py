@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
 from io import BytesIO
 
@@ -15,6 +16,7 @@ from paxoskv.etcd.responses import Found
 from paxoskv.grpc.protobuf import Deferred, Part
 from paxoskv.grpc.server import ServerCall
 from paxoskv.grpc.status import Code
+from paxoskv.kv.gaps import STEP_KEYS_MAX, GapSearch
 from paxoskv.kv.history import Compacted
 from paxoskv.kv.queries import Matches, Query, Selection, Shape, select
 from paxoskv.kv.records import unpack_all
@@ -213,11 +215,28 @@ class Scan:
 
         Raises: RpcError, Compacted.
         """
-        check_revision(self._context, request.revision)
-        select_keys = self.select if request.revision > 0 else self.select_present
-        found = await select_keys(query_of(request, revision))
+        query, history = query_of(request, revision), self._context.machine.store.history
+        if history.client_compaction < request.revision <= history.dropped_revision:
+            query = await self._while_unchanged(query)
+        else:
+            check_revision(self._context, request.revision)
+        found = await (self.select if request.revision > 0 else self.select_present)(query)
         parts, is_cut = await self.encode(responses.kvs, found.matches, found.has_values, may_cut=request.limit > 0)
         return [*parts, responses.counted(found.total, found.more or is_cut)]
+
+    async def _while_unchanged(self, query: Query) -> Query:
+        """Move a query from a forgotten revision to a later one at which its keys are the same. Raises: RpcError.
+
+        A paged list then goes on at a node that has just restarted, and has only a short history.
+        """
+        self._context.check_read(query.start, query.end)
+        gap = GapSearch(self._context.machine, query.start, query.end)
+        while not gap.is_done and gap.after <= query.revision:
+            await self.count(0, STEP_KEYS_MAX if gap.step() else _TURN_KEYS_MAX)
+        # A key that is overdue has expired without an event.
+        if gap.after > query.revision or self._context.machine.store.history.cutoff_at(gap.last):
+            raise errors.compacted()
+        return replace(query, revision=gap.last)
 
     async def encode(
         self, encoder: Encoder, found: Matches, has_values: bool = True, may_cut: bool = False

@@ -6,7 +6,9 @@ import pytest
 
 from paxoskv.etcd import api, methods
 from paxoskv.etcd.context import Context
+from paxoskv.kv import snapshot
 from tests.etcd.conftest import error_of
+from tests.kv.driver import restored
 from tests.support import eventually
 
 
@@ -67,3 +69,28 @@ async def test_only_watches_end_when_the_state_is_replaced(backend, etcd, stalle
     await compaction
     await etcd(methods.UNLOCK, held.key)
     assert [(await waiter).key] == await etcd.keys(b"job/", b"job0")
+
+
+def forget_history(backend, config, monkeypatch):
+    """Leave the node with the history that it has after a restart."""
+    monkeypatch.setattr(snapshot, "EVENTS_MAX", 1)
+    machine = backend.node.state
+    machine.adopt(restored(machine.snapshot(), config.kv_limits))
+
+
+async def test_a_list_goes_on_at_a_forgotten_revision_unless_its_keys_have_changed(backend, etcd, config, monkeypatch):
+    for key in (b"a/1", b"a/2", b"a/3", b"b/1", b"c/1", b"d/1"):
+        listed = await etcd.put(key)
+    await etcd.put(b"b/2")
+    await etcd(methods.DELETE_RANGE, b"c/1")
+    await etcd.put(b"d/1")
+    await etcd.put(b"other")
+    forget_history(backend, config, monkeypatch)
+    await etcd.put(b"a/0")
+    await etcd(methods.DELETE_RANGE, b"a/2")
+    page = await etcd(methods.RANGE, b"a/", b"a0", limit=2, revision=listed)
+    assert ([one.key for one in page.kvs], page.count, page.more) == ([b"a/1", b"a/2"], 3, True)
+    for start in (b"b", b"c", b"d"):
+        assert "compacted" in await error_of(etcd.keys(start, start + b"0", revision=listed))
+    await etcd(methods.COMPACT, listed + 1)
+    assert "compacted" in await error_of(etcd.keys(b"a/", b"a0", revision=listed))
