@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
 
@@ -19,6 +20,7 @@ REMAINDER_MS_MIN = 2000
 """The minimum time that a lease has left when a leadership begins, unless its TTL is shorter."""
 
 _ID_BITS = 64
+_WALK_LEASES = 1000
 
 
 class LeaseView(NamedTuple):
@@ -38,6 +40,14 @@ class _Lease(Struct, frozen=True, gc=False):
     is_shared: int = 0
 
 
+@dataclass
+class _Walk:
+    """A walk over the leases as they were at one moment. A copy of a million would stall the node (P42)."""
+
+    after: int = 0  # the leases up to this id have been returned
+    kept: dict[int, _Lease | None] = field(default_factory=dict)  # how the others were before they changed
+
+
 class Leases:
     """The live leases, and their expiry.
 
@@ -47,7 +57,18 @@ class Leases:
     A lease exists until `expire` or `revoke` removes it together with its keys, whatever the time (P18, P26).
     """
 
-    __slots__ = ("_by_id", "_due", "_ids", "_on_end", "_shared", "_store", "contents", "granted", "paused_until_ms")
+    __slots__ = (
+        "_by_id",
+        "_due",
+        "_ids",
+        "_on_end",
+        "_shared",
+        "_store",
+        "_walk",
+        "contents",
+        "granted",
+        "paused_until_ms",
+    )
 
     def __init__(self, store: Store, on_end: Callable[[int], None]) -> None:
         self.granted = 0
@@ -59,6 +80,7 @@ class Leases:
         self._ids: SortedList = SortedList()
         self._due: SortedList = SortedList()  # for each lease, its expiry and its id in one number
         self._shared = 0
+        self._walk: _Walk | None = None
 
     def __len__(self) -> int:
         return len(self._by_id)
@@ -73,6 +95,7 @@ class Leases:
         while not lease_id or lease_id in self._by_id:
             self.granted += 1
             lease_id = self.granted
+        self._keep(lease_id, None)
         self.take([(lease_id, ttl_ms, now_ms + ttl_ms, is_shared)])
         return lease_id
 
@@ -108,6 +131,7 @@ class Leases:
     def _prolong(self, lease_id: int, lease: _Lease, expires_ms: int) -> None:
         """Set the expiry of a lease. It never moves backward."""
         if expires_ms > lease.expires_ms:
+            self._keep(lease_id, lease)
             self._by_id[lease_id] = renewed = _Lease(lease.ttl_ms, expires_ms, lease.is_shared)
             self._due.remove(lease.expires_ms << _ID_BITS | lease_id)
             self._due.add(expires_ms << _ID_BITS | lease_id)
@@ -118,6 +142,7 @@ class Leases:
         lease = self._by_id.pop(lease_id, None)
         if lease is None:
             return None
+        self._keep(lease_id, lease)
         self._ids.remove(lease_id)
         self._due.remove(lease.expires_ms << _ID_BITS | lease_id)
         self._shared -= lease.is_shared
@@ -156,12 +181,29 @@ class Leases:
         return not self._shared and (not self._by_id or self._ids[-1] <= self.granted)
 
     def held(self) -> Iterator[tuple[int, ...]]:
-        """Yield the current id, TTL and expiry of every lease, unaffected by later changes."""
-        ids, by_id = list(self._ids), self._by_id.copy()
+        """Yield the current id, TTL and expiry of every lease, unaffected by later changes until `end_walk`."""
+        self._walk = _Walk()
         return (
             (one, lease.ttl_ms, lease.expires_ms, 1) if lease.is_shared else (one, lease.ttl_ms, lease.expires_ms)
-            for one, lease in zip(ids, map(by_id.pop, ids), strict=True)
+            for one, lease in self._walked(self._walk)
+            if lease is not None
         )
+
+    def end_walk(self) -> None:
+        """Stop keeping old leases for `held`."""
+        self._walk = None
+
+    def _walked(self, walk: _Walk) -> Iterator[tuple[int, _Lease | None]]:
+        while ids := self.ids_after(walk.after, _WALK_LEASES):
+            walk.after = ids[-1]
+            yield from [(one, walk.kept.pop(one, self._by_id[one])) for one in ids]
+        walk.after = MASK
+        yield from walk.kept.items()  # those that have ended meanwhile
+
+    def _keep(self, lease_id: int, lease: _Lease | None) -> None:
+        """Save a lease for the walk, because it is about to change. None: it is about to be granted."""
+        if (walk := self._walk) is not None and lease_id > walk.after:
+            walk.kept.setdefault(lease_id, lease)
 
     def take(self, held: Iterable[tuple[int, ...]]) -> None:
         """Add leases, each as `held` yields it."""

@@ -112,6 +112,7 @@ class Snapshot:
     ) -> None:
         self._head: dict[str, Any] = dict(head)
         self._store = store
+        self._leases = leases
         self._small: list[tuple[int, Iterable[Any]]] = [
             (LEASES, leases.held()),
             (RIGHTS, rights.held(by=b"copy" if form is Form.CONTENTS else b"")),
@@ -137,13 +138,14 @@ class Snapshot:
             yield records
 
     def close(self) -> None:
-        """Let the store discard what it keeps for this walk. A second call does nothing.
+        """Let the store and the leases discard what they keep for this walk. A second call does nothing.
 
         An abandoned iteration is closed by the garbage collector, possibly while the next walk is running.
         """
         if self._is_open:
             self._is_open = False
             self._store.end_walk()
+            self._leases.end_walk()
 
 
 def compose(

@@ -123,6 +123,19 @@ def test_a_new_leader_gives_very_many_leases_their_time_without_visiting_them(mo
     assert kv.machine.leases == 0
 
 
+def test_a_walk_returns_the_leases_as_they_were_while_they_change(monkeypatch):
+    monkeypatch.setattr(leases, "_WALK_LEASES", 2)
+    kv = Driver()
+    granted = [kv.grant(5000) for _ in range(6)]
+    held = kv.machine._leases.held()
+    first = next(held)
+    kv.slot(commands.keep_alive(granted), elapsed_ms=100)
+    for lease in (granted[1], granted[3], granted[5], kv.grant(5000)):
+        kv.revoke(lease)
+    kv.grant(5000)
+    assert sorted([first, *held]) == [(lease, 5000, 5000) for lease in granted]
+
+
 def test_a_write_waits_while_its_intervals_hold_many_overdue_keys(monkeypatch):
     monkeypatch.setattr(weights, "SKIPPED_KEYS_MAX", 10)
     kv = Driver(KvLimits(expiry_keys_max=1))
