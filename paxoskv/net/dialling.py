@@ -76,7 +76,7 @@ class Dialler:
             raise ConnectionError("connection refused at the last known address of its host name") from error
         self._silent = target
         named: dict[str, Any] = {} if self._tls is None else {"server_hostname": self.host}
-        connecting = asyncio.get_running_loop().create_connection(make, sock=sock, ssl=self._tls, **named)
+        connecting = hand_over(sock, make, ssl=self._tls, **named)
         await self.step("it accepts connections but does not answer the TLS handshake", connecting, answer_s)
 
     async def step(
@@ -118,6 +118,21 @@ class Dialler:
         if not self._known:
             raise TimeoutError("its host name is still being looked up: the name server is slow")
         return self._known, False
+
+
+async def hand_over(sock: socket.socket, make: Callable[[], asyncio.Protocol], **options: Any) -> None:
+    """Give a connected socket to the event loop, which will close it. Raises: OSError.
+
+    options: those of `create_connection`.
+    """
+    loop = asyncio.get_running_loop()
+    try:
+        await loop.create_connection(make, sock=sock, **options)
+    finally:
+        # uvloop owns the descriptor, but leaves it in `sock` too if the connection ends in `connection_made`. The
+        # garbage collector would close that number again, when it belongs to another connection or to a file.
+        if not isinstance(loop, asyncio.BaseEventLoop):
+            sock.detach()
 
 
 async def look_up(host: str, port: int) -> list[Target]:

@@ -11,6 +11,7 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
+import uvloop
 
 from paxoskv.net import dialling
 from paxoskv.net.dialling import Dialler, Patience
@@ -226,3 +227,29 @@ async def test_our_own_delay_is_no_silence_of_others() -> None:
     with pytest.raises(TimeoutError):
         async with Patience(0.05):
             await asyncio.sleep(10)
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_a_connection_that_ends_at_once_is_closed_only_once(run) -> None:
+    """A TLS hello that meets a reset ends it like this. A second close would hit whatever has the number by then."""
+
+    async def story(sock: socket.socket) -> None:
+        lost = asyncio.Event()
+
+        class Brief(asyncio.Protocol):
+            def connection_made(self, transport: asyncio.Transport) -> None:
+                transport.abort()
+
+            def connection_lost(self, error: Exception | None) -> None:
+                lost.set()
+
+        await dialling.hand_over(sock, Brief)
+        await lost.wait()
+
+    with socket.create_server((LOOPBACK, 0)) as listener:
+        sock = socket.create_connection(listener.getsockname())
+        run(story(sock))
+        assert sock.detach() == -1
+        with listener.accept()[0] as other_end:
+            other_end.settimeout(PATIENCE_S)
+            assert other_end.recv(1) == b""

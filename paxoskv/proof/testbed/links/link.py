@@ -11,6 +11,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, NamedTuple, cast
 
 from paxoskv.launcher.ports import LOOPBACK
+from paxoskv.net.dialling import hand_over
 from paxoskv.net.frames import HEADER, HEADER_BYTES
 from paxoskv.proof.testbed.links.disturbance import Direction
 
@@ -88,7 +89,7 @@ class Link:
             except BaseException:
                 sock.close()
                 raise
-            await loop.create_connection(lambda: protocol, sock=sock)
+            await hand_over(sock, lambda: protocol)
         except ConnectionRefusedError:
             if not self._target_is_down:
                 self._target_is_down = True
