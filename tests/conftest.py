@@ -111,3 +111,10 @@ def after_grace(mark: str) -> dict[int, str]:
 def unwatched(monkeypatch: pytest.MonkeyPatch) -> None:
     """Holders do not watch their own keys, so that a test can count the watches of waiters."""
     monkeypatch.setattr("paxoskv.client.recipes.held_keys.DELAY_S", 1e6)
+
+
+@pytest.fixture
+def unrepeated(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Clients repeat no request after a pause of the machine, so that a test on real time can count requests."""
+    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 60.0)
+    monkeypatch.setattr("paxoskv.client.transport.session.SILENT_S_MAX", 60.0)

@@ -124,10 +124,13 @@ async def test_a_cluster_from_its_birth_to_its_end(shell: Shell) -> None:
 
 
 async def test_nodes_are_killed_started_paused_and_resumed(shell: Shell) -> None:
-    leader = (await shell.up()).document["leader"]
-    pid = shell.pid_of(leader)
+    await shell.up()
+    pids = {node: shell.pid_of(node) for node in (1, 2, 3)}
     killed = await shell.cluster("kill", "leader")
+    leader = killed.document["node"]  # a pause of half a second elects another one than `up` has named
+    pid = pids[leader]
     assert (killed.code, killed.document) == (0, {"node": leader, "done": "killed", "pid": pid})
+    assert "role=leader" in (shell.directory / f"node{leader}.log").read_text()
     assert shell.pid_of(leader) is None
     twice = await shell.cluster("kill", str(leader))
     assert (twice.code, twice.document["code"]) == (1, "not_running")

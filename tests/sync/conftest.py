@@ -27,9 +27,8 @@ def interruptible() -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True)
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+def patient(unrepeated: None, monkeypatch: pytest.MonkeyPatch) -> None:
     """A thread may stand still for seconds on a busy machine. Clients must not repeat a request or give up for that."""
-    monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 60.0)
     monkeypatch.setattr("paxoskv.sync.thread.CLEAN_UP_S", 60.0)
 
 

@@ -101,7 +101,7 @@ def test_types_are_those_of_the_asyncio_client(node: FakeNode) -> None:
         assert assert_type(kv.range("k", limit=1), paxoskv.RangeResult).entries[0].value == b"w"
         assert assert_type(kv.delete("k"), paxoskv.DeleteResult).deleted
         assert assert_type(kv.status(), dict[str, Any])["role"] == "leader"
-    assert sync.node_status(node.endpoint)["node"] == 1
+    assert sync.node_status(node.endpoint, timeout_s=60)["node"] == 1
 
 
 def test_wrong_arguments_are_told_as_python_tells_them(node: FakeNode) -> None:

@@ -228,6 +228,7 @@ async def counted(http):
     return Counter({(kind, outcome): float(count) for kind, outcome, count in rows if kind != "status"})
 
 
+@pytest.mark.usefixtures("unrepeated")
 async def test_every_request_is_counted_once_with_its_outcome(http, port):
     await port.put(b"k", b"the first write opens a session")
     before = await counted(http)

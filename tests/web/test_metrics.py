@@ -67,9 +67,10 @@ async def test_a_node_exposes_what_the_manual_says(tmp_path: Path, ports: PortLe
     assert exposed == {name: kind for name, kind, _, _ in ROW.findall(MANUAL)}
 
 
+@pytest.mark.usefixtures("unrepeated")
 async def test_what_happened_is_counted(tmp_path: Path, ports: PortLease) -> None:
     config = config_in(tmp_path, ports)
-    async with running(config) as visitor, paxoskv.connect(config.listen_client) as kv:
+    async with running(config) as visitor, paxoskv.connect(config.listen_client, timeout_s=60) as kv:
         before = await samples(visitor)
         await asyncio.gather(*(kv.put(f"k{number}", "v" * 100) for number in range(40)))
         await kv.get("k1")

@@ -8,6 +8,7 @@ import pytest
 
 import paxoskv
 from paxoskv.web.entries import to_id
+from tests.support import eventually
 from tests.web.browser import CHROMIUM, PHONE
 from tests.web.conftest import Stage, enforced, log_in
 
@@ -182,11 +183,19 @@ async def test_a_login_survives_a_reload_holds_on_all_nodes_and_leaves_nothing(s
 
 
 async def test_who_holds_a_lock_and_since_when(stage: Stage) -> None:
-    async with stage.tab("#locks") as tab, paxoskv.Lock(stage.kv, "deploy", value="ana@build-7"):
-        await tab.sees("ana@build-7", ".holders")
-        await tab.until("/since .* ago/.test(document.querySelector('.holder').innerText)")
-        await tab.click("#views a", "Leases")
-        await tab.sees("deploy/.lock/", ".holders")
+    async def is_dated() -> bool:
+        """A node does not know the time of a change that came while it stood still, so this may take another try."""
+        async with paxoskv.Lock(stage.kv, "deploy", value="ana@build-7"):
+            await tab.sees("ana@build-7", ".holders")
+            found = await tab.run("/since .* ago/.test(document.querySelector('.holder').innerText)")
+        await tab.misses("ana@build-7")
+        return found
+
+    async with stage.tab("#locks") as tab:
+        await eventually(is_dated, 20)
+        async with paxoskv.Lock(stage.kv, "deploy"):
+            await tab.click("#views a", "Leases")
+            await tab.sees("deploy/.lock/", ".holders")
 
 
 async def test_a_key_that_expires_says_when_and_then_that_it_has(stage: Stage) -> None:

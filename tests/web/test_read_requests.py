@@ -20,8 +20,11 @@ Ask = Callable[..., Awaitable[dict[str, Any]]]
 
 
 @pytest.fixture
-async def served(tmp_path: Path, ports: PortLease) -> AsyncIterator[tuple[Visitor, paxoskv.Client, Ask]]:
+async def served(
+    tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[tuple[Visitor, paxoskv.Client, Ask]]:
     """Who asks a node, a client of it, and a function that asks what the page asks; bytes become ids."""
+    monkeypatch.setattr("paxoskv.node.keys.revision_times.PRECISE_S", 600)  # a pause would leave changes undated
     config = config_in(tmp_path, ports)
     async with running(config) as visitor, paxoskv.connect(config.listen_client, timeout_s=20) as kv:
 

@@ -40,7 +40,8 @@ LEFT_OUT = {
 """Fields of a status that are others when they are asked for again."""
 
 
-async def test_a_node_that_leads_is_ready_and_says_why(tmp_path: Path, ports: PortLease) -> None:
+async def test_a_node_that_leads_is_ready_and_says_why(tmp_path: Path, ports: PortLease, monkeypatch) -> None:
+    monkeypatch.setattr("paxoskv.web.health.READ_TIMEOUT_S", 60.0)
     async with running(config_in(tmp_path, ports)) as visitor:
         assert await visitor.get("/livez") == (200, "ok\n")
         assert await visitor.get("/readyz") == (200, "ok\n")

@@ -29,6 +29,7 @@ async def town(
     tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[tuple[Visitor, paxoskv.Client, str]]:
     """Who asks a node, the client of an administrator, and the address of the page; `ana` may change `jobs/`."""
+    monkeypatch.setattr("paxoskv.web.page.LOGIN_WRITE_S", 60.0)  # after that time, a login gets no lease
     monkeypatch.setitem(passwords._COST, "n", 2)
     config = config_in(tmp_path, ports)
     async with running(config) as visitor, paxoskv.connect(config.listen_client, timeout_s=20) as kv:

@@ -238,6 +238,7 @@ async def test_the_audit_log_has_who_did_what_and_no_secret(place: Place, caplog
     assert (record.by, record.change, record.on, record.result) == ("root", "set user", ["bob"], "done")
 
 
+@pytest.mark.usefixtures("unrepeated")
 async def test_who_was_asked_tells_who_did_what_from_where_and_what_came_of_it(
     tmp_path: Path, ports: PortLease, caplog: pytest.LogCaptureFixture
 ) -> None:
