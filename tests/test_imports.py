@@ -259,7 +259,8 @@ def test_the_checker_lets_what_is_pure_pass(package: str, source: str) -> None:
 LAYERS = {
     "node": (
         *("process", "server", "client_port", "api", "admin", "metrics", "browsing", "service", "status", "access"),
-        *("members", "keys", "state", "replication", "peers", "config", "runtime", "settings", "features", "answers"),
+        *("members", "keys", "state", "replication", "peers", "config", "config_fields", "runtime", "settings"),
+        *("features", "answers"),
     ),
     "cli": (
         *("shell", "prompt", "app", "admin", "backups", "data", "proof", "docs", "diagnose", "migration", "local"),

@@ -19,7 +19,7 @@ Each line imports only lines below it:
 - `state`: checkpoints, transfers and comparisons of the state.
 - `replication`: runs the Paxos core.
 - `peers`: the connections between nodes.
-- `config`: every setting of a node.
+- `config`: loads and checks the settings, which `config_fields` lists.
 - `runtime`: tasks, timers, logs, ports and certificates.
 - `settings` (how a setting is parsed), `features` (what a version supports) and `answers` (callers and refusals).
 """

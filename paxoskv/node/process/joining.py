@@ -29,7 +29,7 @@ from paxoskv.net.peering import ADDRESSES, JOIN, NO_MEMBER, PEER_MAGIC, REJOIN, 
 from paxoskv.net.protocol import ProtocolError, decode, encode
 from paxoskv.net.stream import FrameStream
 from paxoskv.net.tls import BadCertificates, Files, LiveClient, ReloadingContext, explain
-from paxoskv.node.config import REJOIN_DELAY_S
+from paxoskv.node.config_fields import REJOIN_DELAY_S
 from paxoskv.node.peers.roster import JOINED_NAME, Joined, read_joined, save_joined
 from paxoskv.node.process.obsolete import FOLDER_NAME, is_obsolete, set_aside
 from paxoskv.node.process.service_manager import ServiceManager
