@@ -64,6 +64,13 @@ try() {  # "plain" or "tls"
     echo "ok  $1: node 2 reports the loss of its quorum, and both nodes stop cleanly"
 }
 
+limit() {  # a unit, a limit of its cgroup, and the quota that node 1 must derive from it
+    systemctl set-property --runtime "$1" "$2"
+    systemctl restart paxoskv@1
+    [[ $(journalctl --unit=paxoskv@1 | grep 'memory: quota' | tail -1) == *"quota_bytes=$3 "*cgroup* ]]
+    echo "ok  with $2 on $1, the quota is $3 bytes"
+}
+
 [[ $(</proc/1/comm) == systemd ]]
 source install.sh
 cp /etc/paxoskv/node2.toml example.toml
@@ -71,4 +78,6 @@ echo "ok  installed under $(systemctl --version | sed -n 1p)"
 PAXOSKV_CA=certs/ca.pem PAXOSKV_CERT=certs/client-admin.pem PAXOSKV_KEY=certs/client-admin.key try tls
 rm -r /var/lib/paxoskv /var/lib/private/paxoskv
 try plain
+limit system-paxoskv.slice MemoryMax=560M $((160 << 20))
+limit paxoskv@1 MemoryMax=400M $((96 << 20))
 echo "all steps passed"
