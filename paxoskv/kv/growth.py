@@ -1,14 +1,15 @@
-"""Estimates how much a command adds to the keys and leases, before it is applied."""
+"""Estimates how much a command adds to the data before it is applied, and whether a full store should take it."""
 
 from __future__ import annotations
 
 from collections import ChainMap
 from itertools import islice
 
-from paxoskv.kv import schema
+from paxoskv.kv import lines, schema
 from paxoskv.kv.operations import IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, MUST_EXIST
-from paxoskv.kv.quota import INDEX_BYTES, KEY_BYTES, LEASE_BYTES
+from paxoskv.kv.quota import INDEX_BYTES, KEY_BYTES, LEASE_BYTES, MEMBERSHIP_BYTES, OWNER_BYTES, PERMISSION_BYTES
 from paxoskv.kv.records import HEADER_BYTES, LEASE, header
+from paxoskv.kv.rights import ADMIN, ALLOW, GIVE, Action, Rights
 from paxoskv.kv.store import Store
 
 GROWTH_MAX = 64
@@ -17,7 +18,35 @@ GROWTH_MAX = 64
 _CREDITED_KEYS_MAX = 1000
 """The delete of an interval in a transaction makes up for its puts with at most this many keys."""
 
+ESSENTIAL_TTL_MS_MAX = 300_000
+"""A longer lease could occupy the reserve long after its holder has died."""
+
+_ESSENTIAL_DIRECTORIES = (
+    *(b"/.%b/" % kind for kind in (*lines.KINDS, b"barrier", b"partitioner", b"job.done")),
+    *(b"/.queue/claims/", b"/.queue/losers"),
+)
+"""Parts of the keys with which recipes coordinate programs."""
+
 _Sizes = ChainMap[bytes, int]
+
+
+def is_essential(command: schema.Command) -> bool:
+    """Whether a command may use the reserve of a full store.
+
+    The programs that would empty the store first have to claim an item, take a lock or win an election. An operator may
+    have to change permissions. etcd grants no lease in a full store, so its clients get none here.
+    """
+    match command:
+        case schema.Govern():
+            return True
+        case schema.Grant():
+            return not isinstance(command, schema.GrantWith) and command.ttl_ms <= ESSENTIAL_TTL_MS_MAX
+        case schema.Put() | schema.PutWith() | schema.Incr():
+            return any(directory in command.key for directory in _ESSENTIAL_DIRECTORIES)
+        case schema.Txn():
+            return all(map(is_essential, command.then + command.otherwise))
+        case _:
+            return isinstance(command, schema.Delete | schema.DeleteRange | schema.Get | schema.Range)
 
 
 class Growth:
@@ -27,17 +56,35 @@ class Growth:
     with the least size that earlier commands may leave. Two transactions cannot both offset a put by the same delete.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, rights: Rights) -> None:
         self._store = store
+        self._rights = rights
         self._sizes: _Sizes = ChainMap()
 
     def of(self, command: schema.Command) -> int:
         """Return the most that the next command adds, in bytes. It is 0 for one that cannot grow the state."""
         if isinstance(command, schema.Grant):
-            return LEASE_BYTES
+            return LEASE_BYTES + (OWNER_BYTES if command.user else 0)
+        if isinstance(command, schema.Govern):
+            return self._govern(command.action)
         if isinstance(command, schema.DeleteRange):  # it frees all that a later put of the same keys takes
             return 0
         return max(0, self._change(command, self._sizes))
+
+    def _govern(self, action: Action) -> int:
+        """Return what a new permission, or a new role of a user, adds.
+
+        Users, empty roles and administrators count as nothing, so that authentication can be turned on in any store.
+        `rights.COUNT_MAX` bounds them to a few megabytes.
+        """
+        if action[0] == ALLOW:
+            _, role, start, end, access = action
+            is_new = access and (start, end) not in self._rights.roles.get(role, ())
+            return PERMISSION_BYTES + len(start) + len(end) if is_new else 0
+        if action[0] == GIVE:
+            _, _, role = action
+            return 0 if role == ADMIN else MEMBERSHIP_BYTES
+        return 0
 
     def _change(self, operation: schema.Command, sizes: _Sizes) -> int:
         """Return the most that an operation adds. It is negative if the operation is sure to free memory."""

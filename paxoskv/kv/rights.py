@@ -68,6 +68,7 @@ _SHAPES: dict[int, tuple[type, ...]] = {
 }
 
 TRAIL_MAX = 1_000
+COVERED_MAX = 250_000  # the most intervals that are cached for all users together (P33)
 
 _START: Final = itemgetter(0)
 
@@ -225,12 +226,10 @@ class Rights:
     def _covered_by(self, user: str, access: int) -> list[Interval]:
         """Return the intervals in which a user has an access, with adjacent ones merged."""
         if (user, access) not in self._covered:
-            granted = [
-                interval
-                for role in self.users[user].roles
-                for interval, granted in self.roles.get(role, {}).items()
-                if granted & access
-            ]
+            if sum(map(len, self._covered.values())) > COVERED_MAX:
+                self._covered.clear()
+            roles = (self.roles.get(role, {}) for role in self.users[user].roles)
+            granted = [interval for role in roles for interval, allowed in role.items() if allowed & access]
             self._covered[user, access] = _joined(granted)
         return self._covered[user, access]
 

@@ -13,7 +13,7 @@ from paxoskv.kv.history import Change, Compacted, unpack_event
 from paxoskv.kv.leases import Leases, LeaseView
 from paxoskv.kv.limits import Caps, KvLimits
 from paxoskv.kv.members import Change as MembersChange, Members
-from paxoskv.kv.quota import LEASE_BYTES, Usage
+from paxoskv.kv.quota import LEASE_BYTES, OWNER_BYTES, Usage, UsersSize
 from paxoskv.kv.records import Record, unpack
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.schema import Command
@@ -47,6 +47,7 @@ class MachineState:
         "_members",
         "_sessions",
         "_store",
+        "_users_size",
         "applied_slot",
         "batch_slot",
         "caps",
@@ -74,6 +75,7 @@ class MachineState:
         self.quota_bytes = limits.quota_bytes
         self.caps = Caps(limits.leases_max, limits.sessions_max)
         self.rights = Rights()
+        self._users_size = UsersSize()
         self._store = Store(limits)
         self._leases = Leases(self._store, partial(self.rights.end, Rights.LEASE))
         self._sessions = Sessions(limits, partial(self.rights.end, Rights.SESSION))
@@ -158,12 +160,14 @@ class MachineState:
 
     def usage(self) -> Usage:
         """Return the estimated memory of the state."""
+        leases, owners = len(self._leases), len(self.rights.owners)
         return Usage(
             quota_bytes=self.quota_bytes,
             keys_bytes=self._store.memory_bytes,
-            leases_bytes=LEASE_BYTES * len(self._leases),
-            sessions_bytes=self._sessions.memory_bytes,
+            leases_bytes=LEASE_BYTES * leases + OWNER_BYTES * min(owners, leases),
+            sessions_bytes=self._sessions.memory_bytes + OWNER_BYTES * min(owners, len(self._sessions)),
             history_bytes=self._store.history.memory_bytes,
+            users_bytes=self._users_size.of(self.rights),
         )
 
     # The whole state

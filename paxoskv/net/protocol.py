@@ -237,8 +237,10 @@ NOT_CHANGED = 12
 OVER_QUOTA = 1
 """The `more` of NOT_CHANGED for a write that would grow a full store.
 
-It has no status of its own, because a released client treats an unknown status as an unknown outcome.
+It has no status of its own, because a released client treats an unknown status as an unknown outcome. Through a
+released follower it comes with DISK_FULL.
 """
+OVER_QUOTA_STATUSES = (NOT_CHANGED, DISK_FULL)
 
 DENIED = 20
 """The client has not logged in, or lacks the permission. Nothing was done."""

@@ -160,7 +160,7 @@ METRICS = (
     Metric(
         "server_state_bytes",
         GAUGE,
-        "Estimated memory of keys, leases, sessions and history.",
+        "Estimated memory of keys, leases, users, sessions and history.",
         lambda source: {(part,): size for part, size in source.status["quota_parts"].items()},
         ("part",),
     ),

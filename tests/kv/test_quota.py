@@ -4,9 +4,9 @@ import tracemalloc
 
 import pytest
 
-from paxoskv.kv import commands, operations as ops
+from paxoskv.kv import commands, operations as ops, rights
 from paxoskv.kv.gate import decode_command, read
-from paxoskv.kv.growth import GROWTH_MAX, Growth
+from paxoskv.kv.growth import GROWTH_MAX, Growth, is_essential
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.quota import GROUP_BYTES, Usage
@@ -34,6 +34,9 @@ FILLINGS = {
     "bare replies": lambda at: [commands.delete(1, at, 0, b"k")],
     "replies with old values": lambda at: [commands.write(1, at, 0, ops.put_with(b"k", bytes(5000), 0, ops.PREVIOUS))],
     "replies with one value": lambda at: [commands.write(1, at, 0, ops.put_with(b"k", bytes(5000), 0, ops.IF_ABSENT))],
+    "users": lambda at: [commands.govern(1, at, at - 1, (rights.SET_USER, f"user-{at}", bytes(60), b"secret"))],
+    "roles": lambda at: [commands.govern(1, at, at - 1, (rights.ALLOW, f"role-{at}", key(at), b"", rights.READ))],
+    "permissions": lambda at: [commands.govern(1, at, at - 1, (rights.ALLOW, "r", key(at) * 20, b"", rights.READ))],
     "history": lambda at: [commands.put(1, at, at - 1, b"k", bytes(20))],
 }
 
@@ -45,11 +48,12 @@ def test_the_estimate_follows_the_allocated_memory(filling):
     try:
         for at in range(1, COUNT + 1):
             driver.slot(*FILLINGS[filling](at))
+        driver.machine.rights.trail.clear()  # as a node does
         allocated, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
     usage = driver.machine.usage()
-    estimate = usage.keys_bytes + usage.leases_bytes + usage.sessions_bytes + usage.history_bytes
+    estimate = sum(usage.parts.values())
     assert 0.8 < estimate / allocated < 2
 
 
@@ -62,7 +66,7 @@ def test_no_slot_adds_more_than_its_estimate_and_a_loaded_state_counts_the_same(
         return usage.keys_bytes + usage.leases_bytes - GROUP_BYTES * (len(store._leased) + len(store._named))
 
     for slot, value in enumerate(random_log(seed), 1):
-        before, growth = size(), Growth(machine.store)
+        before, growth = size(), Growth(machine.store, machine.rights)
         estimate = sum(map(growth.of, read(slot, value).commands))
         machine.apply(slot, value)
         assert size() - before <= estimate + 20, f"slot {slot}"  # the digits of a counter
@@ -83,7 +87,7 @@ def growths(*operations):
     for name in (b"a", b"b"):
         driver.put(name, bytes(100))
     driver.put(b"n", b"9")
-    growth = Growth(driver.machine.store)
+    growth = Growth(driver.machine.store, driver.machine.rights)
     return [growth.of(decode_command(commands.write(1, 9, 0, one))) for one in operations]
 
 
@@ -105,6 +109,32 @@ MOVE = ops.txn((), [ops.delete(b"a"), ops.put(b"c", bytes(100))])
 )
 def test_these_writes_add_nothing(operation):
     assert growths(operation) == [0]
+
+
+@pytest.mark.parametrize(
+    ("operation", "expected"),
+    [
+        (ops.put(b"jobs/.queue/claims/1", b""), True),
+        (ops.put(b"jobs/.queue/items/1", b""), False),
+        (ops.put(b"logins/.rate/1/ana", b""), False),
+        (ops.append(b"job/.lock/1", b"more"), False),
+        (ops.txn((), [ops.delete(b"a"), ops.put(b"job/.lock/1", b"")]), True),
+        (ops.txn((), [ops.put(b"job/.lock/1", b"")], [ops.put(b"data", b"")]), False),
+    ],
+)
+def test_only_the_keys_that_coordinate_programs_are_essential(operation, expected):
+    assert is_essential(decode_command(commands.write(1, 9, 0, operation))) == expected
+
+
+def test_the_cache_of_permissions_is_bounded(monkeypatch):
+    monkeypatch.setattr(rights, "COVERED_MAX", 3)
+    known = rights.Rights()
+    known.change(None, (rights.ALLOW, "r", b"a", b"b", rights.READ))
+    for name in "abcdefgh":
+        known.change(None, (rights.SET_USER, name, b"", b""))
+        known.change(None, (rights.GIVE, name, "r"))
+    assert all(known.readable_by(name) == [(b"a", b"b")] for name in "abcdefgh")
+    assert len(known._covered) <= 4
 
 
 def test_a_delete_makes_up_for_one_put_only():

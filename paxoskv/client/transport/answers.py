@@ -343,7 +343,7 @@ _DETAILED = (protocol.COMPACTED, protocol.FUTURE_REVISION)
 def refusal(answer: Fields) -> Refusal:
     """Check an answer with an error status."""
     error = checked(answer, _Refusal)
-    is_over_quota = error.status == protocol.NOT_CHANGED and error.detail == protocol.OVER_QUOTA
+    is_over_quota = error.status in protocol.OVER_QUOTA_STATUSES and error.detail == protocol.OVER_QUOTA
     detail = number(error.detail) if error.status in _DETAILED or is_over_quota else 0
     return Refusal(error.status, words(error.message), error.retry_after_ms / 1000, detail)
 

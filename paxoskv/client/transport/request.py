@@ -108,7 +108,7 @@ class Request(Struct, eq=False):
             self.uncertain |= self.is_write
         if refusal.status == protocol.COMPACTED:
             return Compacted(refusal.message, refusal.detail)
-        is_over_quota = refusal.status == protocol.NOT_CHANGED and refusal.detail == protocol.OVER_QUOTA
+        is_over_quota = refusal.status in protocol.OVER_QUOTA_STATUSES and refusal.detail == protocol.OVER_QUOTA
         final = QuotaExceeded if is_over_quota else _FINAL.get(refusal.status)
         if final is None:
             return None

@@ -2,7 +2,7 @@
 
 Where to start reading: `routing` and `proposals`.
 
-- Writes: `routing`, then `proposals`, `quota` and `commit_delay` on the leader, `forwards` on a follower.
+- Writes: `routing`, then `proposals`, `queues`, `quota` and `commit_delay` on the leader, `forwards` on a follower.
 - Reads: `reads`, `read_gates` (what a read waits for), `revision_times`.
 - `retries` repeats writes and reads for callers that never do so themselves.
 - Watches: `watches` (scheduling), `watch_groups` (positions in the history), `watch_unsynced` (catching up),

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import chain, repeat
 from operator import attrgetter
-
-from msgspec import Struct
 
 from paxoskv.histogram import Histogram
 from paxoskv.kv.commands import CLOSE_SESSION, encode_batch
@@ -18,9 +15,10 @@ from paxoskv.kv.replies import Reply
 from paxoskv.kv.schema import Command
 from paxoskv.kv.weights import WEIGHTY, skips_too_many
 from paxoskv.net import protocol
-from paxoskv.node.answers import Callback, Sink, Waiter
+from paxoskv.node.answers import RETRY_AFTER_MS, Callback, Sink, Waiter
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.keys.commit_delay import CommitDelay
+from paxoskv.node.keys.queues import LARGE_SHARE, LargeQueue, SmallQueue, Submitted
 from paxoskv.node.keys.quota import Quota
 from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.peers.messages import Marked
@@ -35,18 +33,7 @@ PIPELINED_BYTES = 64 << 10
 """A batch with this many commands or bytes does not wait for the previous one."""
 
 LARGE_BYTES = 64 << 10
-"""A command of this size is queued separately and leaves part of the links to small ones, which overtake it (P46).
-"""
-
-LARGE_SHARE = 0.3
-
-LARGE_AGE_S = 0.25
-"""While a large command has been in flight for this long, no other is proposed: the links or disks are saturated."""
-
-LARGE_BACKLOG_BYTES = 4 << 20
-"""No large command is proposed while this much waits for the local disk. A quorum may not include that disk."""
-LARGE_BATCH_BYTES = 256 << 10
-"""Large commands share a slot up to this size."""
+"""A command of this size goes into the queue of large commands."""
 
 WAIT_S_MAX = 2.0
 """A command that was queued this long is refused: its client would soon give up, and learns that nothing ran (P33)."""
@@ -56,20 +43,8 @@ WAITED_RETRY_MS = 250
 TIMED_COMMANDS = 4
 """About this many commands of a batch are timed, so that timing stays cheap (P42)."""
 
-BATCH_WEIGHT_MS_MAX = 50.0
-"""A batch always takes one command, and takes more until applying it would last this long."""
-
 _COMMAND, _FIELDS = attrgetter("command"), attrgetter("fields")
 _OP = attrgetter("op")
-
-
-class Submitted(Struct, gc=False):
-    """A command that waits for its slot, or for its answer."""
-
-    command: bytes
-    fields: Command  # the same, decoded
-    waiter: Waiter
-    arrived_s: float
 
 
 class Proposals:
@@ -86,7 +61,7 @@ class Proposals:
     """
 
     def __init__(self, config: NodeConfig, engine: Engine, mesh: Mesh, scheduler: Scheduler, upgrade: Upgrade) -> None:
-        self._limits = config.kv_limits
+        limits = config.kv_limits
         self._bytes_max = config.bytes_in_flight_max
         self._engine = engine
         self._mesh = mesh
@@ -94,27 +69,23 @@ class Proposals:
         self._clock = clock = scheduler.clock
         self._call_soon = scheduler.loop.call_soon
         self._log_time = LogTime(engine.machine, mesh, clock)
-        self._log_clock = LogClock(engine, clock, self._limits.session_idle_ms)
+        self._log_clock = LogClock(engine, clock, limits.session_idle_ms)
         self.who_lacks = mesh.handshake.who_lacks
         self.quota = Quota(config, engine, mesh.handshake)
         self.bytes_in_flight = 0
         self.closing = False
         self.full_disks: str | None = None
         self.times = Histogram()
-        self._queue: deque[Submitted] = deque()
-        self._queue_bytes = 0
-        self._large: deque[Submitted] = deque()
+        self._queue = SmallQueue(limits, engine.machine)
+        self._large = LargeQueue(limits, engine.machine)
         self._pending: dict[Slot, list[Submitted]] = {}
         self._in_flight: set[Slot] = set()
-        self._large_in_flight: dict[Slot, float] = {}
         self._commit_delay = CommitDelay(scheduler.loop, self._clock, self._flush)
         self._ballot: Ballot | None = None
         self._opening: Slot | None = None
         self._first_slot = 0
         self._evictions = 0
         self._is_heavy = False
-        self._may_be_heavy = False
-        self._was_full = False  # whether the last batch of small commands left some in the queue
         self._flush_is_due = False
         self._waits_for_room = False
         self._drained = asyncio.Event()
@@ -145,10 +116,11 @@ class Proposals:
             return
         self.bytes_in_flight += size
         if size < LARGE_BYTES:
-            self._queue.append(Submitted(command, fields, waiter, self._clock()))
-            self._queue_bytes += size
-            if not self._may_be_heavy:
-                self._may_be_heavy = fields.op in WEIGHTY
+            queue = self._queue
+            queue.append(Submitted(command, fields, waiter, self._clock()))
+            queue.size_bytes += size
+            if not queue.may_be_heavy:
+                queue.may_be_heavy = fields.op in WEIGHTY
         else:
             self._drop_queued_copy(fields)
             self._large.append(Submitted(command, fields, waiter, self._clock()))
@@ -164,8 +136,8 @@ class Proposals:
                 self.submit(Entry((command, put)), waiter)
             return
         self.bytes_in_flight += size
-        self._queue_bytes += size
-        self._queue += map(Submitted, commands, puts, waiters, repeat(self._clock()))
+        self._queue.size_bytes += size
+        self._queue.extend(map(Submitted, commands, puts, waiters, repeat(self._clock())))
         if not self._flush_is_due:
             self._flush_soon()
 
@@ -185,13 +157,8 @@ class Proposals:
 
     def _drop_queued_copy(self, fields: Command) -> None:
         """Drop the queued copy of a retried large command, so that it is sent once. Its client has left that route."""
-        for former in self._large:
-            queued = former.fields
-            if queued.session and (queued.session, queued.seq) == (fields.session, fields.seq):
-                self._large.remove(former)
-                self.bytes_in_flight -= len(former.command)
-                former.waiter.unknown("the same write arrived again by another route")
-                return
+        if former := self._large.take_copy(fields):
+            self._fail_unknown([former], "the same write arrived again by another route")
 
     async def drain(self) -> None:
         """Refuse new commands, and return when those accepted are answered."""
@@ -244,7 +211,7 @@ class Proposals:
         )
         for command, fields in self.quota.evictions():
             self._queue.appendleft(Submitted(command, fields, waiter, arrived_s))
-            self._queue_bytes += len(command)
+            self._queue.size_bytes += len(command)
             self.bytes_in_flight += len(command)
             self._evictions += 1
 
@@ -266,7 +233,7 @@ class Proposals:
             if commands[0].arrived_s < now - WAIT_S_MAX:
                 del self._pending[slot]
                 self._in_flight.discard(slot)
-                self._large_in_flight.pop(slot, None)
+                self._large.in_flight.pop(slot, None)
                 self._fail_unknown(commands, self.full_disks)
 
     def on_role(self) -> None:
@@ -282,7 +249,7 @@ class Proposals:
         self.quota.unchecked_bytes = 0
         pending, self._pending = self._pending, {}
         self._in_flight.clear()
-        self._large_in_flight.clear()
+        self._large.in_flight.clear()
         self._commit_delay.end()
         for commands in pending.values():
             self._fail_unknown(commands, "leadership was lost before the outcome was known: retry with the same number")
@@ -301,11 +268,12 @@ class Proposals:
 
     def _drop_queue(self, status: int, reason: str) -> None:
         """Fail all queued commands. They were not proposed, so they are certainly not applied."""
-        queue, self._queue, self._queue_bytes = [*self._queue, *self._large], deque(), 0
-        self._large.clear()
-        for one in queue:
+        self._fail_queued(math.inf, status, reason, RETRY_AFTER_MS)
+
+    def _fail_queued(self, before_s: float, status: int, reason: str, retry_after_ms: int) -> None:
+        for one in self._queue.take_older(before_s) + self._large.take_older(before_s):
             self.bytes_in_flight -= len(one.command)
-            one.waiter.fail(status, reason)
+            one.waiter.fail(status, reason, retry_after_ms)
 
     def on_chosen(self, slots: list[Slot]) -> None:
         """Free the slots' room in the window, and propose the next batch without waiting for the state machine."""
@@ -314,9 +282,9 @@ class Proposals:
         answered = 0
         for slot in slots:
             answered += len(self._pending.get(slot, ()))
-            self._large_in_flight.pop(slot, None)
+            self._large.in_flight.pop(slot, None)
         self._in_flight.difference_update(slots)
-        if answered and not self._in_flight and not self._was_full:
+        if answered and not self._in_flight and not self._queue.was_full:
             self._commit_delay.on_chosen(answered, len(self._queue))
         self._flush()
 
@@ -365,18 +333,19 @@ class Proposals:
             return
         has_time = self._log_clock.may_advance  # the first batch then carries it for all that follow in this call
         while (self._queue or self._large) and self._engine.replica.can_propose():
-            if self._is_heavy and (self._in_flight or self._large_in_flight):
+            if self._is_heavy and (self._in_flight or self._large.in_flight):
                 return  # otherwise several slots would be applied in one turn of the loop
             if self._large_is_next():
-                take = self._take_large
+                take = self._large.take_batch
             elif self._queue and self._is_worth_a_slot() and self._has_room():
-                take = self._take_batch
+                take = self._queue.take_batch
             else:
                 self._waits_for_room = bool(self._large) or not self._has_room()
                 return
             if not has_time and self._log_clock.is_needed_by(one.fields for one in chain(self._queue, self._large)):
                 return  # until the open slots are chosen
-            batch = take()
+            taken = take()
+            batch, self._is_heavy = taken.commands, taken.is_heavy
             if self.bytes_in_flight > self.quota.unchecked_bytes:
                 batch = self._within_quota(batch)
             if batch:
@@ -393,7 +362,7 @@ class Proposals:
         for one, refusal in zip(batch, refusals, strict=True):
             if refusal is not None:
                 self.bytes_in_flight -= len(one.command)
-                one.waiter.refuse(refusal)
+                self.quota.refuse(one.waiter, refusal)
         return [one for one, refusal in zip(batch, refusals, strict=True) if refusal is None]
 
     def _has_room(self, share: float = 1.0) -> bool:
@@ -404,38 +373,13 @@ class Proposals:
         """Whether a large command goes before the small ones: it came first, and links and disks have room for it."""
         if not self._large or (self._queue and self._queue[0].arrived_s < self._large[0].arrived_s):
             return False
-        now = self._clock()
-        if now - next(iter(self._large_in_flight.values()), now) > LARGE_AGE_S:
-            return False
-        return self._engine.backlog_bytes <= LARGE_BACKLOG_BYTES and self._has_room(LARGE_SHARE)
-
-    def _take_large(self) -> list[Submitted]:
-        """Take the oldest large commands that fit in one batch, one at least."""
-        commands, size = [self._large.popleft()], 0
-        weight_ms = self._engine.machine.weight_ms(commands[0].fields)
-        bytes_max = min(LARGE_BATCH_BYTES, self._limits.batch_bytes_max)
-        while self._large and len(commands) < self._limits.batch_commands_max:
-            size += len(commands[-1].command)
-            weight_ms += self._engine.machine.weight_ms(self._large[0].fields)
-            if size + len(self._large[0].command) > bytes_max or weight_ms > BATCH_WEIGHT_MS_MAX:
-                break
-            commands.append(self._large.popleft())
-        self._is_heavy = weight_ms > BATCH_WEIGHT_MS_MAX
-        return commands
+        return not self._large.is_held_back(self._clock(), self._engine.backlog_bytes) and self._has_room(LARGE_SHARE)
 
     def _reject_overdue(self) -> None:
         """Fail the commands that have been queued too long, because the links or disks cannot keep up."""
-        before_s = self._clock() - WAIT_S_MAX
-        for queue in (self._queue, self._large):
-            while queue and queue[0].arrived_s < before_s:
-                overdue = queue.popleft()
-                self.bytes_in_flight -= len(overdue.command)
-                self._queue_bytes -= len(overdue.command) if queue is self._queue else 0
-                overdue.waiter.fail(
-                    protocol.OVERLOADED,
-                    f"the links to a quorum had no room for it within {WAIT_S_MAX:g} s",
-                    WAITED_RETRY_MS,
-                )
+        if self._queue or self._large:
+            why = f"the links to a quorum had no room for it within {WAIT_S_MAX:g} s"
+            self._fail_queued(self._clock() - WAIT_S_MAX, protocol.OVERLOADED, why, WAITED_RETRY_MS)
         if self.closing and self.is_idle:
             self._drained.set()
 
@@ -445,7 +389,7 @@ class Proposals:
         Otherwise the batch waits for the slot in flight, and later arrivals join it. Under load that halves the slots,
         syncs and messages, and costs no more time than they would.
         """
-        if len(self._queue) >= PIPELINED_COMMANDS or self._queue_bytes >= PIPELINED_BYTES:
+        if len(self._queue) >= PIPELINED_COMMANDS or self._queue.size_bytes >= PIPELINED_BYTES:
             return True
         return not self._in_flight and not self._commit_delay.wants_more(len(self._queue))
 
@@ -469,7 +413,7 @@ class Proposals:
                 self._in_flight.add(slot)
                 self._commit_delay.on_proposed()
             else:
-                self._large_in_flight[slot] = self._clock()
+                self._large.in_flight[slot] = self._clock()
         self._engine.propose(value, decoded)
 
     def _opening_command(self) -> Entry | None:
@@ -482,32 +426,6 @@ class Proposals:
         machine = self._engine.machine
         may_have_limits = machine.has_time_limits or machine.applied_slot + 1 < self._engine.replica.next_slot
         return admit_own(self._log_time.first_command()) if may_have_limits else None
-
-    def _take_batch(self) -> list[Submitted]:
-        """Take the oldest commands that fit in one batch, one at least."""
-        limits, queue = self._limits, self._queue
-        if (
-            not self._may_be_heavy
-            and self._queue_bytes <= limits.batch_bytes_max
-            and len(queue) <= limits.batch_commands_max
-        ):  # the common case: all fit
-            self._queue, self._queue_bytes = deque(), 0
-            self._is_heavy = self._was_full = False
-            return [*queue]
-        size, weight_ms = 0, 0.0
-        commands: list[Submitted] = []
-        while queue and len(commands) < limits.batch_commands_max:
-            size += len(queue[0].command)
-            if commands and size > limits.batch_bytes_max:
-                break
-            weight_ms += self._engine.machine.weight_ms(queue[0].fields)
-            if commands and weight_ms > BATCH_WEIGHT_MS_MAX:
-                break
-            commands.append(queue.popleft())
-            self._queue_bytes -= len(commands[-1].command)
-        self._is_heavy = weight_ms > BATCH_WEIGHT_MS_MAX
-        self._may_be_heavy = self._was_full = bool(queue)
-        return commands
 
 
 def _features_of(batch: Sequence[Command]) -> tuple[str, ...]:

@@ -12,15 +12,16 @@ from typing import Any
 
 from paxoskv.kv.commands import NUMBER_MAX, close_session
 from paxoskv.kv.gate import Entry, admit
-from paxoskv.kv.growth import GROWTH_MAX, Growth
+from paxoskv.kv.growth import GROWTH_MAX, Growth, is_essential
 from paxoskv.kv.members import FORMER
-from paxoskv.kv.quota import WARNING_SHARE, megabytes
+from paxoskv.kv.quota import WARNING_SHARE, Usage, megabytes
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.schema import Command
 from paxoskv.net import protocol
-from paxoskv.node.answers import Refusal
+from paxoskv.node.answers import Refusal, Waiter
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.handshake import Handshake
+from paxoskv.node.peers.mesh import PeerSink
 from paxoskv.node.replication.engine import Engine
 
 CLOSED_SESSIONS_MAX = 2000
@@ -42,6 +43,7 @@ class Quota:
         self._smallest = engine.replica.node  # the member whose quota applies
         self._level = logging.INFO
         self._log_s = 0.0
+        self._reserve_end_bytes: int | None = None  # the size of the data at which the reserve is used up
         self.unchecked_bytes = 0  # commands of this size in all are sure to fit, and are proposed without a check
 
     def check(self) -> None:
@@ -54,6 +56,8 @@ class Quota:
         if quota_bytes != machine.quota_bytes:
             machine.quota_bytes, self.unchecked_bytes = quota_bytes, 0
         usage = machine.usage()
+        if not usage.is_full:
+            self._reserve_end_bytes = None
         level, message = logging.INFO, "the store has room again"
         if usage.is_full:
             level, message = logging.ERROR, "the store is full: writes that add data are refused"
@@ -82,8 +86,8 @@ class Quota:
         retry is never refused if its first copy is known to have run, or is in flight (P25).
         """
         machine = self._engine.machine
-        usage, growth = machine.usage(), Growth(machine.store)
-        room_bytes, admitted = usage.room_bytes, set()
+        usage, growth = machine.usage(), Growth(machine.store, machine.rights)
+        room_bytes, admitted = self._room_bytes(usage), set()
         for command in proposed:
             room_bytes -= growth.of(command)
             admitted.add((command.session, command.seq))
@@ -93,7 +97,7 @@ class Quota:
                 yield None
             elif is_behind or (room_bytes <= 0 and not usage.is_full):
                 yield Refusal(protocol.OVERLOADED, "the writes in flight may use up the quota")
-            elif usage.is_full:
+            elif usage.is_full and not (size_bytes <= room_bytes and is_essential(command)):
                 why = (
                     "the store is full, so this attempt was not applied. It has reached the quota of"
                     f" {megabytes(usage.quota_bytes)} that node {self._smallest} sets. Delete keys, or give the nodes"
@@ -104,6 +108,26 @@ class Quota:
                 room_bytes -= size_bytes
                 admitted.add(numbers)
                 yield None
+
+    def refuse(self, waiter: Waiter, refusal: Refusal) -> None:
+        """Send a refusal. A follower without a quota is told of a full disk, which it can report to etcd's clients."""
+        if refusal.detail == protocol.OVER_QUOTA and isinstance(waiter.sink, PeerSink):
+            announced = self._handshake.announcements.of.get(waiter.sink.peer)
+            if announced is not None and not announced.quota_bytes:
+                refusal = Refusal(protocol.DISK_FULL, refusal.message, detail=protocol.OVER_QUOTA)
+        waiter.refuse(refusal)
+
+    def _room_bytes(self, usage: Usage) -> int:
+        """Return how much the data may grow. In a full store that is the rest of the reserve.
+
+        The reserve begins at the size that the full store has, because that may be far above the quota.
+        """
+        if not usage.is_full:
+            self._reserve_end_bytes = None
+            return usage.room_bytes
+        if self._reserve_end_bytes is None:
+            self._reserve_end_bytes = usage.data_bytes + usage.reserve_bytes
+        return self._reserve_end_bytes - usage.data_bytes
 
     def evictions(self) -> list[Entry]:
         """Return the commands that close sessions, if sessions and their replies exceed their room.

@@ -35,6 +35,10 @@ RECENT_S = 1.0
 STALLED_S = 10.0
 """A connection that has had no room for this long is not up to date, and the history stops waiting for it."""
 
+BOUNDS_BYTES_MIN = 8 << 20
+BOUNDS_SHARE = 16
+"""The bounds of all watches together may take 1/BOUNDS_SHARE of the node's quota, or BOUNDS_BYTES_MIN (P33)."""
+
 MISSED = "the watch is too far behind, and its keys may have changed"
 
 
@@ -44,6 +48,7 @@ class Watches:
     def __init__(self, config: NodeConfig, machine: Machine, freshness: Freshness, scheduler: Scheduler) -> None:
         self._watches_max = config.watches_max
         self._own_watches_max = config.watches_per_connection_max
+        self._spare_bytes = max(BOUNDS_BYTES_MIN, config.kv_limits.quota_bytes // BOUNDS_SHARE)
         self._machine = machine
         self._freshness = freshness
         self._clock = scheduler.clock
@@ -83,13 +88,14 @@ class Watches:
         Raises: Refusal; ProtocolError if the connection has a watch with this number.
         """
         subscription = self._subscriptions.get(subscriber) or Subscription(subscriber)
-        self._check_room(subscription, number)
+        self._check_room(subscription, number, len(start) + len(end))
         position = Position(from_revision or self._machine.revision + 1)
         if position.revision <= self._machine.store.history.client_compaction:
             raise Refusal.of_revision(Compacted(position.revision, self._machine.compacted_revision))
         self._subscriptions[subscriber] = subscription
         watch = subscription.watches[number] = Watch(subscription, number, start, end, options, position)
         self._count += 1
+        self._spare_bytes -= len(start) + len(end)
         self._needed = min(self._needed, position.revision)
         self._unsynced.add([watch])
         self._step_soon()
@@ -132,7 +138,7 @@ class Watches:
                 self._end(watch)
             self._subscriptions.pop(subscriber, None)
 
-    def _check_room(self, subscription: Subscription, number: int) -> None:
+    def _check_room(self, subscription: Subscription, number: int, bounds_bytes: int) -> None:
         if number in subscription.watches:
             raise ProtocolError(f"watch number {number} is already in use")
         if len(subscription.watches) >= self._own_watches_max:
@@ -140,6 +146,9 @@ class Watches:
             raise Refusal(protocol.TOO_MANY_WATCHES, text)
         if self._count >= self._watches_max:
             text = f"this node serves at most {self._watches_max} watches: try another one"
+            raise Refusal(protocol.TOO_MANY_WATCHES, text)
+        if bounds_bytes > self._spare_bytes:
+            text = "the keys of this node's watches have used up their share of its quota: close some"
             raise Refusal(protocol.TOO_MANY_WATCHES, text)
 
     def _end(self, watch: Watch) -> None:
@@ -149,6 +158,7 @@ class Watches:
         subscription = watch.subscription
         del subscription.watches[watch.number]
         self._count -= 1
+        self._spare_bytes += len(watch.start) + len(watch.end)
         if not subscription.watches and not subscription.syncs:
             del self._subscriptions[subscription.subscriber]
 

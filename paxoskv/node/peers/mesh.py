@@ -440,6 +440,7 @@ class PeerSink:
     is_writable = True
 
     def __init__(self, link: PeerLink) -> None:
+        self.peer = link.peer
         self._link = link
 
     def hold(self, work: Callable[[], object]) -> None:

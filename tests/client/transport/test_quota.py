@@ -1,6 +1,7 @@
 """What the client does for the quota: it reports refusals, and confirms large replies."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
@@ -12,12 +13,13 @@ from tests.client.fake import hold, refuse
 from tests.support import eventually
 
 
-def over_quota(connection, request):
-    connection.send(request[1], protocol.NOT_CHANGED, "the store is full", 0, protocol.OVER_QUOTA)
+def over_quota(connection, request, status=protocol.NOT_CHANGED):
+    connection.send(request[1], status, "the store is full", 0, protocol.OVER_QUOTA)
 
 
-async def test_a_write_to_a_full_store_fails_without_a_retry(node):
-    node.always["put"] = over_quota
+@pytest.mark.parametrize("status", [protocol.NOT_CHANGED, protocol.DISK_FULL])
+async def test_a_write_to_a_full_store_fails_without_a_retry(node, status):
+    node.always["put"] = partial(over_quota, status=status)
     async with client.connect(node.endpoint) as kv:
         with pytest.raises(QuotaExceeded, match="the store is full"):
             await kv.put("k", "v")

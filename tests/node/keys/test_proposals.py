@@ -17,14 +17,12 @@ from paxoskv.node import features
 from paxoskv.node.keys import proposals
 from paxoskv.node.keys.commit_delay import DELAY_S_MAX
 from paxoskv.node.keys.proposals import (
-    LARGE_AGE_S,
-    LARGE_BACKLOG_BYTES,
     LARGE_BYTES,
-    LARGE_SHARE,
     PIPELINED_COMMANDS,
     WAIT_S_MAX,
     Proposals,
 )
+from paxoskv.node.keys.queues import LARGE_AGE_S, LARGE_BACKLOG_BYTES, LARGE_SHARE
 from paxoskv.node.peers.messages import Idle, Marked
 from paxoskv.node.replication.log_time import ELAPSED_MS_MAX, LATE_MS, RECORD_MS
 from paxoskv.node.replication.upgrade import Upgrade
@@ -292,7 +290,7 @@ def test_no_large_command_begins_while_one_is_in_flight_for_long_or_the_disk_has
     harness.lab.now_s += 2 * LARGE_AGE_S
     harness.submit(put(session, 2, LARGE_BYTES))
     harness.settle()
-    assert len(harness.proposals._large_in_flight) == 1
+    assert len(harness.proposals._large.in_flight) == 1
     harness.lab.disk.backlog_bytes = LARGE_BACKLOG_BYTES + 1
     harness.lab.disk.is_quick = True
     harness.settle()
@@ -334,7 +332,7 @@ def test_commands_that_take_long_each_share_no_slot(size: int, monkeypatch: pyte
     operation = operations.txn([], [operations.append(b"log", b""), operations.put(b"k", bytes(size))])
     harness.submit(*(commands.write(session, seq, 1, operation) for seq in range(2, 7)))
     harness.lab.end_turn()
-    assert len(harness.proposals._in_flight) + len(harness.proposals._large_in_flight) == 1
+    assert len(harness.proposals._in_flight) + len(harness.proposals._large.in_flight) == 1
     for _ in range(5):
         harness.settle()
         harness.lab.let_pass(DELAY_S_MAX)

@@ -1,17 +1,21 @@
 """The leader's quota: what it refuses, what goes on in a full store, and which sessions it closes (P60)."""
 
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.kv import commands, operations as ops, replies
+from paxoskv.kv import commands, operations as ops, replies, rights as actions
 from paxoskv.kv.gate import admit_own
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.rights import Rights
 from paxoskv.net import protocol
 from paxoskv.net.peering import Announcement
+from paxoskv.node.answers import Waiter
 from paxoskv.node.keys.proposals import Proposals
+from paxoskv.node.peers.mesh import PeerSink
 from paxoskv.node.replication.upgrade import Upgrade
+from paxoskv.untrusted import unpack
 from tests.node.lab import OPEN, TICK_S, Answers, Lab, configured
 
 QUOTA_BYTES = 1_000_000
@@ -92,7 +96,7 @@ def test_a_full_store_refuses_growth_outside_the_log_until_a_key_is_deleted(lead
     slot = leader.lab.engine.replica.next_slot
     assert is_over_quota(leader.run(leader.next(ops.put(b"new", b""))))
     assert is_over_quota(leader.run(leader.next(ops.append(b"0", b"more"))))
-    assert is_over_quota(leader.run(commands.grant(1, next(leader.seqs), 0, 60_000)))
+    assert is_over_quota(leader.run(commands.grant(1, next(leader.seqs), 0, 600_000)))
     assert (leader.lab.engine.replica.next_slot, leader.proposals.bytes_in_flight) == (slot, 0)
     assert is_applied(leader.run(leader.next(ops.delete(b"0"))))
     assert is_applied(leader.run(leader.next(ops.put(b"new", b""))))
@@ -104,6 +108,40 @@ def test_a_full_store_takes_new_sessions_overwrites_and_renewals(leader):
     session = leader.run(OPEN)[2][3]
     assert is_applied(leader.run(commands.put(session, 1, 0, b"0", VALUE)))
     assert leader.run(commands.keep_alive([lease]))[2][3] == (60_000,)
+
+
+def test_locks_have_a_reserve_even_far_above_the_quota_and_it_is_bounded(leader):
+    def lock(name):
+        return leader.run(leader.next(ops.put(b"%d/.lock/1" % name, bytes(1000))))
+
+    for size in (QUOTA_BYTES, 2 * QUOTA_BYTES):  # the second time, the reserve begins elsewhere
+        assert is_applied(leader.run(leader.next(ops.txn((), [ops.put(b"a", VALUE), ops.put(b"b", bytes(size))]))))
+        before = leader.machine.usage()
+        assert is_applied(leader.run(commands.grant(1, next(leader.seqs), 0, 60_000)))
+        answers = [lock(name) for name in range(20)]
+        assert is_applied(answers[0])
+        assert is_over_quota(answers[-1])
+        assert leader.machine.usage().data_bytes <= before.data_bytes + before.reserve_bytes
+        leader.run(leader.next(ops.delete_range(b"", b"")))
+
+
+def test_permissions_fill_a_store_in_which_rights_can_still_be_enforced_and_revoked(leader):
+    def govern(*action):
+        seq = next(leader.seqs)
+        return leader.run(commands.govern(1, seq, seq - 1, action))
+
+    answers = [govern(actions.ALLOW, "r", b"%d" % at * 30_000, b"", actions.WRITE) for at in range(10, 30)]
+    assert is_over_quota(answers[-1])
+    assert is_over_quota(leader.run(leader.next(ops.put(b"new", b""))))
+    assert is_applied(govern(actions.SET_USER, "root", b"", b"secret"))
+    assert is_applied(govern(actions.GIVE, "root", "r"))
+    leader.proposals.quota._reserve_end_bytes = 0
+    assert is_over_quota(govern(actions.GIVE, "root", "other"))
+    assert is_applied(govern(actions.GIVE, "root", actions.ADMIN))
+    assert is_applied(govern(actions.ALLOW, "r", b"10" * 30_000, b"", actions.READ))
+    assert govern(actions.ENFORCE, 1)[0] == protocol.OK
+    assert is_applied(govern(actions.DROP_ROLE, "r"))
+    assert is_applied(leader.run(leader.next(ops.put(b"new", b""))))
 
 
 def test_writes_in_flight_count_and_only_make_later_ones_wait(leader):
@@ -155,6 +193,17 @@ def test_the_smallest_announced_quota_applies_at_once_and_a_released_member_has_
     refused = leader.run(leader.next(ops.put(b"b", b"")))
     assert is_over_quota(refused)
     assert "0.1 MB that node 3 sets" in refused[1]
+
+
+@pytest.mark.parametrize(("quota_bytes", "status"), [(0, protocol.DISK_FULL), (QUOTA_BYTES, protocol.NOT_CHANGED)])
+def test_a_released_follower_is_told_of_a_full_disk(leader, quota_bytes, status):
+    leader.fill()
+    leader.announced[2], sent = Announcement(1, frozenset(), "", "", quota_bytes), []
+    waiter = Waiter(PeerSink(SimpleNamespace(peer=2, send=sent.append)))
+    leader.proposals.submit(admit_own(leader.next(ops.put(b"new", b""))), waiter)
+    leader.settle()
+    _, _, sent_status, *_, detail = unpack(sent[0], 8)
+    assert (sent_status, detail) == (status, protocol.OVER_QUOTA)
 
 
 @pytest.mark.parametrize("user", [None, "ana"])

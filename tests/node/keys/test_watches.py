@@ -416,6 +416,15 @@ def test_a_sync_under_a_lease_is_confirmed_by_others() -> None:
 # Limits and nonsense (H-ids)
 
 
+def test_the_keys_of_all_watches_are_bounded_in_size() -> None:
+    harness, watcher = WatchHarness(), Watcher()
+    harness.service.watches._spare_bytes = 25
+    numbers = [harness.watch(watcher, bytes(10), b"") for _ in range(3)]
+    harness.service.watches.cancel(watcher, numbers[0])
+    numbers.append(harness.watch(watcher, bytes(10), b""))
+    assert [watcher.got[number][0] for number in numbers] == [OK, OK, protocol.TOO_MANY_WATCHES, OK]
+
+
 def test_watches_beyond_the_limits_are_refused() -> None:
     harness = WatchHarness(watches_max=7, watches_per_connection_max=5)
     first, second = Watcher(), Watcher()

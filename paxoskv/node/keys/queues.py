@@ -1,0 +1,132 @@
+"""The two queues of commands that wait for a slot. Small commands may overtake large ones (P46)."""
+
+from __future__ import annotations
+
+from collections import deque
+
+from msgspec import Struct
+
+from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.machine import Machine
+from paxoskv.kv.schema import Command
+from paxoskv.node.answers import Waiter
+from paxoskv.paxos.ballot import Slot
+
+LARGE_SHARE = 0.3
+"""The part of the links' limit that large commands may use."""
+LARGE_AGE_S = 0.25
+"""While a large command has been in flight for this long, no other is proposed: the links or disks are saturated."""
+LARGE_BACKLOG_BYTES = 4 << 20
+"""No large command is proposed while this much waits for the local disk. A quorum may not include that disk."""
+LARGE_BATCH_BYTES = 256 << 10
+"""Large commands share a slot up to this size."""
+
+BATCH_WEIGHT_MS_MAX = 50.0
+"""A batch always takes one command, and takes more until applying it would last this long."""
+
+
+class Submitted(Struct, gc=False):
+    """A command that waits for its slot, or for its answer."""
+
+    command: bytes
+    fields: Command  # the same, decoded
+    waiter: Waiter
+    arrived_s: float
+
+
+class Batch(Struct, gc=False):
+    """The commands for one slot."""
+
+    commands: list[Submitted]
+    is_heavy: bool = False  # it takes long to apply, so the next slot has to wait for it (P42)
+
+
+class SmallQueue(deque[Submitted]):
+    """Small commands, oldest first. A method call would slow every put, so whoever adds one updates the attributes."""
+
+    __slots__ = ("_limits", "_machine", "may_be_heavy", "size_bytes", "was_full")
+
+    def __init__(self, limits: KvLimits, machine: Machine) -> None:
+        self._limits = limits
+        self._machine = machine
+        self.size_bytes = 0
+        self.may_be_heavy = False  # whether a command may take longer than a plain put
+        self.was_full = False  # whether the last batch left some commands behind
+
+    def take_batch(self) -> Batch:
+        """Take the oldest commands that fit in one batch, one at least."""
+        limits = self._limits
+        if (
+            not self.may_be_heavy
+            and self.size_bytes <= limits.batch_bytes_max
+            and len(self) <= limits.batch_commands_max
+        ):  # the common case: all fit
+            commands = [*self]
+            self.clear()
+            self.size_bytes, self.was_full = 0, False
+            return Batch(commands)
+        size, weight_ms, commands = 0, 0.0, []
+        while self and len(commands) < limits.batch_commands_max:
+            size += len(self[0].command)
+            if commands and size > limits.batch_bytes_max:
+                break
+            weight_ms += self._machine.weight_ms(self[0].fields)
+            if commands and weight_ms > BATCH_WEIGHT_MS_MAX:
+                break
+            commands.append(self.popleft())
+            self.size_bytes -= len(commands[-1].command)
+        self.may_be_heavy = self.was_full = bool(self)
+        return Batch(commands, weight_ms > BATCH_WEIGHT_MS_MAX)
+
+    def take_older(self, before_s: float) -> list[Submitted]:
+        """Take the commands that arrived before this time."""
+        older = _take_older(self, before_s)
+        self.size_bytes -= sum(len(one.command) for one in older)
+        return older
+
+
+class LargeQueue(deque[Submitted]):
+    """Large commands, oldest first."""
+
+    __slots__ = ("_limits", "_machine", "in_flight")
+
+    def __init__(self, limits: KvLimits, machine: Machine) -> None:
+        self._limits = limits
+        self._machine = machine
+        self.in_flight: dict[Slot, float] = {}  # when each open slot of large commands was proposed
+
+    def is_held_back(self, now_s: float, backlog_bytes: int) -> bool:
+        """Whether earlier commands still saturate the links or disks. backlog_bytes: what waits for the local disk."""
+        return now_s - next(iter(self.in_flight.values()), now_s) > LARGE_AGE_S or backlog_bytes > LARGE_BACKLOG_BYTES
+
+    def take_batch(self) -> Batch:
+        """Take the oldest commands that fit in one batch, one at least."""
+        commands, size = [self.popleft()], 0
+        weight_ms = self._machine.weight_ms(commands[0].fields)
+        bytes_max = min(LARGE_BATCH_BYTES, self._limits.batch_bytes_max)
+        while self and len(commands) < self._limits.batch_commands_max:
+            size += len(commands[-1].command)
+            weight_ms += self._machine.weight_ms(self[0].fields)
+            if size + len(self[0].command) > bytes_max or weight_ms > BATCH_WEIGHT_MS_MAX:
+                break
+            commands.append(self.popleft())
+        return Batch(commands, weight_ms > BATCH_WEIGHT_MS_MAX)
+
+    def take_older(self, before_s: float) -> list[Submitted]:
+        """Take the commands that arrived before this time."""
+        return _take_older(self, before_s)
+
+    def take_copy(self, retry: Command) -> Submitted | None:
+        """Take the queued copy of a command that its client has sent again, if there is one."""
+        for one in self:
+            if retry.session and (one.fields.session, one.fields.seq) == (retry.session, retry.seq):
+                self.remove(one)
+                return one
+        return None
+
+
+def _take_older(queue: deque[Submitted], before_s: float) -> list[Submitted]:
+    older = []
+    while queue and queue[0].arrived_s < before_s:
+        older.append(queue.popleft())
+    return older
