@@ -28,6 +28,8 @@ REMEMBERED_S = 0.5
 _TTL_S_MIN = 10.0
 _TTL_RETRY_S = 600.0
 """The pause before a client tries a TTL again. An attempt can take the whole timeout while a member is down."""
+_NO_TTL = (EXPIRING, "unknown options")
+"""A refusal names the feature that a member lacks. A node that lacks it itself does not know the option."""
 
 
 class Hit(NamedTuple):
@@ -159,7 +161,7 @@ class RateLimiter:
             try:
                 return await self._write(counter, ops.put(counter, b"", ttl_s=ttl_s))
             except (BadRequest, Unavailable) as error:
-                if EXPIRING not in str(error):  # nodes name the feature that a member lacks
+                if not any(words in str(error) for words in _NO_TTL):
                     raise
                 window.needs_lease_until_s = self._clock() + _TTL_RETRY_S
         while True:

@@ -188,8 +188,15 @@ async def test_hits_of_released_clients_count_too(kv, clock) -> None:
     assert (await kv.get(counter)).entry.version == 3
 
 
-async def test_counters_get_a_lease_while_a_member_lacks_keys_with_a_ttl(node, kv) -> None:
-    why = "node 2 runs a version that does not understand expiring keys: upgrade it first"
+@pytest.mark.parametrize(
+    "why",
+    [
+        "node 2 runs a version that does not understand expiring keys: upgrade it first",
+        "unknown options 16 of operation 10: a newer version may know them",
+    ],
+    ids=["another node", "the node itself"],
+)
+async def test_counters_get_a_lease_while_a_member_lacks_keys_with_a_ttl(node, kv, why) -> None:
     node.plan["txn"].append(raw(protocol.BAD_REQUEST, why, 0))
     limiter = RateLimiter(kv, "name", 3, 1e7)
     assert [(await limiter.hit("ana")).left for _ in range(2)] == [2, 1]
