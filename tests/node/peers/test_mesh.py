@@ -501,10 +501,10 @@ async def test_a_large_promise_leaves_however_much_waits(node: Node, peer: Peer)
     for slot in range(1, 9):
         node.mesh.send(2, large(slot))
     assert not node.mesh.has_room(Quorums.of([1, 2]))
-    waits = node.mesh.links[2]._lane.position  # type: ignore[union-attr]
+    waits = node.mesh.links[2]._lane.position
     votes = ((1, Vote(BALLOT, b"x" * 200_000)),)
     node.mesh.send(2, Promise(Ballot(9, 2), 0, 1, 0, 0, votes, (), 1, 0))
-    assert node.mesh.links[2]._lane.position > waits + 200_000  # type: ignore[union-attr]
+    assert node.mesh.links[2]._lane.position > waits + 200_000
 
 
 async def test_what_is_urgent_is_never_cut(node: Node, peer: Peer) -> None:
