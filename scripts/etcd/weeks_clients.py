@@ -7,7 +7,7 @@ when it restarts, with etcd too. Only then does the program watch again. It repe
 import asyncio
 import sys
 
-import aetcd  # type: ignore[import-untyped]
+import aetcd  # type: ignore[import-untyped]  # it ships no type hints
 import click
 import etcd3gw
 

@@ -34,7 +34,7 @@ BUFFER_BYTES_MIN = 8 << 20
 def run(config: NodeConfig, extra_ports: Iterable[ExtraPort] = ()) -> int:
     """Run a node until SIGTERM or SIGINT; return the exit code of its process. extra_ports: see `serve`."""
     if not __debug__:
-        print("paxoskv does not run under python -O: its assertions must stay enabled", file=sys.stderr)  # noqa: T201
+        sys.stderr.write("paxoskv does not run under python -O: its assertions must stay enabled\n")
         return USAGE
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     threading.stack_size(THREAD_STACK_BYTES)
