@@ -113,7 +113,7 @@ class Checkpoints:
     @property
     def is_large(self) -> bool:
         """Whether the older file makes room for the next one."""
-        return bool(self.heads) and self.sizes[0] >= LARGE_BYTES
+        return max(self.sizes, default=0) >= LARGE_BYTES
 
     @property
     def removable_bytes(self) -> int:

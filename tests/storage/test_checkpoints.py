@@ -319,6 +319,15 @@ async def test_a_large_file_that_is_known_to_be_damaged_makes_room_too(tmp_path,
     assert checkpoints.removable_bytes == 0
 
 
+async def test_a_large_older_file_makes_room_after_the_state_has_become_small(tmp_path, monkeypatch):
+    monkeypatch.setattr(module, "LARGE_BYTES", 1_000)
+    checkpoints = await saved(tmp_path, 5)
+    await checkpoints.save(Head(9, B1), some(b"c"))
+    assert checkpoints.sizes[0] < module.LARGE_BYTES
+    assert await checkpoints.make_room()
+    assert os.listdir(tmp_path) == [NEWEST]
+
+
 async def test_the_sizes_are_known_at_each_step_while_wrong_files_are_replaced(tmp_path, monkeypatch):
     """The node checks its free space meanwhile."""
     checkpoints, seen = await saved(tmp_path, 5, 9), []
