@@ -34,6 +34,10 @@ stay possible until a new feature is used, and the checkpoint may be the only co
 
 CHECK_S = 0.5
 
+HEAVY_BYTES = 4 << 20
+HEAVY_S = 1.0
+"""Writes count as heavy for HEAVY_S after each HEAVY_BYTES."""
+
 GROWTH_BYTES_MIN = 32 << 20
 """The next checkpoint is due after this many bytes, or after half the size of the last one if that is more. This bounds
 the replay at startup and the disk usage. Checkpoints write at most two more bytes for each byte of the log.
@@ -123,7 +127,8 @@ class Checkpointer:
         self._is_verify_due = False
         self._busy_s = 0.0
         self._rest_share = REST_SHARE
-        self._served_s = self._not_before_s = float("-inf")
+        self._served_s = self._not_before_s = self._heavy_s = float("-inf")
+        self._heavy_bytes = 0
         self._asked: asyncio.Queue[tuple[NodeId, StateRequest]] = asyncio.Queue(ASKED_MAX)
         self._receivers = Receivers(journal, clock)
         mesh.on(StateRequest, self._on_request)
@@ -149,6 +154,12 @@ class Checkpointer:
             interval += WAITING_BYTES
         return interval
 
+    def has_heavy_writes(self) -> bool:
+        """Whether the journal of a large state would outgrow its share of the disk during a usual pause."""
+        if self._journal.value_bytes - self._heavy_bytes >= HEAVY_BYTES:
+            self._heavy_bytes, self._heavy_s = self._journal.value_bytes, self._clock()
+        return self._clock() - self._heavy_s < HEAVY_S and self.checkpoints.is_large
+
     async def _check_room(self, states: int) -> None:
         """Check that this many states fit on the disk. Only one of them can replace a file. Raises: DiskFull."""
         size = self._engine.machine.snapshot_bytes
@@ -156,19 +167,13 @@ class Checkpointer:
 
     async def run(self) -> None:
         """Write and verify checkpoints when they are due, until cancelled. Raises: StorageError."""
-        pause_s = CHECK_S
         while True:
-            before_bytes = self.written_bytes
-            await asyncio.sleep(pause_s)
-            bytes_per_check = (self.written_bytes - before_bytes) * CHECK_S / pause_s if pause_s else 0
+            await asyncio.sleep(CHECK_S / 10 if self.has_heavy_writes() else CHECK_S)
             await self._confirm()
             if self._is_verify_due:
                 await self.verify()
             if not self.digests.is_suspect and self._clock() >= self._not_before_s:
                 await self._do_what_is_due()
-            # The journal of a large state must not outgrow its share of the disk between two checks.
-            is_near = self.checkpoints.is_large and self.written_bytes + bytes_per_check > self._interval_bytes
-            pause_s = CHECK_S / 10 if is_near else CHECK_S
 
     async def _do_what_is_due(self) -> None:
         if self.written_bytes >= self._interval_bytes or self._is_needed:

@@ -26,6 +26,7 @@ from paxoskv.storage.directory import quarantine
 from paxoskv.storage.errors import DiskFull
 
 COMPARE_S = 1.0
+"""Heavy writes shorten this to a quarter, because the journal keeps all votes that no other member has confirmed."""
 
 DISPUTE_S = 5.0
 """A disagreement without a majority is reported as an error after this time."""
@@ -97,7 +98,7 @@ class Divergence:
     async def run(self) -> None:
         """Compare the states periodically, until cancelled. Raises: StorageError."""
         while True:
-            await asyncio.sleep(COMPARE_S)
+            await asyncio.sleep(COMPARE_S / 4 if self._checkpointer.has_heavy_writes() else COMPARE_S)
             if self._engine.is_loading or self._stands_apart():
                 continue
             if self._engine.distrusted is None:

@@ -273,6 +273,32 @@ async def test_a_peer_in_need_gets_a_checkpoint_written(harness, monkeypatch):
     running.cancel()
 
 
+async def test_heavy_writes_to_a_large_state_shorten_the_pauses_for_a_while(tmp_path, monkeypatch):
+    """The journal keeps what is written during a pause, and its file never shrinks under writes."""
+    pauses_s = []
+
+    async def sleep(seconds):
+        pauses_s.append(seconds)
+        raise TimeoutError
+
+    async def first_pauses():
+        pauses_s.clear()
+        for part in (one.checkpointer, one.divergence):
+            with monkeypatch.context() as patch, suppress(TimeoutError):
+                patch.setattr(asyncio, "sleep", sleep)
+                await part.run()
+        return pauses_s
+
+    journal = SimpleNamespace(value_bytes=0)
+    one = DivergenceHarness(tmp_path, journal)
+    monkeypatch.setattr(Checkpoints, "is_large", True)
+    assert await first_pauses() == [0.5, 1.0]
+    journal.value_bytes += 4 << 20
+    assert await first_pauses() == [0.05, 0.25]
+    monkeypatch.setattr(one.checkpointer, "_clock", lambda: one.lab.clock() + 2)
+    assert await first_pauses() == [0.5, 1.0]
+
+
 async def test_votes_go_up_to_what_was_confirmed_and_all_of_them_when_nobody_speaks_for_long():
     trimmed = []
 
