@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import Self
 
@@ -18,16 +19,21 @@ PATIENCE_S = 60.0
 
 
 def config_in(directory: Path, ports: PortLease, members: int = 1) -> NodeConfig:
-    """Return the configuration of node 1; further members exist on the list only."""
+    """Return the configuration of node 1; further members exist on the list only.
+
+    A leader steps down when one sync of its disk outlasts the election timeout, which fails the writes in flight.
+    A node that is alone needs no timeout to be elected, so it gets a long one.
+    """
     client, *peers = ports.take(1 + members)
     cluster = {number: f"{LOOPBACK}:{port}" for number, port in enumerate(peers, 1)}
-    return NodeConfig(
+    config = NodeConfig(
         node=1,
         directory=directory / "data",
         cluster=cluster,
         listen_client=f"{LOOPBACK}:{client}",
         bootstrap=True,
     )
+    return replace(config, election_timeout_s=PATIENCE_S) if members == 1 else config
 
 
 class Running:
@@ -51,7 +57,7 @@ class Running:
     async def status(self) -> Status:
         """Return the node's status, which is empty while the node does not answer."""
         assert self.stop.is_set() or not self.task.done(), self.task
-        return await try_status(self.config.listen_client) or {}
+        return await try_status(self.config.listen_client, PATIENCE_S) or {}
 
     async def leads(self) -> bool:
         return (await self.status()).get("role") == "leader"
