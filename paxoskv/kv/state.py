@@ -24,6 +24,8 @@ from paxoskv.kv.weights import weight_ms
 from paxoskv.untrusted import shown
 
 _COUNTED = ("applied_slot", "batch_slot", "has_resumed", "now_ms")
+_PACKED_LEASE_BYTES = 29
+"""The most that a lease takes in a snapshot: an array of three large numbers and a flag."""
 
 
 class MachineState:
@@ -108,9 +110,10 @@ class MachineState:
 
     @property
     def snapshot_bytes(self) -> int:
-        """An approximate upper bound on a snapshot's size, not counting session replies, leases and users."""
+        """An approximate upper bound on a snapshot's size, not counting session replies and users."""
         records = self._store.size_bytes
-        return records + min(EVENT_BYTES_MAX, records + self._store.history.size_bytes)
+        events = min(EVENT_BYTES_MAX, records + self._store.history.size_bytes)
+        return records + events + _PACKED_LEASE_BYTES * len(self._leases)
 
     @property
     def changed_bytes(self) -> int:

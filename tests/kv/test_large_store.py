@@ -136,6 +136,13 @@ def test_a_walk_returns_the_leases_as_they_were_while_they_change(monkeypatch):
     assert sorted([first, *held]) == [(lease, 5000, 5000) for lease in granted]
 
 
+def test_the_room_for_a_snapshot_counts_its_leases():
+    kv = Driver()
+    for _ in range(100):
+        kv.grant(5000)
+    assert kv.machine.snapshot_bytes >= sum(map(len, kv.machine.snapshot()))
+
+
 def test_a_write_waits_while_its_intervals_hold_many_overdue_keys(monkeypatch):
     monkeypatch.setattr(weights, "SKIPPED_KEYS_MAX", 10)
     kv = Driver(KvLimits(expiry_keys_max=1))
