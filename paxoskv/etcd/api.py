@@ -265,9 +265,10 @@ class Api:
     # The end
 
     def _on_state_replaced(self, reason: str) -> None:
-        """End the streams of events, which their clients resume. Other calls go on: nobody repeats a write."""
+        """End the streams that their clients have to resume. Other calls go on: nobody repeats a write."""
+        ended = (methods.WATCH, methods.OBSERVE) if self._node.status().is_distrusted else (methods.OBSERVE,)
         for context in list(self._tasks.values()):
-            if _method_of(context) in (methods.WATCH, methods.OBSERVE):
+            if _method_of(context) in ended:
                 context.abort(errors.own(Code.UNAVAILABLE, "this node is replacing its state: resume the watch"))
         for read_again in self._backend.lock_waiters:
             read_again()

@@ -229,8 +229,9 @@ class Scan:
 
         A paged list then goes on at a node that has just restarted, and has only a short history.
         """
-        self._context.check_read(query.start, query.end)
-        gap = GapSearch(self._context.machine, query.start, query.end)
+        bounds = query.start, query.end
+        self._context.check_read(*bounds)
+        gap = GapSearch(self._context.machine, *bounds)
         while not gap.is_done and gap.after <= query.revision:
             await self.count(0, STEP_KEYS_MAX if gap.step() else _TURN_KEYS_MAX)
         # A key that is overdue has expired without an event.

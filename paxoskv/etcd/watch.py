@@ -15,7 +15,7 @@ from paxoskv.etcd.context import Context
 from paxoskv.etcd.messages import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
 from paxoskv.etcd.ranges import interval
 from paxoskv.grpc.protobuf import decode, encode
-from paxoskv.grpc.status import RpcError
+from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.rights import BOUND_BYTES_MAX
 from paxoskv.net import protocol
 from paxoskv.node.answers import Refusal
@@ -182,6 +182,8 @@ class _Stream(Watcher):
     def on_watch_ended(self, watch: int, refusal: Refusal) -> None:
         if refusal.status == protocol.COMPACTED and refusal.detail is not None:
             self._end(watch, compact_revision=refusal.detail + 1)
+        elif refusal.status == protocol.UNAVAILABLE:
+            self.context.abort(errors.own(Code.UNAVAILABLE, str(refusal)))
         else:  # Go's client would close the channel of a cancelled watch without an error
             self.context.abort(errors.rights_changed())
 

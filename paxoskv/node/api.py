@@ -90,7 +90,7 @@ class NodeApi:
         self.counts = service.counts  # each port counts the outcome that its client receives
         self.backlog = Backlog()
         self.on_serving: list[Callable[[], None]] = []  # the ports are open
-        self.on_state_replaced: list[Callable[[str], None]] = []  # with the reason; watches have to be resumed
+        self.on_state_replaced: list[Callable[[str], None]] = [service.watches.on_state_replaced]  # with the reason
         self.before_retiring: list[Callable[[], Awaitable[None]]] = []
 
     async def close(self) -> None:

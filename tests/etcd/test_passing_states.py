@@ -7,6 +7,7 @@ import pytest
 from paxoskv.etcd import api, methods
 from paxoskv.etcd.context import Context
 from paxoskv.kv import snapshot
+from paxoskv.node.keys.watches import Watches
 from tests.etcd.conftest import error_of
 from tests.kv.driver import restored
 from tests.support import eventually
@@ -50,7 +51,12 @@ async def test_a_stream_that_requires_a_leader_waits_through_an_election(backend
         assert (await stream.receive()).created
 
 
-async def test_only_watches_end_when_the_state_is_replaced(backend, etcd, stalled):
+def tell_of_new_state(backend):
+    for tell in backend.node.on_state_replaced:
+        tell("a test")
+
+
+async def test_only_watches_end_when_the_state_is_wrong(backend, etcd, stalled):
     stalled.over.set()
     held = await etcd(methods.LOCK, b"job")
     waiter = asyncio.create_task(etcd(methods.LOCK, b"job"))
@@ -61,8 +67,9 @@ async def test_only_watches_end_when_the_state_is_replaced(backend, etcd, stalle
         before = stalled.waiting
         compaction = asyncio.create_task(etcd(methods.COMPACT, 2))
         await eventually(lambda: stalled.waiting > before, 30)
-        for tell in backend.node.on_state_replaced:
-            tell("a test")
+        backend.node._engine.distrust("a test")
+        tell_of_new_state(backend)
+        backend.node._engine.distrust(None)
         assert (await error_of(stream.receive())).startswith("UNAVAILABLE")
     await eventually(lambda: stalled.waiting == before + 2, 30, "a waiter that reads its queue again")
     stalled.over.set()
@@ -94,3 +101,24 @@ async def test_a_list_goes_on_at_a_forgotten_revision_unless_its_keys_have_chang
         assert "compacted" in await error_of(etcd.keys(start, start + b"0", revision=listed))
     await etcd(methods.COMPACT, listed + 1)
     assert "compacted" in await error_of(etcd.keys(b"a/", b"a0", revision=listed))
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+async def test_a_quiet_watch_outlives_a_state_transfer(backend, etcd, config, monkeypatch, is_compacted):
+    """A watch that has missed a change resumes on a peer, unless a client has compacted that change."""
+    with etcd.watch(b"quiet") as quiet, etcd.watch(b"loud") as loud:
+        await quiet.receive(), await loud.receive()
+        with monkeypatch.context() as behind:
+            behind.setattr(Watches, "_step_soon", lambda _: None)
+            for _ in range(4):
+                revision = await etcd.put(b"loud")
+            if is_compacted:
+                await etcd(methods.COMPACT, revision)
+            forget_history(backend, config, monkeypatch)
+        tell_of_new_state(backend)
+        if is_compacted:
+            assert (await loud.receive()).compact_revision == revision
+        else:
+            assert (await error_of(loud.receive())).startswith("UNAVAILABLE")
+        await etcd.put(b"quiet")
+        assert [event.kv.key for event in (await quiet.receive()).events] == [b"quiet"]

@@ -112,6 +112,7 @@ class Watch:
     position: Position  # no earlier event is sent to it
     cohort: Cohort | None = None  # where it receives its events, or None while it waits
     group: Group | None = None
+    has_changed_state: bool = False  # it was open when the node took the state of a peer
 
     @property
     def next_position(self) -> Position:

@@ -169,6 +169,13 @@ class Watches:
         if self._count and self._synced:
             self._step_soon()
 
+    def on_state_replaced(self, _reason: str) -> None:
+        """The state was dropped or replaced. Open watches go on, because a new one could not pass a compaction."""
+        for subscription in self._subscriptions.values():
+            for watch in subscription.watches.values():
+                watch.has_changed_state = True
+        self.on_applied()
+
     def on_timer(self) -> None:
         """Some milliseconds have passed."""
         if (now_s := self._clock()) - self._needed_s >= RECENT_S:
@@ -192,9 +199,7 @@ class Watches:
         if not self._unsynced.is_idle:
             for watch in self._unsynced.step():
                 self._end(watch)
-                error = Compacted(watch.position.revision, self._machine.compacted_revision)
-                refusal = Refusal(protocol.COMPACTED, f"{MISSED}: {error}", 0, error.compacted_revision)
-                watch.subscriber.on_watch_ended(watch.number, refusal)
+                watch.subscriber.on_watch_ended(watch.number, self._why_lost(watch))
         for subscription in list(self._syncing):
             self._answer_syncs(subscription)
         if self._is_progress_due():
@@ -202,6 +207,14 @@ class Watches:
         if not self._unsynced.is_idle or (self._synced and self._synced.position.revision <= self._machine.revision):
             self._step_soon()
         self._budget.spend(self._clock() - began_s)
+
+    def _why_lost(self, watch: Watch) -> Refusal:
+        """Return the end of a watch that may have missed a change. After a state transfer, a peer may have it."""
+        revision, history = watch.position.revision, self._machine.store.history
+        if watch.has_changed_state and not history.deletions.since < revision <= history.client_compaction:
+            return Refusal(protocol.UNAVAILABLE, "this node has replaced its state: resume the watch")
+        error = Compacted(revision, history.compacted_revision)
+        return Refusal(protocol.COMPACTED, f"{MISSED}: {error}", 0, error.compacted_revision)
 
     def _first_needed(self, now_s: float) -> int:
         """Return the first revision that a watch has yet to receive, not counting connections that are not read."""
