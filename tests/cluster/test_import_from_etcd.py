@@ -41,7 +41,9 @@ async def start_etcd(request, tmp_path_factory, ports):
             source = await asyncio.to_thread(stack.enter_context, etcd_cluster(directory, "etcd", count, taken))
             http, pids = taken[:count], source.pids
         else:
-            cluster, http = Cluster(directory, ports, count), ports.take(count)
+            # A leader steps down for a slow sync, and calls of etcd's API do not retry. One node needs no election.
+            flags = ("--election-timeout-s", "60") if count == 1 else ()
+            cluster, http = Cluster(directory, ports, count, flags), ports.take(count)
             for node, port in zip(cluster, http, strict=True):
                 node.flags += ["--listen-http", f"127.0.0.1:{port}"]
             await stack.enter_async_context(cluster)
