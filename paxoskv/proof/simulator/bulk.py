@@ -35,7 +35,7 @@ SETTLED_S = 2.0
 
 VALUE_BYTES_MAX = 1 << 20
 _SCALES = (16, 16, 64)
-_SCALED = (
+SCALED = (
     "paxoskv.net.flow.PIECE_BYTES",
     "paxoskv.net.flow.WHOLE_BYTES_MAX",
     "paxoskv.net.flow.WINDOW_BYTES_MIN",
@@ -72,7 +72,7 @@ def with_bulk(plan: Plan, rng: Random, is_alone: bool) -> Plan:
     """Return the plan with large values and clients that write many. is_alone: there are no other faults."""
     scale = rng.choice(_SCALES)
     limit = VALUE_BYTES_MAX // scale
-    scaled = {name: max(1, _real(name) // scale) for name in _SCALED}
+    scaled = {name: max(1, _real(name) // scale) for name in SCALED}
     load = {
         "workers": max(1, rng.choice((4, 16)) // plan.programs),
         "think_s": rng.choice((0.02, 0.2)),

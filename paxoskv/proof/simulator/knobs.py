@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from importlib import import_module
@@ -78,10 +78,14 @@ _DIALLING = ("node.process.joining", "client.transport.navigator", "client.trans
 """The modules that connect to hosts by name."""
 
 
-def current_name(saved: str) -> str:
-    """Return the name of a knob in a saved plan. It may have been moved or renamed since the plan was saved."""
+def current_name(saved: str, others: Iterable[str]) -> str:
+    """Return the name of a knob in a saved plan. It may have been moved or renamed since the plan was saved.
+
+    others: the names that plans may have besides KNOBS.
+    """
+    saved = saved.replace(".proposals.LARGE_BA", ".queues.LARGE_BA")
     saved = saved.replace(".STRETCH_", ".PAGE_").replace(".TELL_S", ".COMPARE_S").replace(".LOOK_S", ".CHECK_S")
-    moved = {re.sub(r"^(paxoskv\.\w+)\.\w+(\.\w+\.\w+)$", r"\1\2", name): name for name in KNOBS}
+    moved = {re.sub(r"^(paxoskv\.\w+)\.\w+(\.\w+\.\w+)$", r"\1\2", name): name for name in (*KNOBS, *others)}
     return moved.get(saved, saved)
 
 

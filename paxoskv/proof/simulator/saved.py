@@ -11,6 +11,7 @@ from typing import Any
 from paxoskv.kv.limits import KvLimits
 from paxoskv.node.config import settings
 from paxoskv.node.settings import Setting
+from paxoskv.proof.simulator.bulk import SCALED
 from paxoskv.proof.simulator.client import Habits
 from paxoskv.proof.simulator.faults import CATALOGUE
 from paxoskv.proof.simulator.knobs import current_name
@@ -52,7 +53,7 @@ def read_plan(text: str) -> Plan:
     """Return the plan in a document. Raises: ValueError, which names the invalid field."""
     plan = Plan.from_json(text)
     if isinstance(plan.knobs, dict):
-        plan = replace(plan, knobs={current_name(name): value for name, value in plan.knobs.items()})
+        plan = replace(plan, knobs={current_name(name, SCALED): value for name, value in plan.knobs.items()})
     for name in (field.name for field in fields(Plan)):
         value = getattr(plan, name)
         example = getattr(_EXAMPLE, name)
