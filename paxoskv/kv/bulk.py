@@ -56,6 +56,9 @@ class BulkEvents(Sequence[KeptEvent]):
     def __iter__(self) -> Iterator[KeptEvent]:
         return zip(self._keys, self._packed, self._before, strict=True)
 
+    def __reversed__(self) -> Iterator[KeptEvent]:
+        return zip(reversed(self._keys), reversed(self._packed), reversed(self._before), strict=True)
+
     @overload
     def __getitem__(self, at: int) -> KeptEvent: ...
     @overload
@@ -78,8 +81,16 @@ class BulkEvents(Sequence[KeptEvent]):
 
     def keys_between(self, start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
         """Yield the keys of `start` <= key < `end`. End b"" is the end of all keys."""
-        places = range(bisect_left(self._keys, start), bisect_left(self._keys, end) if end else len(self))
+        places = range(len(self))[self._between(start, end)]
         return map(self._keys.__getitem__, reversed(places) if descending else places)
+
+    def growth(self, start: bytes, end: bytes) -> int:
+        """Return how many more keys of such an interval were created than deleted."""
+        part = self._between(start, end)
+        return self._before[part].count(None) - self._packed[part].count(None)
+
+    def _between(self, start: bytes, end: bytes) -> slice:
+        return slice(bisect_left(self._keys, start), bisect_left(self._keys, end) if end else None)
 
 
 def _place(keys: list[bytes], key: bytes) -> int | None:

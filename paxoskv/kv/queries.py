@@ -15,6 +15,7 @@ from itertools import accumulate, chain, islice
 from operator import itemgetter
 from typing import Any, NamedTuple
 
+from paxoskv.kv.bulk import BulkEvents
 from paxoskv.kv.operations import (
     BY_CREATED,
     BY_KEY,
@@ -232,9 +233,12 @@ def _count(store: Store, query: Query) -> Generator[None, None, int]:
     while revision < present:
         left, changes, revision = query.scan_max, store.history.walk(revision + 1, present), present
         for changed, events in changes:
-            for key, packed, before in events:
-                if start <= key and (not end or key < end):
-                    total += (packed is None) - (before is None)
+            if isinstance(events, BulkEvents):
+                total -= events.growth(start, end)
+            else:
+                for key, packed, before in events:
+                    if start <= key and (not end or key < end):
+                        total += (packed is None) - (before is None)
             if (left := left - len(events)) <= 0:
                 revision = changed
                 yield None

@@ -5,6 +5,7 @@ import pytest
 from paxoskv.kv import change, commands, leases, operations as ops, replies, segments, store, weights
 from paxoskv.kv.gate import decode_command
 from paxoskv.kv.limits import COUNT_MAX, Caps, KvLimits
+from paxoskv.kv.queries import Query, select
 from tests.kv.driver import Driver
 from tests.kv.snapshots import reloaded
 
@@ -69,6 +70,9 @@ def test_a_transaction_mixes_large_deletes_with_other_writes(kv):
     left = {b"k07": kv.machine.get(b"k07")}
     assert kv.changes(2) == [(2, tuple((key, left.get(key), record) for key, record in before))]
     assert [(key, kv.machine.get_at(key, 1)) for key, _ in before] == list(before)
+    *_, past = select(kv.machine.store, Query(b"k05", b"k25", limit=1, revision=1))
+    assert past.total == 20
+    assert [key for _, (key, _, _) in kv.machine.store.history.changes_below(b"k", 2, 3)] == KEYS[::-1]
 
 
 def test_a_large_delete_pulses_before_it_has_listed_its_keys(kv, monkeypatch):
