@@ -23,7 +23,7 @@ A record is reported as written only once it is on disk (P1). Faults are handled
 - If part of the journal is unreadable, the next start copies the rest to a new file and treats the lost votes as
   damaged (P5). The journal is refused if the promise or the latest votes are lost.
 - After an I/O error the node writes and sends nothing more, and the next start copies the journal to a new file (P6).
-  An unreadable checkpoint only counts as damaged, because there is a second one.
+  An unreadable checkpoint only counts as damaged, because the state in memory or a second file replaces it.
 - On a full disk, reserved space is released for promises. Votes are refused until there is space (P9).
 
 `paxoskv.paxos` decides which votes to store. This package never opens a second connection to a file (P7), and never

@@ -346,6 +346,16 @@ async def test_a_dropped_state_is_not_served_changed_or_saved_until_the_next_is_
     assert not engine.replica._election.is_barred
 
 
+async def test_a_node_that_has_dropped_its_state_needs_its_peer_no_more(returning):
+    async with returning.transferring():
+        await eventually(returning.is_waiting.is_set)
+        assert returning.engine.is_loading
+        returning.peer.spoil = lambda part: []
+        returning.may_load.set()
+        await eventually(lambda: returning.engine.distrusted is None)
+    assert returning.engine.machine.digest() == returning.lab.engine.machine.digest()
+
+
 @pytest.mark.parametrize("flaw", ["damage", "other limits", "other cluster"])
 async def test_a_state_is_not_dropped_for_one_that_cannot_be_loaded(returning, caplog, flaw):
     other = Machine(KvLimits(sessions_max=77) if flaw == "other limits" else KvLimits())
