@@ -153,7 +153,11 @@ class Writer:
                 try:
                     command = session.command(seq, encode, args)
                     request = self._channel.request(parse, deadline_s, True, protocol.WRITE, command)
-                    ballot, reply = await self._channel.perform(request)
+                    try:
+                        ballot, reply = await self._channel.perform(request)
+                    except PaxoskvError:
+                        del request  # it holds the error, which holds this frame: the value would await a collection
+                        raise
                     if reply[0] in CROWDED:
                         encode_anew = partial(session.command, seq, encode, args)
                         ballot, reply = await self._wait_for_room(request, reply, encode_anew)

@@ -1,6 +1,8 @@
 """What the client does for the quota: it reports refusals, and confirms large replies."""
 
 import asyncio
+import gc
+import weakref
 from functools import partial
 
 import pytest
@@ -24,6 +26,19 @@ async def test_a_write_to_a_full_store_fails_without_a_retry(node, status):
         with pytest.raises(QuotaExceeded, match="the store is full"):
             await kv.put("k", "v")
     assert len(node.received("put")) == 1
+
+
+async def test_a_refused_write_is_freed_without_a_garbage_collection(node, kv):
+    node.always["put"] = over_quota
+    try:
+        await kv.put("k", "v")
+    except QuotaExceeded as error:
+        refused = weakref.ref(error)  # its traceback holds the value
+    gc.disable()
+    try:
+        await eventually(lambda: refused() is None)
+    finally:
+        gc.enable()
 
 
 async def test_a_refused_retry_of_a_write_that_may_have_run_has_an_unknown_outcome(node):
