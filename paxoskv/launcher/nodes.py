@@ -62,11 +62,15 @@ class LocalNode:
         """Return the node's status, or None if it does not answer."""
         return await try_status(self.endpoint, self.status_timeout_s)
 
+    async def patient_status(self) -> Status | None:
+        """Like `try_status`, for a caller that can wait. A subclass with a short timeout allows more here."""
+        return await self.try_status()
+
     async def wait_for(self, within_s: float, condition: Callable[[Status], bool] = bool) -> Status | None:
         """Return the first status that meets `condition`, or None if the process ends or the time is up."""
 
         async def look() -> Status | None:
-            status = await self.try_status()
+            status = await self.patient_status()
             return status if status is not None and condition(status) else None
 
         is_late = deadline(within_s)

@@ -57,7 +57,7 @@ class Member(LocalNode):
         self.was_removed = False
 
     async def patient_status(self) -> Status | None:
-        """Like `try_status`, for a caller that asks only once: a node on a busy machine must not count as dead."""
+        """Like `try_status`, for a caller that can wait: a node on a busy machine must not count as dead."""
         return None if self.is_paused else await try_status(self.endpoint, SLOW_STATUS_TIMEOUT_S)
 
 
