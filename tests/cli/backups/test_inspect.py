@@ -35,7 +35,8 @@ def picture(directory: Path) -> dict[str, tuple[bytes, int]]:
 def crashed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """What a node leaves behind that was killed, its latest votes in the write-ahead log alone."""
     directory = tmp_path_factory.mktemp("crashed") / "node1"
-    with testing.node() as node, node.client() as kv:
+    patient = {"election_timeout_s": 60}  # an election after a slow sync would shift the slots
+    with testing.node(settings=patient) as node, node.client(timeout_s=60) as kv:
         for number in range(20):
             kv.put(f"{number}", "x" * 1000)
         shutil.copytree(node._aio._directory / "node1", directory)

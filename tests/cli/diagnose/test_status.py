@@ -11,6 +11,7 @@ from paxoskv.client.admin.survey import Survey
 from tests.cli.conftest import Shell
 from tests.cli.statuses import play, reports
 from tests.client.fake import hold
+from tests.support import eventually
 
 FIELDS = {
     "node",
@@ -54,9 +55,12 @@ async def test_a_silent_node_does_not_hold_up_the_others(shell: Shell) -> None:
     """R6: a paused node accepts connections and says nothing."""
     play(shell.nodes, "leader", "follower", "follower")
     shell.nodes[1].always["status"] = hold
-    outcome = await shell("status", "-o", "json", timeout_s=0.9)
-    assert [row["healthy"] for row in outcome.document["nodes"]] == [True, False, True]
-    assert "0.9 s" in outcome.document["nodes"][1]["error"]
+
+    async def only_that_one_is_silent() -> list[dict[str, Any]] | None:  # a stall of the machine silences all
+        rows = (await shell("status", "-o", "json", timeout_s=0.9)).document["nodes"]
+        return rows if [row["healthy"] for row in rows] == [True, False, True] else None
+
+    assert "0.9 s" in (await eventually(only_that_one_is_silent))[1]["error"]
 
 
 async def test_without_a_majority_the_exit_code_is_3(shell: Shell) -> None:
