@@ -127,6 +127,8 @@ class Disk:
             self.marks.hit(f"killed in a transaction, data {'there' if there else 'gone'}")
         self._queue.clear()
         self._busy = False
+        if DRAFT in self.loose | self.files and OLDER not in self.files and self.compacted_slot():
+            self.marks.hit("killed beside one checkpoint")
         for name, content in self.loose.items():
             self.files[name] = content[: self._rng.randrange(len(content) + 1)]
         self.loose.clear()

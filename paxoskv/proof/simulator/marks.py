@@ -103,6 +103,7 @@ MARKS: dict[str, str] = {
     "rolled back node found out": "peers remember more of a node than its own journal (P4)",
     "directory of another node": "a node refuses the journal of another one",
     "checkpoint written": "a node has written its whole state",
+    "killed beside one checkpoint": "a node ends while it writes a checkpoint, and has only one other (P15)",
     "journal trimmed": "votes that a checkpoint has made needless are gone (P15)",
     "bad sector met": "a part of a checkpoint cannot be read (P5)",
     "damaged checkpoint found": "a node starts from an older state, and a longer journal (P5)",

@@ -54,7 +54,7 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         settings=settings,
         forced=forced,
         limits=_limits(rng) if tiny else {},
-        knobs={TICK: tick_s, **knobs, **_life(seed), **_pipelining(seed)},
+        knobs={TICK: tick_s, **knobs, **_life(seed), **_large_state(seed), **_pipelining(seed)},
         mood={"base_s": rng.choice((0.00005, 0.0005)), "delay_s": rng.choice((0.0001, 0.001, 0.005))},
         habits=_habits(rng, safety_s / programs),
         programs=programs,
@@ -123,6 +123,12 @@ def _life(seed: int) -> dict[str, float]:
     rng = Random(f"{seed}/life")
     growth = "paxoskv.node.state.checkpointer.GROWTH_BYTES_MIN"
     return {growth: rng.choice(KNOBS[growth])} if rng.random() < 0.7 else {}
+
+
+def _large_state(seed: int) -> dict[str, float]:
+    """Let some runs treat the state as large, always or at times: a node then writes beside one checkpoint only."""
+    rng = Random(f"{seed}/large state")
+    return {"paxoskv.storage.checkpoints.LARGE_BYTES": rng.choice((1, 1, 3_000))} if rng.random() < 0.4 else {}
 
 
 def _pipelining(seed: int) -> dict[str, float]:

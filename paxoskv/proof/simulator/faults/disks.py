@@ -117,12 +117,20 @@ def _disk_with_a_state_to_lose(scene: Scene, rng: Random) -> Disk | None:
     disk = node.disk
     if NEWEST not in disk.files or disk.foreign:
         return None
-    if not disk.has_older_state():
+    if not disk.has_older_state() or _may_remove_older_state(node):
         if not scene.may_ruin(node, rng):
             return None
         disk.ruined = "no checkpoint of it is sound"
     disk.rotten = True
     return disk
+
+
+def _may_remove_older_state(node: SimulatedNode) -> bool:
+    """Whether the node may have verified its newest checkpoint already, in order to remove the older one."""
+    if node.server is None:
+        return False
+    checkpoints = node.server.checkpointer.checkpoints
+    return checkpoints.is_large and checkpoints.saving.locked()
 
 
 @fault("lost record", "S13", "a stored record vanishes, as after a misdirected write", per_minute=6)

@@ -7,6 +7,7 @@ from random import Random
 from paxoskv.proof.simulator.faults.catalogue import fault
 from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
+from paxoskv.storage.checkpoints import DRAFT, FETCHED
 
 
 def _restart_later(scene: Scene, node: SimulatedNode, delay_s: float) -> None:
@@ -50,12 +51,18 @@ def kill_all(scene: Scene, rng: Random) -> None:
 
 @fault("kill in a write", "S10", "a node is killed in the middle of its next transaction", per_minute=40)
 def kill_in_a_write(scene: Scene, rng: Random) -> None:
-    """The transaction may or may not be durable. It was not acknowledged in either case."""
+    """The transaction may or may not be durable. It was not acknowledged in either case.
+
+    Some kills wait for a checkpoint that is being written or received, which few would meet by chance.
+    """
     node = scene.victim(rng)
     countdown = rng.randrange(1, 4)
+    waits_for_checkpoint = rng.random() < 0.3
 
     def strike() -> None:
         nonlocal countdown
+        if waits_for_checkpoint and not {DRAFT, FETCHED} & {*node.disk.loose, *node.disk.files}:
+            return
         countdown -= 1
         if not countdown and scene.anything_goes:
             node.disk.on_write = None
