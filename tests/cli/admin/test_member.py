@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import cycle
-
 from paxoskv.cli.admin.member import _how_to_start
 from paxoskv.cli.common import member_changes
 from paxoskv.client.admin.members import Copy, Member, Membership
@@ -83,12 +81,12 @@ async def test_add_outlasts_its_patience_while_the_copy_advances_and_names_the_l
 
 
 async def test_add_gives_up_on_a_learner_whose_lag_only_goes_up_and_down(shell, monkeypatch):
-    reports_of_lag = cycle(Membership(4, 0, True, (Member(4, "learner", "a:4", "", lag),)) for lag in (900, 700))
+    lags = iter([900, 700] * 200 + [0])
 
     async def known(kv):
-        return next(reports_of_lag)
+        return Membership(4, 0, True, (Member(4, "learner", "a:4", "", next(lags)),))
 
-    monkeypatch.setattr(member_changes, "_POLL_S", 0.001)
+    monkeypatch.setattr(member_changes, "_POLL_S", 0.005)
     monkeypatch.setattr(member_changes.members, "known", known)
     node = shell.nodes[0]
     node.always["change"] = with_learner(900)
