@@ -21,6 +21,7 @@ REMAINDER_MS_MIN = 2000
 
 _ID_BITS = 64
 _WALK_LEASES = 1000
+_PULSE_LEASES = 256
 
 
 class LeaseView(NamedTuple):
@@ -170,7 +171,9 @@ class Leases:
         early, and a large number of keys or leases must not stall a node (P42).
         """
         ended = 0
-        while ended < ended_max and self.are_due(now_ms):
+        for _ in self._store.paced(range(ended_max), every=_PULSE_LEASES):
+            if ended >= ended_max or not self.are_due(now_ms):
+                break
             ended += 1 + (self.revoke(self._due[0] & MASK) or 0)
 
     # Snapshots

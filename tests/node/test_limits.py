@@ -8,7 +8,7 @@ import pytest
 
 import paxoskv
 from paxoskv.cli.app import run
-from paxoskv.kv import operations, store, weights
+from paxoskv.kv import leases, operations, store, weights
 from paxoskv.kv.commands import encode_batch, grant, open_session, write
 from paxoskv.kv.gate import admit
 from paxoskv.kv.limits import KvLimits
@@ -85,6 +85,25 @@ def test_a_leader_sends_heartbeats_while_it_applies_a_long_slot(monkeypatch):
     lab.settle()
     beats = [event[2] for event in lab.seat.take() if event[:2] == ("send", 2) and type(event[2]) is Heartbeat]
     assert [(beat.commit_slot, beat.connected) for beat in beats[:4]] == [(lab.engine.machine.applied_slot, True)] * 4
+
+
+def test_a_leader_sends_heartbeats_while_many_leases_expire(monkeypatch):
+    lab = Lab(3)
+    lab.elect()
+    lab.engine.propose(encode_batch(0, [open_session(), *[grant(1, seq, 0, 1000) for seq in range(1, 6)]]))
+    lab.settle()
+
+    def slow_removal(*_):
+        lab.now_s += 1
+        return 0
+
+    monkeypatch.setattr(leases, "_PULSE_LEASES", 1)
+    monkeypatch.setattr(store.Store, "remove_leased", slow_removal)
+    lab.seat.take()
+    lab.engine.propose(encode_batch(2000, []))
+    lab.settle()
+    beats = [event[2] for event in lab.seat.take() if event[:2] == ("send", 2) and type(event[2]) is Heartbeat]
+    assert [beat.connected for beat in beats[:4]] == [True] * 4
 
 
 def test_the_time_of_a_long_slot_ends_no_lease_on_a_single_node(monkeypatch):

@@ -362,12 +362,13 @@ class Engine:
         """Apply all that was chosen, in the order of the slots. Raises: BadBatch (P35), which ends the node."""
         if not self._unapplied:
             return
+        self._began_s = self._pulsed_s = self.clock()  # the peers wait for all these slots together
         while self._unapplied:
             slot, value = self._unapplied[0]
             proposed, decoded = self._proposed.pop(slot, _NOTHING)
-            self._began_s = self._pulsed_s = self.clock()
+            began_s = self.clock()
             replies = self.machine.apply(slot, value, decoded if proposed is value else None, self._pulse)
-            self.times.record_s(self.clock() - self._began_s)
+            self.times.record_s(self.clock() - began_s)
             self._unapplied.popleft()
             self._events.on_applied(slot, replies)
         self._report_applied()
