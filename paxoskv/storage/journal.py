@@ -53,8 +53,10 @@ STATEMENT_ROWS_MAX = 1024
 STATEMENT_BYTES_MAX = 2 << 20
 
 TRIM_ROWS_MAX = 256
-TRIM_BYTES_MAX = 8 << 20
-"""Limits on the votes that one statement removes."""
+TRIM_BYTES = 512 << 10
+"""What one statement of a trim removes. New votes wait while SQLite reads those pages one by one, maybe from disk."""
+TRIM_PACE = 4
+"""A statement removes more under heavy writes: this many times what was written during the previous one."""
 
 WAL_BYTES_MAX = 4 << 20
 """A log larger than this is moved between two transactions, even if the next one waits. That takes milliseconds."""
@@ -305,19 +307,18 @@ class Journal:
         Raises: StorageError, as `write`.
         """
         await self._save_compaction(slot)
-        at = SLOT_MIN
+        at, size, step_bytes = SLOT_MIN, 0, TRIM_BYTES
         while rows := await self._reader.sizes(at, slot, TRIM_ROWS_MAX):
-            last, size = at, 0
-            for one, value_bytes in rows:
+            for last, value_bytes in rows:
                 size += value_bytes or 0
-                if size > TRIM_BYTES_MAX and last > at:
-                    break
-                last = one
-            await self._connection.query(_TRIM, (at, last, self._compaction.seq))
-            self._count_commit(self.seq, 0)
-            if self.unsettled_bytes > WAL_BYTES_MAX:  # the writer checks this only after votes
-                await self.checkpoint()
-            at = last + 1
+                if size < step_bytes and last != rows[-1][0]:
+                    continue
+                before_bytes = self.value_bytes
+                await self._connection.query(_TRIM, (at, last, self._compaction.seq))
+                self._count_commit(self.seq, 0)
+                if self.unsettled_bytes > WAL_BYTES_MAX:  # the writer checks this only after votes
+                    await self.checkpoint()
+                at, size, step_bytes = last + 1, 0, max(TRIM_BYTES, TRIM_PACE * (self.value_bytes - before_bytes))
 
     async def shrink(self) -> None:
         """Give the free pages back to the file system, if few others are left. This is one transaction.

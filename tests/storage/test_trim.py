@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 from contextlib import suppress
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -57,6 +58,27 @@ async def test_what_was_trimmed_is_gone_and_the_rest_continues_it(
             assert await replayed(journal, 6) == [(6, Vote(B1, b"6")), (7, Vote(B1, b"7"))]
             with pytest.raises(JournalCorrupt, match="begins at slot 6"):
                 await replayed(journal, 5)
+
+
+@pytest.mark.parametrize(("written_bytes", "steps"), [(0, [2] * 10), (1_000, [2, 4, 4, 4, 4, 2])])
+async def test_a_trim_takes_small_steps_unless_writes_would_outrun_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, written_bytes: int, steps: list[int]
+) -> None:
+    monkeypatch.setattr(module, "TRIM_BYTES", 2_000)
+    await written(tmp_path, *[vote(slot, bytes(1_000), commit_slot=slot - 1) for slot in range(1, 22)])
+    async with opened(tmp_path) as journal:
+        query, ends = journal._connection.query, [0]
+
+        async def write_meanwhile(sql: str, parameters: Any = ()) -> Any:
+            if sql.startswith("DELETE"):
+                ends.append(parameters[1])
+                await journal.write([vote(20 + len(ends), bytes(written_bytes), commit_slot=20)])
+            return await query(sql, parameters)
+
+        monkeypatch.setattr(journal._connection, "query", write_meanwhile)
+        await journal.trim(20)
+        assert [end - before for before, end in pairwise(ends)] == steps
+        assert not await journal._reader.sizes(1, 20, 100)
 
 
 async def test_rows_that_a_crash_left_behind_mean_nothing_but_their_number(tmp_path: Path) -> None:
