@@ -33,6 +33,7 @@ from paxoskv.cli.common.output import (
 from paxoskv.cli.common.runner import perform
 from paxoskv.client import Client, Continuation, Entry
 from paxoskv.client.ops import ORDERS, Order
+from paxoskv.client.results import CountOfKeys
 from paxoskv.errors import PaxoskvError
 from paxoskv.packing import pack
 
@@ -97,8 +98,7 @@ def range_command(
         if after is not None or min_revision is not None:
             raise click.UsageError("--sort-by cannot be used with --after or --min-revision.")
         sort = _sort_in_memory if limit is not None and limit <= PAGE_ENTRIES else _sort_on_disk
-        listing = _Listing(client.as_json, keys_only)
-        perform(client, lambda kv: sort(kv, listing, sort_by, descending, limit or 0, **which))
+        sort(client, _Listing(client.as_json, keys_only), sort_by, descending, limit or 0, **which)
         return DONE
     last = None if after is None else to_bytes(after, is_base64)
     which |= {"after": last, "descending": descending, "min_revision": min_revision}
@@ -136,30 +136,39 @@ class _Listing:
         raise Unfinished from error
 
 
-async def _sort_in_memory(kv: Client, listing: _Listing, by: Order, descending: bool, limit: int, **which: Any) -> None:
+def _sort_in_memory(
+    client: ClientOptions, listing: _Listing, by: Order, descending: bool, limit: int, **which: Any
+) -> None:
     """Print the first few entries. The node sends only the best ones of each page."""
-    result = await kv.sorted_range(by=by, descending=descending, limit=limit, keys_only=listing.keys_only, **which)
+    which |= {"by": by, "descending": descending, "limit": limit, "keys_only": listing.keys_only}
+    result = perform(client, lambda kv: kv.sorted_range(**which))
     listing.add(result.entries)
     listing.end(total=result.total, more=result.more, **place(result))
 
 
-async def _sort_on_disk(kv: Client, listing: _Listing, by: Order, descending: bool, limit: int, **which: Any) -> None:
+def _sort_on_disk(
+    client: ClientOptions, listing: _Listing, by: Order, descending: bool, limit: int, **which: Any
+) -> None:
     """Print any number of entries. SQLite sorts them in temporary files, once they outgrow a few megabytes."""
     import sqlite3
 
-    count = await kv.count(**which | {"created": (0, 0), "modified": (0, 0)})
-    entries = kv.scan(
-        descending=descending,
-        limit=limit + 1 if limit and by == "key" else None,
-        keys_only=listing.keys_only and by != "value",
-        **which | {"revision": count.revision or None},
-    )
+    async def fetch(kv: Client) -> CountOfKeys:
+        count = await kv.count(**which | {"created": (0, 0), "modified": (0, 0)})
+        entries = kv.scan(
+            descending=descending,
+            limit=limit + 1 if limit and by == "key" else None,
+            keys_only=listing.keys_only and by != "value",
+            **which | {"revision": count.revision or None},
+        )
+        async for entry in entries:
+            shown = entry._replace(value=b"") if listing.keys_only else entry
+            database.execute("INSERT INTO entries VALUES (?, ?, ?)", (entry.key, getattr(entry, by), pack(shown)))
+        return count
+
     try:
         with closing(sqlite3.connect("")) as database:
             database.execute("CREATE TABLE entries (key, field, entry)")
-            async for entry in entries:
-                shown = entry._replace(value=b"") if listing.keys_only else entry
-                database.execute("INSERT INTO entries VALUES (?, ?, ?)", (entry.key, getattr(entry, by), pack(shown)))
+            count = perform(client, fetch)  # within the event loop, Ctrl-C would wait for the end of the output
             order = f"field {'DESC' if descending else 'ASC'}, key"
             rows = database.execute(f"SELECT rowid FROM entries ORDER BY {order}")
             for row in islice(rows, limit or None):

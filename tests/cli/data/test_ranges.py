@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -124,6 +125,18 @@ async def test_a_sort_on_disk_prints_the_same_as_one_in_memory(shell, monkeypatc
     monkeypatch.setattr("paxoskv.cli.data.ranges.PAGE_ENTRIES", 1)
     monkeypatch.delattr(RangeCalls, "sorted_range")
     assert [await printed("--limit", "2"), await printed()] == expected
+
+
+@pytest.mark.parametrize("limit", [(), ("--limit", "1")])
+async def test_a_sorted_range_is_printed_outside_the_event_loop_so_that_ctrl_c_ends_it(shell, monkeypatch, limit):
+    def interrupt(*_):
+        with pytest.raises(RuntimeError, match="no running event loop"):
+            asyncio.get_running_loop()
+        raise KeyboardInterrupt
+
+    shell.seed({b"a": b"1"})
+    monkeypatch.setattr("paxoskv.cli.data.ranges.print_entries", interrupt)
+    assert (await shell("range", "", "--sort-by", "created", *limit)).code == 130
 
 
 async def test_a_range_is_sorted_alone_and_in_a_transaction(shell, monkeypatch):
