@@ -165,7 +165,10 @@ async def ask_all(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext
 
     A silent node gets its number if the members know its endpoint, or if only one member is unaccounted for.
     """
+    clock = asyncio.get_running_loop().time
+    began_s = clock()
     asked = await ask(endpoints, timeout_s, ssl=ssl)
+    patience_s = min(timeout_s, round(clock() - began_s + ASK_TIMEOUT_S_MAX, 1))  # messages quote it
     at = {member.endpoint: member.node for member in asked.members if member.endpoint}
     rows = [{**row, "node": row["node"] or at.get(row["endpoint"])} for row in asked.rows]
     nameless = [row for row in rows if row["node"] is None]
@@ -174,7 +177,7 @@ async def ask_all(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext
         nameless[0]["node"] = homeless[0]
     seen = {row["node"] for row in rows}
     left_out = [member for member in asked.members if member.node not in seen]
-    reported = await asyncio.gather(*(_ask_member(member, timeout_s, ssl) for member in left_out))
+    reported = await asyncio.gather(*(_ask_member(member, patience_s, ssl) for member in left_out))
     parts = {member.node: member.part for member in asked.members}
     rows += [{**row, "node": member.node} for member, row in zip(left_out, reported, strict=True)]
     return Survey(tuple({**row, "part": parts.get(row["node"])} for row in rows))
@@ -183,7 +186,7 @@ async def ask_all(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext
 async def _ask_member(member: Member, timeout_s: float, ssl: SSLContext | None) -> Mapping[str, Any]:
     if not member.endpoint:
         return silent(None, "no contact yet, so its client address is unknown")
-    return await ask_one(member.endpoint, min(timeout_s, ASK_TIMEOUT_S_MAX), ssl)
+    return await ask_one(member.endpoint, timeout_s, ssl)
 
 
 async def ask(endpoints: Sequence[str], timeout_s: float, *, ssl: SSLContext | None = None) -> Survey:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from paxoskv.client.admin import survey
-from tests.cli.statuses import play
+from tests.cli.statuses import play, reports
 from tests.client.fake import hold
 
 
@@ -34,3 +34,15 @@ async def test_silent_nodes_are_awaited_until_the_timeout(node):
     node.always["status"] = hold
     (row,) = (await survey.ask([node.endpoint], 5.0)).rows
     assert (row["unreachable"], row["error"]) == (survey.SILENT, f"{node.endpoint}: no answer within 5 s")
+
+
+async def test_members_that_are_discovered_may_be_as_slow_as_the_first_node(trio):
+    members = [
+        {"node": node.number, "address": "host:1", "endpoint": node.endpoint, "part": "voter", "behind": 0}
+        for node in trio
+    ]
+    for node, role, delay_s in zip(trio, ("leader", "follower", "follower"), (2.5, 2.0, 3.5), strict=True):
+        node.always["status"] = reports(role=role, leader=1, members=members)
+        answer_after(node, delay_s)
+    found = await survey.ask_all([trio[1].endpoint], 5.0)
+    assert {row["node"]: row["healthy"] for row in found.rows} == {1: True, 2: True, 3: False}
