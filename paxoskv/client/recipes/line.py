@@ -133,7 +133,6 @@ class Place:
 
     def hold(self, others: Collection[bytes] = (), revision: int = 0) -> None:
         """Count the lease as lost if the place's key or one of the others is deleted. revision: when all existed."""
-        self.lease._entered().needs_key = True
         HeldKeys(self._kv, self.lease, [self.key, *others], revision or self._seen)
 
     async def leave(self, timeout_s: float | None = None) -> bool:
@@ -141,6 +140,7 @@ class Place:
         self.has_left = True
         if not self.lease.is_entered:
             return True
+        self.lease._entered().needs_key = self._is_in_line
         was_lost = self.lease.is_lost
         return await self.lease.end(timeout_s) or (await self._delete_overwritten() and not was_lost)
 

@@ -63,6 +63,16 @@ async def test_a_release_deletes_a_key_that_a_put_has_detached_from_its_lease(kv
     assert not await other.get(entry.key)
 
 
+async def test_a_waiter_that_gives_up_deletes_its_detached_key(node, kv, other):
+    async with Lock(other, "name") as held:
+        waiting = asyncio.create_task(Lock(kv, "name").acquire(timeout_s=5))
+        await eventually(lambda: watches(node) == 2, PATIENCE_S)  # the holder's and the waiter's
+        await other.put((await held.contenders())[1].key, "busy")
+        with pytest.raises(TimeoutError):
+            await waiting
+    assert await held.holder() is None
+
+
 async def test_a_holder_that_was_told_of_a_detached_key_deletes_it_and_stays_lost(kv, other, monkeypatch):
     monkeypatch.setattr(held_keys, "WATCHES_MAX", 0)
     lock = Lock(kv, "name", ttl_s=10)
