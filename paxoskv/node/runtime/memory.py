@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
+from paxoskv.garbage import expect_buffers
 from paxoskv.kv.quota import megabytes
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY, NodeFailure
 
@@ -90,7 +91,7 @@ def tune_heap() -> None:
     All threads allocate from one heap, because each would otherwise reuse only what it has freed itself. The heap keeps
     some free memory too. Returning each buffer to the kernel and faulting it in again doubles the cost of a backup.
     """
-    bytes(_BUFFER_BYTES)  # glibc keeps up to twice the largest block that was freed: see M_MMAP_THRESHOLD in mallopt(3)
+    expect_buffers(_BUFFER_BYTES)
     if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
         mallopt(_M_ARENA_MAX, 1)
 
