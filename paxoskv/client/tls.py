@@ -33,6 +33,8 @@ def to_context(given: ssl.SSLContext | None) -> ssl.SSLContext | None:
     """Check and return the `ssl` argument of `connect`. Raises: TypeError."""
     if given is not None and not isinstance(given, ssl.SSLContext):
         raise TypeError(f"ssl must be what paxoskv.tls_context returns, or None, not {type(given).__name__}")
+    if given is not None and given.protocol == ssl.PROTOCOL_TLS_SERVER:  # uvloop would leak a socket at each attempt
+        raise TypeError("ssl is a context for servers: use what paxoskv.tls_context returns")
     return given
 
 

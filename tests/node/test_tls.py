@@ -71,6 +71,11 @@ async def test_tls_to_a_plain_port_is_an_error_that_says_so(
             await paxoskv.connect(node.config.listen_client, timeout_s=60, ssl=certificates.client()).open()
 
 
+def test_a_context_for_servers_is_refused_before_dialling() -> None:
+    with pytest.raises(TypeError, match="context for servers"):
+        paxoskv.connect(f"{LOOPBACK}:1", ssl=ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
+
+
 async def test_the_certificate_of_a_node_that_has_ended_is_called_so(certificates: Certificates) -> None:
     """A node refuses to start with one, so somebody else has to serve with it."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
