@@ -210,11 +210,13 @@ class Draft:
 
     @contextmanager
     def _writing(self) -> Iterator[sqlite3.Connection]:
-        """Yield the connection. Errors of SQLite are disk errors here, and become OSError."""
+        """Yield the connection. Raises: StateDamaged for a violated constraint; OSError for other errors of SQLite."""
         try:
             if self._connection is None:
                 self._connection = sqlite3.connect(self._draft, isolation_level=None)
             yield self._connection
+        except sqlite3.IntegrityError as error:
+            raise StateDamaged(f"its contents are invalid ({error})") from error
         except sqlite3.Error as error:
             is_full = getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_FULL
             code = ENOSPC if is_full else EIO

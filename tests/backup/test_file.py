@@ -221,6 +221,16 @@ def test_a_state_with_an_invalid_head_is_damaged(tmp_path: Path, head) -> None:
         write(tmp_path / "backup", state)
 
 
+def test_a_state_that_repeats_a_key_is_damaged(tmp_path: Path) -> None:
+    d, framer = Driver(), pieces.Framer()
+    d.put(b"key", b"value")
+    *first, records, end = d.machine.snapshot(snapshot.Form.CONTENTS)
+    state = framer.begin(pieces.Head(1, Ballot(1, 1)))
+    state += b"".join(part for piece in (*first, records, records, end) for part in framer.add(piece))
+    with pytest.raises(StateDamaged, match="invalid"):
+        write(tmp_path / "backup", state)
+
+
 def test_a_file_that_exists_is_replaced_only_on_demand(tmp_path: Path) -> None:
     path, state = tmp_path / "backup", sent(machine_of(1))
     path.write_text("precious")
