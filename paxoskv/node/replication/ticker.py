@@ -95,5 +95,5 @@ class Ticker:
 
     def _set(self, now: float, delay_s: float) -> None:
         self._set_s, self._due_s = now, now + delay_s
-        self._watchdog.expect(delay_s)
+        self._watchdog.expect(self._due_s - self._engine.clock())  # the work since `now` may have been a stall
         self._timer = self._call_later(delay_s, self._tick)

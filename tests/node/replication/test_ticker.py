@@ -159,6 +159,18 @@ def test_the_leader_stays_when_the_machine_stalls(phase_s, has_request):
     assert lab.watchdogs[1].stalls == 3
 
 
+def test_a_stall_within_a_tick_is_counted():
+    lab = Ticking(restless=(1,))
+
+    def stall():
+        lab.now_s += 0.3
+        del lab.services[1].on_timer
+
+    lab.services[1].on_timer = stall
+    lab.run(0.1)
+    assert (lab.watchdogs[1].stalls, lab.watchdogs[1].stall_max_ms) == (1, pytest.approx(300, abs=20))
+
+
 def test_jobs_run_once_in_their_period_and_nothing_runs_after_the_stop():
     lab, runs = Ticking(restless=(1,)), []
     lab.tickers[1].every(0.5, lambda: runs.append(lab.now_s))
