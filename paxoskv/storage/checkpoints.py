@@ -144,7 +144,7 @@ class Checkpoints:
 
         Until the next file is complete, the node then depends on one checkpoint and its journal. A damaged newest file
         is removed instead. The caller holds `saving`.
-        Returns whether a usable file was given up. Raises: StorageError.
+        Returns whether the newest file was verified, so that the journal may be trimmed to it. Raises: StorageError.
         """
         if not self.is_large:
             return False
@@ -157,8 +157,8 @@ class Checkpoints:
         except CheckpointDamaged as error:
             log.error("a checkpoint was damaged since it was written", extra={"reason": str(error)})
             await self._discard(NEWEST)
-        else:
-            await self._discard(OLDER)
+            return False
+        await self._discard(OLDER)
         return True
 
     async def duplicate(self) -> None:

@@ -46,6 +46,7 @@ async def load(checkpoints: Checkpoints, journal: Journal, new: Callable[[], Mac
     for name, head in list(checkpoints.heads):
         if head.slot < journal.compacted_slot:
             problems.append(f"{name} ends at slot {head.slot}")
+            checkpoints.distrust(name)  # or it would displace the other file, which the journal continues
             continue
         machine = new()
         try:

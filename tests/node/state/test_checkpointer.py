@@ -351,6 +351,33 @@ async def test_a_large_state_is_on_disk_twice_at_most_and_the_journal_is_trimmed
     assert seen == [([NEWEST, DRAFT], 7)]
 
 
+async def test_the_journal_is_not_trimmed_to_an_older_file_that_nobody_has_verified(tmp_path, monkeypatch):
+    """P15: the disk that has damaged one file may have damaged both."""
+    monkeypatch.setattr(files, "LARGE_BYTES", 1)
+    checkpoints = await directory(tmp_path, states=(4, 7))
+    async with opened(tmp_path) as journal:
+        checkpointer = checkpointer_of(checkpoints, journal, await load(checkpoints, journal, new))
+        spoil(tmp_path / NEWEST)
+        spoil(tmp_path / OLDER)
+        monkeypatch.setattr(pieces, "PIECE_BYTES_MAX", 100)
+        assert not await checkpointer.save()
+    async with opened(tmp_path) as journal:
+        assert (await load(Checkpoints(Folder(tmp_path)), journal, new)).applied_slot == 0
+
+
+async def test_a_newest_file_that_the_journal_does_not_continue_displaces_no_other(tmp_path, monkeypatch):
+    """P15: an operator may have copied it from a member that was behind."""
+    monkeypatch.setattr(files, "LARGE_BYTES", 1)
+    await directory(tmp_path, states=(4, 7), trimmed=6)
+    checkpoints, stale = Checkpoints(Folder(tmp_path)), (tmp_path / OLDER).read_bytes()
+    (tmp_path / NEWEST).replace(tmp_path / OLDER)
+    (tmp_path / NEWEST).write_bytes(stale)
+    async with opened(tmp_path) as journal:
+        await load(checkpoints, journal, new)
+        await checkpoints.make_room()
+        assert (await load(checkpoints, journal, new)).applied_slot == 7
+
+
 async def test_a_full_disk_has_room_for_a_small_state_in_the_place_of_a_large_one(tmp_path, monkeypatch):
     """That is how deleted data leaves it. A backup gets no such room, because it removes nothing."""
     monkeypatch.setattr(files, "LARGE_BYTES", 1)
