@@ -136,7 +136,7 @@ class Checkpoints:
         if free < needed:
             raise DiskFull(
                 f"the disk of {self.folder.directory} has {free / 1e6:.1f} MB free, but needs"
-                f" {needed / 1e6:.1f} MB: free space there or raise the quota"
+                f" {needed / 1e6:.1f} MB: free space there or raise its disk quota"
             )
 
     async def make_room(self) -> bool:

@@ -245,7 +245,7 @@ def _is_cant_open(error: sqlite3.Error | UnicodeDecodeError) -> bool:
 
 
 def _full(path: Path) -> DiskFull:
-    return DiskFull(f"{path.name} cannot grow: disk full, free space in {path.parent} or raise the quota")
+    return DiskFull(f"{path.name} cannot grow: disk full, free space in {path.parent} or raise its disk quota")
 
 
 def corrupt(path: Path, what: str) -> JournalCorrupt:

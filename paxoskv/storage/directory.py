@@ -138,7 +138,7 @@ def usable(directory: Path) -> Iterator[None]:
     except OSError as error:
         problem = f"data directory {directory} cannot be used: {error}"
         if is_full(error):
-            raise DiskFull(f"{problem}. Free space on its disk, or raise the quota") from error
+            raise DiskFull(f"{problem}. Free space on its disk, or raise its disk quota") from error
         raise DirectoryUnusable(f"{problem}. Check its owner, its permissions and its file system") from error
 
 

@@ -104,7 +104,7 @@ class DiskRoom:
         needed = self._checkpointer.needed_bytes
         self._decide(
             f"{needed / 1e6:.1f} MB are reserved for the next checkpoint: disk full, free space in"
-            f" {self._folder.directory} or raise the quota"
+            f" {self._folder.directory} or raise its disk quota"
         )
 
     async def _has_room(self, growth_bytes: int) -> bool:

@@ -89,7 +89,7 @@ async def test_votes_stop_before_a_checkpoint_has_no_room_and_go_on_when_it_has(
     disk = Disk(free=ENOUGH - 1, written=50 * MB)
     await disk.room.check()
     assert len(disk.told) == 1
-    assert "disk full, free space in /data or raise the quota" in disk.told[0]
+    assert "disk full, free space in /data or raise its disk quota" in disk.told[0]
     disk.written_bytes = 1
     await disk.room.check()
     assert (disk.saves, len(disk.told)) == (2, 1)
