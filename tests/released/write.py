@@ -203,8 +203,7 @@ NODE_SAMPLES = {
 def node_messages() -> dict[str, str]:
     """Return the messages of peers that are not the core's."""
     payloads = {name: pack(message) for name, message in NODE_SAMPLES.items()}
-    link: Any = SimpleNamespace(send=lambda payload: payloads.update(Forwarded=payload))
-    link.peer = 2
+    link: Any = SimpleNamespace(peer=2, send=lambda payload: payloads.update(Forwarded=payload))
     PeerSink(link).answer(NODE_SAMPLES["Forwarded"].number, *NODE_SAMPLES["Forwarded"].answer)
     return {name: payload.hex() for name, payload in payloads.items()}
 

@@ -187,7 +187,8 @@ async def test_who_holds_a_lock_and_since_when(stage: Stage) -> None:
         """A node does not know the time of a change that came while it stood still, so this may take another try."""
         async with paxoskv.Lock(stage.kv, "deploy", value="ana@build-7"):
             await tab.sees("ana@build-7", ".holders")
-            found = await tab.run("/since .* ago/.test(document.querySelector('.holder').innerText)")
+            if found := await tab.run("document.querySelector('.holder time') !== null"):
+                await tab.until("/since .* ago/.test(document.querySelector('.holder').innerText)")
         await tab.misses("ana@build-7")
         return found
 
