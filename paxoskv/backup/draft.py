@@ -12,7 +12,7 @@ from errno import EEXIST, EINTR, EIO, EISDIR, ENOSPC
 from pathlib import Path
 
 from paxoskv.backup import rights, schema
-from paxoskv.backup.reader import Backup, open_backup
+from paxoskv.backup.reader import Backup, check_contents
 from paxoskv.backup.schema import APPLICATION_ID, FORMAT, NEWER_FORMAT, STATEMENTS, BackupDamaged, Facts, is_text, seal
 from paxoskv.kv.gate import FEATURES
 from paxoskv.kv.records import HEADER_BYTES, header, is_deadline
@@ -132,7 +132,7 @@ class Draft:
         _write_through(self._draft)
         seal(self._draft, self._check_running)
         try:
-            backup = open_backup(self._draft, self._check_running)
+            backup = check_contents(self._draft, self._check_running)  # `seal` has just read all bytes from the disk
         except BackupDamaged:
             self._check_version()
             raise

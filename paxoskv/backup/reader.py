@@ -115,13 +115,21 @@ class Backup:
             raise damaged(self.path, str(error)) from error
 
 
-def open_backup(path: Path, check_abort: Callable[[], None] = lambda: None) -> Backup:
+def open_backup(path: Path) -> Backup:
     """Verify every byte and every number of a backup file, and return the backup.
 
-    check_abort: called periodically, and may raise to abort.
     Raises: NotABackup, BackupDamaged, OSError.
     """
-    check_seal(path, check_abort)
+    check_seal(path)
+    return check_contents(path, lambda: None)
+
+
+def check_contents(path: Path, check_abort: Callable[[], None]) -> Backup:
+    """Verify the rows of a backup against the digest of the state, and return the backup.
+
+    check_abort: called periodically, and may raise to abort.
+    Raises: BackupDamaged, OSError.
+    """
     backup = Backup(path, check_abort)
     found = _digest(backup)
     if found != backup.facts.digest:

@@ -177,11 +177,8 @@ def seal(path: Path, check_abort: Callable[[], None]) -> None:
         os.fsync(file.fileno())
 
 
-def check_seal(path: Path, check_abort: Callable[[], None]) -> None:
-    """Verify the checksum of a file. check_abort: as in `seal`.
-
-    Raises: NotABackup, BackupDamaged, OSError.
-    """
+def check_seal(path: Path) -> None:
+    """Verify the checksum of a file. Raises: NotABackup, BackupDamaged, OSError."""
     size = path.stat().st_size
     with path.open("rb") as file:
         first = file.read(_VERSIONS.size)
@@ -197,7 +194,7 @@ def check_seal(path: Path, check_abort: Callable[[], None]) -> None:
         raise NotABackup(f"{path} is not a paxoskv backup: use a file written by `paxoskv backup`")
     if line is None:
         raise damaged(path, "it was truncated or modified")
-    if int(line[1]) != FORMAT or _checksum(path, size - SEAL_BYTES, check_abort) != line[2]:
+    if int(line[1]) != FORMAT or _checksum(path, size - SEAL_BYTES, lambda: None) != line[2]:
         raise damaged(path, "its checksum does not match its contents")
 
 

@@ -34,6 +34,9 @@ READ_BYTES = 1 << 20
 LATE_FACTOR = 8
 """A checkpoint that is late takes this many times as much in a step. Each step waits for a turn of the busy loop."""
 
+CRC_STEP_BYTES = 2 << 20
+"""A copy with CRC-32 is framed on the event loop in steps of this size. A thread would cost more than the checksum."""
+
 LARGE_BYTES = 32 << 20
 """From this size on, a node keeps two files at a time and not three: see `Checkpoints.make_room`."""
 
@@ -330,13 +333,18 @@ class Checkpoints:
         """Write a stream and return its size."""
         await self._remove(name)
         begun, waiting = framer.begin(head), list[bytes]()
+
+        async def append(payloads: list[bytes]) -> None:
+            framing = partial(_framed, begun, framer, payloads)
+            await self._append(name, framing() if framer.uses_crc else await self._hashing(framing))
+
         try:
             async for piece in pieces:
                 waiting.append(piece)
-                if sum(map(len, waiting)) >= self._step_bytes():
-                    await self._append(name, await self._hashing(partial(_framed, begun, framer, waiting)))
+                if sum(map(len, waiting)) >= (CRC_STEP_BYTES if framer.uses_crc else self._step_bytes()):
+                    await append(waiting)
                     begun, waiting = b"", []
-            await self._append(name, await self._hashing(partial(_framed, begun, framer, [*waiting, b""])))
+            await append([*waiting, b""])
         except PiecesDamaged as error:
             raise CheckpointDamaged(f"{name} of slot {head.slot} {error}") from error
         return self._sizes[name]

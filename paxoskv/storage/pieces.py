@@ -81,6 +81,7 @@ class Framer:
     """Encodes a stream."""
 
     def __init__(self, uses_crc: bool = False) -> None:
+        self.uses_crc = uses_crc
         self._chain = _CrcChain() if uses_crc else _Chain()
 
     def begin(self, head: Head) -> bytes:

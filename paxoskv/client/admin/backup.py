@@ -139,4 +139,4 @@ async def _copy(probe: Probe, silence_s: float, mode: int, draft: _Drafting, pro
         at += len(data)
         progress(at, size)
         await draft.take(data)
-        await asyncio.sleep(max(took_s, len(data) / BYTES_PER_S_MAX - took_s))
+        await asyncio.sleep(began_s + max(2 * took_s, len(data) / BYTES_PER_S_MAX) - loop.time())

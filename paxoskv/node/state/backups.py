@@ -22,7 +22,7 @@ PATIENCE_S = 60.0
 """A backup is abandoned when its client has requested no part for this long."""
 
 QUICK_S = 0.15
-QUICK_PARTS = 4
+QUICK_PARTS = 8
 """While a client asks again within QUICK_S, its parts double, up to this many times the usual size. A request costs
 more than its bytes. On a slow link, parts stay small, so that they do not delay heartbeats.
 """
