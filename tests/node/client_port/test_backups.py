@@ -153,7 +153,7 @@ async def test_parts_grow_while_the_client_is_quick(harness, monkeypatch):
     for quick_s in (1e9, 1e9, 1e9, 1e9, 1e9, 0):
         monkeypatch.setattr(backups, "QUICK_S", quick_s)
         sizes.append(len((await harness.answer(protocol.PART, 1, sum(sizes)))[1]))
-    assert sizes == [10, 20, 40, 40, 40, 10]
+    assert sizes == [10, 20, 40, 80, 80, 10]
 
 
 @pytest.mark.parametrize("reads_crc", [False, True])
