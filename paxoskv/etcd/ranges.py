@@ -215,8 +215,9 @@ class Scan:
 
         Raises: RpcError, Compacted.
         """
-        query, history = query_of(request, revision), self._context.machine.store.history
-        if history.client_compaction < request.revision <= history.dropped_revision:
+        machine = self._context.machine
+        query, history = query_of(request, revision), machine.store.history
+        if history.client_compaction < request.revision <= min(history.dropped_revision, machine.revision - 1):
             query = await self._while_unchanged(query)
         else:
             check_revision(self._context, request.revision)

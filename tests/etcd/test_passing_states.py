@@ -7,6 +7,7 @@ import pytest
 from paxoskv.etcd import api, methods
 from paxoskv.etcd.context import Context
 from paxoskv.kv import snapshot
+from paxoskv.kv.records import DEADLINE
 from paxoskv.node.keys.watches import Watches
 from tests.etcd.conftest import error_of
 from tests.kv.driver import restored
@@ -78,9 +79,9 @@ async def test_only_watches_end_when_the_state_is_wrong(backend, etcd, stalled):
     assert [(await waiter).key] == await etcd.keys(b"job/", b"job0")
 
 
-def forget_history(backend, config, monkeypatch):
+def forget_history(backend, config, monkeypatch, kept_events=1):
     """Leave the node with the history that it has after a restart."""
-    monkeypatch.setattr(snapshot, "EVENTS_MAX", 1)
+    monkeypatch.setattr(snapshot, "EVENTS_MAX", kept_events)
     machine = backend.node.state
     machine.adopt(restored(machine.snapshot(), config.kv_limits))
 
@@ -101,6 +102,13 @@ async def test_a_list_goes_on_at_a_forgotten_revision_unless_its_keys_have_chang
         assert "compacted" in await error_of(etcd.keys(start, start + b"0", revision=listed))
     await etcd(methods.COMPACT, listed + 1)
     assert "compacted" in await error_of(etcd.keys(b"a/", b"a0", revision=listed))
+
+
+async def test_the_present_revision_is_readable_without_history_beside_overdue_keys(backend, etcd, config, monkeypatch):
+    revision = await etcd.put(b"a/1")
+    forget_history(backend, config, monkeypatch, kept_events=0)
+    backend.node.state.store.take_cutoffs([(revision, DEADLINE + 1)])
+    assert await etcd.keys(b"a/", b"a0", revision=revision) == [b"a/1"]
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
