@@ -55,6 +55,8 @@ def inspect_command(path: Path, as_json: bool, file: Path | None) -> int:
 def check_directory(directory: Path) -> None:
     """Check that this is a node's data directory. Raises: Failure."""
     logging.getLogger("paxoskv").addHandler(logging.NullHandler())  # the report covers what a start would log
+    if not directory.exists():
+        raise UsageFailure(f"{directory} does not exist")
     if not any((directory / name).exists() for name in _TRACES):
         hint = f": choose one of its nodes, such as {directory / 'node1'}" if (directory / FILE_NAME).exists() else ""
         raise UsageFailure(f"{directory} is not a node's data directory{hint}")

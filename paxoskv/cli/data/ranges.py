@@ -168,7 +168,7 @@ def _sort_on_disk(
     try:
         with closing(sqlite3.connect("")) as database:
             database.execute("CREATE TABLE entries (key, field, entry)")
-            count = perform(client, fetch)  # within the event loop, Ctrl-C would wait for the end of the output
+            count = perform(client, fetch)  # print afterwards, because Ctrl-C cannot interrupt a busy event loop
             order = f"field {'DESC' if descending else 'ASC'}, key"
             rows = database.execute(f"SELECT rowid FROM entries ORDER BY {order}")
             for row in islice(rows, limit or None):

@@ -224,3 +224,4 @@ def test_what_is_neither_is_refused_in_a_line(call: Call, tmp_path: Path, name: 
     (tmp_path / "file").write_text("hello")
     found = call("inspect", str(tmp_path / name))
     assert (found.code, found.err.count("\n")) == (2, 1)
+    assert ("does not exist" in found.err) == (name == "nothing")
