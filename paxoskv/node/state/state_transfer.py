@@ -43,6 +43,9 @@ TRIES_MAX = 10
 FULL_S = 2.0
 """The pause after a state did not fit on the disk."""
 
+SHRUNK_S = 20.0
+"""How often a node with a full disk checks whether deletes have halved the leader's state."""
+
 KEPT_BYTES_MAX = 8 << 20
 """A state up to this size stays in service while the peer's is loaded. That saves reading the peer's file twice."""
 
@@ -110,7 +113,7 @@ class StateTransfer:
     async def run(self) -> None:
         """Fetch a state whenever one is needed, until cancelled. Raises: StorageError."""
         while True:
-            self._peer = await self._behind.get()
+            self._peer = await self._next_peer()
             self._parts = asyncio.Queue()
             await self._checkpoints.saving.acquire()
             try:
@@ -133,6 +136,35 @@ class StateTransfer:
             self._mesh.broadcast(self._progress)
             if self._no_room is not None:
                 await asyncio.sleep(FULL_S)
+
+    async def _next_peer(self) -> NodeId:
+        """Wait until a state is needed, and return the peer that has it.
+
+        A node with a full disk fetches no slots. It would never learn of the deletes that make room on its disk (P9).
+        """
+        engine = self._engine
+        while True:
+            was_full = engine.disk_full
+            with suppress(TimeoutError):
+                async with asyncio.timeout(SHRUNK_S):
+                    return await self._behind.get()
+            if was_full and engine.disk_full and (leader := engine.replica.leader) and await self._has_shrunk(leader):
+                return leader
+
+    async def _has_shrunk(self, peer: NodeId) -> bool:
+        """Whether a peer's checkpoint is ahead of our state, and at most half as large."""
+        engine = self._engine
+        if engine.leads or engine.distrusted is not None:  # `divergence` decides which state may replace a wrong one
+            return False
+        self._peer, self._parts = peer, asyncio.Queue()
+        try:
+            first = await self._part(peer, 0, 0)
+        except _Unusable:
+            return False
+        finally:
+            self._peer = None
+        is_smaller = 2 * first.size <= engine.machine.snapshot_bytes
+        return is_smaller and engine.needs(first.slot) and engine.distrusted is None
 
     async def _take_over(self, peer: NodeId) -> None:
         log.warning("far behind: copying the state of a peer", extra={"peer": peer})

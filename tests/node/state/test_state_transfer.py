@@ -174,6 +174,27 @@ async def test_a_state_that_would_fill_the_disk_is_refused_by_name_until_there_i
         assert peer.transfer.problem is None
 
 
+@pytest.mark.parametrize("obstacle", [None, "has room", "is distrusted", "is no larger"])
+async def test_a_full_node_copies_a_state_that_deletes_have_halved(peer, tmp_path, monkeypatch, obstacle):
+    """P9: it fetches no slots, so no peer tells it that it is far behind."""
+    monkeypatch.setattr(state_transfer, "SHRUNK_S", 0.001)
+    await peer.save(30)
+    monkeypatch.setattr(Machine, "snapshot_bytes", 2 * peer.checkpoints.sizes[0] - (obstacle == "is no larger"))
+    one = Laggard(tmp_path / "laggard")
+    monkeypatch.setattr(type(one.engine.replica), "leader", 2)
+    one.engine.disk_full = None if obstacle == "has room" else "disk full"
+    one.engine.distrust("another founding state" if obstacle == "is distrusted" else None)
+    async with opened(tmp_path / "laggard") as journal:
+        transfer = StateTransfer(configured(), one.engine, peer, journal, one.checkpoints, one.on_taken)
+        waits, get = [], transfer._behind.get
+        monkeypatch.setattr(transfer._behind, "get", lambda: waits.append(1) or get())
+        running = asyncio.create_task(transfer.run())
+        await eventually(lambda: len(waits) > 3)
+        running.cancel()
+        await asyncio.gather(running, *peer._tasks, return_exceptions=True)
+    assert one.slot == (0 if obstacle else 30)
+
+
 async def test_a_peer_without_a_state_is_given_up(peer: Peer, tmp_path: Path) -> None:
     async with transferring(peer, tmp_path / "laggard") as one:
         await eventually(lambda: peer.transfer._peer is None and bool(peer.asked))
