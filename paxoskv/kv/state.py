@@ -16,11 +16,9 @@ from paxoskv.kv.members import Change as MembersChange, Members
 from paxoskv.kv.quota import LEASE_BYTES, OWNER_BYTES, Usage, UsersSize
 from paxoskv.kv.records import Record, unpack
 from paxoskv.kv.rights import Rights
-from paxoskv.kv.schema import Command
 from paxoskv.kv.sessions import Sessions
 from paxoskv.kv.snapshot import EVENT_BYTES_MAX, BadSnapshot, Form, Loading, NewerSnapshot, Snapshot, translated
 from paxoskv.kv.store import Store
-from paxoskv.kv.weights import weight_ms
 from paxoskv.untrusted import shown
 
 _COUNTED = ("applied_slot", "batch_slot", "has_resumed", "now_ms")
@@ -110,10 +108,10 @@ class MachineState:
 
     @property
     def snapshot_bytes(self) -> int:
-        """An approximate upper bound on a snapshot's size, not counting session replies and users."""
+        """An approximate upper bound on a snapshot's size, not counting session replies."""
         records = self._store.size_bytes
         events = min(EVENT_BYTES_MAX, records + self._store.history.size_bytes)
-        return records + events + _PACKED_LEASE_BYTES * len(self._leases)
+        return records + events + _PACKED_LEASE_BYTES * len(self._leases) + self._users_size.of(self.rights)
 
     @property
     def changed_bytes(self) -> int:
@@ -295,10 +293,6 @@ class MachineState:
         """Return at most `limit` leases with ids above `after`, ascending."""
         views = (self._leases.view(lease, self.now_ms) for lease in self.lease_ids(after, limit))
         return [view for view in views if view is not None]
-
-    def weight_ms(self, command: Command) -> float:
-        """Return about how long a command would take beyond a plain put: see `paxoskv.kv.weights`."""
-        return weight_ms(self._store, command)
 
     def digest(self) -> str:
         """Return 16 hex digits, equal on every replica that applied the same log under the same rules.

@@ -3,11 +3,14 @@
 A slot is applied in one turn of the event loop, and heartbeats wait for it (P42). The leader uses these estimates to
 keep a thousand small commands that each move a megabyte, or visit a hundred keys, out of the same slot. The estimates
 depend on the current state, but the result of a command never depends on them.
+
+The weights also bound memory. The history keeps each copy of a value until its slot has been applied.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain
 from typing import Any
 
 from paxoskv.kv import schema
@@ -39,11 +42,36 @@ GOVERN_MS = 1.0
 _LIMITS = KvLimits()
 """Those that are used here cannot be configured."""
 
+_WITH_VALUE = (schema.Append, schema.Put, schema.PutWith, schema.Cas)
 
-def weight_ms(store: Store, command: schema.Command) -> float:
-    """Return the time that a command takes because of the data that it touches. It is 0 for most."""
-    weigh = _WEIGHTS.get(command.op)
-    return weigh(store, command) if weigh else 0.0
+
+class Scale:
+    """Weighs the commands of one batch, in their order. proposed: the commands that will be applied before it."""
+
+    def __init__(self, store: Store, proposed: Iterable[schema.Command]) -> None:
+        self.store = store
+        self._proposed = iter(proposed)
+        self._weighed: list[schema.Command] = []
+        self._written: dict[bytes, int] = {}
+
+    def weight_ms(self, command: schema.Command) -> float:
+        """Return the time that the next command takes because of the data that it touches. It is 0 for most."""
+        self._weighed.append(command)
+        weigh = _WEIGHTS.get(command.op)
+        return weigh(self, command) if weigh else 0.0
+
+    def value_bytes(self, key: bytes) -> int:
+        """Return the most that a key can hold after the commands so far. Few batches ask, so they are counted here."""
+        self._count(chain(self._proposed, self._weighed))
+        self._weighed.clear()
+        return len(self.store.packed(key) or b"") + self._written.get(key, 0)
+
+    def _count(self, commands: Iterable[schema.Command]) -> None:
+        for one in commands:
+            if isinstance(one, _WITH_VALUE):
+                self._written[one.key] = self._written.get(one.key, 0) + len(one.value)
+            elif isinstance(one, schema.Txn):
+                self._count(one.then + one.otherwise)
 
 
 def skips_too_many(store: Store, command: schema.Command) -> bool:
@@ -74,55 +102,55 @@ def _intervals(command: schema.Command) -> list[tuple[bytes, bytes]]:
     return found
 
 
-def _copying(store: Store, operation: schema.Append | schema.PutWith) -> float:
-    return len(store.packed(operation.key) or b"") / BYTES_PER_MS
+def _copying(scale: Scale, operation: schema.Append | schema.PutWith) -> float:
+    return scale.value_bytes(operation.key) / BYTES_PER_MS
 
 
-def _put_with(store: Store, put: schema.PutWith) -> float:
-    return _copying(store, put) if put.options & KEEP_VALUE else 0.0
+def _put_with(scale: Scale, put: schema.PutWith) -> float:
+    return _copying(scale, put) if put.options & KEEP_VALUE else 0.0
 
 
-def _interval(store: Store, operation: schema.Range | schema.DeleteRange) -> float:
-    found = store.stored_count(operation.start, operation.end)
-    skipped = found if store.cutoff else 0
+def _interval(scale: Scale, operation: schema.Range | schema.DeleteRange) -> float:
+    found = scale.store.stored_count(operation.start, operation.end)
+    skipped = found if scale.store.cutoff else 0
     return min(found, operation.limit or found) / VISITS_PER_MS + skipped / COMPARES_PER_MS
 
 
-def _range(store: Store, operation: schema.Range) -> float:
-    scanned = store.stored_count(operation.start, operation.end) if Query.of(operation).scans_all else 0
-    return _interval(store, operation) + scanned / COMPARES_PER_MS
+def _range(scale: Scale, operation: schema.Range) -> float:
+    scanned = scale.store.stored_count(operation.start, operation.end) if Query.of(operation).scans_all else 0
+    return _interval(scale, operation) + scanned / COMPARES_PER_MS
 
 
-def _revoke(store: Store, command: schema.Revoke) -> float:
-    return len(store.leased(command.lease)) / VISITS_PER_MS
+def _revoke(scale: Scale, command: schema.Revoke) -> float:
+    return len(scale.store.leased(command.lease)) / VISITS_PER_MS
 
 
-def _keep_alive(_: Store, command: schema.KeepAlive) -> float:
+def _keep_alive(_: Scale, command: schema.KeepAlive) -> float:
     return len(command.leases) / RENEWALS_PER_MS
 
 
-def _transaction(store: Store, txn: schema.Txn) -> float:
+def _transaction(scale: Scale, txn: schema.Txn) -> float:
     """Count the longer branch, because it is not yet known which one will run."""
     compared = 0
     for _, _, start, end, _ in txn.compares:
         if end is not None:
-            compared += store.stored_count(start, end)
-    weight = _branch(store, txn.then)
+            compared += scale.store.stored_count(start, end)
+    weight = _branch(scale, txn.then)
     if txn.otherwise:
-        weight = max(weight, _branch(store, txn.otherwise))
+        weight = max(weight, _branch(scale, txn.otherwise))
     return compared / COMPARES_PER_MS + weight
 
 
-def _branch(store: Store, branch: Sequence[schema.Step]) -> float:
+def _branch(scale: Scale, branch: Sequence[schema.Step]) -> float:
     """Count one key for each operation, plus the weight of those that cost more."""
     weight = len(branch) / VISITS_PER_MS
     for operation in branch:
         if operation.op in _WEIGHTS:
-            weight += _WEIGHTS[operation.op](store, operation)
+            weight += _WEIGHTS[operation.op](scale, operation)
     return weight
 
 
-_WEIGHTS: dict[int, Callable[[Store, Any], float]] = {
+_WEIGHTS: dict[int, Callable[[Scale, Any], float]] = {
     APPEND: _copying,
     PUT_WITH: _put_with,
     DELETE_RANGE: _interval,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxoskv.kv import change, commands, leases, operations as ops, replies, segments, store, weights
+from paxoskv.kv import change, commands, leases, operations as ops, replies, rights, segments, store, weights
 from paxoskv.kv.gate import decode_command
 from paxoskv.kv.limits import COUNT_MAX, Caps, KvLimits
 from paxoskv.kv.queries import Query, select
@@ -145,6 +145,13 @@ def test_the_room_for_a_snapshot_counts_its_leases():
     for _ in range(100):
         kv.grant(5000)
     assert kv.machine.snapshot_bytes >= sum(map(len, kv.machine.snapshot()))
+
+
+def test_the_room_for_a_snapshot_counts_its_permissions():
+    machine = Driver().machine
+    machine.rights.change(None, (rights.ADD_ROLE, "r"))
+    machine.rights.change(None, (rights.ALLOW, "r", b"a" * 50_000, b"", rights.READ))
+    assert 50_000 < sum(map(len, machine.snapshot())) < machine.snapshot_bytes + 1000
 
 
 def test_a_write_waits_while_its_intervals_hold_many_overdue_keys(monkeypatch):

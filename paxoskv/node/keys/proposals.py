@@ -344,7 +344,7 @@ class Proposals:
                 return
             if not has_time and self._log_clock.is_needed_by(one.fields for one in chain(self._queue, self._large)):
                 return  # until the open slots are chosen
-            taken = take()
+            taken = take(self._pending.values())
             batch, self._is_heavy = taken.commands, taken.is_heavy
             if self.bytes_in_flight > self.quota.unchecked_bytes:
                 batch = self._within_quota(batch)

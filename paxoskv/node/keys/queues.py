@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable
 
 from msgspec import Struct
 
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.schema import Command
+from paxoskv.kv.weights import Scale
 from paxoskv.node.answers import Waiter
 from paxoskv.paxos.ballot import Slot
 
@@ -53,8 +55,8 @@ class SmallQueue(deque[Submitted]):
         self.may_be_heavy = False  # whether a command may take longer than a plain put
         self.was_full = False  # whether the last batch left some commands behind
 
-    def take_batch(self) -> Batch:
-        """Take the oldest commands that fit in one batch, one at least."""
+    def take_batch(self, pending: Iterable[list[Submitted]]) -> Batch:
+        """Take the oldest commands that fit in one batch, one at least. pending: the batches not applied yet."""
         limits = self._limits
         if (
             not self.may_be_heavy
@@ -65,12 +67,13 @@ class SmallQueue(deque[Submitted]):
             self.clear()
             self.size_bytes, self.was_full = 0, False
             return Batch(commands)
+        scale = _scale(self._machine, pending)
         size, weight_ms, commands = 0, 0.0, []
         while self and len(commands) < limits.batch_commands_max:
             size += len(self[0].command)
             if commands and size > limits.batch_bytes_max:
                 break
-            weight_ms += self._machine.weight_ms(self[0].fields)
+            weight_ms += scale.weight_ms(self[0].fields)
             if commands and weight_ms > BATCH_WEIGHT_MS_MAX:
                 break
             commands.append(self.popleft())
@@ -99,14 +102,15 @@ class LargeQueue(deque[Submitted]):
         """Whether earlier commands still saturate the links or disks. backlog_bytes: what waits for the local disk."""
         return now_s - next(iter(self.in_flight.values()), now_s) > LARGE_AGE_S or backlog_bytes > LARGE_BACKLOG_BYTES
 
-    def take_batch(self) -> Batch:
-        """Take the oldest commands that fit in one batch, one at least."""
+    def take_batch(self, pending: Iterable[list[Submitted]]) -> Batch:
+        """Take the oldest commands that fit in one batch, one at least. pending: the batches not applied yet."""
+        scale = _scale(self._machine, pending)
         commands, size = [self.popleft()], 0
-        weight_ms = self._machine.weight_ms(commands[0].fields)
+        weight_ms = scale.weight_ms(commands[0].fields)
         bytes_max = min(LARGE_BATCH_BYTES, self._limits.batch_bytes_max)
         while self and len(commands) < self._limits.batch_commands_max:
             size += len(commands[-1].command)
-            weight_ms += self._machine.weight_ms(self[0].fields)
+            weight_ms += scale.weight_ms(self[0].fields)
             if size + len(self[0].command) > bytes_max or weight_ms > BATCH_WEIGHT_MS_MAX:
                 break
             commands.append(self.popleft())
@@ -123,6 +127,10 @@ class LargeQueue(deque[Submitted]):
                 self.remove(one)
                 return one
         return None
+
+
+def _scale(machine: Machine, pending: Iterable[list[Submitted]]) -> Scale:
+    return Scale(machine.store, (one.fields for batch in pending for one in batch))
 
 
 def _take_older(queue: deque[Submitted], before_s: float) -> list[Submitted]:

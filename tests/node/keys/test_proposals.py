@@ -339,6 +339,33 @@ def test_commands_that_take_long_each_share_no_slot(size: int, monkeypatch: pyte
     assert harness.batches() == [1] * 5
 
 
+@pytest.mark.parametrize("is_proposed", [False, True])
+@pytest.mark.parametrize(
+    "write",
+    [operations.append(b"log", bytes(20)), operations.txn([], [operations.put(b"log", bytes(20))])],
+    ids=["append", "txn"],
+)
+def test_appends_weigh_a_value_that_is_not_applied_yet(
+    write: operations.Operation, is_proposed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A thousand copies of a megabyte in one slot would exhaust the memory of every node, again at each start."""
+    monkeypatch.setattr("paxoskv.kv.weights.BYTES_PER_MS", 1)
+    monkeypatch.setattr("paxoskv.node.keys.proposals.PIPELINED_COMMANDS", 1)
+    harness = ProposalsHarness()
+    session = harness.session()
+    harness.batches()
+    harness.submit(commands.write(session, 1, 0, write))
+    if is_proposed:
+        harness.lab.end_turn()
+    harness.submit(*(commands.write(session, seq, 0, operations.append(b"log", b"")) for seq in range(2, 10)))
+    for _ in range(8):
+        harness.settle()
+        harness.lab.let_pass(DELAY_S_MAX)
+    batches = harness.batches()
+    assert sum(batches) == 9
+    assert max(batches) <= 3  # the write, and two appends of 20 ms
+
+
 @pytest.mark.parametrize(
     "end",
     [
