@@ -153,7 +153,8 @@ class Partitioner(Generic[NameT]):
     async def _read(self, place: Place) -> _Division:
         """Read the members and the owner of each part. Raises: LeaseLost if this member is not among them."""
         entries, revision = await line_now(self._kv, self._directory)
-        line = [entry for entry in entries if entry.key.startswith(self._members)]
+        # A key that a put has detached from its lease would count as a member for ever.
+        line = [entry for entry in entries if entry.key.startswith(self._members) and entry.lease]
         place.find(line)
         held = [entry for entry in entries if entry.key.startswith(self._parts)]
         owners = {entry.key.removeprefix(self._parts): entry.lease for entry in held}

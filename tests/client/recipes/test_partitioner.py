@@ -59,6 +59,16 @@ async def test_a_part_moves_when_its_owner_has_ended_its_work_on_it(kv: client.C
         assert await one.share() == FEEDS
 
 
+async def test_a_member_whose_key_is_overwritten_joins_again_and_leaves_no_share_behind(kv, other):
+    async with Partitioner(kv, "feeds", FEEDS) as one:
+        await one.share()
+        (member,) = (await other.range("feeds/.partitioner/members/")).entries
+        await other.put(member.key, "without a lease")
+        assert await one.share() == FEEDS
+    async with Partitioner(other, "feeds", FEEDS) as two:
+        assert await two.share() == FEEDS
+
+
 async def test_a_share_can_be_guarded(kv: client.Client, other: client.Client) -> None:
     async with Partitioner(kv, "feeds", FEEDS) as one:
         await one.share()
