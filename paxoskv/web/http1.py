@@ -62,8 +62,8 @@ class _Connection(web.RequestHandler):
 
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
-        if self._messages:
-            message, body = self._messages[-1]
+        if messages := getattr(self, "_messages", None):  # private, so a later aiohttp may lack it
+            message, body = messages[-1]
             if isinstance(message, RawRequestMessage):
                 self._body = body
             elif not self._body.is_eof():  # aiohttp queues the error behind the request that waits for this body
