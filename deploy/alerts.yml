@@ -77,7 +77,7 @@ groups:
           summary: 'a node is behind'
           description: 'It catches up automatically unless its disk or link is too slow.'
       - alert: PaxoskvDiskFillsUp
-        expr: 'paxoskv_disk_free_bytes < (paxoskv_disk_journal_bytes + paxoskv_disk_checkpoint_bytes) / 4'
+        expr: 'paxoskv_disk_free_bytes < (paxoskv_disk_journal_bytes + paxoskv_disk_checkpoint_bytes) / 4 + 64e6'
         for: 5m
         labels: {severity: critical}
         annotations:
