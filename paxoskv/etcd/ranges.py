@@ -230,15 +230,31 @@ class Scan:
 
         A paged list then goes on at a node that has just restarted, and has only a short history.
         """
-        bounds = query.start, query.end
-        self._context.check_read(*bounds)
-        gap = GapSearch(self._context.machine, *bounds)
+        self._context.check_read(query.start, query.end)
+        revision = self._moved_before(query) or await self._search(query)
+        if self._context.machine.store.history.cutoff_at(revision):  # an overdue key has expired without an event
+            raise errors.compacted()
+        return replace(query, revision=revision)
+
+    def _moved_before(self, query: Query) -> int | None:
+        """Return the revision that an earlier page of the same list was read at, if it can still be read."""
+        oldest = self._context.machine.compacted_revision
+        for earlier, revision in self._context.backend.moved_lists:
+            is_same = (earlier.revision, earlier.end) == (query.revision, query.end) and earlier.start <= query.start
+            if is_same and revision >= oldest:
+                return revision
+        return None
+
+    async def _search(self, query: Query) -> int:
+        """Return the last revision at which the keys of a query are still the same. Raises: RpcError."""
+        gap = GapSearch(self._context.machine, query.start, query.end)
         while not gap.is_done and gap.after <= query.revision:
             await self.count(0, STEP_KEYS_MAX if gap.step() else _TURN_KEYS_MAX)
-        # A key that is overdue has expired without an event.
-        if gap.after > query.revision or self._context.machine.store.history.cutoff_at(gap.last):
+        if not gap.after <= query.revision <= gap.last:  # a state with a longer history may have been loaded meanwhile
             raise errors.compacted()
-        return replace(query, revision=gap.last)
+        if self._context.machine.store.stored_count(query.start, query.end) > STEP_KEYS_MAX:
+            self._context.backend.moved_lists.append((query, gap.last))
+        return gap.last
 
     async def encode(
         self, encoder: Encoder, found: Matches, has_values: bool = True, may_cut: bool = False

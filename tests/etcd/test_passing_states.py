@@ -4,9 +4,10 @@ import asyncio
 
 import pytest
 
-from paxoskv.etcd import api, methods
+from paxoskv.etcd import api, methods, ranges
 from paxoskv.etcd.context import Context
 from paxoskv.kv import snapshot
+from paxoskv.kv.gaps import GapSearch
 from paxoskv.kv.records import DEADLINE
 from paxoskv.node.keys.watches import Watches
 from tests.etcd.conftest import error_of
@@ -102,6 +103,33 @@ async def test_a_list_goes_on_at_a_forgotten_revision_unless_its_keys_have_chang
         assert "compacted" in await error_of(etcd.keys(start, start + b"0", revision=listed))
     await etcd(methods.COMPACT, listed + 1)
     assert "compacted" in await error_of(etcd.keys(b"a/", b"a0", revision=listed))
+
+
+async def test_the_pages_of_a_list_at_a_forgotten_revision_share_one_search(backend, etcd, config, monkeypatch):
+    searched = []
+    monkeypatch.setattr(ranges, "STEP_KEYS_MAX", 1)
+    monkeypatch.setattr(ranges, "GapSearch", lambda *search: searched.append(search) or GapSearch(*search))
+    for key in (b"b", b"c", b"d"):
+        listed = await etcd.put(key)
+    for key in (b"a", b"e", b"other"):
+        await etcd.put(key)
+    forget_history(backend, config, monkeypatch)
+    assert await etcd.keys(b"b", b"e", revision=listed) == [b"b", b"c", b"d"]
+    assert (await etcd.keys(b"c", b"e", revision=listed), len(searched)) == ([b"c", b"d"], 1)
+    for start, end, revision in ((b"a", b"e", listed), (b"c", b"f", listed), (b"c", b"e", listed - 1)):
+        assert "compacted" in await error_of(etcd.keys(start, end, revision=revision))
+    await etcd.put(b"other")
+    forget_history(backend, config, monkeypatch, kept_events=0)
+    assert await etcd.keys(b"d", b"e", revision=listed) == [b"d"]
+
+
+async def test_a_list_gets_no_older_keys_when_a_longer_history_is_loaded_meanwhile(backend, etcd, config, monkeypatch):
+    for key in (b"a", b"b", b"other", b"other"):
+        last = await etcd.put(key)
+    longer = restored(backend.node.state.snapshot(), config.kv_limits)
+    forget_history(backend, config, monkeypatch)
+    monkeypatch.setattr(ranges, "GapSearch", lambda machine, *keys: machine.adopt(longer) or GapSearch(machine, *keys))
+    assert "compacted" in await error_of(etcd.keys(b"a", b"c", revision=last - 2))
 
 
 async def test_the_present_revision_is_readable_without_history_beside_overdue_keys(backend, etcd, config, monkeypatch):
