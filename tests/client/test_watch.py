@@ -390,6 +390,17 @@ async def test_a_large_revision_in_parts_is_counted_when_it_is_whole(
         assert [event.key for event in await take(watch, 2)] == [b"a", b"b"]
 
 
+async def test_a_large_revision_does_not_pause_a_reader_that_waits(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The watch would have to start anew, which fails if a client has compacted the history meanwhile."""
+    monkeypatch.setattr(events, "HELD_BYTES_MAX", 1_000)
+    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+        event, _ = await asyncio.gather(watch.next(PATIENCE_S), kv.put("k", bytes(2_000)))
+        await kv.get("k")
+        assert (event.key, node.received("cancel")) == (b"k", [])
+
+
 async def test_too_many_watches_are_told_at_the_beginning(node: FakeNode) -> None:
     node.plan["watch"].append(refuse(protocol.TOO_MANY_WATCHES, 700))
     async with client.connect(node.endpoint) as kv, kv.watch("") as watch:

@@ -144,7 +144,7 @@ class WatchStreams:
                 if stream.is_partial:
                     self._unsynced[stream] = None
                 if stream.is_full:
-                    self._cancel(stream)
+                    self._loop.call_soon(self._pause_if_full, stream)
         self.confirmed_s = self._loop.time()
 
     def on_progress(self, revision: int, is_fresh: bool) -> None:
@@ -187,6 +187,11 @@ class WatchStreams:
         self.unanswered.add(stream.number)
         fields = (*stream.interval, stream.next_revision, stream.options)
         connection.send_frame(frame(protocol.encode(protocol.WATCH, stream.number, *fields)))
+
+    def _pause_if_full(self, stream: WatchStream) -> None:
+        """Pause a watch, unless a waiting reader has just made room. A paused watch could not pass a compaction."""
+        if stream.is_full:
+            self._cancel(stream)
 
     def _cancel(self, stream: WatchStream) -> None:
         """Ask the node to end a watch. If that cannot be sent, further events are ignored."""
