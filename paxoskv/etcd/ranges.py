@@ -230,7 +230,8 @@ class Scan:
 
         A paged list then goes on at a node that has just restarted, and has only a short history.
         """
-        self._context.check_read(query.start, query.end)
+        bounds = query.start, query.end
+        self._context.check_read(*bounds)
         revision = self._moved_before(query) or await self._search(query)
         if self._context.machine.store.history.cutoff_at(revision):  # an overdue key has expired without an event
             raise errors.compacted()
