@@ -32,7 +32,10 @@ WRONG, DRAFT_WRONG = "checkpoint.wrong", "checkpoint.wrong.new"
 
 READ_BYTES = 1 << 20
 LATE_FACTOR = 8
-"""A checkpoint that is late takes this many times as much in a step. Each step waits for a turn of the busy loop."""
+LATE_STEPS_MIN = 24
+"""A checkpoint that is late takes LATE_FACTOR times as much in a step, because each step waits for a turn of the busy
+loop. A step is in memory three times, so a small state is still divided into LATE_STEPS_MIN of them.
+"""
 
 CRC_STEP_BYTES = 2 << 20
 """A copy with CRC-32 is framed on the event loop in steps of this size. A thread would cost more than the checksum."""
@@ -316,7 +319,9 @@ class Checkpoints:
         return work() if self.is_late() else await asyncio.to_thread(work)
 
     def _step_bytes(self) -> int:
-        return READ_BYTES * (LATE_FACTOR if self.is_late() else 1)
+        if not self.is_late():
+            return READ_BYTES
+        return max(READ_BYTES, min(READ_BYTES * LATE_FACTOR, max(self.sizes, default=0) // LATE_STEPS_MIN))
 
     async def _compare(self, name: str, original: str) -> None:
         """Check that a file holds what `read` has verified in `original`. Raises: CheckpointDamaged, StorageError."""

@@ -16,8 +16,8 @@ from paxoskv.garbage import expect_buffers
 from paxoskv.kv.quota import megabytes
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY, NodeFailure
 
-BASE_BYTES = 160 << 20
-"""What a node needs besides its state: the interpreter, and the buffers of writes in flight."""
+BASE_BYTES = 200 << 20
+"""What a node needs besides its state: the interpreter, the buffers of writes in flight, and the gaps between those."""
 
 MARGIN_BYTES = 12 << 20
 """A node exits this close to its limit. Later it could not say why: C libraries crash, and the kernel just kills."""

@@ -462,7 +462,12 @@ async def test_deleted_data_leaves_the_disk_by_itself_or_on_request(tmp_path, mo
         assert (await load(checkpoints, journal, new)).digest() == machine.digest()
 
 
-async def test_a_large_checkpoint_takes_larger_steps_while_the_journal_outgrows_it(tmp_path, monkeypatch):
+@pytest.mark.parametrize(("steps_min", "late_step_bytes"), [(1, 200), (1 << 20, 100)])
+async def test_a_large_checkpoint_takes_larger_steps_while_the_journal_outgrows_it(
+    tmp_path, monkeypatch, steps_min, late_step_bytes
+):
+    monkeypatch.setattr(files, "LATE_FACTOR", 2)
+    monkeypatch.setattr(files, "LATE_STEPS_MIN", steps_min)
     monkeypatch.setattr(files, "LARGE_BYTES", 1)
     monkeypatch.setattr(files, "READ_BYTES", 100)
     checkpoints, sizes = await directory(tmp_path, states=(4, 7), trimmed=4), set()
@@ -476,7 +481,7 @@ async def test_a_large_checkpoint_takes_larger_steps_while_the_journal_outgrows_
             return await read_file(name, offset, size)
 
         monkeypatch.setattr(checkpoints.folder, "read", read_beside_writes)
-        for growth_bytes, step_bytes in ((0, 100), (1 << 40, 100 * files.LATE_FACTOR)):  # noqa: B007 - a closure reads it
+        for growth_bytes, step_bytes in ((0, 100), (1 << 40, late_step_bytes)):  # noqa: B007 - a closure reads it
             assert await checkpointer.save()
             assert max(sizes) == step_bytes
     assert not checkpoints.is_late()
