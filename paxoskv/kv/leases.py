@@ -13,6 +13,7 @@ from sortedcontainers import SortedList
 from paxoskv.kv.digest import MASK, of_lease
 from paxoskv.kv.limits import BULK_KEYS_MAX
 from paxoskv.kv.lines import is_random
+from paxoskv.kv.quota import shrink
 from paxoskv.kv.records import DEADLINE, HEADER_BYTES, LEASE, header, is_deadline
 from paxoskv.kv.store import Store
 
@@ -175,6 +176,10 @@ class Leases:
             if ended >= ended_max or not self.are_due(now_ms):
                 break
             ended += 1 + (self.revoke(self._due[0] & MASK) or 0)
+
+    def shrink(self) -> None:
+        """Free the room that ended leases have left in the table."""
+        shrink(self._by_id)
 
     # Snapshots
 

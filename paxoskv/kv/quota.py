@@ -10,8 +10,9 @@ commands that it proposes.
 
 from __future__ import annotations
 
+import sys
 from itertools import chain
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from paxoskv.kv.rights import Interval, Rights, User
 
@@ -42,6 +43,19 @@ SESSIONS_BYTES_MAX = 128 << 20
 
 RESERVE_BYTES_MAX = 4 << 20
 """The most that essential writes add to a full store: see `paxoskv.kv.growth.is_essential`."""
+
+SPARSE_BYTES_MIN = 1 << 20
+SPARSE_ENTRY_BYTES = 1024
+"""A table is rebuilt when it takes the first amount, plus the second for each entry. A full one takes a twentieth."""
+
+
+def shrink(*tables: dict[Any, Any]) -> None:
+    """Rebuild the tables that deletes have almost emptied. A dict keeps its size, which the quota does not count."""
+    for table in tables:
+        if sys.getsizeof(table) > SPARSE_BYTES_MIN + SPARSE_ENTRY_BYTES * len(table):
+            entries = table.copy()
+            table.clear()
+            table.update(entries)
 
 
 def megabytes(size_bytes: int) -> str:

@@ -265,9 +265,11 @@ class MachineState:
         for revision, events in self._store.history.walk(first, last):
             yield Change(revision, tuple(map(unpack_event, events)))
 
-    def trim_history(self, needed: int) -> None:
-        """Let the history free some memory, see `History.trim`. No command's result depends on it."""
+    def free_memory(self, needed: int) -> None:
+        """Trim the history, see `History.trim`, and shrink emptied tables. No command's result depends on it."""
         self._store.history.trim(self.usage(), self.now_ms, needed)
+        self._store.shrink()
+        self._leases.shrink()
 
     def lease(self, lease: int) -> LeaseView | None:
         """Return a view of a lease, or None if it does not exist."""

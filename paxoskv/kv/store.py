@@ -14,7 +14,7 @@ from paxoskv.kv.digest import MASK, of_record
 from paxoskv.kv.history import History
 from paxoskv.kv.limits import BULK_KEYS_MAX, KvLimits
 from paxoskv.kv.lines import etcd_lock_name
-from paxoskv.kv.quota import GROUP_BYTES, INDEX_BYTES, KEY_BYTES
+from paxoskv.kv.quota import GROUP_BYTES, INDEX_BYTES, KEY_BYTES, shrink
 from paxoskv.kv.records import (
     DEADLINE,
     HEADER_BYTES,
@@ -413,6 +413,10 @@ class Store:
 
     def _unless_overdue(self, key: bytes) -> bytes | None:
         return None if self.is_overdue(key) else self._packed.get(key)
+
+    def shrink(self) -> None:
+        """Free the room that deleted keys have left in the tables."""
+        shrink(self._packed, self._leased, self._named)
 
     # All records as they were at one moment
 

@@ -222,7 +222,7 @@ class ConfigFields:
     quota_bytes: int = field(
         default=0,
         metadata=_setting(
-            "quota_bytes", int, "memory for the state; 0: up to 40 % of what the node may use", least=0, most=1 << 44
+            "quota_bytes", int, "memory for the state; 0: up to 37 % of what the node may use", least=0, most=1 << 44
         ),
     )
     txn_operations_max: int = field(

@@ -344,7 +344,7 @@ async def recover(
         for slot, vote in votes:
             machine.apply(slot, vote.value)
             journal.value_bytes += len(vote.value)
-        machine.trim_history(needed=0)  # as the timer does later, or deleted values would stay beside the new keys
+        machine.free_memory(needed=0)  # as the timer does later, or deleted values would stay beside the new keys
         progress.reached(machine.applied_slot)
     log.info("replayed", extra={"slots": machine.applied_slot - before, "keys": machine.keys})
     if found.faulty:

@@ -78,6 +78,6 @@ echo "ok  installed under $(systemctl --version | sed -n 1p)"
 PAXOSKV_CA=certs/ca.pem PAXOSKV_CERT=certs/client-admin.pem PAXOSKV_KEY=certs/client-admin.key try tls
 rm -r /var/lib/paxoskv /var/lib/private/paxoskv
 try plain
-limit system-paxoskv.slice MemoryMax=600M $((160 << 20))
-limit paxoskv@1 MemoryMax=400M $((80 << 20))
+limit system-paxoskv.slice MemoryMax=600M $((150 << 20))
+limit paxoskv@1 MemoryMax=400M $((75 << 20))
 echo "all steps passed"

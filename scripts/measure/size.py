@@ -240,7 +240,7 @@ class Run:
 
 def planned_memory_bytes(keys: int) -> int:
     """Return the memory that docs/operations.md advises. The nodes of paxoskv are limited to it."""
-    return 4 * keys * (len(PREFIX) + 8 + VALUE_BYTES + 170) + 200_000_000
+    return 4 * keys * (len(PREFIX) + 8 + VALUE_BYTES + 170) + (200 << 20)
 
 
 def measure(parent: Path, counts: tuple[int, ...], rounds: int, etcd: str | None) -> Table:

@@ -42,7 +42,7 @@ def put_many(kv, keys, value=b"v"):
 
 def trim(kv, needed=NO_WATCH):
     for _ in range(200):
-        kv.machine.trim_history(needed)
+        kv.machine.free_memory(needed)
     return kv.machine.store.history.dropped_revision
 
 
@@ -59,7 +59,7 @@ def test_a_gap_reaches_from_change_to_change(seed, monkeypatch):
     machine, model = Machine(limits), Model(limits)
     for slot, value in enumerate(random_log(seed), 1):
         machine.apply(slot, value), model.apply(slot, value)
-        machine.trim_history(NO_WATCH)
+        machine.free_memory(NO_WATCH)
         if random.random() < 0.05:
             machine = restored(machine.snapshot(), limits)
         one, oldest = key(random), machine.store.history.dropped_revision

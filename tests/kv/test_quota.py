@@ -1,10 +1,11 @@
 """The estimates of a state's memory, and of what a command adds to it."""
 
+import sys
 import tracemalloc
 
 import pytest
 
-from paxoskv.kv import commands, operations as ops, rights
+from paxoskv.kv import commands, operations as ops, quota, rights
 from paxoskv.kv.gate import decode_command, read
 from paxoskv.kv.growth import GROWTH_MAX, Growth, is_essential
 from paxoskv.kv.limits import KvLimits
@@ -55,6 +56,21 @@ def test_the_estimate_follows_the_allocated_memory(filling):
     usage = driver.machine.usage()
     estimate = sum(usage.parts.values())
     assert 0.8 < estimate / allocated < 2
+
+
+def test_tables_give_back_the_room_of_deleted_keys_and_leases(monkeypatch):
+    monkeypatch.setattr(quota, "SPARSE_BYTES_MIN", 1000)
+    driver = Driver()
+    for at in range(1, COUNT + 1):
+        driver.slot(*FILLINGS["locks"](at))
+    machine = driver.machine
+    for at in range(2, COUNT + 1):
+        driver.slot(commands.revoke(1, 2 * COUNT + at, 2 * COUNT + at - 1, at))
+    tables, digest = (machine.store._packed, machine.store._leased, machine._leases._by_id), machine.digest()
+    assert min(map(sys.getsizeof, tables)) > 10_000
+    machine.free_memory(needed=0)
+    assert max(map(sys.getsizeof, tables)) < 1000
+    assert (machine.keys, machine.lease(1).keys, machine.digest()) == (1, 1, digest)
 
 
 @pytest.mark.parametrize("seed", range(8))

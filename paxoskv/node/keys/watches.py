@@ -180,7 +180,7 @@ class Watches:
         """Some milliseconds have passed."""
         if (now_s := self._clock()) - self._needed_s >= RECENT_S:
             self._needed, self._needed_s, self._recent = self._first_needed(now_s), now_s, self._machine.revision + 1
-        self._machine.trim_history(self._needed)
+        self._machine.free_memory(self._needed)
         if self._subscriptions and now_s - self._progress_s >= PROGRESS_S:
             self._send_progress()
         if self._syncing and now_s - self._sync_progress_s >= SYNC_PROGRESS_S:

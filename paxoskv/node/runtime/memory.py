@@ -72,11 +72,12 @@ def _cgroup_files(root: Path) -> Iterator[Path]:
 def quota(configured_bytes: int) -> int:
     """Return this node's quota: the configured one, or with 0 the one that its tightest limit allows.
 
-    A state can take two and a half times its size. A checkpoint keeps the old values of the keys that change while it
-    is written. And small objects have an allocator of their own, so they cannot reuse what large values have freed.
+    A state can take two and a half times its size, and the quota leaves a little more. A checkpoint keeps the old
+    values of the keys that change while it is written. And small objects have an allocator of their own, so they cannot
+    reuse what large values have freed.
     """
     limit = min(limits(), key=lambda one: one.size_bytes)
-    safe_bytes = max(limit.size_bytes // 8, (limit.size_bytes - BASE_BYTES) * 2 // 5)
+    safe_bytes = max(limit.size_bytes // 8, (limit.size_bytes - BASE_BYTES) * 3 // 8)
     facts = {"quota_bytes": configured_bytes or safe_bytes, "memory_bytes": limit.size_bytes, "limited_by": limit.name}
     if configured_bytes > safe_bytes:
         log.warning("with this quota the node may run out of memory", extra={**facts, "safe_bytes": safe_bytes})

@@ -39,7 +39,7 @@ def test_a_container_with_cgroup_v1_finds_its_limit_at_the_root_and_may_exceed_i
 
 @pytest.mark.parametrize(
     ("kind", "limit_mib", "quota_mib"),
-    [(resource.RLIMIT_DATA, 400, 80), (resource.RLIMIT_DATA, 128, 16), (resource.RLIMIT_AS, 1200, 400)],
+    [(resource.RLIMIT_DATA, 400, 75), (resource.RLIMIT_DATA, 128, 16), (resource.RLIMIT_AS, 1200, 375)],
 )
 def test_the_default_quota_follows_the_tightest_limit(monkeypatch, caplog, kind, limit_mib, quota_mib):
     limits = {kind: limit_mib * MIB}
