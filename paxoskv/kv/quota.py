@@ -10,7 +10,6 @@ commands that it proposes.
 
 from __future__ import annotations
 
-import sys
 from itertools import chain
 from typing import Any, NamedTuple
 
@@ -52,7 +51,7 @@ SPARSE_ENTRY_BYTES = 1024
 def shrink(*tables: dict[Any, Any]) -> None:
     """Rebuild the tables that deletes have almost emptied. A dict keeps its size, which the quota does not count."""
     for table in tables:
-        if sys.getsizeof(table) > SPARSE_BYTES_MIN + SPARSE_ENTRY_BYTES * len(table):
+        if table.__sizeof__() > SPARSE_BYTES_MIN + SPARSE_ENTRY_BYTES * len(table):
             entries = table.copy()
             table.clear()
             table.update(entries)
