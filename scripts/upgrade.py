@@ -26,7 +26,7 @@ from paxoskv.launcher.process import THIS, Build
 from paxoskv.proof.testbed.cluster import Cluster
 from paxoskv.proof.testbed.shim.library import Shim
 
-PREVIOUS_RELEASE = "d556886b"
+PREVIOUS_RELEASE = "95817bd3"
 ROOT = Path(__file__).parents[1]
 
 PATIENCE_S = 60.0

@@ -20,7 +20,7 @@ from paxoskv.storage.journal import Journal
 HERE = Path(__file__).parent
 
 
-@pytest.mark.parametrize("name", ["backup-1", "d7ebf96/backup", "d556886b/backup"])
+@pytest.mark.parametrize("name", ["backup-1", "d7ebf96/backup", "d556886b/backup", "95817bd3/backup"])
 async def test_a_cluster_is_made_of_it(name: str, tmp_path: Path) -> None:
     held = json.loads((HERE / f"{name}.json").read_text())
     backup = open_backup(HERE / name)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ HERE = Path(__file__).parent
 Surfaces = tuple[dict[str, Any], dict[str, Any]]
 
 
-@pytest.fixture(scope="module", params=["9b4d3c3", "d7ebf96", "d556886b"])
+@pytest.fixture(scope="module", params=["9b4d3c3", "d7ebf96", "d556886b", "95817bd3"])
 def surfaces(request: pytest.FixtureRequest) -> Surfaces:
     """What a released commit offered, and what today's code does."""
     released = json.loads((HERE / request.param / "surface.json").read_text())
@@ -60,7 +61,7 @@ def _accepts(new: list[str] | None, old: list[str]) -> bool:
     """Whether every call that `old` arguments allowed is still one."""
     if new is None:
         return False
-    by_place = [one for one in old if not one.startswith("*")]
+    by_place = list(takewhile(lambda one: not one.startswith("*"), old))  # `**rest` comes last, and has no mark
     fits = [one in (was, f"{was}=") for was, one in zip(by_place, new, strict=False)]
     by_name = {one.strip("*=") for one in new}
     known = {one.strip("*=") for one in old}
@@ -73,6 +74,7 @@ def _accepts(new: list[str] | None, old: list[str]) -> bool:
     [
         (["key", "*limit="], ["key", "*limit=", "*more="], True),
         (["key"], ["key="], True),
+        (["key", "*limit=", "rest="], ["key", "*limit=", "*more=", "rest="], True),
         (["key"], ["key", "value"], False),
         (["key="], ["key"], False),
         (["a", "b"], ["b", "a"], False),

@@ -16,7 +16,7 @@ from paxoskv.net.protocol import decode
 from paxoskv.node.peers import messages
 from tests.released.write import NODE_SAMPLES, node_messages
 
-RELEASES = ("d7ebf96", "d556886b")
+RELEASES = ("d7ebf96", "d556886b", "95817bd3")
 WORDS = {
     (release, name): bytes.fromhex(word)
     for release in RELEASES
@@ -32,12 +32,16 @@ def test_a_message_is_what_it_was(release: str, name: str) -> None:
     assert codec.encode(message, *[announced] * isinstance(message, codec.ANNOUNCING)) == WORDS[release, name]
 
 
-NODE_MESSAGES = json.loads((Path(__file__).parent / "d556886b" / "node_messages.json").read_text())
+NODE_MESSAGES = {
+    (release, name): bytes.fromhex(message)
+    for release in RELEASES[1:]
+    for name, message in json.loads((Path(__file__).parent / release / "node_messages.json").read_text()).items()
+}
 
 
-@pytest.mark.parametrize("name", NODE_MESSAGES)
-def test_a_message_of_the_node_is_what_it_was(name: str) -> None:
-    payload = bytes.fromhex(NODE_MESSAGES[name])
+@pytest.mark.parametrize(("release", "name"), NODE_MESSAGES)
+def test_a_message_of_the_node_is_what_it_was(release: str, name: str) -> None:
+    payload = NODE_MESSAGES[release, name]
     assert messages.parse(decode(payload)) == NODE_SAMPLES[name]
     assert node_messages()[name] == payload.hex()
 
