@@ -7,23 +7,29 @@ fails, which then has to pass without the mutant. A mutant that survives is a te
 from __future__ import annotations
 
 import json
+import math
 import signal
+import subprocess
 import sys
 import time
 from pathlib import Path
 
 import click
 
-from scripts.mutants.catalogue import matching
+from scripts.mutants.catalogue import matching, of_files
+from scripts.mutants.mutant import PACKAGE
 from scripts.mutants.report import document, header, row, summary
 from scripts.mutants.runner import KILLED, Limits, Verdict, judge_all
 
 ROOT = Path(__file__).parents[2]
+RECENT_COMMITS = 50
 TERMINATED = 128 + signal.SIGTERM
 
 
 @click.command()
 @click.option("--only", multiple=True, metavar="WORD", help="A part of a name, or a pitfall like P14; repeatable.")
+@click.option("--recent", is_flag=True, help=f"Only those of the files that the last {RECENT_COMMITS} commits changed.")
+@click.option("--seconds", type=click.FloatRange(1), default=math.inf, help="Begin no mutant after this time.")
 @click.option("--list", "listed", is_flag=True, help="Name the mutants and judge none.")
 @click.option("--jobs", type=click.IntRange(1, 64), default=2, show_default=True, help="Mutants judged at a time.")
 @click.option("--timeout", type=click.FloatRange(1), default=240.0, show_default=True, help="For one run of tests, s.")
@@ -32,6 +38,8 @@ TERMINATED = 128 + signal.SIGTERM
 @click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
 def main(
     only: tuple[str, ...],
+    recent: bool,
+    seconds: float,
     listed: bool,
     jobs: int,
     timeout: float,
@@ -43,6 +51,8 @@ def main(
     mutants = matching(only)
     if not mutants:
         raise click.UsageError(f"no mutant is called {' or '.join(only)}")
+    if recent:
+        mutants = of_files(mutants, _changed_last())
     if listed:
         for one in mutants:
             click.echo(f"{one.name:<46} {one.pitfall:<5} {one.rule}")
@@ -54,12 +64,18 @@ def main(
     def told(verdict: Verdict) -> None:
         click.echo(row(verdict), err=output == "json")
 
-    verdicts = judge_all(ROOT, mutants, Limits(timeout, seeds, seeds_timeout), jobs, told)
+    verdicts = judge_all(ROOT, mutants, Limits(timeout, seeds, seeds_timeout, seconds), jobs, told)
     wall_s = time.monotonic() - began_s
     click.echo(summary(verdicts, wall_s), err=output == "json")
     if output == "json":
         click.echo(json.dumps(document(verdicts, wall_s)))
     sys.exit(any(verdict.status != KILLED for verdict in verdicts))
+
+
+def _changed_last() -> list[str]:
+    """Return the files of the package that the last commits to it have changed, the latest first."""
+    log = ["git", "log", f"-{RECENT_COMMITS}", "--name-only", "--format=", f"--relative={PACKAGE}/", "--", PACKAGE]
+    return subprocess.run(log, cwd=ROOT, check=True, capture_output=True, text=True).stdout.split()
 
 
 if __name__ == "__main__":

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -13,39 +12,24 @@ class DoesNotApply(ValueError):
     """The code has moved away from under a mutant: its lines are not there, or more than once."""
 
 
-class Sources:
-    """The production code of the repository at `root`, in which mutants look for their lines."""
-
-    def __init__(self, root: Path) -> None:
-        self.lines: dict[Path, list[str]] = {}
-        self._places: dict[str, list[tuple[Path, int]]] = defaultdict(list)
-        for path in sorted((root / PACKAGE).rglob("*.py")):
-            self.lines[path] = lines = path.read_text(encoding="utf-8").split("\n")
-            for number, line in enumerate(lines):
-                self._places[line.strip()].append((path, number))
-
-    def find(self, wanted: tuple[str, ...]) -> tuple[Path, int]:
-        """Return the file that holds these lines, however far they are indented, and the first one's index.
-
-        Raises: DoesNotApply, unless they stand in exactly one place.
-        """
-        stripped = [line.strip() for line in wanted]
-        places = [
-            (path, first)
-            for path, first in self._places.get(stripped[0], ())
-            if [line.strip() for line in self.lines[path][first : first + len(stripped)]] == stripped
-        ]
-        if len(places) != 1:
-            raise DoesNotApply(f"this stands in {len(places)} places, not in one: {' / '.join(stripped)}")
-        return places[0]
-
-
 @dataclass(frozen=True, slots=True)
 class Edit:
     """Replace the lines `old` by `new`. Both are indented as in the code, less what all of them have in common."""
 
+    file: str  # below the package, such as kv/store.py
     old: tuple[str, ...]
     new: tuple[str, ...]
+
+    def index_in(self, lines: list[str]) -> int:
+        """Return the index at which `old` begins, however far it is indented.
+
+        Raises: DoesNotApply, unless it stands in exactly one place.
+        """
+        wanted, stripped = [line.strip() for line in self.old], [line.strip() for line in lines]
+        places = [first for first in range(len(lines)) if stripped[first : first + len(wanted)] == wanted]
+        if len(places) != 1:
+            raise DoesNotApply(f"{self.file} has this in {len(places)} places, not in one: {' / '.join(wanted)}")
+        return places[0]
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,20 +50,23 @@ class Mutant:
     tests: tuple[str, ...]
     simulated: bool = True
 
-    def applied_to(self, sources: Sources) -> dict[Path, str]:
-        """Return the mutated text of every file that the mutant touches. Raises: DoesNotApply, SyntaxError."""
-        changed: dict[Path, list[str]] = {}
-        places = [(*sources.find(edit.old), edit) for edit in self.edits]
-        for path, first, edit in sorted(
-            places, key=lambda place: place[1], reverse=True
-        ):  # keeps earlier lines in place
-            lines = changed.setdefault(path, list(sources.lines[path]))
+    def applied_to(self, root: Path) -> dict[Path, str]:
+        """Return the mutated text of each of its files in the repository `root`. Raises: DoesNotApply, SyntaxError."""
+        return {root / PACKAGE / file: self._mutated(root, file) for file in {edit.file for edit in self.edits}}
+
+    def _mutated(self, root: Path, file: str) -> str:
+        try:
+            lines = (root / PACKAGE / file).read_text(encoding="utf-8").split("\n")
+        except FileNotFoundError:
+            raise DoesNotApply(f"there is no file {PACKAGE}/{file}") from None
+        places = {edit.index_in(lines): edit for edit in self.edits if edit.file == file}
+        for first in sorted(places, reverse=True):  # keeps earlier lines in place
+            edit = places[first]
             indentation = " " * (_indentation(lines[first]) - _indentation(edit.old[0]))
             lines[first : first + len(edit.old)] = [indentation + line if line else "" for line in edit.new]
-        texts = {path: "\n".join(lines) for path, lines in changed.items()}
-        for path, text in texts.items():
-            compile(text, str(path), "exec")
-        return texts
+        text = "\n".join(lines)
+        compile(text, file, "exec")
+        return text
 
 
 def _indentation(line: str) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -41,20 +42,24 @@ class Verdict:
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """timeout_s: for one run of tests. seeds: lives in the simulated world, 0 for none; seeds_s: for all of them."""
+    """How long the judging may take."""
 
-    timeout_s: float
-    seeds: int
-    seeds_s: float
+    timeout_s: float  # for one run of tests
+    seeds: int  # lives in the simulated world, 0 for none
+    seeds_s: float  # for all of them
+    total_s: float = math.inf  # no mutant is begun after this time
 
 
 def judge_all(
     repository: Path, mutants: Sequence[Mutant], limits: Limits, jobs: int, told: Callable[[Verdict], None]
 ) -> list[Verdict]:
-    """Return a verdict for each mutant, in their order; `told` hears of each as soon as it is there."""
+    """Return a verdict for each mutant that there was time for, in order; `told` hears of each at once."""
+    deadline_s = time.monotonic() + limits.total_s
     places: SimpleQueue[Workplace] = SimpleQueue()
 
-    def judge_here(mutant: Mutant) -> Verdict:
+    def judge_here(mutant: Mutant) -> Verdict | None:
+        if time.monotonic() > deadline_s:
+            return None
         place = places.get()
         try:
             verdict = judge(place, mutant, limits)
@@ -73,7 +78,7 @@ def judge_all(
         for place in everywhere:
             stack.callback(place.stop)  # an interrupted run does not wait for its tests
         stack.callback(pool.shutdown, wait=False, cancel_futures=True)
-        return list(pool.map(judge_here, mutants))
+        return [verdict for verdict in pool.map(judge_here, mutants) if verdict is not None]
 
 
 def judge(place: Workplace, mutant: Mutant, limits: Limits) -> Verdict:

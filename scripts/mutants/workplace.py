@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from scripts.mutants.mutant import Mutant, Sources
+from scripts.mutants.mutant import Mutant
 
 COPIED = ("paxoskv", "tests", "scripts", "pyproject.toml")
 SETTINGS = ["-q", "-x", "--tb=line", "-p", "no:cacheprovider", "--hypothesis-seed=0"]
@@ -74,7 +74,7 @@ class Workplace:
     @contextmanager
     def inhabited_by(self, mutant: Mutant) -> Iterator[None]:
         """Let the mutant live here for the length of the block. Raises: DoesNotApply, SyntaxError."""
-        changed = mutant.applied_to(Sources(self.root))
+        changed = mutant.applied_to(self.root)
         originals = {path: path.read_text(encoding="utf-8") for path in changed}
         try:
             for path, text in changed.items():

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from scripts.mutants import report, workplace
-from scripts.mutants.catalogue import Unreadable, catalogue, matching, mutants_in
-from scripts.mutants.mutant import DoesNotApply, Edit, Mutant, Sources
+from scripts.mutants.catalogue import Unreadable, catalogue, matching, mutants_in, of_files
+from scripts.mutants.mutant import DoesNotApply, Edit, Mutant
 from scripts.mutants.runner import (
     INVALID,
     KILLED,
@@ -53,21 +53,16 @@ PITFALLS = {
 """Those for which at least one mutant has to stand; what the rest speak of is not built, or not a rule of the code."""
 
 
-@pytest.fixture(scope="module")
-def sources() -> Sources:
-    return Sources(ROOT)
-
-
 @pytest.mark.parametrize("mutant", catalogue(), ids=lambda mutant: mutant.name)
-def test_a_mutant_fits_the_code_and_compiles(sources: Sources, mutant: Mutant) -> None:
+def test_a_mutant_fits_the_code_and_compiles(mutant: Mutant) -> None:
     """When its lines have changed, look for what they have become, and change the mutant with them."""
-    assert mutant.applied_to(sources)
+    assert mutant.applied_to(ROOT)
 
 
-def test_no_mutant_uses_an_undefined_name(sources: Sources, tmp_path: Path) -> None:
+def test_no_mutant_uses_an_undefined_name(tmp_path: Path) -> None:
     """A NameError kills such a mutant, whether or not a test guards its rule."""
     for mutant in catalogue():
-        for path, text in mutant.applied_to(sources).items():
+        for path, text in mutant.applied_to(ROOT).items():
             (tmp_path / f"{mutant.name}__{path.name}").write_text(text)
     options = ["--isolated", "--no-cache", "--target-version=py311", "--select=F821", "--output-format=concise"]
     found = subprocess.run([sys.executable, "-m", "ruff", "check", *options, tmp_path], capture_output=True, text=True)
@@ -89,19 +84,26 @@ def test_mutants_are_found_by_a_part_of_their_name_or_by_their_pitfall() -> None
     assert matching(()) == catalogue()
 
 
+def test_mutants_of_changed_files_take_turns() -> None:
+    a1, a2, b1, c1 = (replace(changing(Edit(name[0], ("x",), ())), name=name) for name in ("a1", "a2", "b1", "c1"))
+    assert of_files([a1, a2, b1, c1], ["b", "a", "b", "without mutants"]) == (b1, a1, a2)
+
+
 WRITTEN = """\
 # what is added
 
 sum-is-a-difference P1: a sum is a sum
 by tests/test_add.py tests/test_more.py
+in adder.py
   def add(a, b):
 -     return a + b
 +     return a - b
 
 sum-is-gone P2*: a sum is told
 by tests/test_add.py
+in adder.py
 - return a + a
-@@
+in total.py
 - total = 0
 + total = 1
 + total += 1
@@ -110,24 +112,28 @@ by tests/test_add.py
 
 def test_mutants_are_read() -> None:
     first, second = mutants_in(WRITTEN)
-    edit = Edit(("def add(a, b):", "    return a + b"), ("def add(a, b):", "    return a - b"))
+    edit = Edit("adder.py", ("def add(a, b):", "    return a + b"), ("def add(a, b):", "    return a - b"))
     tests = ("tests/test_add.py", "tests/test_more.py")
     assert first == Mutant("sum-is-a-difference", "P1", "a sum is a sum", (edit,), tests)
     assert (second.pitfall, second.simulated) == ("P2", False)
-    assert second.edits == (Edit(("return a + a",), ()), Edit(("total = 0",), ("total = 1", "total += 1")))
+    assert second.edits == (
+        Edit("adder.py", ("return a + a",), ()),
+        Edit("total.py", ("total = 0",), ("total = 1", "total += 1")),
+    )
 
 
 @pytest.mark.parametrize(
     "text",
     [
-        "no-pitfall: a rule\nby tests/x.py\n- a\n+ b",
-        "full-stop P1: a rule.\nby tests/x.py\n- a\n+ b",
+        "no-pitfall: a rule\nby tests/x.py\nin a.py\n- a\n+ b",
+        "full-stop P1: a rule.\nby tests/x.py\nin a.py\n- a\n+ b",
         "no-tests P1: a rule\n- a\n+ b",
         "only-a-head P1: a rule",
         "no-change P1: a rule\nby tests/x.py",
-        "same P1: a rule\nby tests/x.py\n- a\n+ a",
-        "no-place P1: a rule\nby tests/x.py\n+ b",
-        "no-mark P1: a rule\nby tests/x.py\na",
+        "same P1: a rule\nby tests/x.py\nin a.py\n- a\n+ a",
+        "no-place P1: a rule\nby tests/x.py\nin a.py\n+ b",
+        "no-file P1: a rule\nby tests/x.py\n- a\n+ b",
+        "no-mark P1: a rule\nby tests/x.py\nin a.py\na",
     ],
 )
 def test_a_mutant_that_is_not_written_as_it_should_be_is_refused(text: str) -> None:
@@ -150,10 +156,11 @@ def add(a, b):
 
 
 @pytest.fixture
-def adder(tmp_path: Path) -> Sources:
+def adder(tmp_path: Path) -> Path:
     (tmp_path / "paxoskv").mkdir()
     (tmp_path / "paxoskv" / "adder.py").write_text(SOURCE)
-    return Sources(tmp_path)
+    (tmp_path / "paxoskv" / "other.py").write_text(SOURCE)  # the same lines elsewhere do not matter
+    return tmp_path
 
 
 def changing(*edits: Edit) -> Mutant:
@@ -161,9 +168,11 @@ def changing(*edits: Edit) -> Mutant:
     return Mutant("one", "P1", "a rule", edits, ("tests/x.py",))
 
 
-def test_edits_find_their_lines_and_are_indented_as_they_are(adder: Sources) -> None:
-    longer = Edit(("def add(self, a, b):", "    return a + b"), ("def add(self, a, b):", "    a += b", "    return a"))
-    (text,) = changing(longer, Edit(("return a + a",), ("return a",))).applied_to(adder).values()
+def test_edits_find_their_lines_and_are_indented_as_they_are(adder: Path) -> None:
+    longer = Edit(
+        "adder.py", ("def add(self, a, b):", "    return a + b"), ("def add(self, a, b):", "    a += b", "    return a")
+    )
+    (text,) = changing(longer, Edit("adder.py", ("return a + a",), ("return a",))).applied_to(adder).values()
     lines = [
         "    def add(self, a, b):",
         "        a += b",
@@ -176,9 +185,14 @@ def test_edits_find_their_lines_and_are_indented_as_they_are(adder: Sources) -> 
 
 
 @pytest.mark.parametrize("old", ["return a + b", "return a * b"], ids=["twice", "nowhere"])
-def test_an_edit_whose_lines_do_not_stand_in_one_place_is_refused(adder: Sources, old: str) -> None:
+def test_an_edit_whose_lines_do_not_stand_in_one_place_is_refused(adder: Path, old: str) -> None:
     with pytest.raises(DoesNotApply):
-        changing(Edit((old,), ("x",))).applied_to(adder)
+        changing(Edit("adder.py", (old,), ("x",))).applied_to(adder)
+
+
+def test_an_edit_of_a_missing_file_is_refused(adder: Path) -> None:
+    with pytest.raises(DoesNotApply, match=r"no file paxoskv/gone\.py"):
+        changing(Edit("gone.py", ("x",), ())).applied_to(adder)
 
 
 # A small repository with a package of its own
@@ -187,7 +201,11 @@ def test_an_edit_whose_lines_do_not_stand_in_one_place_is_refused(adder: Sources
 def mutant(name: str, new: str, *tests: str) -> Mutant:
     """Return a mutant of the small repository."""
     return Mutant(
-        name, "P1", "a sum is a sum", (Edit(("return a + b",), (f"return {new}",)),), tests or ("tests/test_add.py",)
+        name,
+        "P1",
+        "a sum is a sum",
+        (Edit("adder.py", ("return a + b",), (f"return {new}",)),),
+        tests or ("tests/test_add.py",),
     )
 
 
@@ -224,6 +242,10 @@ def test_every_mutant_gets_its_verdict_in_a_copy(repository: Path) -> None:
     assert (repository / "paxoskv" / "adder.py").read_text() == "def add(a, b):\n    return a + b\n"
 
 
+def test_no_mutant_is_begun_after_the_time_is_up(repository: Path) -> None:
+    assert judge_all(repository, [mutant("wrong", "a - b")], replace(LIMITS, total_s=-1.0), 1, print) == []
+
+
 @pytest.mark.parametrize(
     ("new", "status", "test"),
     [("5", KILLED, "tests/paxos/test_wide.py::test_wide"), ("b + a", SURVIVED, "")],
@@ -238,9 +260,9 @@ def test_what_its_own_tests_do_not_see_others_may(
 @pytest.mark.parametrize(
     "edit",
     [
-        Edit(("return a * b",), ("return 1",)),
-        Edit(("return a + b",), ("return a +",)),
-        Edit(("def add(a, b):",), ("1 / 0", "def add(a, b):")),
+        Edit("adder.py", ("return a * b",), ("return 1",)),
+        Edit("adder.py", ("return a + b",), ("return a +",)),
+        Edit("adder.py", ("def add(a, b):",), ("1 / 0", "def add(a, b):")),
     ],
     ids=["does not fit", "does not compile", "cannot be imported"],
 )
@@ -253,7 +275,7 @@ def test_a_mutant_that_does_not_run_is_invalid_not_dead(repository: Path, tmp_pa
 def test_a_test_that_hangs_has_seen_something_tests_that_are_slow_have_not(
     repository: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    hangs = replace(mutant("hangs", ""), edits=(Edit(("return a + b",), ("while True: pass",)),))
+    hangs = replace(mutant("hangs", ""), edits=(Edit("adder.py", ("return a + b",), ("while True: pass",)),))
     place = Workplace(repository, tmp_path / "place")
     slow = judge(place, hangs, replace(LIMITS, timeout_s=1.0))
     assert (slow.status, slow.message) == (INVALID, "the tests did not end within 1 s")
