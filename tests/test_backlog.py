@@ -1,10 +1,13 @@
-"""H5: which clients are disconnected when too many answers wait."""
+"""H5: which answers wait for memory, and which clients are disconnected."""
+
+import asyncio
 
 import pytest
 
-from paxoskv.backlog import BYTES_MAX, STALLED_BYTES_MAX, STALLED_CHECKS, Backlog
+from paxoskv.backlog import BYTES_MAX, SMALL_BYTES, STALLED_CHECKS, Backlog, budget_bytes
 
 MIB = 1 << 20
+STALLED_BYTES_MAX = BYTES_MAX // 2
 
 
 class Transport:
@@ -61,7 +64,7 @@ def test_a_burst_is_cut_off_at_once_at_the_upper_limit():
     small = Transport(backlog, MIB)
     for _ in range(1000):
         Transport(backlog, 5 * MIB)
-        assert backlog.size_bytes <= BYTES_MAX * 9 / 8
+        assert backlog.size_bytes <= BYTES_MAX * 9 / 4
     assert not small.is_aborted
 
 
@@ -73,3 +76,59 @@ def test_closed_and_drained_connections_count_for_nothing():
     backlog.check()
     backlog.count(closed, MIB)
     assert backlog.size_bytes == 0
+
+
+async def turns():
+    for _ in range(10):
+        await asyncio.sleep(0)
+
+
+def test_the_budget_follows_the_quota():
+    assert [budget_bytes(quota * MIB) // MIB for quota in (1, 400, 1 << 20)] == [24, 100, 512]
+
+
+async def test_reservations_wait_in_their_order_and_small_answers_do_not():
+    backlog = Backlog(10 * MIB)
+    first = await backlog.reserve(7 * MIB)
+    large, modest = (asyncio.create_task(backlog.reserve(size * MIB)) for size in (5, 1))
+    await turns()
+    assert (large.done(), modest.done(), backlog.has_room(MIB)) == (False, False, False)
+    assert backlog.has_room(SMALL_BYTES)
+    first.release()
+    with await large, await modest:
+        assert backlog.used_bytes == 6 * MIB
+    assert backlog.used_bytes == 0
+
+
+async def test_an_answer_larger_than_the_budget_is_served_alone():
+    backlog = Backlog(10 * MIB)
+    with await backlog.reserve(50 * MIB) as reservation:
+        assert not backlog.has_room(MIB)
+        assert not reservation.grow(1)
+
+
+@pytest.mark.parametrize("pause", range(4))
+async def test_a_cancelled_wait_keeps_nothing(pause):
+    backlog = Backlog(10 * MIB)
+    first = await backlog.reserve(10 * MIB)
+    waiting = asyncio.create_task(backlog.reserve(MIB))
+    await turns()
+    first.release()
+    for _ in range(pause):
+        await asyncio.sleep(0)
+    if not waiting.cancel():
+        waiting.result().release()
+    await turns()
+    assert (backlog.used_bytes, backlog.is_awaited) == (0, False)
+
+
+async def test_a_stalled_client_is_disconnected_only_if_another_needs_its_room():
+    backlog = Backlog(10 * MIB)
+    stalled = Transport(backlog, 9 * MIB)
+    wait(backlog)
+    assert not stalled.is_aborted
+    served = []
+    backlog.hold(2 * MIB, lambda: served.append(backlog.has_room(2 * MIB)))
+    backlog.check()
+    await turns()
+    assert (stalled.is_aborted, served) == (True, [True])

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from paxoskv.backlog import Backlog
+from paxoskv.backlog import Backlog, budget_bytes
 from paxoskv.kv.members import Member
 from paxoskv.kv.operations import Operation
 from paxoskv.kv.rights import READ
@@ -88,7 +88,7 @@ class NodeApi:
         self.admin = admin
         self.metrics = metrics
         self.counts = service.counts  # each port counts the outcome that its client receives
-        self.backlog = Backlog()
+        self.backlog = Backlog(budget_bytes(config.kv_limits.quota_bytes))  # the memory of answers and events
         self.on_serving: list[Callable[[], None]] = []  # the ports are open
         self.on_state_replaced: list[Callable[[str], None]] = [service.watches.on_state_replaced]  # with the reason
         self.before_retiring: list[Callable[[], Awaitable[None]]] = []

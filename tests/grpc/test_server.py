@@ -8,7 +8,6 @@ import pytest
 from h2 import events
 from h2.connection import H2Connection
 
-from paxoskv import backlog
 from paxoskv.grpc import hpack, http2, server as limits
 from paxoskv.grpc.http2 import CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, PING, SETTINGS, frame
 from paxoskv.grpc.server import ServerConnection
@@ -319,9 +318,8 @@ async def test_unfinished_requests_of_one_client_do_not_lock_others_out(server):
 
 
 @pytest.mark.parametrize("window", [0, 100_004], ids=["nothing", "all but the last byte"])
-async def test_the_client_that_leaves_the_most_responses_unread_is_disconnected(server, monkeypatch, window):
-    monkeypatch.setattr(backlog, "BYTES_MAX", 1_000_000)
-    monkeypatch.setattr(backlog, "STALLED_BYTES_MAX", 250_000)
+async def test_the_client_that_leaves_the_most_responses_unread_is_disconnected(server, window):
+    server.backlog.bytes_max = 500_000
     greedy, modest = Peer(server, window), Peer(server, window)
     for peer in [greedy] * 9 + [modest] * 3:
         peer.open(b"/t/zeros", b"100000")

@@ -114,6 +114,12 @@ def config(tmp_path, ports):
 
 
 @pytest.fixture
+def small_budget(monkeypatch):
+    """Name it first, so that it applies before the node starts."""
+    monkeypatch.setattr(backlog, "BYTES_MAX", 2 << 20)
+
+
+@pytest.fixture
 async def http(config, caplog):
     async with running(config) as visitor:
         yield visitor.session
@@ -321,13 +327,12 @@ async def test_large_headers_fail_only_their_call(config, stack):
     [[ClientPort] * 3, [Grpc] * 3, [Json] * 3, [ClientPort, Grpc, Json]],
     ids=["client port", "gRPC", "JSON", "all"],
 )
-async def test_watchers_that_do_not_read_share_one_budget(config, http, stack, monkeypatch, caplog, kinds):
+async def test_watchers_that_do_not_read_share_one_budget(small_budget, config, stack, monkeypatch, caplog, kinds):
     """H5. All but the one with the largest backlog are disconnected."""
     writer = ClientPort()
     await writer.connect(stack, config.listen_client)
     for _ in range(6):  # more than the kernel takes
         await writer.put(b"k", bytes(1_400_000))
-    monkeypatch.setattr(backlog, "STALLED_BYTES_MAX", 100_000)
     monkeypatch.setattr(backlog, "STALLED_CHECKS", 2)
     watchers = [await opened(stack, getattr(config, kind.setting), kind.watch_request(b"k")) for kind in kinds]
     await eventually(
