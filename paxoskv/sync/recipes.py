@@ -211,12 +211,24 @@ class Partitioner(Part[aio.Partitioner[NameT]], Generic[NameT]):
 class Queue(Part[aio.Queue]):
     """A first-in, first-out queue that delivers each item once: `paxoskv.Queue`, blocking."""
 
-    def __init__(self, kv: Store, name: Text, *, ttl_s: float = 10.0) -> None:
-        super().__init__(aio.Queue(asyncio_store(kv), name, ttl_s=ttl_s), kv)
+    def __init__(
+        self,
+        kv: Store,
+        name: Text,
+        *,
+        ttl_s: float = 10.0,
+        retry_delay_s: float = 0.0,
+        max_attempts: int | None = None,
+    ) -> None:
+        queue = aio.Queue(asyncio_store(kv), name, ttl_s=ttl_s, retry_delay_s=retry_delay_s, max_attempts=max_attempts)
+        super().__init__(queue, kv)
 
     put = blocking(aio.Queue.put)
     size = blocking(aio.Queue.size)
     claim = making(aio.Queue.claim, lambda claim, queue: Claim(claim, queue))
+    parked = iterating(aio.Queue.parked)
+    requeue = blocking(aio.Queue.requeue)
+    discard = blocking(aio.Queue.discard)
     _pop = acquiring(aio.Queue._pop, aio.Queue._put_back)
 
     def get(self, timeout_s: float | None = None) -> bytes:

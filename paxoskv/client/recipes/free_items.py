@@ -27,12 +27,18 @@ _RANDOM = Random()
 
 
 class QueueKeys:
-    """The keys of a queue. `items/N` holds a value, and `claims/N` exists while a consumer is processing it."""
+    """The keys of a queue. `items/N` holds a value, and `claims/N` exists while it is processed or awaits a retry.
+
+    Released consumers take every key from `claims/` to `items/` for one of these two, so all others sort after them.
+    """
 
     def __init__(self, kv: Store, base: bytes) -> None:
         self.kv = kv
         self.items = base + b"items/"
         self.claims = base + b"claims/"
+        self.losers = base + b"losers"
+        self.counters = self.losers + b".attempts/"  # a full store of 0.3.0 still takes keys that begin like this
+        self.all_parked = base + b"parked/"
 
     def item(self, number: int) -> bytes:
         """Return the key of an item."""
@@ -41,6 +47,14 @@ class QueueKeys:
     def claim(self, number: int) -> bytes:
         """Return the key that marks an item as claimed."""
         return self.claims + _digits(number)
+
+    def attempts(self, number: int) -> bytes:
+        """Return the key that counts the claims of an item."""
+        return self.counters + _digits(number)
+
+    def parked(self, number: int) -> bytes:
+        """Return the start of the key of a parked item. Its number of attempts follows."""
+        return self.all_parked + _digits(number) + b"/"
 
     async def free(self, rank: int) -> tuple[int | None, int]:
         """Return the number of the free item at `rank` (1 is the first), and a revision.

@@ -5,20 +5,24 @@ free again when that lease ends, and is finished when both keys are deleted in o
 
 `get` lets the store remove whichever item is first and free. A claim must name its item, so consumers can collide. One
 wins. The losers are counted, and each tries the item at its own rank next. `free_items` finds the free items.
+
+Each claim adds one to a counter of the item, so the attempts of dead consumers count too. An item that awaits a retry
+has a claim with a TTL and no holder, which consumers of every version respect. After its last attempt, an item moves to
+`parked/N/ATTEMPTS`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from functools import partial
 from types import TracebackType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 from paxoskv.client import ops
-from paxoskv.client.arguments import to_limit_s
-from paxoskv.client.calls.base import Text
+from paxoskv.client.arguments import to_int, to_limit_s, to_seconds
+from paxoskv.client.calls.base import Text, attachment
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.ops import Compare
 from paxoskv.client.recipes.free_items import ItemFinder, QueueKeys
@@ -27,6 +31,7 @@ from paxoskv.client.recipes.line import asking, described, directory, put_eventu
 from paxoskv.client.results import Entry, TxnResult
 from paxoskv.client.store import Store
 from paxoskv.errors import (
+    BadRequest,
     LeaseLost,
     LeaseNotFound,
     OutcomeUnknown,
@@ -43,11 +48,27 @@ log = logging.getLogger(__name__)
 _NOT_BACK = "a value was removed from the queue and could not be put back"
 
 
-class Item(NamedTuple):
-    """An item from a queue. number: increases with each item. value: the value that was put."""
+_SWEEP_ITEMS = 256
+"""The claim of one item in this many removes counters whose items were taken by `get` or by a released consumer."""
 
+
+class _Pair(NamedTuple):
     number: int
     value: bytes
+
+
+class Item(_Pair):
+    """An item from a queue. number: increases with each item. value: the value that was put.
+
+    attempts: how often it was claimed, 1 the first time. This is no part of the tuple, which unpacks as a pair.
+    """
+
+    attempts = 1
+
+    def __new__(cls, number: int, value: bytes, attempts: int = 1) -> Self:
+        item = super().__new__(cls, number, value)
+        item.attempts = attempts
+        return item
 
 
 class Taken(NamedTuple):
@@ -65,16 +86,33 @@ class Queue:
         async with queue.claim() as item:      removed if the block succeeds, otherwise returned
 
     ttl_s: after how long a claimed item is given back when its claimant is cut off, stands still, or dies.
+    retry_delay_s: how long an item waits after its block raised an exception. Later items go on meanwhile.
+    max_attempts: after this many claims without success, an item is parked. See `parked`.
     """
 
-    def __init__(self, kv: Store, name: Text, *, ttl_s: float = 10.0) -> None:
+    def __init__(
+        self,
+        kv: Store,
+        name: Text,
+        *,
+        ttl_s: float = 10.0,
+        retry_delay_s: float = 0.0,
+        max_attempts: int | None = None,
+    ) -> None:
+        if not to_seconds("delay for retries", retry_delay_s) >= 0:
+            raise BadRequest(f"retry_delay_s is {retry_delay_s}: it must be 0 or more")
+        if retry_delay_s:
+            attachment(None, retry_delay_s)  # refuses now what no key could have as its TTL
+        if max_attempts is not None and to_int("number of attempts", max_attempts) < 1:
+            raise BadRequest(f"max_attempts is {max_attempts}: it must be at least 1, or None for no limit")
         self._kv = to_store(kv)
         self._ttl_s = ttl_s
+        self._retry_delay_s = retry_delay_s
+        self._max_attempts = max_attempts
         base = directory(name, "queue")
         self._what = described(base)
         self._keys = QueueKeys(self._kv, base)
         self._last = base + b"last"
-        self._losers = base + b"losers"
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__}: {self._what}>"
@@ -86,7 +124,7 @@ class Queue:
         return number
 
     async def size(self) -> int:
-        """Return the number of items, including claimed ones."""
+        """Return the number of items, including those that are claimed or await a retry, but no parked ones."""
         return (await self._kv.count(self._keys.items)).key_count
 
     async def get(self, timeout_s: float | None = None) -> bytes:
@@ -105,6 +143,23 @@ class Queue:
         If the claim was lost, leaving raises LeaseLost and does not remove the item. Another consumer may have it.
         """
         return Claim(self, timeout_s)
+
+    async def parked(self) -> AsyncIterator[Item]:
+        """Yield the items that have used up `max_attempts`, oldest first. They stay until `requeue` or `discard`."""
+        async for entry in self._kv.scan(self._keys.all_parked):
+            number, attempts = entry.key.removeprefix(self._keys.all_parked).split(b"/")
+            yield Item(int(number, 16), entry.value, int(attempts))
+
+    async def requeue(self, number: int) -> bool:
+        """Put a parked item back in its old position, and count its attempts anew. Return whether it was parked."""
+        for entry in (await self._kv.range(self._keys.parked(to_int("item's number", number)), limit=1)).entries:
+            moves = [ops.delete(entry.key), ops.put(self._keys.item(number), entry.value)]
+            return (await self._kv.txn(compare=[ops.created(entry.key, "=", entry.created)], then=moves)).succeeded
+        return False
+
+    async def discard(self, number: int) -> bool:
+        """Delete a parked item. Return whether it was parked."""
+        return bool((await self._kv.delete_range(self._keys.parked(to_int("item's number", number)))).deleted)
 
     # Removing immediately
 
@@ -182,11 +237,12 @@ class Queue:
         name, claim = self._keys.item(first), self._keys.claim(first)
         next_one = ops.delete_range(start=name, end=prefix_end(self._keys.items), limit=1, previous=True)
         this_one = ops.delete_range(start=name, end=self._keys.item(first + 1), previous=True)
+        uncount = ops.delete(self._keys.attempts(first))
         try:
             done = await self._kv.txn(
                 compare=[ops.absent(ops.keys(start=claim, end=prefix_end(self._keys.claims)))],
-                then=[next_one],
-                otherwise=[ops.txn(compare=[ops.absent(claim)], then=[this_one])],
+                then=[next_one, uncount],
+                otherwise=[ops.txn(compare=[ops.absent(claim)], then=[this_one, uncount])],
             )
         except TooLarge:  # the value does not fit in the reply to a write
             return await self._removed_large(first)
@@ -201,7 +257,8 @@ class Queue:
         if item is None:
             return None
         is_free = [ops.created(item.key, "=", item.created), ops.absent(self._keys.claim(number))]
-        return item if (await self._kv.txn(compare=is_free, then=[ops.delete(item.key)])).succeeded else None
+        deletes = [ops.delete(item.key), ops.delete(self._keys.attempts(number))]
+        return item if (await self._kv.txn(compare=is_free, then=deletes)).succeeded else None
 
     # Claiming
 
@@ -210,31 +267,64 @@ class Queue:
 
         Raises: LeaseNotFound.
         """
-        name, claim = self._keys.item(number), self._keys.claim(number)
-        losers = ops.incr(self._losers)
+        keys = self._keys
+        name, claim = keys.item(number), keys.claim(number)
+        losers, attempts = ops.incr(keys.losers), ops.incr(keys.attempts(number))
         done = await self._kv.txn(
             compare=[ops.present(name), ops.absent(claim)],
-            then=[ops.put(claim, b"", lease=lease), ops.delete(self._losers)],
-            otherwise=[ops.put(self._losers, "0", lease=lease, if_absent=True), losers],
+            then=[ops.put(claim, b"", lease=lease), ops.delete(keys.losers), attempts, *self._sweep(number)],
+            otherwise=[ops.put(keys.losers, "0", lease=lease, if_absent=True), losers],
         )
         if not done.succeeded:
             return done.of(losers)
         value = (await self._kv.get(name)).value
         if value is None:
             raise LeaseLost("the claim was lost immediately: another consumer has processed the item")
-        return Taken(Item(number, value), done.revision)
+        return Taken(Item(number, value, done.of(attempts)), done.revision)
+
+    def _sweep(self, number: int) -> list[ops.Operation[Any]]:
+        """Return operations that delete counters, if all items that are well before this one have gone."""
+        if number % _SWEEP_ITEMS:
+            return []
+        keys, end = self._keys, number - _SWEEP_ITEMS // 2
+        counters = ops.delete_range(start=keys.counters, end=keys.attempts(end), limit=2 * _SWEEP_ITEMS)
+        return [ops.txn(compare=[ops.absent(ops.keys(start=keys.items, end=keys.item(end)))], then=[counters])]
 
     async def _finish(self, taken: Taken, then: Sequence[ops.Operation[Any]]) -> TxnResult:
         """Remove a claimed item, and run `then` in the same transaction. Raises: LeaseLost if the claim was lost."""
-        number = taken.item.number
-        name, claim = self._keys.item(number), self._keys.claim(number)
-        done = await self._kv.txn(
-            compare=[ops.created(claim, "=", taken.created)],
-            then=[ops.delete(name), ops.delete(claim), *then],
-        )
+        done = await self._while_claimed(taken, [*self._removal(taken.item.number), *then])
         if not done.succeeded:
             raise LeaseLost("the claim was lost before the block ended: another consumer may be processing the item")
-        return done
+        # Programs find the results of their operations by position, after those of two deletes.
+        return done._replace(results=done.results[1:], operations=done.operations[1:])
+
+    def _removal(self, number: int) -> list[ops.Operation[Any]]:
+        keys = self._keys
+        return [ops.delete(keys.attempts(number)), ops.delete(keys.item(number)), ops.delete(keys.claim(number))]
+
+    async def _while_claimed(self, taken: Taken, then: Sequence[ops.Operation[Any]]) -> TxnResult:
+        claim = self._keys.claim(taken.item.number)
+        return await self._kv.txn(compare=[ops.created(claim, "=", taken.created)], then=then)
+
+    # Failures
+
+    def _is_exhausted(self, attempts: int) -> bool:
+        return self._max_attempts is not None and attempts >= self._max_attempts
+
+    async def _fail(self, taken: Taken) -> None:
+        """Park or delay an item whose block raised an exception, if the queue has that option."""
+        if self._is_exhausted(taken.item.attempts):
+            await self._park(taken, taken.item.attempts)
+        elif self._retry_delay_s:
+            claim = self._keys.claim(taken.item.number)
+            # The delete gives the key a new revision of creation, so the guard of the failed claim stops holding.
+            await self._while_claimed(taken, [ops.delete(claim), ops.put(claim, b"", ttl_s=self._retry_delay_s)])
+
+    async def _park(self, taken: Taken, attempts: int) -> None:
+        number, value = taken.item
+        parking = ops.put(self._keys.parked(number) + b"%d" % attempts, value)
+        if await self._while_claimed(taken, [*self._removal(number), parking]):
+            log.warning("%s: item %d is parked after %d attempts", self._what, number, attempts)
 
 
 class Claim:
@@ -270,6 +360,8 @@ class Claim:
         try:
             if error is None and not self._is_finished:
                 await self.finish()
+            elif error is not None and not self._is_finished:
+                await self._fail(error)
         finally:
             await self._give_back()
 
@@ -310,6 +402,16 @@ class Claim:
         self._is_finished = True
         return done
 
+    async def _fail(self, error: BaseException) -> None:
+        """Record a failure. If that is not possible, the item returns at once, and the block's own error is raised."""
+        queue = self._queue
+        self._watch.stop()
+        try:
+            async with asyncio.timeout(None if isinstance(error, Exception) else GIVE_UP_S):
+                await queue._fail(self._held())
+        except (PaxoskvError, TimeoutError, RuntimeError) as failure:  # a closed client raises RuntimeError
+            log.warning("%s: a failed item may return without its delay: %r", queue._what, failure)
+
     def _held(self) -> Taken:
         if self._taken is None or self._is_finished:
             raise RuntimeError("nothing is claimed: use `async with queue.claim() as item`, and finish an item once")
@@ -340,9 +442,12 @@ class Claim:
                     await self._give_back()
                     finder.invalidate()
                     continue
-                if isinstance(taken, Taken):
+                if not isinstance(taken, Taken):
+                    rank = taken
+                elif self._queue._is_exhausted(taken.item.attempts - 1):  # the last consumer died
+                    await self._queue._park(taken, taken.item.attempts - 1)
+                else:
                     return taken
-                rank = taken
 
     async def _give_back(self) -> None:
         lease, self._lease = self._lease, None

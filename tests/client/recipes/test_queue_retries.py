@@ -1,0 +1,162 @@
+"""Items of a queue that fail: attempts, delays and parking."""
+
+import asyncio
+import copy
+
+import pytest
+
+from paxoskv import client
+from paxoskv.client import Queue, ops
+from paxoskv.client.recipes import queue as queues
+from paxoskv.errors import BadRequest, GuardFailed
+from paxoskv.kv import growth, schema
+from paxoskv.net import protocol
+from tests.client.fake import refuse
+
+pytestmark = pytest.mark.usefixtures("unwatched")
+
+
+async def fail(queue, error=ZeroDivisionError):
+    with pytest.raises(error):
+        async with queue.claim(0) as item:
+            raise error
+    return item
+
+
+async def filled(kv, *values, **options):
+    queue = Queue(kv, "name", **options)
+    for value in values:
+        await queue.put(value)
+    return queue
+
+
+async def keys_of(kv):
+    return [entry.key.removeprefix(b"name/.queue/") async for entry in kv.scan("name/")]
+
+
+async def test_without_options_a_failed_item_stays_first_and_counts_its_attempts(kv):
+    queue = await filled(kv, "bad", "good")
+    items = [await fail(queue) for _ in range(20)]
+    assert [(*item, item.attempts) for item in items] == [(1, b"bad", attempts) for attempts in range(1, 21)]
+    assert copy.deepcopy(items[-1]).attempts == 20
+    async with queue.claim(0):
+        pass
+    await fail(queue)
+    assert await queue.get(0) == b"good"
+    assert await keys_of(kv) == [b"last"]
+
+
+@pytest.mark.parametrize("error", [ZeroDivisionError, asyncio.CancelledError])
+async def test_a_failed_item_waits_while_the_others_go_on(node, kv, other, error):
+    queue = await filled(kv, "bad", "good", retry_delay_s=600)
+    await fail(queue, error)
+    plain = Queue(other, "name")
+    assert await plain.get(0) == b"good"
+    node.store.pass_time(599)
+    with pytest.raises(TimeoutError):
+        await plain.get(0)
+    assert await plain.size() == 1
+    claiming = asyncio.ensure_future(plain.claim().__aenter__())
+    await asyncio.sleep(0.1)
+    node.store.pass_time(1.1)
+    item = await asyncio.wait_for(claiming, 30)
+    assert (item.value, item.attempts) == (b"bad", 2)
+
+
+async def test_the_guard_of_a_failed_claim_does_not_hold_during_the_delay(kv):
+    claim = (await filled(kv, "bad", retry_delay_s=600)).claim()
+    await claim.__aenter__()
+    guard = claim.guard
+    await claim.__aexit__(ValueError, ValueError(), None)
+    with pytest.raises(GuardFailed):
+        await kv.guarded(guard).put("late", "")
+
+
+async def test_an_item_is_parked_after_its_last_attempt_and_can_be_put_back(kv):
+    queue = await filled(kv, "bad", "good", max_attempts=2)
+    await fail(queue)
+    await fail(queue)
+    assert [(*item, item.attempts) async for item in queue.parked()] == [(1, b"bad", 2)]
+    assert await queue.size() == 1
+    assert sorted(await asyncio.gather(queue.requeue(1), queue.requeue(1), queue.requeue(2))) == [False, False, True]
+    item = await fail(queue)
+    assert (*item, item.attempts) == (1, b"bad", 1)
+    await fail(queue)
+    assert [await queue.discard(1), await queue.discard(1), await queue.get(0)] == [True, False, b"good"]
+    assert await keys_of(kv) == [b"last"]
+
+
+async def test_an_item_that_kills_its_workers_is_parked(node, frozen, other):
+    queue = await filled(other, "deadly", "good", max_attempts=2)
+    for attempts in (1, 2):
+        assert (await Queue(frozen[0], "name").claim(0).__aenter__()).attempts == attempts
+        node.store.pass_time(10.001)
+    async with queue.claim(0) as item:
+        assert item.value == b"good"
+    assert [(item.value, item.attempts) async for item in queue.parked()] == [(b"deadly", 2)]
+
+
+@pytest.mark.parametrize("options", [{"max_attempts": 1}, {"retry_delay_s": 600}])
+async def test_a_lost_claim_neither_parks_nor_delays(node, frozen, other, options):
+    claim = (await filled(frozen[0], "slow", **options)).claim()
+    await claim.__aenter__()
+    node.store.pass_time(10.001)
+    async with Queue(other, "name").claim(0):
+        await claim.__aexit__(ValueError, ValueError(), None)
+    assert await keys_of(other) == [b"last"]
+
+
+async def test_an_error_after_finishing_leaves_nothing(kv):
+    claim = (await filled(kv, "1", max_attempts=1)).claim()
+    await claim.__aenter__()
+    done = await claim.finish([ops.incr("sold", 7)])
+    assert done.results == (True, True, 7)
+    await claim.__aexit__(ValueError, ValueError(), None)
+    assert await keys_of(kv) == [b"last"]
+
+
+async def test_a_failure_that_cannot_be_recorded_gives_the_item_back(node, caplog):
+    async with client.connect(node.endpoint, timeout_s=1) as kv:
+        queue = await filled(kv, "bad", retry_delay_s=600)
+        claim = queue.claim()
+        await claim.__aenter__()
+        node.always["txn"] = refuse(protocol.UNAVAILABLE)
+        await claim.__aexit__(ValueError, ValueError(), None)
+        node.always.clear()
+        assert await queue.get(0) == b"bad"
+    assert "may return without its delay" in caplog.text
+
+
+async def test_counters_that_released_consumers_leave_are_removed(kv, monkeypatch):
+    monkeypatch.setattr(queues, "_SWEEP_ITEMS", 4)
+    queue = await filled(kv, *"1234")
+    await fail(queue)
+    await kv.delete(queue._keys.item(1))
+    for _ in range(3):
+        async with queue.claim(0):
+            pass
+    assert await keys_of(kv) == [b"last"]
+
+
+async def test_the_counter_of_a_waiting_item_is_not_removed(node, kv, monkeypatch):
+    monkeypatch.setattr(queues, "_SWEEP_ITEMS", 4)
+    queue = await filled(kv, *"1234", retry_delay_s=600)
+    for _ in range(4):
+        await fail(queue)
+    node.store.pass_time(601)
+    assert (await fail(queue)).attempts == 2
+
+
+async def test_new_keys_are_outside_the_watch_of_released_consumers_and_fit_a_full_store(kv):
+    keys = Queue(kv, "name")._keys
+    assert min(keys.attempts(1), keys.parked(1)) >= protocol.prefix_end(keys.items)
+    assert growth.is_essential(schema.Put(key=keys.attempts(1), value=b"", lease=0))
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"max_attempts": 0}, *({"retry_delay_s": delay_s} for delay_s in (-1, float("nan"), float("inf")))],
+)
+async def test_wrong_options_are_refused_at_once(kv, options):
+    with pytest.raises(BadRequest):
+        Queue(kv, "name", **options)
