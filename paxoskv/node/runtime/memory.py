@@ -7,13 +7,12 @@ import ctypes
 import logging
 import os
 import resource
-from collections.abc import Iterator
-from contextlib import suppress
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import NamedTuple
 
 from paxoskv.garbage import expect_buffers
 from paxoskv.kv.quota import megabytes
+from paxoskv.node.runtime import cgroups
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY, NodeFailure
 
 BASE_BYTES = 200 << 20
@@ -41,32 +40,17 @@ class Limit(NamedTuple):
 
 def limits(root: Path = Path("/")) -> list[Limit]:
     """Return all limits on the memory of this process. root: the directory that contains proc and sys."""
-    resident = None if _sizes(root / "proc/meminfo").get("SwapTotal") else _RESIDENT
-    found = [Limit(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), "the memory of the machine", resident)]
+    machine = _sizes(root / "proc/meminfo")
+    resident = None if machine.get("SwapTotal") else _RESIDENT
+    total_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    total_bytes = min(total_bytes, machine.get("MemTotal") or total_bytes)  # LXC shows a container's limit only here
+    found = [Limit(total_bytes, "the memory of the machine", resident)]
     for kind, name, field in ((resource.RLIMIT_DATA, "-d", _DATA), (resource.RLIMIT_AS, "-v", _ADDRESSES)):
         if (size := resource.getrlimit(kind)[0]) != resource.RLIM_INFINITY:
             found.append(Limit(size, f"the resource limit (ulimit {name})", field))
-    for file in _cgroup_files(root):
-        with suppress(OSError, ValueError):  # no such file, or "max"
-            fatal = None if file.name == "memory.high" else resident
-            found.append(Limit(int(file.read_text()), f"the limit of the cgroup ({file.name})", fatal))
+    for size, name, is_fatal in cgroups.memory_limits(root, has_swap=resident is None):
+        found.append(Limit(size, f"the limit of the cgroup ({name})", _RESIDENT if is_fatal else None))
     return found
-
-
-def _cgroup_files(root: Path) -> Iterator[Path]:
-    """Yield the files that may limit this process's cgroup and those above it. A container sees only some of them."""
-    try:
-        lines = (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines()
-    except OSError:
-        return
-    for line in lines:
-        controllers, _, path = line.partition(":")[2].partition(":")
-        group = PurePosixPath(path.lstrip("/"))
-        for folder in (group, *group.parents):
-            if not controllers:
-                yield from (root / "sys/fs/cgroup" / folder / name for name in ("memory.max", "memory.high"))
-            elif "memory" in controllers.split(","):
-                yield root / "sys/fs/cgroup/memory" / folder / "memory.limit_in_bytes"
 
 
 def quota(configured_bytes: int) -> int:

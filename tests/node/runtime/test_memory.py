@@ -3,6 +3,7 @@
 import resource
 
 import pytest
+from hypothesis import given, settings, strategies as st
 
 from paxoskv.node.runtime import memory
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY
@@ -35,6 +36,62 @@ def test_a_container_with_cgroup_v1_finds_its_limit_at_the_root_and_may_exceed_i
         "sys/fs/cgroup/memory/memory.limit_in_bytes": "500\n",
     }
     assert cgroup_limits(tmp_path, files) == [(500, None)]
+
+
+UNLIMITED = "9223372036854771712\n"
+LAYOUTS = {
+    "a limit on a hidden parent": {
+        "proc/self/cgroup": "9:memory:/task/container\n",
+        "proc/self/mountinfo": "1 0 0:5 /task/container /sys/fs/cgroup/memory ro shared:9 - cgroup cgroup rw,memory\n",
+        "sys/fs/cgroup/memory/memory.limit_in_bytes": UNLIMITED,
+        "sys/fs/cgroup/memory/memory.stat": "rss 0\nhierarchical_memory_limit 2048\n",
+    },
+    "LXC": {
+        "proc/self/cgroup": "0::/\n",
+        "proc/meminfo": "MemTotal: 2 kB\n",
+        "sys/fs/cgroup/memory.max": "max\n",
+    },
+    "a group inside a container without a namespace": {
+        "proc/self/cgroup": "0::/box/service\n",
+        "proc/self/mountinfo": "1 0 0:5 /box /sys/fs/cgroup rw - cgroup2 none rw\n",
+        "sys/fs/cgroup/service/memory.max": "2048\n",
+        "sys/fs/cgroup/box/memory.max": "1\n",
+    },
+    "controllers that are mounted together, in another place": {
+        "proc/self/cgroup": "3:cpu,memory:/a:b\n0::/other\n",
+        "proc/self/mountinfo": "1 0 0:5 / /my\\040groups rw - cgroup cgroup rw,cpu,memory\n",
+        "my groups/a:b/memory.limit_in_bytes": "2048\n",
+    },
+    "a process outside its namespace": {
+        "proc/self/cgroup": "0::/../elsewhere\n",
+        "sys/fs/cgroup/memory.max": "2048\n",
+        "sys/fs/elsewhere/memory.max": "1\n",
+    },
+    "a machine with swap that the group may not use": {
+        "proc/self/cgroup": "0::/pod/one\n",
+        "proc/meminfo": "SwapTotal: 100 kB\n",
+        "sys/fs/cgroup/pod/memory.swap.max": "0\n",
+        "sys/fs/cgroup/pod/one/memory.max": "2048\n",
+    },
+}
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_the_limit_is_found_wherever_a_runtime_puts_it(tmp_path, layout):
+    cgroup_limits(tmp_path, LAYOUTS[layout])
+    least = min(memory.limits(tmp_path), key=lambda limit: limit.size_bytes)
+    assert (least.size_bytes, least.field) == (2048, "RssAnon")
+
+
+WORDS = st.sampled_from(["0", "7", "²", ":", " ", " - ", "\n", "/", "..", "\0", "\\0", "memory", "cgroup", "cgroup2"])
+
+
+@settings(max_examples=50)
+@given(texts=st.lists(st.lists(WORDS, max_size=20).map("".join), min_size=3, max_size=3))
+def test_no_garbage_in_the_files_of_the_kernel_stops_a_node(tmp_path_factory, texts):
+    names = ("proc/self/cgroup", "proc/self/mountinfo", "sys/fs/cgroup/memory.max")
+    found = cgroup_limits(tmp_path_factory.mktemp("root"), dict(zip(names, texts, strict=True)))
+    assert all(str(size) in texts[2] for size, _ in found)
 
 
 @pytest.mark.parametrize(
