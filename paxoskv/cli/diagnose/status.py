@@ -40,7 +40,7 @@ def show(survey: Survey, as_json: bool, is_wide: bool = False) -> int:
     if as_json:
         print_document(survey.document())
     else:
-        width = sys.maxsize if is_wide else shutil.get_terminal_size().columns
+        width = shutil.get_terminal_size().columns if sys.stdout.isatty() and not is_wide else sys.maxsize
         click.echo(text_of(survey, width))
         for line in _summary(survey):
             click.echo(_wrapped(line, width))

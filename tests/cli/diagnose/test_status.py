@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -101,7 +103,7 @@ async def test_the_table_names_the_leader(shell: Shell) -> None:
     assert lines[-1] == "node 1 leads"
 
 
-async def test_the_text_fits_80_columns_unless_it_is_asked_to_be_wide(
+async def test_the_text_fits_a_terminal_and_is_whole_in_a_pipe_or_when_asked(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("COLUMNS", "80")
@@ -110,6 +112,9 @@ async def test_the_text_fits_80_columns_unless_it_is_asked_to_be_wide(
     shell.nodes[0].always["status"] = reports(role="leader", leader=1, **large)
     shell.nodes[1].always["status"] = reports(role="follower", leader=1, healthy=False, error=error)
     await shell.nodes[2].stop()
+    piped = (await shell("status")).out.decode().splitlines()
+    terminal = SimpleNamespace(maxsize=sys.maxsize, stdout=SimpleNamespace(isatty=lambda: True))
+    monkeypatch.setattr("paxoskv.cli.diagnose.status.sys", terminal)
     text = (await shell("status")).out.decode()
     assert max(map(len, text.splitlines())) <= 80
     assert f"node 2: {error}" in " ".join(text.split())
@@ -118,6 +123,7 @@ async def test_the_text_fits_80_columns_unless_it_is_asked_to_be_wide(
     wide = (await shell("status", "--wide")).out.decode().splitlines()
     assert " ".join(wide[0].split()) == "NODE ENDPOINT ROLE BALLOT COMMIT APPLIED REVISION VERSION STATE"
     assert wide[2].endswith(error)
+    assert piped[:3] == wide[:3]
 
 
 async def test_the_same_endpoint_twice_is_one_row(shell: Shell) -> None:
