@@ -58,13 +58,12 @@ def forbid_command(
 ) -> int:
     """Revoke the permission that `allow` granted for exactly these keys. Other permissions are not affected.
 
-    The exit code is 1 if ROLE has no such permission, but has access to some of the keys through another.
+    The exit code is 1 if there is no ROLE, or if it has access to some of the keys only through another permission.
     """
     start, stop = _interval(key, is_prefix, end, is_base64)
     result = perform(client, lambda kv: users.forbid(kv, role, start, stop))
-    if not result.has_role:
-        print_message(f"warning: there is no role {role!r}: `paxoskv role list` shows all")
     if not result.was_revoked:
+        print_message(f"warning: {role} had no permission for these keys: check them against `paxoskv role list`")
         return print_done(client, f"{role} has no access to these keys, so nothing has changed")
     if result.has_others:
         return print_done(client, f"permission revoked, but {role} has others for some of these keys: see `role list`")

@@ -84,22 +84,21 @@ async def _why_denied(kv: Calls, action: Action) -> str | None:
 class Forbidden(NamedTuple):
     """The result of `forbid`. has_others: another permission of the role covers some of the keys."""
 
-    has_role: bool
-    was_revoked: bool = False
-    has_others: bool = False
+    was_revoked: bool
+    has_others: bool
 
 
 async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> Forbidden:
     """Remove a role's permission for exactly these bounds, if it has one.
 
     The log has no reply for a missing permission, so this looks for it first.
-    Raises: PermissionDenied; Refused if nothing was removed and the role has access to some of the keys.
+    Raises: PermissionDenied; Refused if there is no such role, or it keeps access to some keys and lost none.
     """
     if role == rights.ADMIN:
         raise Refused(f"the role {shown(role)} always has access to all keys: revoke it from its users instead")
     grants = (await known(kv)).roles.get(role)
     if grants is None:
-        return Forbidden(has_role=False)
+        raise Refused(f"there is no role {shown(role)}, so nothing has changed: `paxoskv role list` shows all")
     others = [grant for grant in grants if (grant.start, grant.end) != (start, end)]
     has_others = any((not end or first < end) and (not last or start < last) for first, last, _ in others)
     has_entry = len(others) < len(grants)
@@ -110,7 +109,7 @@ async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> Forbidden:
             f"the role {shown(role)} keeps its access, because it has no entry for exactly these keys, so nothing has"
             " changed: `paxoskv role list` shows its entries. Use --prefix for a prefix entry"
         )
-    return Forbidden(has_role=True, was_revoked=has_entry, has_others=has_others)
+    return Forbidden(was_revoked=has_entry, has_others=has_others)
 
 
 async def known(kv: Calls) -> Known:

@@ -47,13 +47,13 @@ def test_forbid_tells_whether_anything_was_taken_back(call: Call, endpoints: str
         code, text = role("forbid", *mistake)
         assert (code, "keeps its access" in text or "always has access" in text) == (1, True), text
     code, text = role("forbid", "taem", "jobs/", "--prefix")
-    assert (code, "there is no role 'taem'" in text) == (0, True)
+    assert (code, "there is no role 'taem'" in text) == (1, True)
     assert role("list") == before
     code, text = role("forbid", "team", "jobs/1")
     assert (code, "has others for some of these keys" in text) == (0, True)
     assert role("forbid", "team", "jobs/", "--prefix") == (0, "permission revoked from team\n")
-    again = role("forbid", "team", "jobs/", "--prefix")
-    assert again == (0, "team has no access to these keys, so nothing has changed\n")
+    code, text = role("forbid", "team", "jobs/", "--prefix")
+    assert (code, "warning: team had no permission" in text, "nothing has changed" in text) == (0, True, True)
 
 
 def test_a_user_who_is_new_by_mistake_is_told_apart_from_another_password(
