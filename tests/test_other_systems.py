@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import os
 import shutil
 import signal
@@ -17,6 +19,7 @@ import pytest
 from paxoskv.launcher import detached
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.node.status.recent import footprint
+from paxoskv.storage.directory import sync
 from scripts.measure.meters import require_proc
 from tests.support import wait_for
 
@@ -37,6 +40,42 @@ def test_a_node_is_paused_and_seen_as_paused_without_pidfds_or_proc(process, tmp
     assert detached.state_of(process.pid) == "running"
     assert detached.send(tmp_path, signal.SIGSTOP) == process.pid
     wait_for(lambda: detached.state_of(process.pid) == "paused")
+
+
+def refusing(number: int):
+    def refuse(*_):
+        raise OSError(number, os.strerror(number))
+
+    return refuse
+
+
+@pytest.mark.parametrize("number", [errno.ENOSYS, errno.EPERM])
+def test_a_node_is_stopped_where_the_kernel_refuses_pidfds(process, tmp_path, monkeypatch, number) -> None:
+    monkeypatch.setattr(os, "pidfd_open", refusing(number), raising=False)
+    monkeypatch.setattr(detached, "holder", lambda directory: process.pid)
+    assert detached.send(tmp_path, signal.SIGTERM) == process.pid
+    assert process.wait(30) == -signal.SIGTERM
+
+
+def test_macos_flushes_the_cache_of_the_drive_where_the_file_system_can(tmp_path, monkeypatch) -> None:
+    calls = []
+    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(os, "fsync", lambda fd: calls.append("fsync"))
+    monkeypatch.setattr(fcntl, "fcntl", lambda fd, command: calls.append(command))
+    sync(tmp_path)
+    monkeypatch.setattr(fcntl, "fcntl", refusing(errno.ENOTSUP))
+    sync(tmp_path)
+    monkeypatch.setattr(fcntl, "fcntl", refusing(errno.EIO))
+    with pytest.raises(OSError, match="Input/output"):
+        sync(tmp_path)
+    assert calls == [51, "fsync"]
+
+
+def test_the_storage_has_one_way_to_flush() -> None:
+    package = Path(detached.__file__).parents[1]
+    files = [*package.glob("storage/*.py"), *package.glob("backup/*.py")]
+    assert [file.name for file in files if "os.fsync(" in file.read_text()] == ["directory.py"]
 
 
 def test_a_port_is_not_held_where_that_would_keep_its_server_out(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -18,7 +18,7 @@ from paxoskv.kv.gate import FEATURES
 from paxoskv.kv.records import HEADER_BYTES, header, is_deadline
 from paxoskv.kv.rights import Rights
 from paxoskv.kv.snapshot import HEAD, LEASES, MEMBERS, RECORDS, RIGHTS, BadSnapshot, NewerSnapshot, Reading, translated
-from paxoskv.storage.directory import FILE_MODE, drop_cache, sync
+from paxoskv.storage.directory import FILE_MODE, drop_cache, flush, sync
 from paxoskv.storage.folder import FLUSH_BYTES
 from paxoskv.storage.identity import software
 from paxoskv.storage.pieces import PiecesDamaged, Unframer
@@ -83,7 +83,7 @@ class Draft:
     def take(self, data: bytes) -> None:
         """Take the next bytes of a checkpoint. Raises: StateDamaged, OSError."""
         if self._row.at // FLUSH_BYTES < (self._row.at + len(data)) // FLUSH_BYTES and self._lock is not None:
-            os.fsync(self._lock)
+            flush(self._lock)
         with self._understood():
             for piece in self._pieces(data):
                 kind, items = self._reading.open(piece)
@@ -277,7 +277,7 @@ def _write_through(path: Path) -> None:
     """Sync a file and drop it from the page cache, so that the verification reads from the disk."""
     fd = os.open(path, os.O_RDONLY)
     try:
-        os.fsync(fd)
+        flush(fd)
         drop_cache(fd)
     finally:
         os.close(fd)

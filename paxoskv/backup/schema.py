@@ -7,7 +7,6 @@ Any change of the tables needs a new FORMAT.
 
 from __future__ import annotations
 
-import os
 import re
 import struct
 from collections.abc import Callable, Sequence
@@ -15,6 +14,8 @@ from dataclasses import MISSING, dataclass, fields
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
+
+from paxoskv.storage.directory import flush
 
 FORMAT = 1
 NEWER_FORMAT = 2
@@ -174,7 +175,7 @@ def seal(path: Path, check_abort: Callable[[], None]) -> None:
     with path.open("ab") as file:
         file.write(b"paxoskv backup %d sha256 %s\n" % (FORMAT, checksum))
         file.flush()
-        os.fsync(file.fileno())
+        flush(file.fileno())
 
 
 def check_seal(path: Path) -> None:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 import subprocess
 import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from paxoskv.storage.lockfile import holder
@@ -20,19 +24,31 @@ def send(directory: Path, signal_number: int) -> int | None:
     if pid is None:
         return None
     try:
-        if sys.platform == "linux" and hasattr(os, "pidfd_open"):
-            handle = os.pidfd_open(pid)
-            try:
-                if holder(directory) != pid:
-                    return None
-                signal.pidfd_send_signal(handle, signal_number)
-            finally:
-                os.close(handle)
-        else:
-            os.kill(pid, signal_number)
+        with _signaller(pid) as send_signal:
+            if holder(directory) != pid:
+                return None
+            send_signal(signal_number)
     except ProcessLookupError:
         return None
     return pid
+
+
+@contextmanager
+def _signaller(pid: int) -> Iterator[Callable[[int], None]]:
+    """Yield a function that signals a process: through a pidfd, where the kernel offers one."""
+    if sys.platform == "linux" and hasattr(os, "pidfd_open"):
+        try:
+            handle = os.pidfd_open(pid)
+        except OSError as error:
+            if error.errno not in (errno.ENOSYS, errno.EPERM):  # an old kernel or a sandbox; a seccomp filter
+                raise
+        else:
+            try:
+                yield partial(signal.pidfd_send_signal, handle)
+            finally:
+                os.close(handle)
+            return
+    yield partial(os.kill, pid)
 
 
 def state_of(pid: int | None) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import logging
 import os
 import sys
@@ -18,6 +19,9 @@ FILE_MODE = 0o600
 _PROBE_NAME = "room.probe"
 _PROBE_BYTES = 64 << 10
 """More than the space that can remain after a page did not fit."""
+
+_NO_FULL_FLUSH = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY)
+"""How a file system of macOS says that it offers only fsync. Any other error may mean lost data (P6)."""
 
 UNFINISHED_NAME = "unfinished"
 """A marker that exists while a command fills the directory in several steps. The command removes it last."""
@@ -80,11 +84,24 @@ def directory_id(directory: Path) -> tuple[int, int] | None:
     return found.st_dev, found.st_ino
 
 
+def flush(fd: int) -> None:
+    """Flush an open file or directory to the disk, as fully as SQLite flushes the journal. Raises: OSError."""
+    if sys.platform == "darwin":  # its fsync leaves the data in the drive's cache
+        try:
+            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in _NO_FULL_FLUSH:
+                raise
+        else:
+            return
+    os.fsync(fd)
+
+
 def sync(path: Path) -> None:
     """Flush a file, or the names in a directory, to the disk. Raises: OSError."""
     fd = os.open(path, os.O_RDONLY)
     try:
-        os.fsync(fd)
+        flush(fd)
     finally:
         os.close(fd)
 
@@ -179,7 +196,7 @@ def _write_note(note: Path, text: str) -> None:
     fd = os.open(note, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, FILE_MODE)
     try:
         os.write(fd, text.encode()[:_REASON_BYTES_MAX])
-        os.fsync(fd)
+        flush(fd)
     finally:
         os.close(fd)
     sync(note.parent)

@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 
 from paxoskv.storage.connection import translated_os
-from paxoskv.storage.directory import FILE_MODE, drop_cache, sync
+from paxoskv.storage.directory import FILE_MODE, drop_cache, flush, sync
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.precheck import JOURNAL_NAME, WAL_NAME
 
@@ -94,7 +94,7 @@ def _fill(path: Path, size_bytes: int) -> None:
             written = 0
             while written < size_bytes:
                 written += file.write(os.urandom(min(size_bytes - written, _PIECE_BYTES)))
-        os.fsync(fd)
+        flush(fd)
 
 
 # Checking that the files that a node writes are still the ones in its directory.

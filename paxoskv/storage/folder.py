@@ -10,7 +10,7 @@ from pathlib import Path
 from threading import Thread
 
 from paxoskv.storage.connection import translated_os
-from paxoskv.storage.directory import FILE_MODE, drop_cache, sync
+from paxoskv.storage.directory import FILE_MODE, drop_cache, flush, sync
 from paxoskv.storage.errors import StorageError
 from paxoskv.storage.sectors import UNREADABLE
 
@@ -48,7 +48,7 @@ def _free(fd: int, directory: Path) -> None:
         sync(directory)  # a crash must not bring back its name with a part of its contents
         for size in range(0 if found.st_nlink else found.st_size - FREE_BYTES, 0, -FREE_BYTES):
             os.ftruncate(fd, size)
-            os.fsync(fd)
+            flush(fd)
     os.close(fd)
 
 
@@ -177,14 +177,14 @@ class Folder:
                     written += file.write(data[written:])
                 end = file.tell()
                 if end // FLUSH_BYTES > (end - written) // FLUSH_BYTES:
-                    os.fsync(fd)
+                    flush(fd)
 
     def _flush(self, name: str) -> None:
         path = self.directory / name
         with translated_os(path):
             fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
             try:
-                os.fsync(fd)
+                flush(fd)
                 drop_cache(fd)
             finally:
                 os.close(fd)
@@ -196,7 +196,7 @@ class Folder:
             try:
                 sync(path)
                 path.rename(self.directory / new_name)
-                os.fsync(names)
+                flush(names)
             finally:
                 os.close(names)
 

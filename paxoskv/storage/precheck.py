@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from paxoskv.storage.directory import check_finished, check_quarantine, create_marker, drop_cache, sync, usable
+from paxoskv.storage.directory import check_finished, check_quarantine, create_marker, drop_cache, flush, sync, usable
 from paxoskv.storage.errors import JournalCorrupt, JournalFailed, NotBootstrapped, SQLiteTooOld
 from paxoskv.storage.sectors import can_read, is_readable, read_or_zeros, replace_unreadable
 
@@ -122,7 +122,7 @@ def _flush_and_reread(path: Path) -> bool:
     """
     fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:
-        os.fsync(fd)
+        flush(fd)
         drop_cache(fd)
         return is_readable(fd)
     except OSError as error:

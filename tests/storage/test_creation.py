@@ -211,7 +211,7 @@ async def test_a_file_that_cannot_be_flushed_is_a_failed_disk(tmp_path: Path, mo
     def broken(fd: int) -> None:
         raise OSError(5, "Input/output error")
 
-    monkeypatch.setattr("paxoskv.storage.precheck.os.fsync", broken)
+    monkeypatch.setattr("paxoskv.storage.precheck.flush", broken)
     with pytest.raises(JournalFailed, match="cannot be flushed"):
         await Journal.open(tmp_path, CLUSTER, NODE)
 
