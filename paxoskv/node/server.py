@@ -120,7 +120,9 @@ async def serve(
             peer_socket = stack.enter_context(await bind(config.listen_peer, "peers"))
             on_built = [await stack.enter_async_context(extra_port(config, credentials)) for extra_port in extra_ports]
             opener = Journal.create if config.bootstrap or config.has_joined else Journal.open
-            journal = await opener(config.directory, config.cluster_id, config.node, config.ballast_bytes)
+            journal = await opener(
+                config.directory, config.cluster_id, config.node, config.ballast_bytes, may_skim=True
+            )
             stack.push_async_callback(journal.close)
             checkpoints = Checkpoints(Folder(config.directory))
             machine = await recover(config, journal, checkpoints, partial(Machine, config.kv_limits))
@@ -332,23 +334,24 @@ async def recover(
     Nothing is served before this returns (P37). new: creates a machine. Raises: JournalCorrupt; StorageError.
     """
     machine = await load(checkpoints, journal, new)
-    found, before = journal.recovered, machine.applied_slot
-    # The last vote counts too, because in a cluster of one a vote chooses its value.
-    if len(config.cluster) == 1 and not journal.peers and found.faulty:
-        raise JournalCorrupt(
-            f"the chosen value in slot {found.faulty[0]} is damaged or lost, and this node has no peer to fetch it"
-            f" from. Put a backup of {config.directory} in its place"
-        )
-    progress = Progress("replayed", found.commit_slot)
-    async for votes in journal.replay(before + 1, found.commit_slot):
+    before = machine.applied_slot
+    progress = Progress("replayed", journal.recovered.commit_slot)
+    async for votes in journal.replay(before + 1, journal.recovered.commit_slot):
         for slot, vote in votes:
             machine.apply(slot, vote.value)
             journal.value_bytes += len(vote.value)
         machine.free_memory(needed=0)  # as the timer does later, or deleted values would stay beside the new keys
         progress.reached(machine.applied_slot)
+    faulty = journal.recovered.faulty  # the replay may have found more
+    # The last vote counts too, because in a cluster of one a vote chooses its value.
+    if len(config.cluster) == 1 and not journal.peers and faulty:
+        raise JournalCorrupt(
+            f"the chosen value in slot {faulty[0]} is damaged or lost, and this node has no peer to fetch it"
+            f" from. Put a backup of {config.directory} in its place"
+        )
     log.info("replayed", extra={"slots": machine.applied_slot - before, "keys": machine.keys})
-    if found.faulty:
-        log.error("records of the journal are damaged", extra={"slots": found.faulty[:SLOTS_SHOWN]})
+    if faulty:
+        log.error("records of the journal are damaged", extra={"slots": faulty[:SLOTS_SHOWN]})
     return machine
 
 

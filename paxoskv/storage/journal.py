@@ -64,6 +64,9 @@ WAL_BYTES_MAX = 4 << 20
 VACUUM_BYTES_MAX = 8 << 20
 """The file is shrunk only while it holds no more than this. All of that is copied, in memory, while votes wait."""
 
+SKIMMED_BYTES_MIN = 32 << 20
+"""A node verifies a smaller journal whole at its start. That is quick, and damage is repaired at once."""
+
 MARK_TIMEOUT_S = 1.0
 
 _TRIM = "DELETE FROM votes WHERE slot BETWEEN ? AND ? AND seq <= ?"
@@ -121,11 +124,15 @@ class Journal:
         self._inspector = Inspector(connection, self._seal, self._reader)
         self._cache: PageCache | None = None
         self._has_begun = True
+        self._is_skimmed = False  # the values of chosen slots were not verified when it was opened
+        self._continued: tuple[Slot, Ballot] | None = None  # the arguments of `continue_from`
 
     # Opening and closing
 
     @classmethod
-    async def create(cls, directory: Path, cluster: str, node: int, ballast_bytes: int = 0) -> Journal:
+    async def create(
+        cls, directory: Path, cluster: str, node: int, ballast_bytes: int = 0, may_skim: bool = False
+    ) -> Journal:
         """Create and open the journal of a new node. If the journal exists, only open it.
 
         Raises: StorageError, as `open`, but not NotBootstrapped; DiskFull, if there is no room for it.
@@ -134,7 +141,7 @@ class Journal:
         make_directory(directory)
         if not has_journal(directory):
             await asyncio.to_thread(create_journal, directory, Identity.new(cluster, node))
-        return await cls.open(directory, cluster, node, ballast_bytes)
+        return await cls.open(directory, cluster, node, ballast_bytes, may_skim)
 
     @classmethod
     async def found(cls, directory: Path, cluster: str, node: int) -> None:
@@ -144,10 +151,14 @@ class Journal:
             await journal.close()
 
     @classmethod
-    async def open(cls, directory: Path, cluster: str, node: int, ballast_bytes: int = 0) -> Journal:
+    async def open(
+        cls, directory: Path, cluster: str, node: int, ballast_bytes: int = 0, may_skim: bool = False
+    ) -> Journal:
         """Open and verify the journal in `directory`. The caller holds its DirectoryLock.
 
         ballast_bytes: the space to reserve for a full disk. If there is no room now, it may be reserved later.
+        may_skim: in a large journal, leave the values of chosen slots to `replay`, to `load` and to the scrubber. A
+        checkpoint holds many of them, and the others would be verified twice.
 
         Raises: NotBootstrapped, WrongIdentity, UnknownFormat, JournalCorrupt, JournalFailed, DirectoryInUse,
         DirectoryUnusable; each with its remedy in the message.
@@ -162,7 +173,7 @@ class Journal:
             connection = await Connection.open(directory / JOURNAL_NAME)
             try:
                 await connection.check_structure(TABLES)
-                self = await cls.attach(directory, connection, cluster, node)
+                self = await cls.attach(directory, connection, cluster, node, may_skim)
                 connection.on_failed = self._note_failure
                 self.ballast = Ballast(directory, ballast_bytes)
                 await self._begin()
@@ -176,8 +187,10 @@ class Journal:
         return self
 
     @classmethod
-    async def attach(cls, directory: Path, connection: Connection, cluster: str, node: int) -> Journal:
-        """Verify every row behind `connection`, and return the journal. Nothing is written yet.
+    async def attach(
+        cls, directory: Path, connection: Connection, cluster: str, node: int, may_skim: bool = False
+    ) -> Journal:
+        """Verify the rows behind `connection`, and return the journal. Nothing is written yet.
 
         `open` calls this after it has checked the files. `directory` is for messages. Raises: as `open`.
         """
@@ -185,7 +198,9 @@ class Journal:
         reader = Reader(connection, Seal(cluster), path)
         identity = decode_identity(await reader.meta("identity"), str(path))
         check_identity(identity, cluster, node, str(path))
-        self = cls(directory, identity, connection, await reader.recover(), await reader.peers())
+        skims = may_skim and int(await connection.pragma("page_count")) * PAGE_BYTES >= SKIMMED_BYTES_MIN
+        self = cls(directory, identity, connection, await reader.recover(skims), await reader.peers())
+        self._is_skimmed = skims
         self.notes = await reader.notes()
         return self
 
@@ -292,6 +307,7 @@ class Journal:
         checkpoint (P1).
         Raises: StorageError.
         """
+        self._continued = slot, promised
         if promised > self._promised:
             await self._save_promise(promised, self.seq + 1)
         if slot > self.recovered.known_slot or any(one <= slot for one in self.recovered.faulty[:1]):
@@ -346,6 +362,7 @@ class Journal:
     async def replay(self, from_slot: Slot, to_slot: Slot) -> AsyncIterator[list[tuple[Slot, Vote]]]:
         """Yield the chosen votes of from..to in order, verified, in pieces of about 1 MiB.
 
+        In a skimmed journal it ends before the first damaged vote. `recovered` and `commit_slot` then show the damage.
         Raises: JournalCorrupt, if a slot was compacted, so that none is skipped silently; JournalFailed, if a row has
         become unreadable since the journal was opened.
         """
@@ -360,6 +377,10 @@ class Journal:
             try:
                 votes = await self._reader.chosen(from_slot, to_slot, CHUNK_BYTES_MAX)
             except VoteDamaged as error:
+                if self._is_skimmed:
+                    await self._verify_all()
+                    if self.commit_slot == from_slot - 1:
+                        return
                 raise JournalFailed(
                     f"{error}, although it was intact when the journal was opened: check the disk"
                 ) from error
@@ -428,6 +449,14 @@ class Journal:
             if await self.ballast.release():
                 with suppress(DiskFull):
                     await self.begin()
+
+    async def _verify_all(self) -> None:
+        """Verify what was skimmed, and go on as if the journal had been opened so. No vote has been written since."""
+        self._is_skimmed = False
+        self.recovered = await self._reader.recover()
+        self.commit_slot = self.recovered.commit_slot
+        if self._continued is not None:
+            await self.continue_from(*self._continued)
 
     async def _note_failure(self) -> None:
         """Leave a failure marker for the next start, if the disk still accepts one."""

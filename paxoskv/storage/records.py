@@ -96,7 +96,8 @@ class PeerRecord(NamedTuple):
     seq: int
 
 
-VOTE_COLUMNS = "slot, slot_copy, round, node, commit_slot, seq, checksum, value"
+HEADER_COLUMNS = "slot, slot_copy, round, node, commit_slot, seq"
+VOTE_COLUMNS = f"{HEADER_COLUMNS}, checksum, value"
 
 
 def encode_vote(seal: Seal, record: VoteRecord) -> Row:

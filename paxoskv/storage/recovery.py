@@ -1,4 +1,4 @@
-"""Reads the journal: all of it at startup, and parts of it later. Every row is verified (P5)."""
+"""Reads the journal: at startup, and in parts later. Every row is verified before it is used (P5)."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from paxoskv.paxos.ballot import Slot, Vote
 from paxoskv.storage.connection import Connection, corrupt
 from paxoskv.storage.errors import VoteDamaged
 from paxoskv.storage.records import (
+    HEADER_COLUMNS,
     NOTES,
     PEER_COLUMNS,
     VOTE_COLUMNS,
@@ -27,12 +28,14 @@ from paxoskv.storage.scan import Recovered, Scan, SlotUnknown
 
 CHUNK_BYTES_MAX = 1 << 20
 ROWS_MAX = 256
+HEADERS_MAX = 4096
 SLOT_MIN, SLOT_MAX = -(1 << 63), (1 << 63) - 1
 
 log = logging.getLogger(__name__)
 
 _META = "SELECT payload, checksum FROM meta WHERE name = ?"
 _SIZES = "SELECT slot, length(value) FROM votes WHERE slot BETWEEN ? AND ? ORDER BY slot LIMIT ?"
+_HEADERS = f"SELECT {HEADER_COLUMNS} FROM votes WHERE slot BETWEEN ? AND ? ORDER BY slot LIMIT ?"
 _ROWS = f"SELECT {VOTE_COLUMNS} FROM votes WHERE slot BETWEEN ? AND ? ORDER BY slot"
 
 
@@ -92,16 +95,40 @@ class Reader:
             peers[node] = peer
         return peers
 
-    async def recover(self) -> Recovered:
-        """Verify every row, holding no more in memory than one chunk and the open votes. Raises: JournalCorrupt."""
+    async def recover(self, skips_chosen: bool = False) -> Recovered:
+        """Verify the rows, holding no more in memory than one chunk and the open votes. Raises: JournalCorrupt.
+
+        skips_chosen: see `Scan.skips`. The result then lacks the damage in the values of chosen slots.
+        """
         promise = decode_promise(self._seal, await self.meta("promise"))
         compaction = decode_compaction(self._seal, await self.meta("compaction"))
         if promise is None or compaction is None:
             raise corrupt(self._path, f"the {'compaction' if promise else 'promise'} row fails its checksum")
         scan = Scan(promise, compaction)
-        progress = Progress("verified", (await self._connection.query("SELECT max(slot) FROM votes"))[0][0] or 0)
+        last_slot = (await self._connection.query("SELECT max(slot) FROM votes"))[0][0] or 0
+        progress = Progress("verified", last_slot)
+        at = await self._skim(scan, last_slot, progress) if skips_chosen else SLOT_MIN
+        await self._verify(scan, at, SLOT_MAX, progress)
+        return scan.result()
+
+    async def _skim(self, scan: Scan, last_slot: Slot, progress: Progress) -> Slot:
+        """Scan the rows that the last one calls chosen, mostly without their values. Return the first slot left."""
+        rows = await self.rows(last_slot, last_slot, CHUNK_BYTES_MAX)
+        last = decode_vote(self._seal, rows[0]) if rows else None
+        if last is None:
+            return SLOT_MIN
+        scan.look_ahead(last)
         at = SLOT_MIN
-        while rows := await self.rows(at, SLOT_MAX, CHUNK_BYTES_MAX):
+        while headers := await self._connection.query(_HEADERS, (at, last.commit_slot, HEADERS_MAX)):
+            for header in headers:
+                if not scan.skips(header):
+                    await self._verify(scan, header[0], header[0], progress)
+            at = headers[-1][0] + 1
+            progress.reached(headers[-1][0])
+        return at
+
+    async def _verify(self, scan: Scan, at: Slot, to_slot: Slot, progress: Progress) -> None:
+        while rows := await self.rows(at, to_slot, CHUNK_BYTES_MAX):
             for row in rows:
                 try:
                     scan.take(row, decode_vote(self._seal, row))
@@ -110,7 +137,6 @@ class Reader:
                     raise corrupt(self._path, what) from None
             at = rows[-1][0] + 1
             progress.reached(rows[-1][0])
-        return scan.result()
 
     async def chosen(self, from_slot: Slot, to_slot: Slot, bytes_max: int) -> list[tuple[Slot, Vote]]:
         """Return the votes from `from_slot` on that fit in `bytes_max`, one at least; all up to to_slot are chosen.

@@ -83,11 +83,8 @@ class Scan:
         else:
             self._promised = max(self._promised, record.vote.ballot)
             self._seq = max(self._seq, record.seq)
-        if slot <= self._compacted:  # left behind by a trim, or written during one
+        if not self._note(slot):
             return
-        if slot > self._highest + 1:
-            self._gaps.append((self._highest + 1, slot - 1))
-        self._highest = slot
         if record is None:
             self._damaged.append(slot)
             return
@@ -95,6 +92,35 @@ class Scan:
             self._open[slot] = record.vote
         if record.commit_slot > self._commit:
             self._advance(record.commit_slot)
+
+    def look_ahead(self, last: VoteRecord) -> None:
+        """Note what the last row says before any other is taken, so that `skips` can leave out most of them."""
+        self._promised = max(self._promised, last.vote.ballot)
+        self._seq = max(self._seq, last.seq)
+        if last.slot > self._compacted:
+            self._commit = max(self._commit, last.commit_slot)
+
+    def skips(self, header: Row) -> bool:
+        """Take a row by its HEADER_COLUMNS alone, if it is chosen and claims nothing new. Return whether it was taken.
+
+        Whether such a row is sound changes only `faulty`. Whoever reads its value later verifies it.
+        """
+        if any(type(number) is not int for number in header):
+            return False
+        slot, slot_copy, round_, node, commit_slot, seq = header
+        is_known = seq <= self._seq and commit_slot <= self._commit and Ballot(round_, node) <= self._promised
+        if is_skipped := is_known and 0 < slot == slot_copy <= self._commit:
+            self._note(slot)
+        return is_skipped
+
+    def _note(self, slot: Slot) -> bool:
+        """Note that a slot has a row, and return whether that counts."""
+        if slot <= self._compacted:  # left behind by a trim, or written during one
+            return False
+        if slot > self._highest + 1:
+            self._gaps.append((self._highest + 1, slot - 1))
+        self._highest = slot
+        return True
 
     def result(self) -> Recovered:
         """Return what was found, once every row was taken."""

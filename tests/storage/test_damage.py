@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import random
+import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -200,3 +202,53 @@ async def test_damage_that_sqlite_cannot_even_describe_is_damage(directory: Path
     path.write_bytes(content.replace(b"CREATE TABLE votes", b"CREATE TABL\xc5 votes"))
     with pytest.raises(JournalCorrupt, match="is damaged"):
         await Journal.open(directory, CLUSTER, NODE)
+
+
+async def started(directory: Path, may_skim: bool, checkpoint_slot: Slot):
+    """What a node knows of a journal after its replay, or the class of its error."""
+    try:
+        journal = await Journal.open(directory, CLUSTER, NODE, may_skim=may_skim)
+    except JournalCorrupt as error:
+        return type(error)
+    try:
+        if checkpoint_slot:
+            await journal.continue_from(checkpoint_slot, B1)
+        votes = await replayed(journal, checkpoint_slot + 1)
+        return replace(journal.recovered, compacted_slot=0), journal.commit_slot, journal.seq, votes
+    finally:
+        await journal.close()
+
+
+@pytest.mark.parametrize("checkpoint_slot", [0, 2])
+@pytest.mark.parametrize(
+    "damage",
+    [
+        *(f"UPDATE votes SET {column} = {column} + {{step}}" for column in COLUMNS),
+        "UPDATE votes SET value = x'00'",
+        "UPDATE votes SET seq = 'text'",
+        "DELETE FROM votes",
+    ],
+)
+async def test_a_skimmed_journal_gives_the_same_start_as_a_verified_one(
+    directory: Path, tmp_path_factory, monkeypatch, damage: str, checkpoint_slot: Slot
+) -> None:
+    monkeypatch.setattr("paxoskv.storage.journal.SKIMMED_BYTES_MIN", 1)
+    await written(directory, vote(1, b"v1", B2, commit_slot=3))  # the latest write and the highest ballot come first
+    for slot, step in ((2, -1), (3, 1), (3, 50), (6, 1)):
+        copies = [shutil.copytree(directory, tmp_path_factory.mktemp("copy") / "data") for _ in range(2)]
+        for copy in copies:
+            tamper(copy, f"{damage.format(step=step)} WHERE slot = {slot}")
+        assert await started(copies[0], True, checkpoint_slot) == await started(copies[1], False, checkpoint_slot)
+
+
+async def test_a_skimmed_value_is_verified_when_it_is_read(directory: Path, monkeypatch) -> None:
+    monkeypatch.setattr("paxoskv.storage.journal.SKIMMED_BYTES_MIN", 1)
+    tamper(directory, "UPDATE votes SET value = x'00' WHERE slot = 2")
+    journal = await Journal.open(directory, CLUSTER, NODE, may_skim=True)
+    try:
+        assert journal.recovered.faulty == ()
+        assert (await journal.inspect(1)).damaged == (2,)
+        with pytest.raises(VoteDamaged):
+            await journal.load(2, 2, 100)
+    finally:
+        await journal.close()

@@ -17,6 +17,7 @@ from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.peers.messages import StatePart, StateRequest
 from paxoskv.node.replication.engine import Engine
+from paxoskv.node.state import scrubber
 from paxoskv.node.state.digests import HEARD_S, Digests
 from paxoskv.node.state.receivers import Receivers
 from paxoskv.paxos.ballot import NodeId, Slot
@@ -180,8 +181,15 @@ class Checkpointer:
             await self.save()
         elif self._has_one_state:
             await self._save_second()
-        elif self._scrub_s and self._clock() - self._verified_s > self._scrub_s:
+        elif self._is_scrub_due:
             await self.verify()
+
+    @property
+    def _is_scrub_due(self) -> bool:
+        """Whether to verify the checkpoints again. Large ones wait after a start, whose cost they would double."""
+        if self.checkpoints.is_large and self._clock() - self._started_s < min(scrubber.FIRST_S, self._scrub_s):
+            return False
+        return bool(self._scrub_s) and self._clock() - self._verified_s > self._scrub_s
 
     @property
     def _confirmed_slot(self) -> Slot:

@@ -16,6 +16,9 @@ PAUSE_S = 0.1
 """The pause between two reads of `ROWS_MAX` rows. This gives a few hundred rows a second, and a commit waits for at
 most one read."""
 
+FIRST_S = 300.0
+"""How soon after its start a node verifies the parts of its files that it has not used. It first has to catch up."""
+
 log = logging.getLogger(__name__)
 
 
@@ -42,10 +45,11 @@ class Scrubber:
         self.mended = 0
 
     async def run(self) -> None:
-        """Sweep until cancelled. Startup has just verified everything, so wait first. Raises: StorageError."""
+        """Sweep until cancelled. Raises: StorageError."""
+        await asyncio.sleep(min(FIRST_S, self._interval_s))
         while True:
-            await asyncio.sleep(self._interval_s)
             await self.sweep()
+            await asyncio.sleep(self._interval_s)
 
     async def sweep(self) -> None:
         """Verify every row once, and report damage as soon as it is found. Raises: StorageError."""

@@ -146,7 +146,7 @@ class SimulatedNode:
             assert joined is not None, "it had no directory that could come back"
             self.joined = joined.roster
         connection = Connection(DIRECTORY, cast("aiosqlite.Connection", self.disk.connect(process)))
-        journal = await Journal.attach(DIRECTORY, connection, config.cluster_id, config.node)
+        journal = await Journal.attach(DIRECTORY, connection, config.cluster_id, config.node, may_skim=True)
         if self.on_recovered is not None:
             self.on_recovered(self, journal)
         journal.ballast = SimulatedBallast(self.disk)
