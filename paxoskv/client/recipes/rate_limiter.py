@@ -3,13 +3,16 @@
 Every hit writes the key `NAME/.rate/PERIOD/KEY`, so the key's version is the count. A retried write counts once. The
 key has a TTL that ends after the next period. While a member of the cluster lacks keys with a TTL, each client attaches
 the keys of a period to a lease instead.
+
+What hits cost beyond 1 is added up in `NAME/.rate/PERIOD+KEY`. Released clients neither see nor reset that key.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from typing import NamedTuple
+from itertools import chain
+from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from paxoskv.client import ops
@@ -17,10 +20,12 @@ from paxoskv.client.arguments import to_bytes, to_int
 from paxoskv.client.calls.base import Text
 from paxoskv.client.recipes.line import ANSWER_S, described, directory, to_store
 from paxoskv.client.recipes.periods import period_now, to_period_s
+from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import BadRequest, LeaseNotFound, Overloaded, TooManyLeaseKeys, Unavailable
 from paxoskv.kv.operations import EXPIRING
+from paxoskv.untrusted import shown
 
 REMEMBERED_S = 0.5
 """A client refuses a key for this long without asking the store again. `reset` waits for as long."""
@@ -31,11 +36,14 @@ _TTL_RETRY_S = 600.0
 _NO_TTL = (EXPIRING, "unknown options")
 """A refusal names the feature that a member lacks. A node that lacks it itself does not know the option."""
 
+_EXTRA_ZERO = 10**18
+"""The sum of extra costs starts here. It then always has as many digits, and compares as text like a number."""
+
 
 class Hit(NamedTuple):
     """The result of `RateLimiter.hit`. It is true if the request is allowed.
 
-    left: the hits remaining in this period. retry_after_s: the time until the next period.
+    left: what remains of the limit in this period. retry_after_s: the time until the next period.
     """
 
     allowed: bool
@@ -44,6 +52,28 @@ class Hit(NamedTuple):
 
     def __bool__(self) -> bool:
         return self.allowed
+
+
+class _Counter(NamedTuple):
+    """The two keys that count for one key of the program in one period."""
+
+    hits: bytes
+    extra: bytes
+
+
+class _Usage(NamedTuple):
+    """hits: how many were allowed. extra: what they cost beyond 1 each."""
+
+    hits: int = 0
+    extra: int = 0
+
+    @staticmethod
+    def of(hits: Entry | None, extra: Entry | None) -> _Usage:
+        return _Usage(0 if hits is None else hits.version, 0 if extra is None else int(extra.value) - _EXTRA_ZERO)
+
+    @property
+    def total(self) -> int:
+        return self.hits + self.extra
 
 
 class Window:
@@ -103,29 +133,37 @@ class RateLimiter:
     def __repr__(self) -> str:
         return f"<RateLimiter: {self._limit} in {self._period_s:g} s, {described(self._directory)}>"
 
-    async def hit(self, key: Text = b"") -> Hit:
-        """Count a hit if the limit allows one more. key: what to limit, such as a user or an address.
+    async def hit(self, key: Text = b"", *, cost: int = 1) -> Hit:
+        """Take all of `cost` if the limit allows that, or else nothing. key: what to limit, such as a user.
 
-        Each key has the full limit.
+        Each key has the full limit. A cost of 0 only looks, and is allowed if anything is left.
         Raises: Unavailable or a similar error during an outage. The program decides whether to allow the request then.
         """
+        if not 0 <= to_int("cost", cost) <= _EXTRA_ZERO:
+            raise BadRequest(f"the cost is {shown(cost)}: it must be from 0 to 10**18")
         now, window = period_now(self._period_s), self._window
         counter = self._counter(now.number, key)
-        full = self._kv.whole_key(counter), self._limit
+        full = self._kv.whole_key(counter.hits), self._limit
         window.move(now.number)
         asked_s = self._clock()
         if asked_s < window.full.get(full, 0.0):
             return Hit(False, 0, now.left_s)
         ttl_s = max(now.left_s + self._period_s, _TTL_S_MIN)
-        is_full = full in window.full and await self._is_still_full(counter)
-        version = None if is_full else await self._count(counter, ttl_s)
+        if full in window.full:
+            usage = await self._usage_when_full(counter)
+        else:
+            usage = _Usage() if cost == 1 else await self._usage(self._kv, counter)
+        is_taken = False
+        while cost and not is_taken and usage.total + cost <= self._limit:
+            is_taken, usage = await self._count(counter, usage, cost, ttl_s)
         if (period_now(self._period_s).number - now.number) * self._period_s >= ttl_s:
-            return await self.hit(key)  # the program paused for so long that the counter may have expired
-        if version is None:
+            return await self.hit(key, cost=cost)  # the program paused for so long that the counter may have expired
+        left = max(0, self._limit - usage.total)
+        if is_taken or left:
+            window.full.pop(full, None)
+        else:
             window.full[full] = asked_s + REMEMBERED_S
-            return Hit(False, 0, now.left_s)
-        window.full.pop(full, None)
-        return Hit(True, self._limit - version, now.left_s)
+        return Hit(is_taken if cost else left > 0, left, now.left_s)
 
     async def reset(self, key: Text = b"") -> None:
         """Give a key its full limit again. When this returns, the next hit is allowed on every host.
@@ -134,32 +172,38 @@ class RateLimiter:
         """
         number = period_now(self._period_s).number
         counters = [self._counter(number + skew, key) for skew in (-1, 0, 1)]  # the clocks of hosts differ
-        found = [ops.get(counter) for counter in counters]
-        done = await self._kv.txn(then=[*found, *map(ops.delete, counters)])
-        if any(entry is not None and entry.version >= self._limit for entry in map(done.of, found)):
+        reads = [(ops.get(counter.hits), ops.get(counter.extra)) for counter in counters]
+        done = await self._kv.txn(then=[*chain(*reads), *map(ops.delete, chain(*counters))])
+        if any(_Usage.of(*map(done.of, pair)).total >= self._limit for pair in reads):
             await asyncio.sleep(1.05 * REMEMBERED_S)  # timers and the clocks of other hosts are not exact
 
     def _clock(self) -> float:
         self._kv._deadline_s()  # refuses another event loop, and a client that was not entered
         return self._kv._state.keeper.clock()
 
-    def _counter(self, period: int, key: Text) -> bytes:
-        return self._directory + b"%d/" % period + to_bytes("key", key)
+    def _counter(self, period: int, key: Text) -> _Counter:
+        name = to_bytes("key", key)
+        return _Counter(self._directory + b"%d/" % period + name, self._directory + b"%d+" % period + name)
 
-    async def _is_still_full(self, counter: bytes) -> bool:
-        """Whether a full counter has not been reset. This only reads, and an outage does not lift the limit."""
+    async def _usage(self, kv: Store, counter: _Counter) -> _Usage:
+        """Read the keys in turn. They only grow, so the sum is never too high."""
+        hits = (await kv.get(counter.hits)).entry
+        is_full = hits is not None and hits.version >= self._limit
+        return _Usage.of(hits, None if is_full else (await kv.get(counter.extra)).entry)
+
+    async def _usage_when_full(self, counter: _Counter) -> _Usage:
+        """Look whether a full counter has been reset. This only reads, and an outage does not lift the limit."""
         try:
-            entry = (await self._kv.with_timeout(min(self._kv._timeout_s, ANSWER_S)).get(counter)).entry
+            return await self._usage(self._kv.with_timeout(min(self._kv._timeout_s, ANSWER_S)), counter)
         except (Unavailable, Overloaded):
-            return True
-        return entry is not None and entry.version >= self._limit
+            return _Usage(hits=self._limit)
 
-    async def _count(self, counter: bytes, ttl_s: float) -> int | None:
-        """Write the counter's key again, and return its new version, or None if the limit is reached."""
+    async def _count(self, counter: _Counter, known: _Usage, cost: int, ttl_s: float) -> tuple[bool, _Usage]:
+        """Try to take a cost that fits what is known. Return whether it was taken, and the usage after that."""
         window = self._window
         if self._clock() >= window.needs_lease_until_s:
             try:
-                return await self._write(counter, ops.put(counter, b"", ttl_s=ttl_s))
+                return await self._write(counter, known, cost, ttl_s=ttl_s)
             except (BadRequest, Unavailable) as error:
                 if not any(words in str(error) for words in _NO_TTL):
                     raise
@@ -167,12 +211,31 @@ class RateLimiter:
         while True:
             lease = await window.lease(self._kv, self._period_s)
             try:
-                return await self._write(counter, ops.put(counter, b"", lease=lease))
+                return await self._write(counter, known, cost, lease=lease)
             except (LeaseNotFound, TooManyLeaseKeys):
                 window.drop(lease)
 
-    async def _write(self, counter: bytes, put: ops.Operation[ops.Written]) -> int | None:
-        found = ops.get(counter)
-        done = await self._kv.txn(compare=[ops.version(counter, "<", self._limit)], then=[put, found])
-        entry = done.of(found) if done.succeeded else None
-        return None if entry is None else entry.version
+    async def _write(self, counter: _Counter, known: _Usage, cost: int, **expiry: Any) -> tuple[bool, _Usage]:
+        """The store cannot compare a sum, so the room that remains is divided between the two keys.
+
+        Concurrent hits therefore do not conflict. An attempt fails only if others have used half of that room.
+        """
+        room = self._limit - known.total - cost
+        writes: list[ops.Operation[Any]] = [ops.put(counter.hits, b"", **expiry)]
+        if known.extra:
+            extra_max = known.extra + min(room - room // 2, _EXTRA_ZERO)
+            has_room = ops.value(counter.extra, "<", b"%d" % (_EXTRA_ZERO + extra_max + 1))
+            hits_max = known.hits + room // 2
+            writes.append(ops.incr(counter.extra, cost - 1))
+        else:
+            has_room, hits_max = ops.absent(counter.extra), known.hits + room
+            if cost > 1:
+                writes.append(ops.put(counter.extra, b"%d" % (_EXTRA_ZERO + cost - 1), **expiry))
+        hits, extra = ops.get(counter.hits), ops.get(counter.extra)
+        has_extra = known.extra or cost > 1
+        done = await self._kv.txn(
+            compare=[ops.version(counter.hits, "<", hits_max + 1), has_room],
+            then=[*writes, hits, extra] if has_extra else [*writes, hits],
+            otherwise=[hits, extra],
+        )
+        return done.succeeded, _Usage.of(done.of(hits), done.of(extra) if has_extra or not done else None)
