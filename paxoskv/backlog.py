@@ -21,6 +21,8 @@ SMALL_BYTES = 64 << 10
 """An answer of at most this size needs no room, so large ones never hold it up."""
 STALLED_CHECKS = 6
 """A client has stopped if it reads nothing during this many checks. Unlike seconds, they stop when the node does."""
+_POLL_S = 0.005
+"""A transport does not say when it has sent what it held, so it is asked this often while an answer waits for room."""
 
 
 def budget_bytes(quota_bytes: int) -> int:
@@ -89,7 +91,8 @@ class Backlog:
         self.reserved_bytes = 0
         self._connections: dict[Transport, _Connection] = {}
         self._waiting: dict[Callable[[], object], int] = {}  # work with its size, oldest first
-        self._is_waking = False
+        self._buffering: dict[Transport, _Connection] = {}  # those with much in their transports
+        self._is_waking = self._is_polling = False
 
     # Room for new answers
 
@@ -146,7 +149,12 @@ class Backlog:
     def _wake(self) -> None:
         """Run the oldest work if it fits: one in a turn, because large answers take time too (P42)."""
         self._is_waking = False
-        if self._waiting and self._fits(self._waiting[work := next(iter(self._waiting))]):
+        if not self._waiting:
+            return
+        work, size_bytes = next(iter(self._waiting.items()))
+        if not self._fits(size_bytes):
+            self._measure_buffers()
+        if self._fits(size_bytes):
             others, self._waiting = self._waiting, {}  # so that `has_room` is true for it
             del others[work]
             try:
@@ -155,6 +163,28 @@ class Backlog:
                 others.update(self._waiting)
                 self._waiting = others
             self.wake_soon()
+        elif self._buffering and not self._is_polling:
+            self._is_polling = True
+            asyncio.get_running_loop().call_later(_POLL_S, self._poll)
+
+    def _poll(self) -> None:
+        self._is_polling = False
+        self.wake_soon()
+
+    def _measure_buffers(self) -> None:
+        for transport, connection in list(self._buffering.items()):
+            buffered_bytes = 0 if transport.is_closing() else transport.get_write_buffer_size()
+            if buffered_bytes < connection.buffered_bytes:
+                connection.idle_checks = 0
+            self._set_buffered(transport, connection, buffered_bytes)
+
+    def _set_buffered(self, transport: Transport, connection: _Connection, buffered_bytes: int) -> None:
+        self.size_bytes += buffered_bytes - connection.buffered_bytes
+        connection.buffered_bytes = buffered_bytes
+        if buffered_bytes > SMALL_BYTES:
+            self._buffering[transport] = connection
+        else:
+            self._buffering.pop(transport, None)
 
     # What waits for each connection
 
@@ -166,16 +196,17 @@ class Backlog:
         """A connection has closed. `check` would notice that later."""
         if (connection := self._connections.pop(transport, None)) is not None:
             self.size_bytes -= connection.size_bytes
+            self._buffering.pop(transport, None)
             self.wake_soon()
 
     def count(self, transport: Transport, queued_bytes: int = 0) -> None:
         """A connection has got or sent something large. queued_bytes: all that waits outside its transport."""
         if (connection := self._connections.get(transport)) is None or transport.is_closing():
             return
-        self.size_bytes -= connection.size_bytes
-        connection.queued_bytes, connection.buffered_bytes = queued_bytes, transport.get_write_buffer_size()
-        connection.idle_checks = 0
-        self.size_bytes += connection.size_bytes
+        self.size_bytes += queued_bytes - connection.queued_bytes
+        connection.queued_bytes, connection.idle_checks = queued_bytes, 0
+        if (buffered_bytes := transport.get_write_buffer_size()) != connection.buffered_bytes:
+            self._set_buffered(transport, connection, buffered_bytes)
         if self.size_bytes > 2 * self.bytes_max + self.bytes_max // 4:  # the margin keeps these passes rare
             self.check(is_due=False)
         elif self._waiting:
@@ -190,8 +221,7 @@ class Backlog:
             elif (buffered_bytes := transport.get_write_buffer_size()) or connection.size_bytes:
                 is_idle = buffered_bytes >= connection.buffered_bytes and (buffered_bytes or connection.has_windows)
                 connection.idle_checks = connection.idle_checks + is_due if is_idle else 0
-                self.size_bytes += buffered_bytes - connection.buffered_bytes
-                connection.buffered_bytes = buffered_bytes
+                self._set_buffered(transport, connection, buffered_bytes)
                 waiting[transport] = connection
         if self.size_bytes > self.bytes_max // 2:
             self._make_room(sorted(waiting.items(), key=lambda item: -item[1].size_bytes))

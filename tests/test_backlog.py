@@ -132,3 +132,14 @@ async def test_a_stalled_client_is_disconnected_only_if_another_needs_its_room()
     backlog.check()
     await turns()
     assert (stalled.is_aborted, served) == (True, [True])
+
+
+async def test_room_that_a_transport_frees_silently_is_found_before_the_next_check():
+    backlog = Backlog(10 * MIB)
+    transport = Transport(backlog, 10 * MIB)
+    waiting = asyncio.create_task(backlog.reserve(MIB))
+    await turns()
+    assert not waiting.done()
+    transport.buffered_bytes = 0
+    with await asyncio.wait_for(waiting, 20):
+        assert backlog.used_bytes == MIB

@@ -7,14 +7,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
-from io import BytesIO
+from typing import cast
 
 from paxoskv.etcd import errors, responses
 from paxoskv.etcd.context import Context
 from paxoskv.etcd.messages import RangeRequest, SortOrder, SortTarget
 from paxoskv.etcd.responses import Found
-from paxoskv.grpc.protobuf import Deferred, Part
-from paxoskv.grpc.server import ServerCall
+from paxoskv.grpc.protobuf import Deferred, Part, Parts
 from paxoskv.grpc.status import Code
 from paxoskv.kv.gaps import STEP_KEYS_MAX, GapSearch
 from paxoskv.kv.history import Compacted
@@ -26,8 +25,6 @@ from paxoskv.scheduler import SLICE_S
 
 RESPONSE_BYTES_MAX = (2 << 30) - (1 << 20)
 """Just below the largest message that gRPC's clients accept."""
-HTTP1_BYTES_MAX = 512 << 20
-"""The same over HTTP/1, where a response is in memory as a whole."""
 ENCODED_BYTES_MAX = 64 << 20
 """Beyond this, the parts of a response are encoded twice: for their size, which gRPC sends first, and to be sent."""
 _DEFERRED_RATIO = 8
@@ -150,36 +147,14 @@ async def respond(context: Context, parts: list[Part]) -> bytes | None:
 
     A slow client would hold up all other reads, so this is called outside of `scanning`.
     """
-    call, size_bytes = context.call, sum(map(len, parts))
-    encoded = [part for part in parts if isinstance(part, bytes)]
-    if len(encoded) == len(parts) and size_bytes <= _JOINED_BYTES_MAX:
-        return b"".join(encoded)
-    is_streamed = len(encoded) < len(parts)
-    held_bytes = sum(map(len, encoded)) + size_bytes // _DEFERRED_RATIO
-    encoded.clear()
-    if not (is_streamed and isinstance(call, ServerCall)):
-        whole = BytesIO()
-        async for part in _each_encoded(context, parts):
-            whole.write(part)
-        return whole.getvalue()  # hands the buffer over: joining a list would need twice the memory
+    if sum(map(len, parts)) <= _JOINED_BYTES_MAX and not any(isinstance(part, Deferred) for part in parts):
+        return b"".join(cast("list[bytes]", parts))
     context.count(protocol.OK)
-    with call.in_parts(size_bytes, held_bytes) as send:
-        async for part in _each_encoded(context, parts):
-            await context.writable()
-            send(part)
+    message = Parts(parts)
+    parts.clear()  # so that each is freed when it has been sent
+    await context.call.send_parts(message)
+    context.call.end()
     return None
-
-
-async def _each_encoded(context: Context, parts: list[Part]) -> AsyncIterator[bytes]:
-    """Yield the parts, one in each turn of the event loop, and empty the list."""
-    parts.reverse()
-    while parts:
-        part = parts.pop()
-        await asyncio.sleep(0)
-        if isinstance(part, Deferred):
-            await context.backend.node.scheduler.reserve(len(part) * _BYTE_S)
-            part = part.encode()
-        yield part
 
 
 class Scan:
@@ -189,7 +164,7 @@ class Scan:
         self._context = context
         self._bytes = 0
         self._spent_s = 0.0
-        self._bytes_max = RESPONSE_BYTES_MAX if isinstance(context.call, ServerCall) else HTTP1_BYTES_MAX
+        self._bytes_max = RESPONSE_BYTES_MAX
 
     async def select(self, query: Query) -> Selection:
         """Return what a query finds. Raises: RpcError, Compacted."""
@@ -268,7 +243,9 @@ class Scan:
             if may_cut and self._bytes + len(part) > self._bytes_max:
                 return parts, True
             await self.count(len(part), len(some))
-            parts.append(part if self._bytes <= ENCODED_BYTES_MAX else Deferred(len(part), encode))
+            parts.append(
+                part if self._bytes <= ENCODED_BYTES_MAX else Deferred(len(part), encode, len(part) // _DEFERRED_RATIO)
+            )
         return parts, False
 
     async def count(self, size_bytes: int, keys: int) -> None:

@@ -10,6 +10,7 @@ from struct import Struct
 from time import perf_counter
 from typing import Generic, TypeVar, cast
 
+from paxoskv.backlog import SMALL_BYTES
 from paxoskv.grpc import hpack
 from paxoskv.scheduler import Budget
 
@@ -378,11 +379,13 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
         if rest and not self.transport.is_closing():
             self._blocked.setdefault(stream, deque()).append(rest)
             self.count_blocked(len(data))
+        elif self._output_bytes > SMALL_BYTES:
+            self.count_blocked(0)
 
     def count_blocked(self, more_bytes: int) -> None:
         """Count a message that begins or ceases to wait. All of it stays in memory until its last byte is sent.
 
-        more_bytes: 0 if only a part of a message has been sent.
+        more_bytes: 0 if bytes have only moved on, toward the socket.
         """
         self.blocked_bytes += more_bytes
         self._shares_bytes += max(-_SHARE_BYTES_MAX, min(more_bytes, _SHARE_BYTES_MAX))
@@ -443,10 +446,12 @@ class Connection(asyncio.Protocol, ABC, Generic[S]):
 
     def flush(self) -> None:
         """Send what was written now."""
-        output, self._output, self._output_bytes = self._output, [], 0
+        output, size_bytes, self._output, self._output_bytes = self._output, self._output_bytes, [], 0
         if not output or self.transport.is_closing():
             return
         self.transport.write(b"".join(output))
+        if size_bytes > SMALL_BYTES:
+            self.count_blocked(0)
         if self._is_paused and self.transport.get_write_buffer_size() > BLOCKED_BYTES_MAX // 4:
             self.close("the other side sends but does not read", ENHANCE_YOUR_CALM)
         elif self._blocked or self._held:

@@ -9,7 +9,7 @@ may be one that the enum does not name.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cache
 from typing import Annotated, Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
@@ -25,6 +25,7 @@ DEPTH_MAX = 32
 
 _VARINT, _FIXED_64, _DELIMITED, _FIXED_32 = 0, 1, 2, 5
 _FIXED_BYTES = {_FIXED_64: 8, _FIXED_32: 4}
+_VARINT_BYTES_MAX = 10
 _ONE_BYTE = [bytes((number,)) for number in range(128)]
 
 
@@ -95,12 +96,42 @@ class Deferred:
 
     size_bytes: int
     encode: Callable[[], bytes]
+    held_bytes: int = 0  # the memory that it keeps in use until then
 
     def __len__(self) -> int:
         return self.size_bytes
 
 
 Part = bytes | Deferred
+
+
+class Parts:
+    """A large message that is never in memory as a whole. Iterating encodes each part, and forgets it.
+
+    `len` gives the size of the message. held_bytes: the memory of the parts that are left.
+    """
+
+    def __init__(self, parts: Sequence[Part]) -> None:
+        self._left = list(reversed(parts))
+        self._size_bytes = sum(map(len, parts))
+        self.held_bytes = sum(map(_held_bytes, parts))
+
+    def __len__(self) -> int:
+        return self._size_bytes
+
+    def __iter__(self) -> Parts:
+        return self
+
+    def __next__(self) -> bytes:
+        if not self._left:
+            raise StopIteration
+        part = self._left.pop()
+        self.held_bytes -= _held_bytes(part)
+        return part.encode() if isinstance(part, Deferred) else part
+
+
+def _held_bytes(part: Part) -> int:
+    return part.held_bytes if isinstance(part, Deferred) else len(part)
 
 
 def delimited_parts(number: int, parts: Sequence[Part]) -> list[Part]:
@@ -204,14 +235,39 @@ def _merge(message: Message, data: bytes, budget: int, depth: int) -> int:
     return budget
 
 
-def spans(data: memoryview) -> Iterator[tuple[int, int, int]]:
-    """Yield the number of each field of a message that we encoded, and where its value begins and ends."""
-    at = 0
-    while at < len(data):
-        tag, at = _read_varint(data, at)
-        value, start = _read_varint(data, at)
-        at = start + (value if tag & 7 == _DELIMITED else 0)
-        yield tag >> 3, start, at
+class Cursor:
+    """Reads a message that we encoded, from parts that may end anywhere. at: how many bytes it has read."""
+
+    def __init__(self, parts: Iterable[bytes]) -> None:
+        self.at = 0
+        self._parts = iter(parts)
+        self._part, self._offset = b"", 0
+
+    def read(self, size_bytes: int) -> bytes:
+        """Return the next bytes."""
+        self.at += size_bytes
+        pieces = []
+        while (end := self._offset + size_bytes) > len(self._part):
+            pieces.append(self._part[self._offset :])
+            size_bytes = end - len(self._part)
+            self._part, self._offset = next(self._parts), 0
+        last, self._offset = self._part[self._offset : end], end
+        return b"".join([*pieces, last]) if pieces else last
+
+    def field(self) -> tuple[int, int, bool]:
+        """Read the head of a field. Return its tag, its value or else its length, and whether that is a length."""
+        tag = self._varint()
+        return tag, self._varint(), tag & 7 == _DELIMITED
+
+    def _varint(self) -> int:
+        if self._offset + _VARINT_BYTES_MAX <= len(self._part):
+            number, end = _read_varint(self._part, self._offset)
+            self.at, self._offset = self.at + end - self._offset, end
+            return number
+        data = self.read(1)
+        while data[-1] > 127:
+            data += self.read(1)
+        return _read_varint(data, 0)[0]
 
 
 def _fixed_bytes(tag: int) -> int:
@@ -242,7 +298,7 @@ def _packed(kind: Any, data: bytes, budget: int) -> list[int]:
     return numbers
 
 
-def _read_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
+def _read_varint(data: bytes, at: int) -> tuple[int, int]:
     number = 0
     for shift in (0, 7, 14, 21, 28, 35, 42, 49, 56, 63):
         byte = data[at]

@@ -4,16 +4,27 @@ from __future__ import annotations
 
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import EnumType
 from functools import cache
-from itertools import groupby
-from operator import itemgetter
 from typing import Any
 
 import msgspec
 
-from paxoskv.grpc.protobuf import DEPTH_MAX, BadMessage, Field, M, Message, UInt32, UInt64, decode, fields_of, spans
+from paxoskv.grpc.protobuf import (
+    DEPTH_MAX,
+    BadMessage,
+    Cursor,
+    Field,
+    M,
+    Message,
+    Parts,
+    UInt32,
+    UInt64,
+    decode,
+    fields_of,
+    varint,
+)
 from paxoskv.untrusted import shown
 
 _SLICE_BYTES = 32 << 10
@@ -32,10 +43,13 @@ def to_json(message: Message) -> dict[str, Any]:
     }
 
 
-def transcode(cls: Any, data: bytes) -> Iterator[bytes]:
+def transcode(cls: Any, data: bytes | Parts) -> Iterator[bytes]:
     """Yield the JSON text of a message that we encoded, in slices. A large one is never in memory as a whole (P42)."""
+    if isinstance(data, bytes) and len(data) <= _SLICE_BYTES:
+        yield _text(cls, data)
+        return
     text = bytearray()
-    for piece in _pieces(cls, memoryview(data)):
+    for piece in _pieces(cls, Cursor([data] if isinstance(data, bytes) else data), len(data)):
         if len(text) >= _SLICE_BYTES:
             yield bytes(text)
             text.clear()
@@ -43,33 +57,39 @@ def transcode(cls: Any, data: bytes) -> Iterator[bytes]:
     yield bytes(text)
 
 
-def _pieces(cls: Any, data: memoryview) -> Iterator[bytes]:
-    """Yield the text of one message. The values of a repeated field have to be adjacent in `data`."""
-    if len(data) <= _SLICE_BYTES:
-        yield _text(cls, data)
+def _pieces(cls: Any, cursor: Cursor, size_bytes: int) -> Iterator[bytes]:
+    """Yield the text of the next message. The values of a repeated field have to be adjacent in it."""
+    if size_bytes <= _SLICE_BYTES:
+        yield _text(cls, cursor.read(size_bytes))
         return
-    nested = {field.number: field for field in fields_of(cls) if field.is_message}
-    before, done = b"", 0
+    fields, end = {field.number: field for field in fields_of(cls)}, cursor.at + size_bytes
+    previous: Field | None = None
     yield b"{"
-    for number, values in groupby(spans(data), key=itemgetter(0)):
-        if field := nested.get(number):
-            before += b'"%b":%b' % (field.name.encode(), b"[" if field.is_repeated else b"")
-            for _, start, done in values:
-                yield before
-                yield from _pieces(field.type, data[start:done])
-                before = b","
-            if field.is_repeated:
-                yield b"]"
+    while cursor.at < end:
+        tag, number, is_length = cursor.field()
+        field = fields[tag >> 3]
+        pieces: Iterable[bytes]
+        if field.is_message:
+            pieces = _pieces(field.type, cursor, number)
         else:
-            start, done = done, max(end for _, _, end in values)
-            if member := _text(cls, data[start:done])[1:-1]:  # a zero value is left out
-                yield before + member
-                before = b","
-    yield b"}"
+            alone = decode(cls, varint(tag) + varint(number) + cursor.read(number if is_length else 0))
+            if not (value := getattr(alone, field.name)):  # a zero value is left out
+                continue
+            pieces = [msgspec.json.encode(_written(field, value[0] if field.is_repeated else value))]
+        yield b"," if field is previous else _between(previous, field)
+        yield from pieces
+        previous = field
+    yield b"]}" if previous is not None and previous.is_repeated else b"}"
 
 
-def _text(cls: Any, data: memoryview) -> bytes:
-    return msgspec.json.encode(to_json(decode(cls, bytes(data))))
+def _between(previous: Field | None, field: Field) -> bytes:
+    """Return the text that ends one member of an object, if there is one, and begins the next."""
+    ending = b"" if previous is None else b"]," if previous.is_repeated else b","
+    return b'%b"%b":%b' % (ending, field.name.encode(), b"[" if field.is_repeated else b"")
+
+
+def _text(cls: Any, data: bytes) -> bytes:
+    return msgspec.json.encode(to_json(decode(cls, data)))
 
 
 def _written(field: Field, value: Any) -> Any:

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Container, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Container
 from functools import partial
 from struct import Struct
 from typing import Any
 
-from paxoskv.backlog import Backlog
+from paxoskv.backlog import SMALL_BYTES, Backlog
 from paxoskv.grpc import hpack, http2
 from paxoskv.grpc.http2 import DATA, END_HEADERS, END_STREAM, FRAME_BYTES_MAX, HEADERS, Violation, frame
 from paxoskv.grpc.inbox import Inbox
+from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.scheduler import Budget
 
@@ -34,6 +34,8 @@ Answering at once would double the system calls on both sides.
 HANDSHAKE_S = 15.0
 STUCK_S = 60.0
 """A client that reads nothing for this long, while answers wait for it, is disconnected (H5)."""
+SENT_BYTE_S = 2e-9
+"""The estimated time to encode and send a byte of a large response."""
 
 _UNFAIR_FACTOR = 4
 _CALL_BYTES = 4 << 10
@@ -108,6 +110,7 @@ class ServerConnection(http2.Connection["ServerCall"]):
         super().__init__(http2.PREFACE, server.budget)
         self.server = server
         self.request_bytes = 0
+        self.sending: list[Parts] = []
         self._next_pong_s = 0.0
         self._pings: list[bytes] = []
         self._timer = self.loop.call_later(HANDSHAKE_S, self._check_handshake)
@@ -144,7 +147,12 @@ class ServerConnection(http2.Connection["ServerCall"]):
 
     def count_blocked(self, more_bytes: int) -> None:
         super().count_blocked(more_bytes)
-        self.server.backlog.count(self.transport, self.blocked_bytes)
+        backlog = self.server.backlog
+        # A small output is not counted again when it leaves, so it would seem to be stuck.
+        queued_bytes = self.blocked_bytes + (self._output_bytes if self._output_bytes > SMALL_BYTES else 0)
+        for parts in self.sending:
+            queued_bytes += min(parts.held_bytes, backlog.bytes_max)  # alone, any response can be sent
+        backlog.count(self.transport, queued_bytes)
 
     def _abort_when_stuck(self) -> None:
         self._timer.cancel()
@@ -339,28 +347,36 @@ class ServerCall(http2.Stream):
             self._begin_response()
             self.peer.send_message(self, message)
 
-    @contextmanager
-    def in_parts(self, size_bytes: int, held_bytes: int) -> Iterator[Callable[[bytes], None]]:
-        """Begin the only response, and yield the function that sends its next part. The call ends with the block.
-
-        held_bytes: the memory of the parts that are still to come. It counts as waiting for the client (H5).
-        """
+    async def send_parts(self, parts: Parts) -> None:
+        """Send one large response as fast as the client reads. Nothing else may be sent on this call meanwhile."""
         peer = self.peer
-
-        def send_part(part: bytes) -> None:
-            if self.is_open:
-                self._begin_response()
-                peer.messages_sent += 1
-                peer.send_data(self, part)
-                peer.count_blocked(0)  # the client is reading
-
-        send_part(http2.MESSAGE_HEAD.pack(0, size_bytes))
-        peer.count_blocked(held_bytes)
+        peer.sending.append(parts)
         try:
-            yield send_part
+            self._send_part(http2.MESSAGE_HEAD.pack(0, len(parts)))
+            while self.is_open:
+                await asyncio.sleep(0)
+                await self.writable()
+                if (part := next(parts, None)) is None:
+                    break
+                self._send_part(part)
+                await peer.server.budget.reserve(len(part) * SENT_BYTE_S)
         finally:
-            peer.count_blocked(-held_bytes)
-        self.end()
+            peer.sending.remove(parts)
+            peer.count_blocked(0)
+
+    def _send_part(self, part: bytes) -> None:
+        if self.is_open:
+            self._begin_response()
+            self.peer.messages_sent += 1
+            self.peer.send_data(self, part)
+            self.peer.count_blocked(0)  # the client is reading
+
+    async def writable(self) -> None:
+        """Wait until the client has room. The handler is cancelled if the call ends first."""
+        while not self.is_writable:
+            has_room = asyncio.Event()
+            self.hold(has_room.set)
+            await has_room.wait()
 
     def _begin_response(self) -> None:
         if not self._has_answered:

@@ -10,6 +10,7 @@ from typing import Any
 from aiohttp import web
 
 from paxoskv.backlog import Backlog
+from paxoskv.grpc.protobuf import Parts
 from paxoskv.grpc.server import STUCK_S
 from paxoskv.grpc.status import RpcError
 
@@ -18,6 +19,8 @@ STREAMED_BYTES_MAX = 256 << 10
 """One request of a stream that stays open. A watch with the longest bounds fits."""
 _SMALL_BYTES = 4 << 10
 """Responses of at most this size are not worth counting before they are in the transport."""
+_PART_BYTES = 1 << 20
+"""About the memory of the part of a large response that is being written."""
 
 _METADATA = {
     "Authorization": b"authorization",
@@ -52,16 +55,21 @@ class HttpCall:
         self.read_more: Callable[[], Awaitable[bytes | None]] | None = None
         self.is_open = True
         self.on_cancel: Callable[[], object] | None = None
-        self._responses: asyncio.Queue[bytes | RpcError | None] = asyncio.Queue()
+        self._responses: asyncio.Queue[bytes | Parts | RpcError | None] = asyncio.Queue()
         self._queued_bytes = self._taken_bytes = self._counted_bytes = 0
+        self._sending: list[Parts] = []
+        self._taken_parts: Parts | None = None
         self._held: deque[Callable[[], object]] = deque()
 
-    async def next_response(self) -> bytes | None:
+    async def next_response(self) -> bytes | Parts | None:
         """Wait for a response. Return None after the last one. Raises: RpcError.
 
         The previous response has been written by now, and counts as queued until here.
         """
         self._queued_bytes, self._taken_bytes = self._queued_bytes - self._taken_bytes, 0
+        if self._taken_parts is not None:
+            self._sending.remove(self._taken_parts)
+            self._taken_parts = None
         if self._counted_bytes:
             self._count()
         while self._held and self.is_writable:
@@ -70,7 +78,10 @@ class HttpCall:
             await asyncio.sleep(0)  # a long backlog must not hold up the node
         if isinstance(response := await self._responses.get(), RpcError):
             raise response
-        self._taken_bytes = len(response or b"")
+        if isinstance(response, Parts):
+            self._taken_parts = response
+        else:
+            self._taken_bytes = len(response or b"")
         return response
 
     async def write(self, response: web.StreamResponse, data: bytes, head: bytes = b"") -> None:
@@ -85,12 +96,14 @@ class HttpCall:
     def _count(self) -> None:
         if self._transport is not None:
             self._counted_bytes = self._queued_bytes
-            self._backlog.count(self._transport, self._queued_bytes)
+            for parts in self._sending:  # alone, any response can be sent
+                self._counted_bytes += min(parts.held_bytes + _PART_BYTES, self._backlog.bytes_max)
+            self._backlog.count(self._transport, self._counted_bytes)
 
     def cancel(self) -> None:
         """The request is over."""
         if self._counted_bytes:
-            self._queued_bytes = 0
+            self._queued_bytes, self._sending = 0, []
             self._count()
         was_open, self.is_open = self.is_open, False
         if was_open and self.on_cancel is not None:
@@ -102,7 +115,7 @@ class HttpCall:
 
     @property
     def is_writable(self) -> bool:
-        return self.is_open and self._queued_bytes < QUEUED_BYTES_MAX
+        return self.is_open and self._queued_bytes < QUEUED_BYTES_MAX and not self._sending
 
     def hold(self, work: Callable[[], object]) -> None:
         self._held.append(work)
@@ -120,6 +133,12 @@ class HttpCall:
             self._responses.put_nowait(message)
             if self._queued_bytes > _SMALL_BYTES:
                 self._count()
+
+    async def send_parts(self, parts: Parts) -> None:
+        if self.is_open:
+            self._sending.append(parts)
+            self._responses.put_nowait(parts)
+            self._count()
 
     def finish(self, message: bytes) -> None:
         self.send(message)

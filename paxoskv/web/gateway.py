@@ -18,7 +18,7 @@ from paxoskv.etcd import errors
 from paxoskv.etcd.api import ROUTES, Api
 from paxoskv.etcd.context import FIELDS_MAX
 from paxoskv.etcd.methods import Method
-from paxoskv.grpc.protobuf import encode
+from paxoskv.grpc.protobuf import Parts, encode
 from paxoskv.grpc.protojson import from_json, transcode
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.scheduler import Budget
@@ -97,7 +97,7 @@ class Gateway:
             self._bodies_bytes -= len(body)
 
     async def _send_large(
-        self, request: web.Request, method: Method[Any, Any], call: HttpCall, message: bytes
+        self, request: web.Request, method: Method[Any, Any], call: HttpCall, message: bytes | Parts
     ) -> web.StreamResponse:
         response = _streamed_response(request)
         with disconnecting(request):
@@ -149,7 +149,7 @@ def parse(method: Method[Any, Any], body: bytes | bytearray) -> list[bytes]:
     return requests or [b""]
 
 
-async def _slices(method: Method[Any, Any], response: bytes, budget: Budget) -> AsyncIterator[bytes]:
+async def _slices(method: Method[Any, Any], response: bytes | Parts, budget: Budget) -> AsyncIterator[bytes]:
     """Yield the JSON of a response. Other work runs between its slices."""
     for number, text in enumerate(transcode(method.response, response)):
         if number:
@@ -158,7 +158,7 @@ async def _slices(method: Method[Any, Any], response: bytes, budget: Budget) -> 
         yield text
 
 
-async def _json(method: Method[Any, Any], response: bytes, budget: Budget) -> bytes:
+async def _json(method: Method[Any, Any], response: bytes | Parts, budget: Budget) -> bytes:
     if len(response) <= _SMALL_BYTES:
         return b"".join(transcode(method.response, response))
     return b"".join([text async for text in _slices(method, response, budget)])
@@ -177,7 +177,7 @@ def failure(error: RpcError) -> web.Response:
 
 
 async def _stream(
-    request: web.Request, method: Method[Any, Any], call: HttpCall, message: bytes | None, budget: Budget
+    request: web.Request, method: Method[Any, Any], call: HttpCall, message: bytes | Parts | None, budget: Budget
 ) -> web.StreamResponse:
     """Send each response as one line in one chunk: some clients parse chunks, not lines."""
     response = _streamed_response(request)
@@ -198,7 +198,7 @@ async def _stream(
 
 
 async def documents(
-    method: Method[Any, Any], call: HttpCall, message: bytes | None, budget: Budget
+    method: Method[Any, Any], call: HttpCall, message: bytes | Parts | None, budget: Budget
 ) -> AsyncGenerator[bytes]:
     """Yield the JSON for each response of a stream, from `message` on, and for the error that ends it."""
     try:

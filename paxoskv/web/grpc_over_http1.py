@@ -6,6 +6,7 @@ HTTP/2 carries only gRPC here.
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from typing import Any
 
@@ -16,7 +17,8 @@ from paxoskv.etcd.api import ROUTES
 from paxoskv.etcd.methods import Method
 from paxoskv.grpc.http2 import MESSAGE_HEAD
 from paxoskv.grpc.inbox import Inbox
-from paxoskv.grpc.server import MESSAGE_BYTES_MAX
+from paxoskv.grpc.protobuf import Parts
+from paxoskv.grpc.server import MESSAGE_BYTES_MAX, SENT_BYTE_S
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.web.calls import STREAMED_BYTES_MAX, HttpCall
 from paxoskv.web.gateway import Gateway, disconnecting
@@ -89,7 +91,7 @@ async def _serve(
         writer = await response.prepare(request)
         try:
             while message is not None:
-                await call.write(response, message, head=MESSAGE_HEAD.pack(0, len(message)))
+                await _write(gateway, call, response, message)
                 message = await call.next_response()
             status = _status(None)
         except RpcError as error:
@@ -100,3 +102,15 @@ async def _serve(
         trailers = "".join(f"{name}: {value}\r\n" for name, value in status.items())
         await writer.write(f"0\r\n{trailers}\r\n".encode(), drain=False)
     return response
+
+
+async def _write(gateway: Gateway, call: HttpCall, response: web.StreamResponse, message: bytes | Parts) -> None:
+    head = MESSAGE_HEAD.pack(0, len(message))
+    if isinstance(message, bytes):
+        await call.write(response, message, head)
+        return
+    await call.write(response, head)
+    for part in filter(None, message):
+        await call.write(response, part)
+        await asyncio.sleep(0)
+        await gateway.api.grpc.budget.reserve(len(part) * SENT_BYTE_S)

@@ -118,7 +118,7 @@ async def test_a_response_without_a_length_ends_an_http_1_0_connection(config, k
 async def test_a_long_read_shares_the_time_for_scans_and_a_short_one_does_not_wait_for_it():
     """P42."""
     lab = Lab()
-    context = SimpleNamespace(backend=SimpleNamespace(node=lab), call=None)
+    context = SimpleNamespace(backend=SimpleNamespace(node=lab))
     lab.scheduler.scans.spend(SLICE_S)
     short, long = (asyncio.create_task(ranges.Scan(context).count(0, keys)) for keys in (10, 3_000))
     await short

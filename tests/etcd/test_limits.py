@@ -63,13 +63,12 @@ async def test_a_large_response_is_never_in_memory_as_a_whole(etcd, filled, monk
 
 async def test_a_range_with_a_limit_is_cut_to_the_largest_message(etcd, http, filled, monkeypatch):
     monkeypatch.setattr(ranges, "RESPONSE_BYTES_MAX", 2_500_000)
-    monkeypatch.setattr(ranges, "HTTP1_BYTES_MAX", 1_500_000)
     page = await etcd(RANGE, b"0", b"9", limit=10_000)
     assert ([one.key for one in page.kvs], page.more, page.count) == (KEYS[:10], True, 20)
     assert "read in pages, with a limit" in await error_of(etcd.keys())
     async with http.post("/v3/kv/range", json={"key": "MA==", "range_end": "OQ==", "limit": 10_000}) as answer:
         document = await answer.json()
-    assert (len(document["kvs"]), document["more"]) == (5, True)
+    assert (len(document["kvs"]), document["more"]) == (10, True)
 
 
 async def test_a_range_with_a_limit_is_cut_to_the_reply_of_a_write(etcd, filled):

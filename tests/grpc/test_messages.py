@@ -2,6 +2,7 @@
 
 import json
 from enum import EnumType
+from itertools import pairwise
 from random import Random
 
 import pytest
@@ -10,7 +11,7 @@ from google.protobuf import json_format, message_factory
 from google.protobuf.descriptor import FieldDescriptor as Their
 
 from paxoskv.etcd import messages as m, methods
-from paxoskv.grpc.protobuf import DEPTH_MAX, BadMessage, UInt32, UInt64, decode, delimited, encode, fields_of
+from paxoskv.grpc.protobuf import DEPTH_MAX, BadMessage, Parts, UInt32, UInt64, decode, delimited, encode, fields_of
 from paxoskv.grpc.protojson import from_json, to_json, transcode
 from scripts.fuzz.grpc import random_message
 
@@ -139,6 +140,19 @@ def test_a_large_message_is_transcoded_in_slices():
     slices = list(transcode(m.TxnResponse, encode(txn)))
     assert b"".join(slices) == json.dumps(to_json(txn), separators=(",", ":")).encode()
     assert max(map(len, slices)) < 100_000
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_message_is_transcoded_from_parts_that_end_anywhere(seed):
+    rng = Random(seed)
+    keys = [rng.randbytes(rng.choice((0, 1, 200, 40_000))) for _ in range(20)]
+    page = m.RangeResponse(None, [m.KeyValue(key, 1 << 60, value=key) for key in keys], True, 300)
+    for message in m.LeaseTimeToLiveResponse(None, -5, 0, 7, keys), m.TxnResponse(None, True, [m.ResponseOp(page)] * 2):
+        data, cuts = encode(message), [0]
+        while cuts[-1] < len(data):
+            cuts.append(cuts[-1] + rng.choice((0, 1, 1, 2, 11, 5000)))
+        parts = Parts([data[start:end] for start, end in pairwise(cuts)])
+        assert json.loads(b"".join(transcode(type(message), parts))) == to_json(message)
 
 
 def test_zero_values_of_a_large_message_are_left_out():
