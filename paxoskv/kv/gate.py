@@ -59,7 +59,10 @@ FEATURES: Final = frozenset(
 )
 """The names of what this version supports and an older one may not. Nodes announce them to each other."""
 
-PREVIOUS_FEATURES: Final = frozenset({EXPIRING, ETCD, rights.HARD_PASSWORDS, rights.BACKUP_ROLES, "passwords"})
+OLDER_FEATURES: Final = frozenset({EXPIRING, ETCD, rights.HARD_PASSWORDS, rights.BACKUP_ROLES, "passwords"})
+"""Those of the release before the previous one. A cluster may never have finished the upgrade from it."""
+
+PREVIOUS_FEATURES: Final = OLDER_FEATURES | {STRICT_EXPIRY, LARGE_STORE, "expiring counters", "raise-revision"}
 """Those that the previous release supports. A cluster can go back to it while its log requires no others."""
 
 ATTRIBUTION_BYTES_MAX = 4 * rights.NAME_CHARS_MAX + 32

@@ -2,7 +2,8 @@
 
     hello    dialler -> listener    a hello: [PEER_MAGIC, PEER_PROTOCOL, cluster, node, incarnation, client_endpoint,
                                              to_node, known, seq, features, roster,
-                                             founding, etcd_url, is_uniform, announcements, quota_bytes]
+                                             founding, etcd_url, is_uniform, announcements, quota_bytes,
+                                             began_with_previous]
     welcome  listener -> dialler    the listener's hello
     refusal  listener -> dialler    [PEER_MAGIC, 0, reason, forgotten]
 
@@ -32,6 +33,8 @@ announcements: [[node, seq, differences, client_endpoint, etcd_url, quota_bytes]
 each other member. differences: the features that either it or the sender supports, but not both.
 
 quota_bytes: the sender's own quota, or 0 for none. The smallest one of all members applies.
+
+began_with_previous: 1 if the cluster is known to have run nothing older than the sender's previous release, else 0.
 
 A node that has no number yet sends a join request instead. It gets an answer or a refusal, and the connection closes:
 
@@ -150,6 +153,7 @@ class Hello:
     is_uniform: bool = False
     announcements: Mapping[int, Announcement] = field(default_factory=dict)
     quota_bytes: int = 0
+    began_with_previous: bool = False
 
     @property
     def announcement(self) -> Announcement:
@@ -197,6 +201,7 @@ class Hello:
                 for node, one in sorted(announcements.items())
             ],
             self.quota_bytes,
+            int(self.began_with_previous),
         )
 
 
@@ -239,6 +244,7 @@ def decode_hello(payload: bytes) -> Hello:
         len(fields) > 13 and bool(number(fields[13])),
         _announcements(fields[14], features) if len(fields) > 14 else {},
         number(fields[15]) if len(fields) > 15 else 0,
+        len(fields) > 16 and bool(number(fields[16])),
     )
 
 

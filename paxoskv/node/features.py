@@ -29,12 +29,18 @@ VIEWS: Final = "views"
 """The node receives the views of the others."""
 COPY_PROGRESS: Final = "copy progress"
 """The node receives the progress of members that copy a state."""
+CLAIMS: Final = "claims"
+"""The node, as a leader, logs which directory a learner's number belongs to when a follower asks for that."""
+MEMBER_LISTS: Final = "member lists"
+"""The node receives the member lists of embedded replicas."""
 
 FEATURES = gate.FEATURES | {
+    CLAIMS,
     COPY_PROGRESS,
     RESUME,
     USERS,
     MEMBERS,
+    MEMBER_LISTS,
     TRANSFER,
     DIGESTS,
     REPLIES_APART,

@@ -12,6 +12,7 @@ from types import NoneType
 from typing import Any
 
 from paxoskv.client.admin.members import Member
+from paxoskv.client.admin.upgrade import lacks
 from paxoskv.client.transport.connection import NOTHING_LISTENS
 from paxoskv.client.transport.probe import node_status
 from paxoskv.errors import PaxoskvError, ProtocolMismatch
@@ -123,8 +124,17 @@ class Survey:
     @property
     def can_downgrade(self) -> bool | None:
         """Whether the nodes can go back to the previous release. None if no node reports it."""
-        reported = [row["can_downgrade"] for row in self.rows if type(row.get("can_downgrade")) is bool]
-        return all(reported) if reported else None
+        return all(row["can_downgrade"] for row in self.newest) if self.newest else None
+
+    @cached_property
+    def newest(self) -> list[Mapping[str, Any]]:
+        """The rows of the newest release that reports on the way back. An earlier release means another way."""
+        reporting = [row for row in self.rows if type(row.get("can_downgrade")) is bool]
+        return [row for row in reporting if "missing_features" in row] or reporting
+
+    def lacks(self, feature: str) -> bool:
+        """Whether a feature of 0.3.0 is off until the upgrade is finished."""
+        return bool(self.newest) and all(lacks(row, feature) for row in self.newest)
 
     def document(self) -> dict[str, Any]:
         """Return the document that `paxoskv status` prints."""

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Set
 
 import msgspec
 
+from paxoskv.kv.gate import PREVIOUS_FEATURES
 from paxoskv.net.peering import Announcement, Hello
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.journal import Journal
@@ -39,6 +40,7 @@ class _Saved(msgspec.Struct):
     is_uniform: bool
     progress: dict[int, int]
     members: list[_SavedMember]
+    began_with_previous: bool = False
 
 
 class Announcements:
@@ -47,12 +49,15 @@ class Announcements:
     features: those that this node supports.
     is_uniform: whether every node of this cluster has always run a version with these features, as far as is known.
     If not, the cluster was upgraded, and its operator may want to go back.
+    began_with_previous: whether some node knows that the cluster has never run anything older than the previous
+    release. That release turned on its features only when they were first needed, so the log may still lack them.
     """
 
     def __init__(self, journal: Journal, features: Set[str]) -> None:
         self.features = frozenset(features)
         self.of: dict[int, Announcement] = {}
         self.is_uniform = journal.seq == 1 and not journal.peers  # no version has used this directory yet
+        self.began_with_previous = False
         self._journal = journal
         self._progress = {node: peer.seq for node, peer in journal.peers.items()}
         self._is_unsaved = asyncio.Event()
@@ -69,6 +74,10 @@ class Announcements:
             return
         is_current = all(seq <= saved.progress.get(node, -1) for node, seq in self._progress.items())
         self.is_uniform = saved.is_uniform and is_current and self.features == set(saved.features)
+        has_taken_part = bool(saved.members) or self._journal.seq > 1
+        self.began_with_previous = saved.began_with_previous or (
+            saved.is_uniform and is_current and has_taken_part and PREVIOUS_FEATURES.issubset(saved.features)
+        )
         for one in saved.members:
             known = Announcement(one.seq, frozenset(one.features), one.client_endpoint, one.etcd_url, one.quota_bytes)
             self.of[one.node] = known if is_current else known._replace(seq=0, features=frozenset())
@@ -82,8 +91,11 @@ class Announcements:
         known = {node: one for node, one in known.items() if node in others}
         known[hello.node] = hello.announcement
         is_uniform = self.is_uniform and hello.is_uniform and hello.features == self.features
-        if (known, is_uniform) != (self.of, self.is_uniform):
-            self.of, self.is_uniform = known, is_uniform
+        # A new directory calls every cluster uniform until it has heard a member.
+        is_witness = hello.is_uniform and bool(hello.announcements) and hello.features >= PREVIOUS_FEATURES
+        began_with_previous = self.began_with_previous or hello.began_with_previous or is_witness
+        if (known, is_uniform, began_with_previous) != (self.of, self.is_uniform, self.began_with_previous):
+            self.of, self.is_uniform, self.began_with_previous = known, is_uniform, began_with_previous
             self._is_unsaved.set()
 
     async def run(self) -> None:
@@ -113,5 +125,5 @@ class Announcements:
             _SavedMember(node, one.seq, sorted(one.features), one.client_endpoint, one.etcd_url, one.quota_bytes)
             for node, one in self.of.items()
         ]
-        saved = _Saved(sorted(self.features), self.is_uniform, self._progress, members)
+        saved = _Saved(sorted(self.features), self.is_uniform, self._progress, members, self.began_with_previous)
         await self._journal.save_note(ANNOUNCEMENTS, msgspec.msgpack.encode(saved))

@@ -7,7 +7,6 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping, Set
 from typing import NamedTuple
 
-from paxoskv.kv import gate
 from paxoskv.kv.founding import Founding
 from paxoskv.kv.machine import Machine
 from paxoskv.net.dialling import retrieve_error
@@ -34,7 +33,7 @@ REMOVED_REMEDY = (
     " member add` and start it with an empty directory"
 )
 
-UPGRADE_REMEDY = "upgrade it, because the cluster has closed the way back to that version"
+UPGRADE_REMEDY = "upgrade it, because the cluster's log requires a newer one"
 
 log = logging.getLogger(__name__)
 
@@ -121,6 +120,7 @@ class Handshake:
             self.announcements.is_uniform,
             {node: one for node, one in self.announcements.of.items() if node != to_node},
             self._quota_bytes,
+            self.announcements.began_with_previous,
         )
 
     def all_support(self, feature: str) -> bool:
@@ -128,20 +128,17 @@ class Handshake:
 
         Only then may the feature be used in the log, because a member that is down may come back with its old version.
         """
-        return all(self.supports(member.node, feature) for member in self.roster.members)
+        return all(self.will_support(member.node, feature) for member in self.roster.members)
 
     def who_lacks(self, feature: str) -> Lacking | None:
         """Return a member that has not announced `feature`, by preference one that has spoken. None if all have.
 
         A feature that the log already uses needs no check. A member that is down has supported it, and a node without
-        it is refused. In a cluster that has only run this release, a member that has never started is taken to run at
-        least the previous one.
+        it is refused.
         """
         if feature in self._machine.features:
             return None
-        lacking = [member.node for member in self.roster.members if not self.supports(member.node, feature)]
-        if self.announcements.is_uniform and feature in gate.PREVIOUS_FEATURES:
-            lacking = [node for node in lacking if self.incarnation(node) is not None]
+        lacking = [member.node for member in self.roster.members if not self.will_support(member.node, feature)]
         node = max(lacking, key=self.has_spoken, default=None)
         return None if node is None else Lacking(node, self.has_spoken(node))
 
@@ -154,6 +151,16 @@ class Handshake:
         if node == self.node:
             return feature in self.announcements.features
         return node in self.announcements.of and feature in self.announcements.of[node].features
+
+    def will_support(self, node: int, feature: str) -> bool:
+        """Whether a member supports `feature`, or has never started in a cluster that has only run this release.
+
+        The first batch of such a cluster requires this release, so an older one is refused.
+        """
+        if self.supports(node, feature):
+            return True
+        announcements = self.announcements
+        return announcements.is_uniform and feature in announcements.features and self.incarnation(node) is None
 
     def incarnation(self, node: int) -> str | None:
         """Return the incarnation of a node that takes part in the cluster, or None if none is known.

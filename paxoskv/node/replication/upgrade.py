@@ -1,37 +1,37 @@
-"""Decides when the log starts to require this release, which closes the way back to the previous one (P35).
+"""Decides when the log starts to require a release, which closes the way back to those before it (P35).
 
 The leader lists the features that a batch needs in its header. A feature may also change how old commands are applied,
-as STRICT_EXPIRY does. No command needs such a feature, so the leader adds all that the members support when
+as STRICT_EXPIRY does. No command needs such a feature, so the leader adds all features of a release at once:
 
-- an operator finishes the upgrade,
-- a command needs a feature that the previous release lacks, which closes the way back anyway, or
-- a cluster that has only ever run this release has a lease or a key with a TTL, or comes near a limit that
-  LARGE_STORE lifts. Until then it makes no difference.
+- A cluster gets those of the release that has founded or restored it in the first batch.
+- A command that needs one feature of a release brings the others, because it closes the way back anyway.
+- An operator who finishes the upgrade gets those of this release.
 
-In a cluster that was upgraded, no command of the previous release closes the way back.
+So no command that a release knows closes the way back to that release.
 """
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable
 from typing import Any
 
 from paxoskv.kv import gate
-from paxoskv.kv.commands import PUT
-from paxoskv.kv.limits import SESSIONS_DEFAULT
-from paxoskv.kv.operations import EXPIRING
-from paxoskv.kv.schema import Command, DeleteRange, Grant, Txn
-from paxoskv.kv.weights import is_large
+from paxoskv.kv.schema import Command
 from paxoskv.net import protocol
 from paxoskv.node.answers import Done, Refusal
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.replication.engine import Engine
 from paxoskv.paxos.ballot import Ballot
 
-_PUTS = {gate.COMMANDS[PUT]}
-"""A batch of plain puts brings no reason to add features, and is the most common one."""
-_GRANTS = frozenset(kind for kind in gate.COMMANDS.values() if issubclass(kind, Grant))
-_RANGED = frozenset(kind for kind in gate.COMMANDS.values() if issubclass(kind, DeleteRange | Txn))
+log = logging.getLogger(__name__)
+
+
+def release_of(features: frozenset[str]) -> frozenset[str]:
+    """Return the features that come with `features`: all those of the oldest release that has them."""
+    if features <= gate.OLDER_FEATURES:  # these change no other command
+        return features
+    return gate.PREVIOUS_FEATURES if features <= gate.PREVIOUS_FEATURES else gate.FEATURES
 
 
 class Upgrade:
@@ -41,38 +41,59 @@ class Upgrade:
         self._engine = engine
         self._handshake = handshake
         self._asked_in: Ballot | None = None  # a request to finish ends with the leadership that has received it
+        self._logged: tuple[Ballot, frozenset[str]] | None = None
 
     def gauges(self) -> dict[str, Callable[[], Any]]:
-        """Return the status fields about versions."""
+        """Return the status fields about versions. missing_features: those that finishing the upgrade turns on."""
         return {
-            "can_downgrade": lambda: self._engine.machine.features <= gate.PREVIOUS_FEATURES,
-            "was_upgraded": lambda: not self._handshake.announcements.is_uniform,
+            "can_downgrade": lambda: self._was_upgraded and self._engine.machine.features <= gate.PREVIOUS_FEATURES,
+            "was_upgraded": lambda: self._was_upgraded,
+            "missing_features": lambda: sorted(self._missing),
         }
 
     @property
+    def _was_upgraded(self) -> bool:
+        return not self._handshake.announcements.is_uniform
+
+    @property
+    def _granted(self) -> frozenset[str]:
+        """The features that the log requires, or will require from the next batch on."""
+        announcements, features = self._handshake.announcements, self._engine.machine.features
+        if announcements.is_uniform:
+            return gate.FEATURES
+        return features | gate.PREVIOUS_FEATURES if announcements.began_with_previous else features
+
+    @property
     def _missing(self) -> frozenset[str]:
-        """The features of this release that the log does not require yet."""
-        return gate.FEATURES - self._engine.machine.features
+        return gate.FEATURES - self._granted
 
     def features_for(self, batch: Iterable[Command], needed: tuple[str, ...]) -> tuple[str, ...]:
         """Return the features for the header of a batch, whose commands need those in `needed`."""
-        kinds = set(map(type, batch))
-        if (kinds == _PUTS and self._asked_in is None) or not self._missing or not self._is_due(batch, kinds, needed):
+        required = self._engine.machine.features
+        if len(required) == len(gate.FEATURES):
             return needed
+        granted, is_asked = self._granted, self._asked_in == self._engine.ballot
         self._asked_in = None
-        return tuple(sorted({*needed, *filter(self._handshake.all_support, self._missing)}))
+        due = gate.FEATURES if is_asked else release_of(granted.union(needed))
+        added = frozenset(needed).union(filter(self._handshake.all_support, due - required))
+        if not added <= granted:
+            self._report(granted, added, () if is_asked else batch)
+        return tuple(sorted(added))
 
-    def _is_due(self, batch: Iterable[Command], kinds: set[type[Command]], needed: tuple[str, ...]) -> bool:
-        machine = self._engine.machine
-        if self._asked_in == self._engine.ballot or not gate.PREVIOUS_FEATURES.issuperset((*needed, *machine.features)):
-            return True
-        if not self._handshake.announcements.is_uniform:
-            return False
-        if EXPIRING in needed or machine.has_time_limits or 2 * machine.sessions > SESSIONS_DEFAULT:
-            return True
-        if not kinds.isdisjoint(_RANGED) and any(is_large(machine.store, command) for command in batch):
-            return True
-        return not kinds.isdisjoint(_GRANTS)
+    def _report(self, granted: frozenset[str], added: frozenset[str], batch: Iterable[Command]) -> None:
+        """Log which way back a batch closes, and why. batch: empty if an operator has asked for it."""
+        ways = (
+            (gate.PREVIOUS_FEATURES, "the previous release"),
+            (gate.OLDER_FEATURES, "releases before the previous one"),
+        )
+        for features, release in ways:
+            if granted <= features and not added <= features:
+                if self._logged != (self._engine.ballot, features):  # the batches behind this one close it too
+                    self._logged = self._engine.ballot, features
+                    used = sorted({feature for command in batch for feature in command.features()} - features)
+                    cause = f"a command uses {', '.join(used)}" if used else "the upgrade is being finished"
+                    log.warning(f"closing the way back to {release}", extra={"reason": cause})
+                return
 
     def finish(self, is_dry_run: bool, done: Done[bool]) -> bool:
         """Put the missing features into the next batch, and return whether one is due for that.

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from paxoskv.kv.gate import PREVIOUS_FEATURES
 from paxoskv.kv.operations import EXPIRING, STRICT_EXPIRY
 from paxoskv.node.peers import announcements as module
 from paxoskv.node.peers.announcements import Announcements
@@ -68,9 +69,28 @@ async def test_a_cluster_is_uniform_until_any_node_has_seen_another_version(seq,
     assert not started(journal, features=NEW | {"of the next release"}).announcements.is_uniform
 
 
-async def test_a_founder_that_has_never_started_holds_back_only_what_is_new():
+async def test_a_founder_that_has_never_started_holds_back_nothing_in_a_new_cluster():
     one = await heard(started(FakeJournal(seq=1)), hello(2))
-    assert (one.who_lacks(EXPIRING), one.who_lacks(STRICT_EXPIRY)) == (None, (3, False))
+    assert (one.who_lacks(STRICT_EXPIRY), one.all_support(STRICT_EXPIRY)) == (None, True)
+    assert not one.all_support("of the next release")
+    upgraded = await heard(started(FakeJournal()), hello(2))
+    assert (upgraded.who_lacks(EXPIRING), upgraded.all_support(EXPIRING)) == ((3, False), False)
+
+
+@pytest.mark.parametrize("seq", [1, 2], ids=["founded by it", "upgraded to it"])
+async def test_all_nodes_learn_whether_the_previous_release_has_founded_the_cluster(seq):
+    journal, today = FakeJournal(seq), PREVIOUS_FEATURES | {"new"}
+    await heard(started(journal, features=PREVIOUS_FEATURES), replace(hello(2, PREVIOUS_FEATURES), is_uniform=True))
+    one = await heard(started(journal, features=today))
+    two = await heard(started(FakeJournal(), 2, today), one.hello(2))
+    for node in (started(journal, features=today), two):
+        assert (node.announcements.began_with_previous, node.announcements.is_uniform) == (seq == 1, False)
+
+
+async def test_a_new_directory_is_no_witness_of_how_the_cluster_began():
+    newcomer = started(FakeJournal(seq=1), 2, PREVIOUS_FEATURES)
+    one = started(FakeJournal(), features=PREVIOUS_FEATURES | {"new"})
+    assert not (await heard(one, newcomer.hello(1))).announcements.began_with_previous
 
 
 async def test_a_damaged_row_is_ignored():

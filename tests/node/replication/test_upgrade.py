@@ -3,6 +3,7 @@
 import asyncio
 import json
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,9 +11,10 @@ import paxoskv
 from paxoskv.cli.app import run
 from paxoskv.kv import gate
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import STRICT_EXPIRY
+from paxoskv.kv.operations import EXPIRING, STRICT_EXPIRY
 from paxoskv.net import protocol
 from paxoskv.node.features import FEATURES
+from paxoskv.node.replication.upgrade import Upgrade
 from paxoskv.storage.journal import Journal
 from tests.node.announced import FakeJournal, heard, hello, started
 from tests.node.lab import Answers, Lab, do, serve
@@ -49,34 +51,67 @@ async def test_an_upgraded_cluster_keeps_the_way_back_until_the_upgrade_is_finis
         for is_changed in (True, False):
             document = json.loads(await say("upgrade", "finish", "-o", "json"))
             assert document == {"finished": True, "changed": is_changed, "dry_run": False}
-    async with running(upgraded):
-        assert "the way back to the previous release is closed" in await say("status")
+    async with running(upgraded) as node:
+        assert not (await node.status())["missing_features"]
+        is_closed = gate.FEATURES > gate.PREVIOUS_FEATURES
+        assert ("the way back to the previous release is closed" in await say("status")) == is_closed
 
 
-async def test_a_new_feature_brings_strict_expiry_with_it(upgraded):
+async def test_a_feature_of_the_previous_release_brings_the_others_of_that_release_only(upgraded, caplog):
     async with running(upgraded) as node, paxoskv.connect(upgraded.listen_client, timeout_s=60) as kv:
         await kv.incr("hits", ttl_s=60)
-        assert not (await node.status())["can_downgrade"]
-        assert await kv._read(lambda answer: answer[2], protocol.UPGRADE, 1), "nothing is left to finish"
+        status = await node.status()
+    assert (status["can_downgrade"], set(status["missing_features"])) == (True, gate.FEATURES - gate.PREVIOUS_FEATURES)
+    (line,) = (record for record in caplog.records if "way back" in record.message)
+    assert line.message == "closing the way back to releases before the previous one"
+    assert line.reason == "a command uses expiring counters"
+
+
+async def test_a_new_cluster_needs_no_step_and_says_nothing_of_a_way_back(tmp_path, ports, capfd, caplog):
+    config = replace(config_in(tmp_path, ports), ballast_bytes=0)
+    async with running(config) as node, paxoskv.connect(config.listen_client, timeout_s=60) as kv:
+        for words in (["status"], ["doctor"], ["upgrade", "finish"]):
+            await asyncio.to_thread(run, ["--endpoints", config.listen_client, "--timeout", "60", *words])
+        await kv.put("plain", "")
+        status = await node.status()
+    assert (status["can_downgrade"], list(status["missing_features"])) == (False, [])
+    printed = capfd.readouterr().out
+    assert "nothing to finish" in printed
+    assert "way back" not in caplog.text
+
+
+NEXT = gate.FEATURES | {"a", "b"}
+OLDER, PREVIOUS = gate.OLDER_FEATURES, gate.PREVIOUS_FEATURES
 
 
 @pytest.mark.parametrize(
-    "limit", [lambda kv: kv.grant(60), lambda kv: kv.put("k", "v", ttl_s=60)], ids=["lease", "TTL"]
+    ("origin", "required", "needed", "after", "closed"),
+    [
+        ("new", set(), (), NEXT, None),
+        ("previous", set(), (), PREVIOUS, None),
+        ("previous", set(), ("expiring counters",), PREVIOUS, None),
+        ("older", set(), (EXPIRING,), {EXPIRING}, None),
+        ("older", OLDER, ("raise-revision",), PREVIOUS, "releases before the previous one"),
+        ("older", PREVIOUS, ("raise-revision",), PREVIOUS, None),
+        ("older", PREVIOUS, ("a",), NEXT, "the previous release"),
+        ("older", OLDER, ("a",), NEXT, "the previous release"),
+    ],
 )
-async def test_a_new_cluster_needs_no_step(tmp_path, ports, limit):
-    config = replace(config_in(tmp_path, ports), ballast_bytes=0)
-    async with running(config) as node, paxoskv.connect(config.listen_client, timeout_s=60) as kv:
-        await kv.put("plain", "")
-        assert (await node.status())["can_downgrade"]
-        await limit(kv)
-        assert not (await node.status())["can_downgrade"]
+def test_a_batch_brings_the_features_of_one_release(monkeypatch, caplog, origin, required, needed, after, closed):
+    monkeypatch.setattr(gate, "FEATURES", NEXT)
+    announcements = SimpleNamespace(is_uniform=origin == "new", began_with_previous=origin == "previous")
+    engine = SimpleNamespace(machine=SimpleNamespace(features=frozenset(required)), ballot=(1, 1))
+    upgrade = Upgrade(engine, SimpleNamespace(announcements=announcements, all_support=lambda _: True))
+    for _ in range(2):
+        assert {*required, *upgrade.features_for([SimpleNamespace(features=lambda: needed)], needed)} == after
+    assert caplog.messages == ([f"closing the way back to {closed}"] if closed else [])
 
 
 @pytest.mark.parametrize(
     ("third", "refusal"),
     [
         ([], "node 3 is not known to run this version: start it with this version, or remove it"),
-        ([hello(3, gate.PREVIOUS_FEATURES)], "node 3 runs an older version: upgrade it first"),
+        ([hello(3, gate.OLDER_FEATURES)], "node 3 runs an older version: upgrade it first"),
         ([hello(3, FEATURES)], None),
     ],
 )
@@ -92,7 +127,7 @@ async def test_an_upgrade_is_finished_only_if_all_members_are_upgraded(third, re
 
 
 def test_the_features_of_the_previous_release_are_all_still_there():
-    assert gate.PREVIOUS_FEATURES < gate.FEATURES
+    assert gate.OLDER_FEATURES < gate.PREVIOUS_FEATURES <= gate.FEATURES
 
 
 async def delete_many(kv):
@@ -102,10 +137,7 @@ async def delete_many(kv):
 
 async def test_a_new_cluster_deletes_many_keys_without_any_step(tmp_path, ports):
     config = replace(config_in(tmp_path, ports), ballast_bytes=0)
-    async with running(config) as node, paxoskv.connect(config.listen_client, timeout_s=60) as kv:
-        await kv.put("small", "")
-        await kv.delete_range("s")
-        assert (await node.status())["can_downgrade"]
+    async with running(config), paxoskv.connect(config.listen_client, timeout_s=60) as kv:
         assert (await delete_many(kv)).deleted == 10_001
 
 

@@ -21,10 +21,12 @@ from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.migration.from_etcd.plan import Change, batches, differences, holds_the_same, turned_back
 from paxoskv.cli.migration.from_etcd.source import OutOfStep, Source
 from paxoskv.client import Client, Entry, Store, ops
+from paxoskv.client.admin.upgrade import lacks
 from paxoskv.client.transport import answers
 from paxoskv.errors import LeaseNotFound, PermissionDenied, TooLarge
 from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.schema import RaiseRevision
 
 POLL_S = 0.1
 POLLS_PER_LEASE_LIST = 10
@@ -318,8 +320,8 @@ class Revision:
             ours = await self._step(ours, theirs + 1)
 
     async def _jump(self, revision: int) -> bool:
-        """Go to a revision at once, unless that would close the way back to the previous release (P35)."""
-        if not self._is_admin or (await self._client.status()).get("can_downgrade") is not False:
+        """Go to a revision at once, unless that would close the way back to an earlier release (P35)."""
+        if not self._is_admin or lacks(await self._client.status(), RaiseRevision.feature):
             return False
         try:
             await self._target._write(answers.write_answer, commands.raise_revision, revision)

@@ -1,0 +1,75 @@
+"""Finishes a rolling upgrade."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from paxoskv.client.admin import members
+from paxoskv.client.transport import answers
+from paxoskv.errors import BadRequest, OutcomeUnknown, PaxoskvError, Unavailable
+from paxoskv.kv.replies import Number
+from paxoskv.net import protocol
+
+if TYPE_CHECKING:
+    from paxoskv.client.client import Client
+
+_POLL_S = 0.05
+_STATUS_S = 1.0
+
+
+def lacks(status: Mapping[str, Any], feature: str) -> bool:
+    """Whether a node's status says that a feature of 0.3.0 is off until the upgrade is finished."""
+    missing = status.get("missing_features")
+    return feature in missing if isinstance(missing, (list, tuple)) else status.get("can_downgrade") is not False
+
+
+async def finish(kv: Client, timeout_s: float, *, is_rehearsal: bool = False) -> bool:
+    """Finish the upgrade, and return whether it was finished before. With `is_rehearsal`, change nothing.
+
+    Raises: Unavailable, also while a member runs an older version; OutcomeUnknown.
+    """
+    await _check_release(kv)
+    was_finished = await _ask(kv, is_rehearsal=True)
+    if was_finished or is_rehearsal:
+        return was_finished
+    try:
+        async with asyncio.timeout(timeout_s):
+            while not await _ask(kv, is_rehearsal=False):  # noqa: ASYNC110 - the condition is on the leader
+                await asyncio.sleep(_POLL_S)
+    except (TimeoutError, Unavailable) as error:
+        why = str(error) or f"it took more than {timeout_s:g} s"
+        raise OutcomeUnknown(f"the upgrade may or may not be finished ({why}): run the command again") from None
+    return False
+
+
+async def _check_release(kv: Client) -> None:
+    """Refuse if only some members are upgraded. A node of 0.3.0 would answer for the upgrade to 0.3.0."""
+    known = [member for member in (await members.known(kv)).members if member.endpoint and member.part != "removed"]
+    are_upgraded = await asyncio.gather(*(_is_upgraded(kv, member.endpoint) for member in known))
+    if True in are_upgraded and False in are_upgraded:
+        raise Unavailable(f"node {known[are_upgraded.index(False)].node} runs an older version: upgrade it first")
+
+
+async def _is_upgraded(kv: Client, endpoint: str) -> bool | None:
+    """Return None for a node that does not answer. A leader of this release knows what it has announced."""
+    try:
+        async with asyncio.timeout(_STATUS_S):
+            return "missing_features" in await kv.status(endpoint)
+    except (TimeoutError, PaxoskvError):
+        return None
+
+
+async def _ask(kv: Client, is_rehearsal: bool) -> bool:
+    """Return whether the upgrade is finished. If it is not, the leader begins to finish it, except in a rehearsal."""
+    try:
+        answer = await kv._read(partial(answers.checked, shape=_Upgrade), protocol.UPGRADE, int(is_rehearsal))
+    except BadRequest:  # the node does not know the request
+        raise Unavailable("a node runs an older version: upgrade all members first") from None
+    return bool(answer.is_finished)
+
+
+class _Upgrade(answers.Answer):
+    is_finished: Number
