@@ -45,5 +45,5 @@ def text_of(survey: Survey, found: list[Problem]) -> str:
 
 def _notes(survey: Survey, found: list[Problem]) -> list[str]:
     """Return what the operator should know although it is no problem."""
-    notes = (advice.quota_use(survey), advice.way_back(survey))
+    notes = (advice.quota_use(survey), advice.way_back(survey), advice.pair_of_voters(survey))
     return [note for note in notes if note and not any(note == problem.what for problem in found)]

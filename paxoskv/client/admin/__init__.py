@@ -1,5 +1,6 @@
 """Calls for operators.
 
-- Diagnosis: `survey` (the status of every node), `availability` and `advice` (problems and remedies).
+- Diagnosis: `survey` (the status of every node), `availability`, `quota` and `advice` (problems), `remedies` (their
+  commands, and when a restart is safe).
 - Administration: `users`, `members`, `backup`.
 """

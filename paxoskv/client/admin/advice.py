@@ -9,6 +9,7 @@ from statistics import median
 from msgspec import Struct, ValidationError, convert
 from msgspec.structs import astuple
 
+from paxoskv.client.admin import quota
 from paxoskv.client.admin.availability import (
     BEHIND_SLOTS,
     ERROR,
@@ -25,8 +26,10 @@ from paxoskv.client.admin.availability import (
     numbers,
     tolerated,
 )
+from paxoskv.client.admin.quota import quota_use
+from paxoskv.client.admin.remedies import named, with_restart
 from paxoskv.client.admin.survey import Survey
-from paxoskv.kv.quota import WARNING_SHARE, megabytes
+from paxoskv.kv.quota import WARNING_SHARE
 
 SLOW_SYNC_MS = 100
 """Users notice if a write occasionally waits this long for the disk, and it comes close to causing an election."""
@@ -49,6 +52,7 @@ __all__ = [
     "build_of",
     "heading",
     "limits",
+    "pair_of_voters",
     "problems",
     "quota_use",
     "tolerated",
@@ -74,7 +78,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_strangers(survey),
         *_different(survey),
         *_shut_out(survey),
-        *_quota(survey),
+        *quota.problems(survey),
         *_limits(survey),
         *_versions(survey),
         *_certificates(survey),
@@ -96,7 +100,7 @@ def verdict(survey: Survey, found: list[Problem]) -> str:
         return "It is unknown whether the cluster accepts writes"
     if not survey.serves:
         return "The cluster takes no writes"
-    if (row := _quota_row(survey)) and row.get("quota_exceeded") is True:
+    if quota.is_full(survey):
         return "The store is full"
     if not found:
         return "All is well"
@@ -105,13 +109,22 @@ def verdict(survey: Survey, found: list[Problem]) -> str:
     )
 
 
+def pair_of_voters(survey: Survey) -> str | None:
+    """Return a note for a cluster of two voters, which looks replicated and stops with either of them."""
+    if len(survey.voters) != 2:
+        return None
+    return "a cluster of two voters survives no failure. Add a third with `paxoskv member add HOST:PORT`"
+
+
 def _strangers(survey: Survey) -> Iterator[Problem]:
     """Report endpoints of several clusters, because their combined status describes none of them."""
     clusters = {row["cluster"] for row in survey.rows if row.get("cluster")}
     if len(clusters) > 1:
         what = f"The nodes belong to {len(clusters)} clusters: {', '.join(sorted(clusters))}"
         yield Problem(
-            ERROR, what, "List the endpoints of only one cluster, and check whether a node has the wrong directory."
+            ERROR,
+            what,
+            "List the endpoints of only one cluster. `paxoskv inspect DIR` shows whose directory a node has.",
         )
 
 
@@ -126,7 +139,9 @@ def _different(survey: Survey) -> Iterator[Problem]:
             continue
         other = first.setdefault((row.get("cluster"), row["applied_slot"]), row)
         if other["digest"] != row["digest"] and not (_is_apart(other, row) or _is_apart(row, other)):
-            remedy = "One of them must not be trusted. Keep the directories of both, and report it."
+            remedy = (
+                "One of them must not be trusted. Keep both directories, and report it with `paxoskv sysdump FILE`."
+            )
             what = f"Nodes {other['node']} and {row['node']} hold different states"
             yield Problem(ERROR, what, remedy, numbers(other, row))
 
@@ -135,35 +150,6 @@ def _is_apart(row: Row, other: Row) -> bool:
     """Whether a node says that another one began with a different state."""
     apart = row.get("founded_otherwise")
     return isinstance(apart, (list, tuple)) and other["node"] in apart
-
-
-def _quota_row(survey: Survey) -> Row | None:
-    """Return the status that tells the use of the quota best: the leader's, or else the most advanced one."""
-    rows = [row for row in survey.rows if type(row.get("quota_bytes")) is type(row.get("quota_used_bytes")) is int]
-    rows = [row for row in rows if row["quota_bytes"] > 0]
-    return max(rows, key=lambda row: (row["node"] == survey.leader, row["applied_slot"] or 0), default=None)
-
-
-def quota_use(survey: Survey) -> str | None:
-    """Return how much of the quota is used, or None if no node reports it."""
-    row = _quota_row(survey)
-    if row is None:
-        return None
-    used, quota = row["quota_used_bytes"], row["quota_bytes"]
-    use = f"{100 * used // quota} % of the quota is used ({megabytes(used)} of {megabytes(quota)})"
-    if row.get("quota_exceeded") is True:
-        return f"{use}: writes that add data are refused"
-    return f"{use}: the store is nearly full" if used >= WARNING_SHARE * quota else use
-
-
-def _quota(survey: Survey) -> Iterator[Problem]:
-    row = _quota_row(survey)
-    if row is not None and row["quota_used_bytes"] >= WARNING_SHARE * row["quota_bytes"]:
-        remedy = (
-            f"Delete keys or revoke leases. Or give node {row.get('quota_node')}, which has the smallest quota, and any"
-            " like it more memory or a higher quota_bytes. See “The quota” in `paxoskv docs operations`."
-        )
-        yield Problem(ERROR if row.get("quota_exceeded") is True else WARNING, str(quota_use(survey)), remedy)
 
 
 def limits(survey: Survey) -> list[Limit]:
@@ -183,7 +169,8 @@ def _limits(survey: Survey) -> Iterator[Problem]:
         if used >= WARNING_SHARE * limit:
             what = f"The limit {name} is {'reached' if used >= limit else 'nearly reached'}: {used:,} of {limit:,}"
             if node:
-                yield Problem(WARNING, f"{what} on node {node}", "Raise the setting, one node at a time.", (node,))
+                remedy = with_restart(survey, [node], f"Raise the setting {name} of node {node}")
+                yield Problem(WARNING, f"{what} on node {node}", remedy, (node,))
             else:
                 finish = " Or lift the default with `paxoskv upgrade finish`." if survey.can_downgrade else ""
                 yield Problem(WARNING, what, f"Raise it with `paxoskv limit set {name} NUMBER`.{finish}")
@@ -194,7 +181,7 @@ def versions(survey: Survey) -> str | None:
     running = _running(survey)
     if len(running) < 2:
         return None
-    return "; ".join(f"{version} on {_named(nodes)}" for version, nodes in running.items())
+    return "; ".join(f"{version} on {named(nodes)}" for version, nodes in running.items())
 
 
 def way_back(survey: Survey) -> str | None:
@@ -208,7 +195,7 @@ def way_back(survey: Survey) -> str | None:
     if not survey.can_downgrade:
         return f"{way} closed"
     if older := _older(survey):
-        return f"{way} open. Not upgraded yet: {_named(older)}"
+        return f"{way} open. Not upgraded yet: {named(older)}"
     if not any(row.get("was_upgraded") is True for row in survey.rows):
         return f"{way} open until the first lease or TTL"
     return f"{way} open. To close it and turn on strict expiry and the larger limits, run `paxoskv upgrade finish`"
@@ -219,14 +206,11 @@ def _older(survey: Survey) -> list[int]:
     return [row["node"] for row in filter(answers, survey.rows) if "can_downgrade" not in row]
 
 
-def _named(nodes: list[int]) -> str:
-    return f"{'node' if len(nodes) == 1 else 'nodes'} {', '.join(map(str, nodes))}"
-
-
 def _shut_out(survey: Survey) -> Iterator[Problem]:
     if survey.can_downgrade is False and (older := _older(survey)):
-        what = f"The way back to the previous release is closed, so the members refuse {_named(older)}"
-        yield Problem(ERROR, what, f"Upgrade {_named(older)}. No data is lost.", tuple(older))
+        what = f"The way back to the previous release is closed, so the members refuse {named(older)}"
+        remedy = f"No data is lost. {with_restart(survey, older, f'Upgrade {named(older)}')}"
+        yield Problem(ERROR, what, remedy, tuple(older))
 
 
 def _running(survey: Survey) -> dict[str, list[int]]:
@@ -251,7 +235,7 @@ def _left_out(running: dict[str, list[int]]) -> list[int]:
 def _versions(survey: Survey) -> Iterator[Problem]:
     if different := versions(survey):
         nodes = _left_out(_running(survey))
-        remedy = f"Upgrade {_named(nodes)}, or continue the upgrade. New features work once every member supports them."
+        remedy = with_restart(survey, nodes, f"Upgrade {named(nodes)}, so that new features work")
         yield Problem(WARNING, f"The nodes run different versions: {different}", remedy, tuple(nodes))
 
 
@@ -276,21 +260,16 @@ def _ends_in(days: int) -> str:
 def _slow_disks(survey: Survey) -> Iterator[Problem]:
     for row in survey.rows:
         sync_ms = row.get("fsync_p99_ms")
-        if type(sync_ms) is float and sync_ms > SLOW_SYNC_MS:
+        if type(sync_ms) is float and sync_ms > SLOW_SYNC_MS and row["node"]:
             what = f"The disk of node {row['node']} is slow: one sync in a hundred takes {sync_ms:.0f} ms or more"
-            remedy = (
-                "Writes wait for the disk. Give the node a dedicated disk with fast syncs, or find out what else uses"
-                " it."
-            )
+            move = with_restart(survey, numbers(row), "Otherwise give the node a dedicated disk with fast syncs")
+            remedy = f"Writes wait for the disk. Find out what else uses it: `pidstat -d 1`. {move}"
             yield Problem(WARNING, what, remedy, numbers(row))
 
 
 def _clocks(survey: Survey) -> Iterator[Problem]:
     """Compare the nodes' clocks only with each other, because the client's own clock may be the wrong one."""
-    remedy = (
-        "Synchronize the clocks with NTP (chrony, systemd-timesyncd). Certificate checks and log timestamps depend on"
-        " them."
-    )
+    remedy = "Synchronize the clocks with NTP: `timedatectl set-ntp true`. Certificates and logs depend on them."
     ahead_s = {
         row["node"]: row["clock_ahead_s"]
         for row in survey.rows

@@ -5,12 +5,11 @@ The list of endpoints may be outdated, incomplete or mistyped. It only determine
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterator, Mapping
-from pathlib import PurePath
-from typing import Any, NamedTuple
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from paxoskv.client.admin.members import Member
+from paxoskv.client.admin.remedies import Row, local, probe, service
 from paxoskv.client.admin.survey import MISMATCH, REFUSED, VOTER, Survey
 
 ERROR, WARNING = "error", "warning"
@@ -20,8 +19,6 @@ BEHIND_SLOTS = 1_000
 
 SYNCED_SLOTS = 256
 """A member that lacks at most this many slots catches up at once, so the others count on it."""
-
-Row = Mapping[str, Any]
 
 
 class Problem(NamedTuple):
@@ -80,22 +77,26 @@ def no_service(survey: Survey) -> Iterator[Problem]:
         there = sum(1 for member in survey.voters if survey.reaches(member) or member.node in heard)
     if is_unknown(survey) and any(row.get("unreachable") == MISMATCH for row in survey.rows):
         what = f"Only {there} of {members} members accept our connection; others are running but the handshake fails"
-        yield Problem(ERROR, what, "The cluster may be healthy. Fix the connection problems below, and try again.")
+        yield Problem(
+            ERROR, what, "The cluster may be healthy. Fix the connections below, and repeat `paxoskv doctor`."
+        )
     elif is_unknown(survey):
         what = "No node answers, so the members and their health are unknown"
-        yield Problem(ERROR, what, "Start the nodes, or correct the list of endpoints.")
+        yield Problem(ERROR, what, "Start the nodes, or name the right ones: `paxoskv doctor --endpoints HOST:PORT`.")
     elif there < survey.needed:
         what = f"Only {there} of {members} members answer, but a quorum needs {survey.needed}"
-        yield Problem(ERROR, what, "Start the other nodes. No acknowledged write is lost in the meantime.")
+        remedy = "Start the other nodes. No acknowledged write is lost in the meantime."
+        yield Problem(ERROR, what, f"{remedy} If they are gone for good, see `paxoskv recover --help`.")
     elif survey.leader is None:
         what = "Enough members are running, but there is no leader"
         remedy = (
-            "An election takes less than a second. If this persists, check that they can reach each other's peer ports."
+            "An election takes less than a second. If this persists, check that they can reach each other's peer"
+            f" ports: `{probe(survey.voters[0].address if survey.voters else None)}`."
         )
         yield Problem(ERROR, what, remedy)
     else:
         what = f"Node {survey.leader} leads, but too few members are healthy: a quorum needs {survey.needed}"
-        yield Problem(ERROR, what, "Repair the unhealthy nodes.")
+        yield Problem(ERROR, what, "Repair the unhealthy nodes. `paxoskv status --wide` shows their states.")
 
 
 def is_unknown(survey: Survey) -> bool:
@@ -137,13 +138,17 @@ def _about(survey: Survey, member: Member, row: Row | None) -> Problem | None:
         if not survey.reaches(member) or row.get("process") in ("down", "paused"):
             return _silent(survey, row, member)
         what = f"Node {member.node} is working, but does not answer us"
-        remedy = "The other members can reach it. Check the network from here, and the address that it advertises."
+        remedy = (
+            "The other members can reach it. Check the address that it advertises, and the network from here:"
+            f" `{probe(member.endpoint)}`."
+        )
         return Problem(WARNING, what, f"{remedy} ({row['error']})", (member.node,))
     if not survey.reaches(member):
         what = f"Node {member.node} is running, but the other members cannot reach it"
         remedy = (
             f"They connect to {member.address}. Check that node {member.node} listens for peers there, and that no"
-            f" firewall blocks it. If it has moved, run `paxoskv member move {member.node}=HOST:PORT`."
+            f" firewall blocks it: `{probe(member.address)}`. If it has moved, run"
+            f" `paxoskv member move {member.node}=HOST:PORT`."
         )
         return Problem(severity, what, remedy + _rest(survey, member), (member.node,))
     return None
@@ -172,22 +177,20 @@ def _rest(survey: Survey, member: Member | None) -> str:
 def _revival(row: Row) -> str:
     """Return the remedy for a node that does not answer."""
     if row.get("quarantined"):
-        return "Its files are older than its peers remember. Put the original files back, or replace the node."
+        replace = local("replace", row) if "log" in row else f"paxoskv member replace {row['node']} HOST:PORT"
+        return f"Its files are older than its peers remember. Put the original files back, or run `{replace}`."
     if row.get("process") == "paused":
-        return f"Its process is paused: `{_command('resume', row)}`."
+        return f"Its process is paused: `{local('resume', row)}`."
     if row.get("process") == "down":
-        return f"Its process has exited: `{_command('start', row)}`. See {row['log']} for the cause."
+        return f"Its process has exited: `{local('start', row)}`. See {row['log']} for the cause."
     if row.get("unreachable") == MISMATCH:
-        return "It is running, but its certificates or version do not match ours. See the reason for details."
+        return "It is running, but its certificates or version do not match ours: see `paxoskv docs security`."
     if row.get("unreachable") == REFUSED:
-        start = "Its process is not running. Start it, and check the end of its log."
+        start = (
+            f"Its process is not running. Start it, and check the end of its log: `{service('start', row['node'])}`."
+        )
         return start if row["node"] else f"{start} If it was replaced or removed, remove its endpoint from the list."
-    return "Check its machine, its process, its log, and the network from here."
-
-
-def _command(verb: str, row: Row) -> str:
-    """Return the command line for a local node, whose log is in its cluster's directory."""
-    return shlex.join(["paxoskv", "cluster", verb, str(row["node"]), "--dir", str(PurePath(row["log"]).parent)])
+    return f"Check its machine, its process, its log, and the network from here: `{probe(row['endpoint'])}`."
 
 
 def _unwell(survey: Survey) -> Iterator[Problem]:
@@ -195,7 +198,8 @@ def _unwell(survey: Survey) -> Iterator[Problem]:
     for row in survey.rows:
         if answers(row) and not row["healthy"]:
             remedy = (
-                "The other nodes continue. It recovers once the cause is fixed. If its disk is full, free some space."
+                "It recovers once the cause is fixed. If `df -h` on its machine shows a full disk, free some space."
+                " For other causes, see `paxoskv docs repairs`."
             )
             if row.get("founded_otherwise"):
                 remedy = (
@@ -216,7 +220,8 @@ def _behind(survey: Survey) -> Iterator[Problem]:
         reported = 0 if member is None or member.behind is None else member.behind
         if (missing := max(newest_slot - row["applied_slot"], reported)) > BEHIND_SLOTS or reported > SYNCED_SLOTS:
             remedy = (
-                f"It catches up by itself. If the gap grows, its disk or its link is too slow.{_rest(survey, member)}"
+                "It catches up by itself. If `paxoskv top` shows that the gap grows, its disk or its link is too"
+                f" slow.{_rest(survey, member)}"
             )
             yield Problem(WARNING, f"{name_of(row)} is {missing:,} slots behind", remedy, numbers(row))
 
@@ -232,7 +237,10 @@ def _former(survey: Survey) -> Iterator[Problem]:
     members = {member.node for member in survey.members}
     for row in survey.rows:
         if answers(row) and row["node"] not in members and row.get("cluster") == survey.witness.get("cluster"):
-            remedy = "It has not learned of its removal yet. Stop it, and remove its endpoint from the list."
+            remedy = (
+                f"It has not learned of its removal yet. Stop it: `{service('stop', row['node'])}`. Then remove its"
+                " endpoint from the list."
+            )
             yield Problem(WARNING, f"Node {row['node']} is running, but is no longer a member", remedy, numbers(row))
 
 
@@ -247,7 +255,10 @@ def _nowhere(survey: Survey, lost: list[Row]) -> Iterator[Problem]:
         if row.get("unreachable") == MISMATCH:
             what = f"The handshake with the server at {row['endpoint']} fails"
         other = f" It may be an alias for the endpoint of node {away[0].node}." if away else ""
-        remedy = f"Correct the list of endpoints: this one is mistyped, or its node has moved or was removed.{other}"
+        remedy = (
+            "Correct the list of endpoints: this one is mistyped, or its node has moved or was removed."
+            f" `paxoskv member list` shows the right ones.{other}"
+        )
         yield Problem(WARNING, what, f"{remedy} ({row['error']})")
 
 
@@ -258,6 +269,8 @@ def _gaps(survey: Survey, reported: set[int]) -> Iterator[Problem]:
     unwell |= {member.node for member in survey.members if (member.behind or 0) > SYNCED_SLOTS}
     pairs = survey.witness.get("gaps")
     apart = [pair for pair in pairs if unwell.isdisjoint(pair)] if isinstance(pairs, (tuple, list)) else []
+    addresses = {member.node: member.address for member in survey.members}
     for one, other in apart:
-        remedy = f"Check the network between their peer ports.{_rest(survey, None)}"
+        test = f"On the machine of node {one}, run `{probe(addresses.get(other))}`."
+        remedy = f"Check the network between their peer ports. {test}{_rest(survey, None)}"
         yield Problem(WARNING, f"Nodes {one} and {other} do not reach each other", remedy, (one, other))

@@ -70,7 +70,7 @@ def test_one_node_has_a_problem(row: dict[str, Any], what: str, remedy: str) -> 
 def test_different_versions_are_named() -> None:
     [problem] = found(answering(1, version="1.0"), answering(2, version="1.1"), answering(3))
     assert problem.what == "The nodes run different versions: 1.0 on node 1; 1.1 on node 2; an older one on node 3"
-    assert (problem.nodes, problem.remedy[:21]) == ((1, 3), "Upgrade nodes 1, 3, o")
+    assert (problem.nodes, problem.remedy[:21]) == ((1, 3), "Upgrade nodes 1, 3, s")
 
 
 def test_the_node_that_was_left_out_of_an_upgrade_is_named() -> None:

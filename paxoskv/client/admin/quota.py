@@ -1,0 +1,103 @@
+"""The use of the quota as the members report it, what their memory could hold, and the ways out of a full store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from paxoskv.client.admin.availability import ERROR, WARNING, Problem
+from paxoskv.client.admin.remedies import Row, named, with_restart
+from paxoskv.client.admin.survey import Survey
+from paxoskv.kv.quota import WARNING_SHARE, megabytes
+
+_DELETE = "Find the large folders with `paxoskv ls --by-size`, and remove one with `paxoskv delete --prefix FOLDER/`."
+_MB = 1_000_000
+
+
+def row_of(survey: Survey) -> Row | None:
+    """Return the status that tells the use of the quota best: the leader's, or else the most advanced one."""
+    rows = [row for row in survey.rows if type(row.get("quota_bytes")) is type(row.get("quota_used_bytes")) is int]
+    rows = [row for row in rows if row["quota_bytes"] > 0]
+    return max(rows, key=lambda row: (row["node"] == survey.leader, row["applied_slot"] or 0), default=None)
+
+
+def is_full(survey: Survey) -> bool:
+    """Whether writes that add data are refused."""
+    row = row_of(survey)
+    return row is not None and row.get("quota_exceeded") is True
+
+
+def is_nearly_full(survey: Survey) -> bool:
+    """Whether the use has reached the warning."""
+    row = row_of(survey)
+    return row is not None and row["quota_used_bytes"] >= WARNING_SHARE * row["quota_bytes"]
+
+
+def quota_use(survey: Survey) -> str | None:
+    """Return how much of the quota is used, or None if no node reports it."""
+    row = row_of(survey)
+    if row is None:
+        return None
+    if short := _short_of_memory(row):
+        return f"{named(short).capitalize()} ran short of memory: writes that add data are refused"
+    used, quota = row["quota_used_bytes"], row["quota_bytes"]
+    use = f"{100 * used // quota} % of the quota is used ({megabytes(used)} of {megabytes(quota)})"
+    if is_full(survey):
+        return f"{use}: writes that add data are refused"
+    return f"{use}: the store is nearly full" if is_nearly_full(survey) else use
+
+
+def capacities(survey: Survey) -> dict[int, int | None]:
+    """Return the largest quota that each voter's memory holds, or None for a voter that does not report it."""
+    reported = {row["node"]: row.get("quota_safe_bytes") for row in survey.rows}
+    voters = [member.node for member in survey.voters]
+    return {node: size if type(size := reported.get(node)) is int else None for node in voters}
+
+
+def doubts(survey: Survey, quota_bytes: int) -> Iterator[str]:
+    """Yield a sentence for each voter whose memory may not hold a quota."""
+    for node, safe_bytes in capacities(survey).items():
+        if safe_bytes is None:
+            yield f"Node {node} does not report its memory, so check that it holds a quota of {megabytes(quota_bytes)}"
+        elif safe_bytes < quota_bytes:
+            yield (
+                f"The memory of node {node} holds a quota of {megabytes(safe_bytes)}, and not {megabytes(quota_bytes)}"
+            )
+
+
+def problems(survey: Survey) -> Iterator[Problem]:
+    """Yield a store that is nearly full, and voters that are too small for a quota that an operator has set."""
+    row = row_of(survey)
+    if row is None:
+        return
+    if short := _short_of_memory(row):
+        step = f"Deleted keys have left gaps in the memory of {named(short)}, which a restart closes"
+        yield Problem(ERROR, str(quota_use(survey)), f"{with_restart(survey, short, step)} {_DELETE}", tuple(short))
+    elif is_nearly_full(survey):
+        remedy = f"{_DELETE} {_more_room(survey, row['quota_bytes'])}"
+        yield Problem(ERROR if is_full(survey) else WARNING, str(quota_use(survey)), remedy)
+    small = {node: size for node, size in capacities(survey).items() if size is not None and size < row["quota_bytes"]}
+    if small and row.get("quota_is_set") is True:
+        what = f"The quota of {megabytes(row['quota_bytes'])} is more than the memory of {named(small)} holds"
+        lower = f"Lower it with `paxoskv limit set quota_bytes {min(small.values()) // _MB}MB`."
+        remedy = f"{lower} {with_restart(survey, small, f'Or give {named(small)} more memory')}"
+        yield Problem(WARNING, what, remedy, tuple(small))
+
+
+def _more_room(survey: Survey, quota_bytes: int) -> str:
+    """Return how the quota can grow: by a command if the memory is there, and otherwise by restarts."""
+    sizes = capacities(survey)
+    known = {node: size for node, size in sizes.items() if size is not None}
+    small = [node for node, size in known.items() if size * WARNING_SHARE < quota_bytes]
+    if small or not known:
+        nodes = small or list(sizes) or [row["node"] for row in survey.rows if row["node"]]
+        what = "more memory" if small else "more memory or a higher quota_bytes"
+        return f"A higher quota needs more memory. {with_restart(survey, nodes, f'Give {named(nodes)} {what}')}"
+    command = f"paxoskv limit set quota_bytes {min(2 * quota_bytes, *known.values()) // _MB}MB"
+    unknown = [node for node in sizes if node not in known]
+    caveat = f" Check first that {named(unknown)} will have the memory for it." if unknown else ""
+    return f"Or raise the quota, which needs no restart: `{command}`.{caveat}"
+
+
+def _short_of_memory(row: Row) -> list[int]:
+    nodes = row.get("short_of_memory")
+    return [node for node in nodes if type(node) is int] if isinstance(nodes, (list, tuple)) else []

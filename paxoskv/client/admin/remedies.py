@@ -1,0 +1,81 @@
+"""The commands that remedies name, and the rule that no remedy advises a restart that would cost the quorum."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Mapping
+from pathlib import PurePath
+from typing import Any
+
+from paxoskv.client.admin.survey import Survey
+
+Row = Mapping[str, Any]
+
+
+def named(nodes: Iterable[int]) -> str:
+    """Return "node 1" or "nodes 1, 2"."""
+    numbers = list(map(str, nodes))
+    return f"{'node' if len(numbers) == 1 else 'nodes'} {', '.join(numbers)}"
+
+
+def local(verb: str, row: Row) -> str:
+    """Return the command for a node of a local cluster, whose log is in its cluster's directory."""
+    return shlex.join(["paxoskv", "cluster", verb, str(row["node"]), "--dir", str(PurePath(row["log"]).parent)])
+
+
+def service(verb: str, node: int | None) -> str:
+    """Return the command for a node that runs under the unit in deploy/."""
+    return f"systemctl {verb} paxoskv@{node or 'N'}"
+
+
+def probe(address: str | None) -> str:
+    """Return the command that tries whether a port can be reached."""
+    host, _, port = (address or "HOST:PORT").rpartition(":")
+    return shlex.join(["nc", "-vz", host.strip("[]"), port])
+
+
+def with_restart(survey: Survey, nodes: Iterable[int], step: str) -> str:
+    """Return the advice for a step that ends with a restart of each of these nodes. step: a sentence without its stop.
+
+    It names a command for only one node. What is safe after that restart is for the next survey to say.
+    """
+    nodes = sorted(nodes, key=lambda node: (not _is_spare(survey, node), node == survey.leader, node))
+    first = nodes[0]
+    again = " Run `paxoskv doctor` again before you restart the next." if len(nodes) > 1 else ""
+    if _is_spare(survey, first):
+        row = next((row for row in survey.rows if row["node"] == first and "log" in row), None)
+        command = service("restart", first) if row is None else f"{local('kill', row)} && {local('start', row)}"
+        return f"{step}. Node {first} can be restarted now: `{command}`.{again}"
+    if _could_spare_one(survey):
+        missing = _missing(survey)
+        repair = f"bring back {named(missing)}" if missing else "resolve the other problems"
+        return (
+            f"First {repair}, because a restart of {named(nodes)} would stop the cluster now. Then run"
+            f" `paxoskv doctor` again for this step: {step[0].lower()}{step[1:]}."
+        )
+    return (
+        f"{step}. That needs a restart, and this cluster stops while any voter is down. To avoid that, first add voters"
+        " until there are three: `paxoskv member add HOST:PORT`."
+    )
+
+
+def _is_spare(survey: Survey, node: int) -> bool:
+    """Whether the cluster goes on without a node."""
+    if not survey.serves:
+        return False
+    if survey.members and (node not in {member.node for member in survey.voters} or node in _missing(survey)):
+        return True
+    tolerance = survey.failure_tolerance
+    return survey.able > survey.needed if tolerance is None else tolerance > 0  # older nodes do not report it
+
+
+def _could_spare_one(survey: Survey) -> bool:
+    """Whether the cluster would survive a restart if all its members were well."""
+    most = survey.failure_tolerance_max
+    return len(survey.rows) > survey.needed if most is None else most > 0
+
+
+def _missing(survey: Survey) -> list[int]:
+    """Return the voters that the quorum does not count on."""
+    unwell = {row["node"] for row in survey.rows if row["role"] is not None and not row["healthy"]}
+    return [member.node for member in survey.voters if not survey.reaches(member) or member.node in unwell]
