@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator
 from random import Random
 
+from paxoskv.node.replication import engine
+from paxoskv.node.replication.engine import BACKLOG_BYTES_MAX
 from paxoskv.proof.simulator.disk import ROOM_BYTES
 from paxoskv.proof.simulator.node import SimulatedNode
 from paxoskv.proof.simulator.scene import Scene
@@ -70,6 +72,7 @@ class Ending:
             return
         for link in scene.network.links(scene.ids):
             link.set_bandwidth(0)
+        engine.BACKLOG_BYTES_MAX = BACKLOG_BYTES_MAX  # with a tiny one, a learner may be slower than the writers
         self._heal(list(scene.cluster.nodes.values()))
         if not self._wait(REJOIN_S, lambda: not unready):
             roles = _roles(list(scene.cluster.nodes.values()))

@@ -247,8 +247,13 @@ class Judge:
         slot: int,
         entries: list[tuple[bytes, Record]],
         more: bool,
+        last_slot: int = 0,
+        bound: bytes | None = None,
     ) -> None:
-        """The first entries of a range were returned, all of one revision. more: others follow, or may follow."""
+        """The first entries of a range were returned, all of one revision. more: others follow, or may follow.
+
+        last_slot: that of the last page, if there were several. bound: where its continuation goes on.
+        """
         if not (self._check_slot(op, slot) and self._check_readable(op, question.revision, slot)):
             return
         if revision != (self.model.revision_at(slot) if question.revision is None else question.revision):
@@ -257,7 +262,12 @@ class Judge:
         expected = question.answer(self.model.past, revision)
         is_complete = len(entries) == len(expected)
         leaves_out = not more and not is_complete
-        is_idle = question.is_plain and more and (is_complete or not entries)
+        # Once the store has changed, a later page reads the past. It may then stop at a key that did not exist yet.
+        is_past = last_slot > 0 and self.model.revision_at(min(last_slot, self.model.applied_slot)) > revision
+        is_idle = question.is_plain and not is_past and more and (is_complete or not entries)
+        if bound is not None:  # in any case, the continuation has to lead to exactly the other entries
+            rest = [one for one in expected if (one[0] < bound) == question.descending]
+            leaves_out |= rest != expected[len(entries) :]
         if entries != expected[: len(entries)] or leaves_out or is_idle or len(entries) > question.limit:
             told = f"{entries!r:.300}{', more follow' if more else ''}"
             self._fail("I4", f"{question} at revision {revision} was answered {told}, expected {expected!r:.300}")

@@ -270,6 +270,19 @@ def test_a_range_tells_what_its_revision_holds(
     assert (court.verdict == "") is is_right
 
 
+@pytest.mark.parametrize(
+    ("last_slot", "has_entry", "bound", "is_right"),
+    [(3, True, b"l", True), (2, True, b"l", False), (3, True, b"k", False), (3, False, b"l", False)],
+    ids=["after a write", "without one", "repeats a key", "skips a key"],
+)
+def test_a_last_page_may_continue_only_if_it_has_read_the_past(last_slot, has_entry, bound, is_right):
+    court = Court()
+    court.model.apply(3, commands.encode_batch(0, [commands.put(1, 3, 2, b"l", b"")]))
+    entries = [(b"k", K_TWO)] * has_entry
+    court.judge.paged(court.judge.ask("range"), Question(), 2, 2, entries, True, last_slot, bound)
+    assert (court.verdict == "") is is_right
+
+
 def test_a_compacted_revision_is_not_readable_and_a_readable_one_not_compacted() -> None:
     """P29."""
     court = Court()

@@ -31,7 +31,7 @@ async def pages(desk: Desk) -> None:
     """Read a range, page by page, all of them at the revision of the first one."""
     question, continuation = _any_question(desk), None
     entries: list[tuple[bytes, Record]] = []
-    slot = revision = 0
+    slot = last_slot = revision = 0
     op = desk.open(desk.judge.ask("range"))
     for _ in range(desk.rng.choice((1, 2, _PAGES_MAX))):
         page = await _page(desk, op, question, continuation)
@@ -39,10 +39,12 @@ async def pages(desk: Desk) -> None:
             return
         entries += records_of(page.entries)
         continuation, revision, slot = page.continuation, page.revision, slot or page.slot
+        last_slot = page.slot
         if continuation is None:
             break
     whole = question._replace(limit=question.limit * _PAGES_MAX)
-    desk.judge.paged(op, whole, revision, slot, entries, continuation is not None)
+    bound = None if continuation is None else continuation.bound
+    desk.judge.paged(op, whole, revision, slot, entries, continuation is not None, last_slot, bound)
 
 
 async def sorted_range(desk: Desk) -> None:
