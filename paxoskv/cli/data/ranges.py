@@ -114,10 +114,10 @@ class _Listing:
     def __init__(self, as_json: bool, keys_only: bool) -> None:
         self.keys_only = keys_only
         self.count = 0
-        self._as_json = as_json
+        self.as_json = as_json
 
     def add(self, entries: Sequence[Entry]) -> None:
-        if not self._as_json:
+        if not self.as_json:
             print_entries(entries, self.keys_only)
         else:
             for at in range(0, len(entries), PAGE_ENTRIES):
@@ -126,11 +126,11 @@ class _Listing:
         self.count += len(entries)
 
     def end(self, **fields: Any) -> None:
-        if self._as_json:
+        if self.as_json:
             click.echo(f"{'' if self.count else _OPENING}], {json.dumps({'count': self.count, **fields})[1:]}")
 
     def fail(self, error: PaxoskvError) -> NoReturn:
-        if not (self._as_json and self.count):
+        if not (self.as_json and self.count):
             raise error
         sys.stdout.write("], ")
         raise Unfinished from error
@@ -193,5 +193,21 @@ async def _read(kv: Client, listing: _Listing, limit: int | None, **arguments: A
         listing.add(page.entries)
         continuation = page.continuation
         if continuation is None or listing.count == limit:
-            listing.end(more=page.more, **place(page), **age(page.age_s))
-            return listing.count
+            break
+    # Only JSON shows `more`, and the search for another key may be long.
+    more = listing.as_json and await _has_more(kv, listing, continuation, **arguments)
+    listing.end(more=more, **place(page), **age(page.age_s))
+    return listing.count
+
+
+async def _has_more(kv: Client, listing: _Listing, continuation: Continuation | None, **arguments: Any) -> bool:
+    """Return whether another key follows. After a page of the past or with a filter, none may."""
+    while continuation is not None:
+        try:
+            page = await kv.range(continuation=continuation, limit=1, keys_only=True, **arguments)
+        except PaxoskvError as error:
+            listing.fail(error)
+        if page.entries:
+            return True
+        continuation = page.continuation
+    return False

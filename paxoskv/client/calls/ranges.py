@@ -167,14 +167,19 @@ class RangeCalls(Calls):
         )
         entries: list[Entry] = []
         wanted = min(limit or total, total) + 1  # one more shows whether the limit cuts anything
-        while total and not (by == "key" and len(entries) == wanted):
+
+        def best(found: list[Entry]) -> list[Entry]:
+            return sorted(found, key=attrgetter(by), reverse=bool(descending))[:wanted]
+
+        while total and not (by == "key" and len(entries) >= wanted):
             page = self._page(await self._ask(protocol.AT_LEAST, where, wanted, options, at, at, modified, created))
             entries += page.entries  # the best matches in the part of the range that the node has scanned
-            if len(entries) >= wanted or page.continuation is None:
-                entries = sorted(entries, key=attrgetter(by), reverse=bool(descending))[:wanted]
+            if len(entries) >= 2 * wanted:  # sorting after every page would take quadratic time
+                entries = best(entries)
             if page.continuation is None:
                 break
             where = _rest(where, page.continuation, descending and by == "key")
+        entries = best(entries)
         chosen = tuple(entry._replace(value=b"") if keys_only else entry for entry in entries[: wanted - 1])
         return SortedResult(chosen, total, len(entries) == wanted, at, slot, ballot)
 

@@ -163,3 +163,13 @@ async def test_an_error_after_the_first_page_completes_the_json_document(shell: 
     monkeypatch.setattr(Client, "range", first_page_only)
     outcome = await shell("range", "k", "-o", "json")
     assert (outcome.code, outcome.document["code"], len(keys(outcome))) == (3, "unavailable", 1_000)
+
+
+@pytest.mark.parametrize("option", [("--revision", "2"), ("--modified-since", "2103")], ids=["past", "filter"])
+async def test_range_says_more_only_if_another_key_follows(shell, option):
+    shell.seed({b"x/0": b"", b"x/1": b""})
+    shell.seed({b"x/later/%d" % number: b"" for number in range(2_100)})
+    shell.seed({b"x/0": b"", b"x/1": b""})
+    for limit in (1, 2):
+        document = (await shell("range", "x/", *option, "--limit", str(limit), "-o", "json")).document
+        assert (document["count"], document["more"]) == (limit, limit == 1)
