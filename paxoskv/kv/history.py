@@ -99,6 +99,8 @@ class History:
         """Each change of the store's cutoff, and the revision from which it applies."""
         self.dropped_bytes = 0
         """The total size of the segments dropped so far."""
+        self.holds: list[int] = []
+        """The revisions of the reads that are running. They stay readable while the quota has room."""
         self._limits = limits
         self._present = present
         self._fit_segments(limits.quota_bytes // 4)
@@ -256,6 +258,8 @@ class History:
             largest_bytes = max(segment.memory_bytes for segment in self._segments)
             room_bytes = max(room_bytes, min(room_bytes + largest_bytes, usage.history_bytes + usage.free_bytes))
         while len(self._segments) > 2 and (self.memory_bytes > room_bytes or self._exceeds_settings()):
+            if self._is_oldest_held and self.memory_bytes <= usage.history_bytes + usage.free_bytes:
+                break
             self._drop_oldest()
 
     def trim(self, usage: Usage, now_ms: int, needed: int) -> None:
@@ -271,8 +275,13 @@ class History:
             is_unwanted |= self._closed_events > (self._limits.history_events_max or OLD_EVENTS_MAX)
             is_unwanted |= self._closed_bytes > (self._limits.history_bytes_max or OLD_BYTES_MAX)
         is_in_the_way = usage.free_bytes < 0 and usage.history_bytes > usage.history_room_bytes
-        if is_in_the_way or (is_unwanted and oldest.last < needed):
+        if is_in_the_way or (is_unwanted and oldest.last < needed and not self._is_oldest_held):
             self._drop_oldest()
+
+    @property
+    def _is_oldest_held(self) -> bool:
+        """Whether a running read needs the oldest segment. It needs the changes after its revision."""
+        return any(self.dropped_revision <= revision < self._segments[0].last for revision in self.holds)
 
     def _room_bytes(self, usage: Usage) -> int:
         """Return the history's share of the quota. By default a small store takes only a part of a large share."""
@@ -309,7 +318,8 @@ class History:
         for key, revision in oldest.deleted:
             if self._tombstones.get(key) == revision:
                 del self._tombstones[key]
-        del self.cutoffs[: max(0, self._cutoffs_up_to(self.compacted_revision) - 1)]
+        readable = min([self.compacted_revision, *self.holds])
+        del self.cutoffs[: max(0, self._cutoffs_up_to(readable) - 1)]
 
     def _deletions_up_to(self, revision: int) -> Deletions:
         """Return the record of all deletions up to a revision, which is not before `dropped_revision`."""
@@ -352,12 +362,17 @@ class History:
 
     # Reading
 
-    def check(self, revision: int, current: int) -> None:
-        """Check that a revision can be read. Raises: Compacted, FutureRevision."""
+    def check(self, revision: int, current: int, is_running: bool = False) -> None:
+        """Check that a revision can be read. Raises: Compacted, FutureRevision.
+
+        is_running: the read has begun before, so a client's compaction does not end it while it is in `holds`.
+        """
         if revision > current:
             raise FutureRevision(revision, current)
         if revision < self.compacted_revision:
-            raise Compacted(revision, self.compacted_revision)
+            is_held = is_running and revision in self.holds and revision >= self.dropped_revision
+            if not is_held:
+                raise Compacted(revision, self.compacted_revision)
 
     def cutoff_at(self, revision: int) -> int:
         """Return the cutoff that the store had at a revision that passed `check`."""

@@ -6,10 +6,11 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Generator, Iterator
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass, replace
 from enum import IntEnum
-from functools import cached_property
+from functools import cached_property, cmp_to_key
 from heapq import merge, nlargest, nsmallest
 from itertools import accumulate, chain, islice
 from operator import itemgetter
@@ -36,6 +37,8 @@ from paxoskv.kv.records import (
     header,
     unpack,
     unpack_all,
+    value_head,
+    value_of,
 )
 from paxoskv.kv.schema import Range, RangeWith
 from paxoskv.kv.store import Store
@@ -44,6 +47,7 @@ PAGE_KEYS_MAX = 2_000
 """The most keys that one page scans, whether or not it returns them. That takes about 2 ms (P42, H17)."""
 PAGE_BYTES_MAX = 1 << 20
 
+_MERGED_BYTES = 4096
 _SORTED_FIELD = {BY_VERSION: VERSION, BY_CREATED: CREATED, BY_MODIFIED: MODIFIED, BY_VALUE: VALUE}
 
 
@@ -66,6 +70,7 @@ class Query:
     modified, created: inclusive bounds on the records' revisions. An upper bound of 0 means none.
     scan_max: the most keys that a page scans, so that a filter without matches does not stall the node (H17).
     parts: if there are any, current keys outside of these ascending intervals are skipped at no cost.
+    is_running: it is part of a read that has begun earlier, see `History.check`.
     """
 
     start: bytes
@@ -80,6 +85,7 @@ class Query:
     scan_max: int = PAGE_KEYS_MAX
     order: int = BY_KEY
     parts: tuple[tuple[bytes, bytes], ...] = ()
+    is_running: bool = False
 
     @classmethod
     def of(cls, asked: Range, **more: Any) -> Query:
@@ -133,16 +139,29 @@ class Matches:
     @cached_property
     def value_bytes(self) -> int:
         """The size of all values."""
-        return sum(map(len, self.packed)) - HEADER_BYTES * len(self)
+        return sum(map(len, self.packed)) - HEADER_BYTES * len(self.keys)
+
+    @cached_property
+    def key_bytes(self) -> int:
+        """The size of all keys."""
+        return sum(map(len, self.keys))
+
+    def size_bytes(self, has_values: bool) -> int:
+        """Return the size of the keys, with or without the values."""
+        return self.key_bytes + (self.value_bytes if has_values else 0)
 
     def parts(self, has_values: bool) -> Iterator[Matches]:
         """Yield the matches in parts that are as large as pages."""
         for at in range(0, len(self), PAGE_KEYS_MAX):
-            rest = Matches(self.keys[at : at + PAGE_KEYS_MAX], self.packed[at : at + PAGE_KEYS_MAX])
+            rest = self.some(at, PAGE_KEYS_MAX)
             while rest:
                 count = _fitting(rest, has_values, PAGE_BYTES_MAX)
                 yield rest.first(count)
                 rest = Matches(rest.keys[count:], rest.packed[count:])
+
+    def some(self, at: int, count: int) -> Matches:
+        """Return `count` matches from a position on."""
+        return Matches(self.keys[at : at + count], self.packed[at : at + count]) if at else self.first(count)
 
     def first(self, count: int) -> Matches:
         """Return the first `count` matches."""
@@ -187,18 +206,35 @@ class Selection(NamedTuple):
         return unpack_all(self.matches, self.has_values)
 
 
-def select(store: Store, query: Query) -> Iterator[Selection | None]:
+class Total(NamedTuple):
+    """How many keys an interval had at a revision. events: how many changes since then a count had to look at."""
+
+    revision: int
+    start: bytes
+    end: bytes
+    keys: int
+    events: int = 0
+
+
+Totals = deque[Total]
+"""The totals of recent lists. Each page of a list asks for the total of the rest, which follows from the last one."""
+
+
+def select(store: Store, query: Query, totals: Totals | None = None) -> Iterator[Selection | None]:
     """Yield None between pages, where the store may change, and finally the whole answer.
 
     Raises: Compacted, FutureRevision.
     """
     revision = query.revision or store.revision
-    total = yield from _count(store, Query(query.start, query.end, revision=revision, scan_max=query.scan_max))
+    store.history.check(revision, store.revision, query.is_running)
+    if is_past := revision < store.revision:
+        counted = yield from _count_past(store, query, totals or ())
+    total = counted.keys if is_past else store.count(query.start, query.end)
     pages: list[Matches] = []
     limit, found, held = query.limit or total, 0, 0
-    step = replace(query, revision=revision, limit=limit + 1)  # one more shows whether the limit cuts anything
-    if query.order != BY_VALUE:
-        step = replace(step, shape=Shape.KEYS)  # no value is copied, so their size need not end a page
+    # One more shows whether the limit cuts anything. Unless values are copied, their size need not end a page.
+    shape = query.shape if query.order == BY_VALUE else Shape.KEYS
+    step = replace(query, revision=revision, limit=limit + 1, shape=shape, is_running=True)
     while query.shape is not Shape.COUNT:
         page = read(store, step)
         pages.append(page.matches)
@@ -210,28 +246,66 @@ def select(store: Store, query: Query) -> Iterator[Selection | None]:
         step = step.after(page)
         yield None
     matches = yield from _joined(pages, query)
+    if is_past and found > limit and totals is not None:
+        totals.appendleft(_rest(counted, query, matches))
     yield Selection(revision, total, found > limit, matches, query.shape is Shape.RECORDS)
 
 
-def _count(store: Store, query: Query) -> Generator[None, None, int]:
-    """Return how many keys the interval had at the revision of the query. Yield where the store may change.
-
-    It looks at the keys or at the changes since then, whichever are fewer. Kubernetes asks for this with every page.
-    The changes do not show when a key became overdue.
-    """
-    start, end, revision, present = query.start, query.end, query.revision, store.revision
-    store.history.check(revision, present)
-    total = store.count(start, end)
-    if total < present - revision or (revision < present and (store.cutoff or store.history.cutoff_at(revision))):
-        page = read(store, counting := replace(query, shape=Shape.COUNT))
-        total = page.count
-        while page.resume is not None:
-            yield None
-            page = read(store, counting.after(page))
-            total += page.count
+def _rest(total: Total, query: Query, matches: Matches) -> Total:
+    """Return a total for the next page of a list. Clients begin that page at the last key, or right after it."""
+    if query.scans_all or query.descending:
         return total
+    return total._replace(start=matches.keys[-1], keys=total.keys - len(matches) + 1)
+
+
+def _count_past(store: Store, query: Query, totals: Iterable[Total]) -> Generator[None, None, Total]:
+    """Return how many keys the interval had at a past revision. Yield where the store may change.
+
+    It looks at the fewest of these: the keys, the changes since then, or the keys that a known total has in addition.
+    """
+    revision, start, end = query.revision, query.start, query.end
+    keys, events = store.stored_count(start, end), store.revision - revision
+    can_walk = not (store.cutoff or store.history.cutoff_at(revision))  # no change shows that a key became overdue
+    if (wider := next((one for one in totals if _covers(one, query)), None)) is not None:
+        events = max(events, wider.events)
+        beside = [(wider.start, start)] * (wider.start != start) + [(end, wider.end)] * (wider.end != end)
+        if sum(store.stored_count(*bounds) for bounds in beside) < (min(keys, events) if can_walk else keys):
+            total = wider.keys
+            for low, high in beside:
+                total -= yield from _count_keys(store, Query(low, high, revision=revision, scan_max=query.scan_max))
+            return Total(revision, start, end, total, events)
+    if can_walk and events <= keys:
+        return (yield from _count_changes(store, query))
+    total = yield from _count_keys(store, Query(start, end, revision=revision, scan_max=query.scan_max))
+    return Total(revision, start, end, total, events)
+
+
+def _covers(total: Total, query: Query) -> bool:
+    return total.revision == query.revision and contains((total.start, total.end), query.start, query.end)
+
+
+def contains(outer: tuple[bytes, bytes], start: bytes, end: bytes) -> bool:
+    """Return whether an interval lies within another."""
+    low, high = outer
+    return low <= start and (not high or b"" < end <= high)
+
+
+def _count_keys(store: Store, query: Query) -> Generator[None, None, int]:
+    page = read(store, counting := replace(query, shape=Shape.COUNT, is_running=True))
+    total = page.count
+    while page.resume is not None:
+        yield None
+        page = read(store, counting.after(page))
+        total += page.count
+    return total
+
+
+def _count_changes(store: Store, query: Query) -> Generator[None, None, Total]:
+    """Count the present keys, and undo the changes since the revision of the query."""
+    start, end, revision, present = query.start, query.end, query.revision, store.revision
+    total, walked = store.count(start, end), 0
     while revision < present:
-        left, changes, revision = query.scan_max, store.history.walk(revision + 1, present), present
+        pause_at, changes, revision = walked + query.scan_max, store.history.walk(revision + 1, present), present
         for changed, events in changes:
             if isinstance(events, BulkEvents):
                 total -= events.growth(start, end)
@@ -239,11 +313,11 @@ def _count(store: Store, query: Query) -> Generator[None, None, int]:
                 for key, packed, before in events:
                     if start <= key and (not end or key < end):
                         total += (packed is None) - (before is None)
-            if (left := left - len(events)) <= 0:
+            if (walked := walked + len(events)) >= pause_at:
                 revision = changed
                 yield None
                 break
-    return total
+    return Total(query.revision, start, end, total, walked)
 
 
 def _joined(pages: list[Matches], query: Query) -> Generator[None, None, Matches]:
@@ -252,7 +326,7 @@ def _joined(pages: list[Matches], query: Query) -> Generator[None, None, Matches
         return pages[0].first(query.limit or len(pages[0]))
     rest: Iterator[tuple[bytes, bytes]] = chain.from_iterable(pages)
     if query.order != BY_KEY:
-        rest = iter(merge(*pages, key=_sort_key(query), reverse=query.descending))
+        rest = iter(merge(*pages, key=_merge_key(query), reverse=query.descending))
     rest = islice(rest, query.limit or None)
     joined = Matches([], [])
     while part := list(islice(rest, query.scan_max)):
@@ -268,11 +342,29 @@ def _sort_key(query: Query) -> Callable[[tuple[bytes, bytes]], Any]:
     return lambda one: fields(one[1])[place]
 
 
+def _merge_key(query: Query) -> Callable[[tuple[bytes, bytes]], Any]:
+    """Return the same order for a merge. That keeps a key for each page, so it must not copy large values."""
+    if query.order != BY_VALUE:
+        return _sort_key(query)
+
+    def head_then_rest(one: tuple[bytes, bytes]) -> tuple[Any, ...]:
+        head = value_head(packed := one[1], _MERGED_BYTES)
+        return (head,) if len(head) < _MERGED_BYTES else (head, _by_value(packed))
+
+    return head_then_rest
+
+
+@cmp_to_key
+def _by_value(one: bytes, other: bytes) -> int:
+    one, other = value_of(one), value_of(other)
+    return (one > other) - (one < other)
+
+
 def read(store: Store, query: Query) -> Page:
     """Return the first page of what a query asks for. Raises: Compacted, FutureRevision."""
     assert query.scan_max >= 1, f"a page looks at at least one key, scan_max is {query.scan_max}"
     revision = query.revision or store.revision
-    store.history.check(revision, store.revision)
+    store.history.check(revision, store.revision, query.is_running)
     if query.shape is Shape.COUNT:
         if revision == store.revision and not query.is_filtered:
             return Page(revision, Matches([], []), store.count(query.start, query.end), None)
@@ -331,7 +423,7 @@ def ordered(store: Store, found: Matches, query: Query) -> Matches:
 
 def _fitting(found: Matches, has_values: bool, bytes_max: int) -> int:
     """Return how many of the first records fit into a page; one always does."""
-    if sum(map(len, found.keys)) + (found.value_bytes if has_values else 0) <= bytes_max:
+    if found.size_bytes(has_values) <= bytes_max:
         return len(found)
     sizes = [len(key) + len(packed) - HEADER_BYTES if has_values else len(key) for key, packed in found]
     return max(1, bisect_right(list(accumulate(sizes)), bytes_max))

@@ -9,7 +9,7 @@ import pytest
 from paxoskv.kv import commands, deletions, gaps, history, operations as ops, segments, snapshot
 from paxoskv.kv.deletions import Deletions, Span, spans_of
 from paxoskv.kv.gaps import GapSearch
-from paxoskv.kv.history import RETENTION_MS, unpack_event
+from paxoskv.kv.history import RETENTION_MS, Compacted, unpack_event
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.machine import Machine
 from paxoskv.kv.queries import Query
@@ -245,3 +245,34 @@ def test_compacted_changes_leave_the_memory_and_the_index_once_no_watch_needs_th
     assert (trim(kv, needed=50), kv.machine.compacted_revision) == (40, 100)
     assert trim(kv) == 100
     assert not kv.machine.store.history._index._revisions
+
+
+# Running reads
+
+
+def held_read(limits):
+    kv = Driver(limits)
+    kv.do(ops.put(b"a", b"old"))
+    kv.machine.store.history.holds.append(revision := kv.machine.revision)
+    for _ in range(100):
+        kv.do(ops.put(b"a", bytes(10_000)))
+    return kv, Query(b"a", b"b", revision=revision, is_running=True)
+
+
+@pytest.mark.parametrize("events_max", [16, None], ids=["short history", "compaction"])
+def test_a_running_read_holds_its_revision(events_max):
+    kv, query = held_read(KvLimits(history_events_max=events_max, quota_bytes=8 << 20))
+    kv.machine.store.history.compact(kv.machine.revision)
+    trim(kv)
+    assert [record[0] for _, record in kv.machine.query(query).records] == [b"old"]
+    with pytest.raises(Compacted):
+        kv.machine.query(replace(query, is_running=False))
+    kv.machine.store.history.holds.clear()
+    assert trim(kv) > query.revision
+
+
+def test_a_running_read_gives_way_when_the_quota_is_used_up():
+    kv, query = held_read(KvLimits(quota_bytes=500_000))
+    assert kv.machine.usage().history_bytes < 550_000
+    with pytest.raises(Compacted):
+        kv.machine.query(query)

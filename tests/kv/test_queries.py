@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from collections import deque
+from dataclasses import replace
 from random import Random
 
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from paxoskv.kv import operations as ops
+from paxoskv.kv import operations as ops, queries
 from paxoskv.kv.history import Compacted, FutureRevision
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.queries import Matches, Page, Query, Shape
+from paxoskv.kv.queries import Matches, Page, Query, Shape, select
 from paxoskv.kv.records import Record
+from paxoskv.kv.store import Store
 from tests.kv.driver import Driver
 
 NOTHING = Matches([], [])
@@ -201,3 +204,63 @@ def test_pages_together_are_the_state_at_every_revision(seed: int) -> None:
             whole = read_all(d, revision, Shape.RECORDS, descending, random)
             assert (whole[::-1] if descending else whole) == states[revision]
         assert read_all(d, revision, Shape.COUNT, False, random)[0][0] == b"%d" % len(states[revision])
+
+
+def listed(store, query, after=b"\0"):
+    """Yield the pages of a list as etcd's clients read it."""
+    totals = deque()
+    while True:
+        *_, found = select(store, query, totals)
+        yield found
+        if not found.more:
+            return
+        last = found.matches.keys[-1]
+        query = replace(query, end=last) if query.descending else replace(query, start=last + after)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_each_page_of_a_list_has_the_total_of_the_rest(seed):
+    store, random = Store(KvLimits()), Random(seed)
+
+    def disturb(times):
+        for _ in range(times):
+            key = b"%03d" % random.randrange(400)
+            _ = store.delete(key) or store.put(key, b"")
+
+    disturb(500)
+    keys, descending = list(store.keys_between(b"050", b"350")), seed % 2 == 0
+    modified = (250, 0) if seed % 5 == 0 else (0, 0)
+    query = Query(b"050", b"350", 7, revision=store.revision, descending=descending, modified=modified, scan_max=5)
+    for found in listed(store, query):
+        assert found.total == len(keys)
+        at = keys.index(found.matches.keys[-1])
+        keys = keys[:at] if descending else keys[at + 1 :]
+        disturb(random.choice((0, 1, 40)))
+
+
+@pytest.mark.parametrize("descending", [False, True])
+@pytest.mark.parametrize("per_revision", [1, 100])
+def test_a_list_after_writes_to_other_keys_takes_linear_work(monkeypatch, descending, per_revision):
+    d, keys, work = Driver(), 2_000, []
+    for prefix in (b"a", b"b"):
+        revision = d.machine.revision
+        for at in range(0, keys, per_revision):
+            d.do(ops.txn([], [ops.put(b"%b%04d" % (prefix, at + one), b"") for one in range(per_revision)]))
+    history = d.machine.store.history
+    walk, packed_at = history.walk, history.packed_at
+    monkeypatch.setattr(history, "packed_at", lambda *some: work.append(1) or packed_at(*some))
+    monkeypatch.setattr(history, "walk", lambda *some: (work.append(len(one[1])) or one for one in walk(*some)))
+    query = Query(b"a", b"b", limit=50, revision=revision, descending=descending)
+    assert sum(len(found.matches) for found in listed(d.machine.store, query)) == keys
+    assert sum(work) < 4 * keys
+
+
+@pytest.mark.parametrize("descending", [False, True])
+def test_values_that_begin_alike_are_merged_in_their_order(monkeypatch, descending):
+    monkeypatch.setattr(queries, "_MERGED_BYTES", 2)
+    store, random = Store(KvLimits()), Random(1)
+    values = {b"%03d" % number: bytes(random.choices(b"ab", k=random.randrange(5))) for number in range(200)}
+    for key, value in values.items():
+        store.put(key, value)
+    *_, found = select(store, Query(b"", b"", order=ops.BY_VALUE, descending=descending, scan_max=3))
+    assert found.matches.keys == sorted(values, key=values.get, reverse=descending)
