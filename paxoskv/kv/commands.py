@@ -46,6 +46,8 @@ GRANT_WITH: Final = 21
 FIRST_REVISION: Final = 22
 RAISE_REVISION: Final = 24
 SET_LIMIT: Final = 25
+ACQUIRE: Final = 26
+RELEASE: Final = 27
 GOVERN: Final = 40
 ON_BEHALF: Final = 41
 

@@ -6,6 +6,7 @@ from collections import ChainMap
 from itertools import islice
 
 from paxoskv.kv import lines, schema
+from paxoskv.kv.leases import origin_bytes
 from paxoskv.kv.operations import IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, MUST_EXIST
 from paxoskv.kv.quota import INDEX_BYTES, KEY_BYTES, LEASE_BYTES, MEMBERSHIP_BYTES, OWNER_BYTES, PERMISSION_BYTES
 from paxoskv.kv.records import HEADER_BYTES, LEASE, header
@@ -43,6 +44,8 @@ def is_essential(command: schema.Command) -> bool:
             return not isinstance(command, schema.GrantWith) and command.ttl_ms <= ESSENTIAL_TTL_MS_MAX
         case schema.Put() | schema.PutWith() | schema.Incr():
             return any(directory in command.key for directory in _ESSENTIAL_DIRECTORIES)
+        case schema.Acquire() if command.ttl_ms > ESSENTIAL_TTL_MS_MAX:
+            return False
         case schema.Txn():
             return all(map(is_essential, command.then + command.otherwise))
         case _:
@@ -64,7 +67,9 @@ class Growth:
     def of(self, command: schema.Command) -> int:
         """Return the most that the next command adds, in bytes. It is 0 for one that cannot grow the state."""
         if isinstance(command, schema.Grant):
-            return LEASE_BYTES + (OWNER_BYTES if command.user else 0)
+            return _lease_size(command)
+        if isinstance(command, schema.Acquire):
+            return _lease_size(command) + origin_bytes(command.origin) + max(0, self._change(command, self._sizes))
         if isinstance(command, schema.Govern):
             return self._govern(command.action)
         if isinstance(command, schema.DeleteRange):  # it frees all that a later put of the same keys takes
@@ -145,6 +150,10 @@ class Growth:
             return sizes[key]
         packed = self._store.packed(key)
         return 0 if packed is None else _size(key, len(packed) - HEADER_BYTES, header(packed)[LEASE])
+
+
+def _lease_size(command: schema.Command) -> int:
+    return LEASE_BYTES + (OWNER_BYTES if command.user else 0)
 
 
 def _size(key: bytes, value_bytes: int, lease: int) -> int:

@@ -5,16 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from msgspec import Struct
+from msgspec import Struct, convert
 from sortedcontainers import SortedList
 
+from paxoskv.kv import lines
 from paxoskv.kv.digest import MASK, of_lease
 from paxoskv.kv.limits import BULK_KEYS_MAX
-from paxoskv.kv.lines import is_random
-from paxoskv.kv.quota import shrink
-from paxoskv.kv.records import DEADLINE, HEADER_BYTES, LEASE, header, is_deadline
+from paxoskv.kv.quota import ORIGIN_BYTES, shrink
+from paxoskv.kv.records import CREATED, DEADLINE, LEASE, header, is_deadline
+from paxoskv.kv.schema import Origin
 from paxoskv.kv.store import Store
 
 REMAINDER_MS_MIN = 2000
@@ -40,6 +41,7 @@ class _Lease(Struct, frozen=True, gc=False):
     ttl_ms: int  # how long it lives after a grant or a renewal
     expires_ms: int  # the last log time at which it is alive
     is_shared: int = 0
+    origin: Origin | None = None  # no reply depends on it, so it is not in the digest
 
 
 @dataclass
@@ -55,7 +57,7 @@ class Leases:
 
     granted: the last id that was assigned here. An id is reused only if a client chooses it.
     contents: the digest of all leases. on_end: called for every lease that ends.
-    paused_until_ms: no lease expires up to this log time.
+    paused_until_ms: no lease expires up to this log time. origin_bytes: the memory of all origins.
     A lease exists until `expire` or `revoke` removes it together with its keys, whatever the time (P18, P26).
     """
 
@@ -69,6 +71,7 @@ class Leases:
         "_walk",
         "contents",
         "granted",
+        "origin_bytes",
         "paused_until_ms",
     )
 
@@ -76,6 +79,7 @@ class Leases:
         self.granted = 0
         self.contents = 0
         self.paused_until_ms = 0
+        self.origin_bytes = 0
         self._store = store
         self._on_end = on_end
         self._by_id: dict[int, _Lease] = {}
@@ -92,14 +96,24 @@ class Leases:
 
     # Commands
 
-    def grant(self, ttl_ms: int, now_ms: int, lease_id: int = 0, is_shared: int = 0) -> int:
+    def grant(
+        self, ttl_ms: int, now_ms: int, lease_id: int = 0, is_shared: int = 0, origin: Origin | None = None
+    ) -> int:
         """Return the id of a new lease. lease_id: a free one, or 0 for the next."""
         while not lease_id or lease_id in self._by_id:
             self.granted += 1
             lease_id = self.granted
         self._keep(lease_id, None)
-        self.take([(lease_id, ttl_ms, now_ms + ttl_ms, is_shared)])
+        self._add(lease_id, _Lease(ttl_ms, now_ms + ttl_ms, is_shared, origin))
         return lease_id
+
+    def _add(self, lease_id: int, lease: _Lease) -> None:
+        self._by_id[lease_id] = lease
+        self._ids.add(lease_id)
+        self._due.add(lease.expires_ms << _ID_BITS | lease_id)
+        self._shared += lease.is_shared
+        self.origin_bytes += origin_bytes(lease.origin)
+        self.contents = (self.contents + _digest(lease_id, lease)) & MASK
 
     def renew(self, lease_id: int, now_ms: int) -> int:
         """Renew a lease for its full TTL. Return that in ms, or 0 if there is no such lease."""
@@ -134,7 +148,7 @@ class Leases:
         """Set the expiry of a lease. It never moves backward."""
         if expires_ms > lease.expires_ms:
             self._keep(lease_id, lease)
-            self._by_id[lease_id] = renewed = _Lease(lease.ttl_ms, expires_ms, lease.is_shared)
+            self._by_id[lease_id] = renewed = _Lease(lease.ttl_ms, expires_ms, lease.is_shared, lease.origin)
             self._due.remove(lease.expires_ms << _ID_BITS | lease_id)
             self._due.add(expires_ms << _ID_BITS | lease_id)
             self.contents = (self.contents + _digest(lease_id, renewed) - _digest(lease_id, lease)) & MASK
@@ -148,6 +162,7 @@ class Leases:
         self._ids.remove(lease_id)
         self._due.remove(lease.expires_ms << _ID_BITS | lease_id)
         self._shared -= lease.is_shared
+        self.origin_bytes -= origin_bytes(lease.origin)
         self.contents = (self.contents - _digest(lease_id, lease)) & MASK
         self._on_end(lease_id)
         return self._store.remove_leased(lease_id)
@@ -188,14 +203,10 @@ class Leases:
         """Whether no lease is shared, and none has a number that a client has chosen above those granted."""
         return not self._shared and (not self._by_id or self._ids[-1] <= self.granted)
 
-    def held(self) -> Iterator[tuple[int, ...]]:
-        """Yield the current id, TTL and expiry of every lease, unaffected by later changes until `end_walk`."""
+    def held(self, with_origins: bool = False) -> Iterator[tuple[Any, ...]]:
+        """Yield every lease as a snapshot has it, unaffected by later changes until `end_walk`."""
         self._walk = _Walk()
-        return (
-            (one, lease.ttl_ms, lease.expires_ms, 1) if lease.is_shared else (one, lease.ttl_ms, lease.expires_ms)
-            for one, lease in self._walked(self._walk)
-            if lease is not None
-        )
+        return (_row(one, lease, with_origins) for one, lease in self._walked(self._walk) if lease is not None)
 
     def end_walk(self) -> None:
         """Stop keeping old leases for `held`."""
@@ -213,14 +224,11 @@ class Leases:
         if (walk := self._walk) is not None and lease_id > walk.after:
             walk.kept.setdefault(lease_id, lease)
 
-    def take(self, held: Iterable[tuple[int, ...]]) -> None:
+    def take(self, held: Iterable[tuple[Any, ...]]) -> None:
         """Add leases, each as `held` yields it."""
         for lease_id, *fields in held:
-            self._by_id[lease_id] = lease = _Lease(*fields)
-            self._ids.add(lease_id)
-            self._due.add(lease.expires_ms << _ID_BITS | lease_id)
-            self._shared += lease.is_shared
-            self.contents = (self.contents + _digest(lease_id, lease)) & MASK
+            origin = [convert(one, Origin) for one in fields[3:]]
+            self._add(lease_id, _Lease(*fields[:3], *origin))
 
     # Reads
 
@@ -229,16 +237,28 @@ class Leases:
         lease = self._by_id.get(lease_id)
         return lease is not None and bool(lease.is_shared)
 
+    def origin(self, lease_id: int) -> Origin | None:
+        """Return the process that has asked for a lease, if that is known."""
+        lease = self._by_id.get(lease_id)
+        return None if lease is None else lease.origin
+
     def etcd_waiters(self, name: bytes) -> Iterator[bytes]:
         """Yield the keys with which etcd's clients hold or await a name, in no particular order.
 
-        A key with a value, under a small lease that was not granted through etcd's API, is a program's data.
+        etcd's API grants only shared leases. A key that is named after any other lease is a program's data.
         """
-        for key in self._store.named_after_lease(name):
-            packed = self._store.packed(key) or b""
-            lease = header(packed)[LEASE]
-            if is_random(lease) or self.is_shared(lease) or len(packed) == HEADER_BYTES:
-                yield key
+        store = self._store
+        return (key for key in store.named_after_lease(name) if self.is_shared(header(store.stored(key) or b"")[LEASE]))
+
+    def short_line(self, directory: bytes) -> tuple[bytes, ...] | None:
+        """Return the keys of a line, with those of etcd's clients, in order of arrival. None if it may be long."""
+        store, (name, _) = self._store, lines.split(directory)
+        keys = list(islice(store.stored_keys(directory, lines.end_of(directory)), lines.AHEAD_MAX + 1))
+        count = len(keys) + len(store.named_after_lease(name))
+        if not count or count > lines.AHEAD_MAX:
+            return None if count else ()
+        found = [(store.packed(key), key) for key in (*keys, *self.etcd_waiters(name))]
+        return tuple([key for _, key in sorted([(header(packed)[CREATED], key) for packed, key in found if packed])])
 
     def next_key(self, lease_id: int, start: bytes) -> bytes | None:
         """Return the first key of a lease from `start` on, None if there is none."""
@@ -257,6 +277,19 @@ class Leases:
     def ids_after(self, after: int, limit: int) -> list[int]:
         """Return at most `limit` ids of leases above `after`, ascending."""
         return list(islice(self._ids.irange(after, inclusive=(False, True)), limit))
+
+
+def origin_bytes(origin: Origin | None) -> int:
+    """Return the memory that an origin adds to its lease."""
+    return 0 if origin is None else ORIGIN_BYTES + len(origin.host)
+
+
+def _row(lease_id: int, lease: _Lease, with_origin: bool) -> tuple[Any, ...]:
+    """Return a lease without the last fields if they have their defaults, so that older versions can read it."""
+    row = lease_id, lease.ttl_ms, lease.expires_ms
+    if with_origin and lease.origin is not None:
+        return *row, lease.is_shared, lease.origin
+    return (*row, 1) if lease.is_shared else row
 
 
 def _digest(lease_id: int, lease: _Lease) -> int:

@@ -7,7 +7,7 @@ from typing import Any
 
 from zlib_ng.zlib_ng import crc32
 
-from paxoskv.kv import access, digest, milestones, schema
+from paxoskv.kv import access, digest, lines, milestones, schema
 from paxoskv.kv.change import Change as StoreChange
 from paxoskv.kv.commands import EXTEND, KEEP_ALIVE, PUT, RESUME, SHARED
 from paxoskv.kv.execution import cas, execute, plain_transaction
@@ -27,8 +27,9 @@ from paxoskv.kv.replies import (
     TOO_MANY_REPLIES,
     TOO_MANY_SESSIONS,
     Reply,
+    Result,
 )
-from paxoskv.kv.rights import WRITE, Rights
+from paxoskv.kv.rights import READ, WRITE, Rights
 from paxoskv.kv.schema import Command
 from paxoskv.kv.state import MachineState
 from paxoskv.kv.store import EXPIRY_KEYS_MAX
@@ -234,6 +235,39 @@ class Machine(MachineState):
         self.rights.own(None if options & SHARED else command.user, LEASE, lease)
         return self._reply(APPLIED, lease, command.ttl_ms)
 
+    def _acquire(self, command: schema.Acquire) -> Reply:
+        if command.lease in self._leases:
+            return self._reply(LEASE_EXISTS)
+        if len(self._leases) >= self.caps.leases_max:
+            return self._reply(TOO_MANY_LEASES)
+        ahead = (self._line_for(command.user, command.line),) if command.line else ()
+        self._leases.grant(command.ttl_ms, self.now_ms, command.lease, origin=command.origin)
+        self.rights.own(command.user, LEASE, command.lease)
+        code, *values = self._transact(command)
+        if code != APPLIED:
+            self._leases.revoke(command.lease)
+            return self._reply(code, *values)
+        succeeded, results = values
+        return self._reply(APPLIED, succeeded, results + ahead)
+
+    def _line_for(self, user: str | None, directory: bytes) -> tuple[bytes, ...] | None:
+        """Return the keys of a short line, or None for a long one, or one that a user may not read."""
+        name, _ = lines.split(directory)
+        if self.rights.is_enforced and not self.rights.allows(user, READ, *lines.interval_of(name)):
+            return None
+        return self._leases.short_line(directory)
+
+    def _release(self, command: schema.Release) -> Reply:
+        code, *values = self._transact(command)
+        if code == APPLIED and values[0] and self.may_use_lease(command.user, command.lease):
+            self._leases.revoke(command.lease)
+        return self._reply(code, *values)
+
+    def _transact(self, command: schema.Txn) -> Result:
+        """Execute only the transaction of a command that also changes a lease."""
+        change = StoreChange(self._store, self._leases, self._limits, self.now_ms, self.caps.are_lifted)
+        return execute(change, schema.Txn(compares=command.compares, then=command.then, otherwise=command.otherwise))
+
     def _keep_alive(self, command: schema.KeepAlive) -> Reply:
         allowed = [lease for lease in dict.fromkeys(command.leases) if self.may_use_lease(command.user, lease)]
         ttls_ms = {lease: self._leases.renew(lease, self.now_ms) for lease in allowed}
@@ -274,6 +308,8 @@ _WRITES: dict[int, Callable[[Machine, Any], Reply]] = {
     schema.CloseSession.op: Machine._close_session,
     schema.Grant.op: Machine._grant,
     schema.GrantWith.op: Machine._grant,
+    schema.Acquire.op: Machine._acquire,
+    schema.Release.op: Machine._release,
     schema.Revoke.op: Machine._revoke,
     schema.Compact.op: Machine._compact,
     schema.RaiseRevision.op: Machine._raise_revision,

@@ -22,6 +22,8 @@ INDEX_BYTES = 60
 GROUP_BYTES = 280
 """For each lease that has keys, and each name of a lock."""
 LEASE_BYTES = 280
+ORIGIN_BYTES = 150
+"""For each lease that names its process, besides the name of the host."""
 SESSION_BYTES = 380
 REPLY_BYTES = 160
 """Each reference to a long key or value takes twice as much again."""

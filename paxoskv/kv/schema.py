@@ -16,9 +16,11 @@ from paxoskv.kv import commands, operations as ops, rights
 from paxoskv.kv.limits import COUNT_MAX, DEPTH_MAX, ITEMS_MAX, Settable
 from paxoskv.kv.members import MemberList, check_members
 from paxoskv.kv.operations import ETCD, EXPIRING, NUMBER_MAX, BadCommand
-from paxoskv.kv.records import is_deadline
+from paxoskv.kv.records import DEADLINE, is_deadline
 from paxoskv.kv.replies import APPLIED, COMPARE_FAILED, Found, Number, Record, Result, Unsigned
 from paxoskv.untrusted import shown, unpack
+
+HOST_BYTES_MAX = 255
 
 Positive = Annotated[int, Meta(ge=1, le=NUMBER_MAX)]
 Signed = Annotated[int, Meta(le=NUMBER_MAX)]
@@ -77,12 +79,14 @@ class Operation(Command):
     writes: False if it only reads; then it exists only inside transactions.
     reads: its reply always reveals what was there, which needs the right to read. reading_options: those with which
     it does. newer_options: the feature of each option that is younger than the operation.
+    changes_a_lease: it is a transaction that also grants or revokes a lease, and so cannot be part of another.
     """
 
     writes: ClassVar[bool] = True
     reads: ClassVar[bool] = True
     reading_options: ClassVar[int] = 0
     newer_options: ClassVar[dict[int, str]] = {}
+    changes_a_lease: ClassVar[bool] = False
 
     def features(self: Any) -> Iterable[str]:
         found = [self.feature] if self.feature else []
@@ -121,7 +125,7 @@ def register(kind: type[C]) -> type[C]:
     assert isinstance(op, int), f"{kind.name} has no number"
     assert op not in KINDS, f"{kind.name} has the number of {KINDS[op].name}"
     kind.op, KINDS[op] = op, kind
-    if issubclass(kind, Operation):
+    if issubclass(kind, Operation) and not kind.changes_a_lease:
         OPERATIONS[op] = kind
     return kind
 
@@ -306,7 +310,7 @@ class Txn(Operation, tag=ops.TXN, kw_only=True):
                 one._check_depth(depth + 1)
 
     def features(self) -> Iterable[str]:
-        found: list[str] = []
+        found = [self.feature] if self.feature else []
         for target, _, _, _, operand in self.compares:
             if target == ops.LEASE:
                 found += _features_of_lease(operand)
@@ -399,6 +403,48 @@ class Revoke(Command, tag=commands.REVOKE, kw_only=True):
 
     def features(self) -> Iterable[str]:
         return _features_of_lease(self.lease)
+
+
+class Origin(Struct, array_like=True, frozen=True, gc=False):
+    """The process that has asked for a lease, in its own words. since_ms: Unix time by its clock."""
+
+    host: Annotated[bytes, Meta(max_length=HOST_BYTES_MAX)]
+    process: Number
+    since_ms: Annotated[int, Meta(ge=0, le=10**14)]  # within the range of `datetime`
+
+
+@register
+class Acquire(Txn, tag=commands.ACQUIRE, kw_only=True):
+    """Grant a lease with a chosen number, and run a transaction that may use it. If either is refused, neither happens.
+
+    line: the directory of a recipe, or b"". With it, the reply has one more result: the keys that were in that line
+    before, in order of arrival. It is None if they are too many, or if the user may not read all keys of the name.
+    """
+
+    name, feature, changes_a_lease = "acquire", ops.LEASED_TXNS, True
+    lease: Annotated[int, Meta(ge=1, lt=DEADLINE)]
+    ttl_ms: Positive
+    origin: Origin
+    line: bytes
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.line and not (self.line.endswith(b"/") and b"/." in self.line):
+            raise BadCommand(f"{shown(self.line)} is not the directory of a recipe")
+
+    def attaches_to(self) -> Iterable[int]:
+        return [lease for lease in super().attaches_to() if lease != self.lease]
+
+    def starts_a_ttl(self) -> bool:
+        return True
+
+
+@register
+class Release(Txn, tag=commands.RELEASE, kw_only=True):
+    """Run a transaction. If its compares hold, also revoke a lease, provided that it exists and is the user's."""
+
+    name, feature, changes_a_lease = "release", ops.LEASED_TXNS, True
+    lease: Positive
 
 
 def _features_of_lease(lease: Any) -> Iterable[str]:

@@ -3,7 +3,7 @@
 Each piece is a msgpack array that begins with its kind; the first one is HEAD, the last one END:
 
     [HEAD, FORMAT, {name: number}]                           what the machine counts, its digest, and `Forgotten`
-    [LEASES, [lease, ttl_ms, expires_ms], ...]               a shared lease has a fourth item, 1
+    [LEASES, [lease, ttl_ms, expires_ms], ...]               may go on: 1 if shared, else 0; `schema.Origin`
     [SESSIONS, [session, acked, active_ms, [seq, reply], ...], ...]       the one that was idle for longest first
     [REPLIES, part or [session, seq, packed, number, ...], ...]           those with keys or records: see `sessions`
     [EVENTS, [revision, [[key, packed, before], ...]], ...]  the newest changes, for watches that are behind
@@ -64,8 +64,8 @@ SAMPLES_MAX = 500
 class Form(Enum):
     """WHOLE: the entire state. OLD: the same, for versions that do not know REPLIES (P35).
 
-    CONTENTS: for backups, readable by every version. It omits sessions and history, which a backup does not need. It
-    also omits the secret that signs tokens, because users who may take backups need not be administrators.
+    CONTENTS: for backups, readable by every version. It omits sessions, history and origins, which a backup does not
+    need. It also omits the secret that signs tokens, because users who may take backups need not be administrators.
     """
 
     WHOLE = 1
@@ -114,7 +114,7 @@ class Snapshot:
         self._store = store
         self._leases = leases
         self._small: list[tuple[int, Iterable[Any]]] = [
-            (LEASES, leases.held()),
+            (LEASES, leases.held(with_origins=form is not Form.CONTENTS)),
             (RIGHTS, rights.held(by=b"copy" if form is Form.CONTENTS else b"")),
             (MEMBERS, members.changes),
         ]
@@ -261,7 +261,7 @@ class Verification:
             if kind == RECORDS:
                 self._records += sum([header(packed)[0] for packed in items[1::2]])
             elif kind == LEASES:
-                self._leases += sum([digest.of_lease(*lease) for lease in items])
+                self._leases += sum([digest.of_lease(*lease[:4]) for lease in items])
             elif kind == RIGHTS:
                 self._rights.take(items)
             elif kind == MEMBERS:

@@ -16,6 +16,7 @@ from paxoskv.kv.members import Change as MembersChange, Members
 from paxoskv.kv.quota import LEASE_BYTES, OWNER_BYTES, Usage, UsersSize
 from paxoskv.kv.records import Record, unpack
 from paxoskv.kv.rights import Rights
+from paxoskv.kv.schema import Origin
 from paxoskv.kv.sessions import Sessions
 from paxoskv.kv.snapshot import EVENT_BYTES_MAX, BadSnapshot, Form, Loading, NewerSnapshot, Snapshot, translated
 from paxoskv.kv.store import Store
@@ -111,7 +112,8 @@ class MachineState:
         """An approximate upper bound on a snapshot's size, not counting session replies."""
         records = self._store.size_bytes
         events = min(EVENT_BYTES_MAX, records + self._store.history.size_bytes)
-        return records + events + _PACKED_LEASE_BYTES * len(self._leases) + self._users_size.of(self.rights)
+        leases = _PACKED_LEASE_BYTES * len(self._leases) + self._leases.origin_bytes
+        return records + events + leases + self._users_size.of(self.rights)
 
     @property
     def changed_bytes(self) -> int:
@@ -165,7 +167,7 @@ class MachineState:
         return Usage(
             quota_bytes=self.quota_bytes,
             keys_bytes=self._store.memory_bytes,
-            leases_bytes=LEASE_BYTES * leases + OWNER_BYTES * min(owners, leases),
+            leases_bytes=LEASE_BYTES * leases + self._leases.origin_bytes + OWNER_BYTES * min(owners, leases),
             sessions_bytes=self._sessions.memory_bytes + OWNER_BYTES * min(owners, len(self._sessions)),
             history_bytes=self._store.history.memory_bytes,
             users_bytes=self._users_size.of(self.rights),
@@ -274,6 +276,10 @@ class MachineState:
     def lease(self, lease: int) -> LeaseView | None:
         """Return a view of a lease, or None if it does not exist."""
         return self._leases.view(lease, self.now_ms)
+
+    def origin(self, lease: int) -> Origin | None:
+        """Return the process that has asked for a lease, if that is known."""
+        return self._leases.origin(lease)
 
     def leased(self, lease: int) -> Collection[bytes]:
         """Return the keys that a lease holds, in no particular order."""

@@ -65,6 +65,7 @@ class Store:
     deadline are overdue. They are still stored, but reads treat them as absent. `remove_overdue` precedes a write.
 
     packed: returns the packed record of a key, or None if the key is absent. pulse: see `Machine.apply`.
+    on_detached: called with a lease that loses a key, also in a change that is undone. It must not use the store.
     _deadlines: the sorted deadlines of all keys with a TTL, each followed by its key. _taken: the deadlines of a state
     that is being loaded, which are sorted at the end. _leased_order: the sorted keys of each lease that `leased_from`
     was asked about, or that is too large to sort in one turn. _named: for each NAME, the keys `NAME/LEASE` that are
@@ -86,6 +87,7 @@ class Store:
         "contents",
         "cutoff",
         "history",
+        "on_detached",
         "packed",
         "pulse",
         "revision",
@@ -101,6 +103,7 @@ class Store:
         self.cutoff = 0
         self.packed: Callable[[bytes], bytes | None] = self._packed.get
         self.pulse: Callable[[], None] | None = None
+        self.on_detached: Callable[[int], None] | None = None
         self._order: SortedList = SortedList()
         self._index_bytes = 0
         self._leased: dict[int, dict[bytes, None]] = {}
@@ -332,6 +335,8 @@ class Store:
         elif prior:
             keys = self._leased[prior]
             del keys[key]
+            if self.on_detached is not None:
+                self.on_detached(prior)
             if not keys:
                 del self._leased[prior]
                 self._leased_order.pop(prior, None)

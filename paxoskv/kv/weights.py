@@ -14,8 +14,9 @@ from itertools import chain
 from typing import Any
 
 from paxoskv.kv import schema
-from paxoskv.kv.commands import GOVERN, KEEP_ALIVE, REVOKE
+from paxoskv.kv.commands import ACQUIRE, GOVERN, KEEP_ALIVE, RELEASE, REVOKE
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.lines import AHEAD_MAX
 from paxoskv.kv.operations import (
     APPEND,
     DELETE_RANGE,
@@ -121,7 +122,7 @@ def _range(scale: Scale, operation: schema.Range) -> float:
     return _interval(scale, operation) + scanned / COMPARES_PER_MS
 
 
-def _revoke(scale: Scale, command: schema.Revoke) -> float:
+def _revoke(scale: Scale, command: schema.Revoke | schema.Release) -> float:
     return len(scale.store.leased(command.lease)) / VISITS_PER_MS
 
 
@@ -139,6 +140,11 @@ def _transaction(scale: Scale, txn: schema.Txn) -> float:
     if txn.otherwise:
         weight = max(weight, _branch(scale, txn.otherwise))
     return compared / COMPARES_PER_MS + weight
+
+
+def _acquire(scale: Scale, command: schema.Acquire) -> float:
+    """Count the longest line that a reply lists. Finding the real length would take longer than most lines do."""
+    return _transaction(scale, command) + AHEAD_MAX / COMPARES_PER_MS
 
 
 def _branch(scale: Scale, branch: Sequence[schema.Step]) -> float:
@@ -160,6 +166,8 @@ _WEIGHTS: dict[int, Callable[[Scale, Any], float]] = {
     KEEP_ALIVE: _keep_alive,
     GOVERN: lambda _, __: GOVERN_MS,
     TXN: _transaction,
+    ACQUIRE: _acquire,
+    RELEASE: lambda scale, command: _transaction(scale, command) + _revoke(scale, command),
 }
 
 WEIGHTY = frozenset(_WEIGHTS)

@@ -7,10 +7,8 @@ from heapq import nsmallest
 from itertools import chain, islice
 from typing import Any
 
-from paxoskv.client.recipes.locks import RULES
-from paxoskv.client.recipes.waiters import Rule, split, with_etcd
 from paxoskv.client.results import Entry
-from paxoskv.kv.lines import etcd_lock_name, interval_of
+from paxoskv.kv.lines import KINDS, blockers, count_holders, etcd_lock_name, interval_of, split
 from paxoskv.kv.records import header, value_head
 from paxoskv.kv.rights import Rights
 from paxoskv.net.protocol import prefix_end
@@ -139,19 +137,16 @@ def _lines(state: State, leases: list[int]) -> set[bytes]:
     return {line for line in lines if line.endswith(_ENDINGS)}
 
 
-_ENDINGS = tuple(f"/.{kind}/".encode() for kind in RULES)
+_ENDINGS = tuple(b"/.%b/" % kind for kind in KINDS)
 
 
 def _line(state: State, line: bytes) -> Iterator[dict[str, Any]]:
     """Yield the description of a line, unless it is empty."""
     store, (called, kind) = state.machine.store, split(line)
-    rule = with_etcd(RULES[kind.decode()], line)
     theirs = list(_etcd_waiters(state, called))
     keys = [*islice(store.keys_between(line, prefix_end(line)), LINE_MAX), *theirs]
     standing = nsmallest(LINE_MAX, (_entry(key, store.packed(key)) for key in keys), key=_arrival)
-    holders = 0
-    while holders < len(standing) and not rule(standing[:holders], standing[holders].key):
-        holders += 1
+    holders = count_holders(line, [entry.key for entry in standing])
     if standing:
         gone = _gone(state, line)
         yield {
@@ -159,7 +154,7 @@ def _line(state: State, line: bytes) -> Iterator[dict[str, Any]]:
             "kind": kind.decode(),
             **identity(called),
             "holders": [
-                _holder(state, standing[:at], gone, standing[at], rule) for at in range(min(holders, SHOWN_MAX))
+                _holder(state, standing[:at], gone, standing[at], line) for at in range(min(holders, SHOWN_MAX))
             ],
             "holding": holders,
             "waiting": store.count(line, prefix_end(line)) + len(theirs) - holders,
@@ -167,7 +162,7 @@ def _line(state: State, line: bytes) -> Iterator[dict[str, Any]]:
 
 
 def _holder(
-    state: State, before: list[Entry], gone: list[tuple[int, Entry]], holder: Entry, rule: Rule
+    state: State, before: list[Entry], gone: list[tuple[int, Entry]], holder: Entry, line: bytes
 ) -> dict[str, Any]:
     """Describe a holder. It has held the lock since its last blocker left."""
     view = state.machine.lease(holder.lease)
@@ -175,7 +170,7 @@ def _holder(
     for revision, entry in gone:
         if entry.created < holder.created < revision:
             ahead = sorted([*ahead, entry], key=_arrival)
-            if rule(ahead, holder.key):
+            if blockers(line, [one.key for one in ahead], holder.key):
                 since = revision
                 break
     return {

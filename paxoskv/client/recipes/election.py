@@ -16,11 +16,11 @@ from paxoskv.client.calls.watches import retried
 from paxoskv.client.recipes.line import directory, unless_lost
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.terms import Terms, Work, check_work
-from paxoskv.client.recipes.waiters import Waiters, split, waiters_now
+from paxoskv.client.recipes.waiters import Waiters, waiters_now
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import Compacted, LeaseLost
-from paxoskv.kv.lines import etcd_lock_name, is_random
+from paxoskv.kv.lines import etcd_lock_name, split
 
 
 class Election(Holding):
@@ -118,7 +118,7 @@ class Election(Holding):
                         standing[key] = entry
                     elif etcd_lock_name(key, entry.lease) != name:
                         standing.pop(key, None)
-                    elif key in standing or is_random(entry.lease):
+                    elif key in standing:
                         standing[key] = entry
                     else:
                         return  # only the node knows whether this is a candidate or data

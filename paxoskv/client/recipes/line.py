@@ -14,7 +14,7 @@ from paxoskv.client.calls.watches import read_all
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.ops import Compare, delete, guard
 from paxoskv.client.recipes.held_keys import HeldKeys
-from paxoskv.client.recipes.waiters import Rule, split, waiters_now
+from paxoskv.client.recipes.waiters import waiters_now
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.transport.background import FOREVER_S
@@ -32,6 +32,7 @@ from paxoskv.errors import (
     TooManyLeases,
     Unavailable,
 )
+from paxoskv.kv import lines
 from paxoskv.untrusted import shown
 
 
@@ -60,7 +61,7 @@ def directory(name: Text, kind: str) -> bytes:
 
 def described(directory: bytes) -> str:
     """Return the name of a directory's recipe for messages, such as `the lock 'jobs'`."""
-    name, kind = split(directory)
+    name, kind = lines.split(directory)
     return f"the {kind.decode()} {name.decode(errors='backslashreplace')!r:.80}"
 
 
@@ -152,12 +153,12 @@ class Place:
                 return (await kv.txn(compare=[self.guard], then=[delete(self.key)])).succeeded
         return False
 
-    async def wait_for_turn(self, rule: Rule, until_s: float | None) -> Sequence[Entry]:
+    async def wait_for_turn(self, until_s: float | None) -> Sequence[bytes]:
         """Wait until no waiter blocks this one, or until the loop time `until_s`. Return the remaining blockers.
 
         Raises: PaxoskvError, as `persist`.
         """
-        return await self.persist(lambda: self._wait(rule, until_s), until_s)
+        return await self.persist(lambda: self._wait(until_s), until_s)
 
     async def persist(self, work: Callable[[], Awaitable[T]], until_s: float | None) -> T:
         """Run `work`, which needs the place, and return its result. After an outage, rejoin the line and run it again.
@@ -201,14 +202,14 @@ class Place:
             self.lease = self._new_lease()
             await self.enter()
 
-    async def _wait(self, rule: Rule, until_s: float | None) -> Sequence[Entry]:
+    async def _wait(self, until_s: float | None) -> Sequence[bytes]:
         while True:
             line, revision, _ = await waiters_now(self._kv, self._directory)
-            blockers = rule(line[: self.find(line)], self.key)
+            blockers = lines.blockers(self._directory, [entry.key for entry in line[: self.find(line)]], self.key)
             self._seen = revision
             if not blockers or (until_s is not None and asyncio.get_running_loop().time() >= until_s):
                 return blockers
-            names = {entry.key for entry in blockers}
+            names = set(blockers)
             with suppress(Compacted, TimeoutError):  # then read again, for the last time after a timeout
                 async with asyncio.timeout_at(until_s):
                     await unless_lost(self.lease, self._left(names, revision))

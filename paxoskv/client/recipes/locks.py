@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Mapping, Sequence
+from collections.abc import Coroutine
 from types import TracebackType
 from typing import Any, NamedTuple, Self
 
@@ -14,10 +14,11 @@ from paxoskv.client.lease import GIVE_UP_S
 from paxoskv.client.ops import Compare
 from paxoskv.client.recipes.holders import Holders
 from paxoskv.client.recipes.line import Place, asking, described, directory, to_store, until
-from paxoskv.client.recipes.waiters import Rule, waiters_now, with_etcd
+from paxoskv.client.recipes.waiters import waiters_now
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import BadRequest, LeaseLost, NotHeld
+from paxoskv.kv import lines
 
 
 class Contender(NamedTuple):
@@ -60,7 +61,6 @@ class Holding:
         self._value = to_bytes("value", value)
         self._suffix = suffix
         self._what = described(directory)
-        self._rule = with_etcd(self._blockers, directory)
         self._holders = Holders()
         self._left_early: tuple[Place, ...] = ()
 
@@ -119,9 +119,7 @@ class Holding:
     async def contenders(self) -> list[Contender]:
         """Return the holders and then the waiters, in order of arrival, including the clients of etcd."""
         line = (await waiters_now(self._kv, self._directory, keys_only=False)).entries
-        holders = 0
-        while holders < len(line) and not self._rule(line[:holders], line[holders].key):
-            holders += 1
+        holders = lines.count_holders(self._directory, [entry.key for entry in line])
         return [Contender(entry.value, entry.created, entry.key, at < holders) for at, entry in enumerate(line)]
 
     @property
@@ -182,7 +180,7 @@ class Holding:
         try:
             async with asking(self._what, until_s):
                 await place.enter()
-                blockers = await place.wait_for_turn(self._rule, until_s)
+                blockers = await place.wait_for_turn(until_s)
             if place.has_left:
                 raise LeaseLost(f"{self._what} was released while it was being waited for")
             place.has_turn = not blockers
@@ -201,11 +199,6 @@ class Holding:
         return next(
             (place for place in places if place.holder is me and place.has_turn and not place.is_in_block), None
         )
-
-    @staticmethod
-    def _blockers(before: Sequence[Entry], key: bytes) -> Sequence[Entry]:
-        """Return the waiters that must leave first, as a `Rule`. By default, that is the predecessor."""
-        return before[-1:]
 
     def _held(self) -> Place:
         """Return the caller's place, or else another holder's of this object (see `Holders.ours`). Raises: NotHeld."""
@@ -254,20 +247,6 @@ class Lock(Holding):
         return line.entries[0] if line.entries else None
 
 
-_READER = b".r"
-_WRITER = b".w"
-
-
-class _Half(Holding):
-    """One side of an RWLock. A reader waits for the last earlier writer, and a writer for its predecessor."""
-
-    @staticmethod
-    def _blockers(before: Sequence[Entry], key: bytes) -> Sequence[Entry]:
-        if key.endswith(_WRITER):
-            return before[-1:]
-        return [entry for entry in before if entry.key.endswith(_WRITER)][-1:]
-
-
 class RWLock:
     """A lock for many readers or one writer. It is granted in order of arrival, so a writer cannot starve.
 
@@ -284,11 +263,11 @@ class RWLock:
 
     def read(self) -> Holding:
         """Return the lock for reading, to be entered or acquired."""
-        return _Half(self._kv, self._directory, self._ttl_s, self._timeout_s, b"", _READER)
+        return Holding(self._kv, self._directory, self._ttl_s, self._timeout_s, b"", lines.READER)
 
     def write(self) -> Holding:
         """Return the lock for writing, to be entered or acquired."""
-        return _Half(self._kv, self._directory, self._ttl_s, self._timeout_s, b"", _WRITER)
+        return Holding(self._kv, self._directory, self._ttl_s, self._timeout_s, b"", lines.WRITER)
 
 
 class Semaphore(Holding):
@@ -311,30 +290,3 @@ class Semaphore(Holding):
         if to_int("limit", limit) < 1:
             raise BadRequest(f"the limit is {limit}: a semaphore must allow at least 1 holder")
         super().__init__(kv, directory(name, "semaphore"), ttl_s, timeout_s, value, b".%d" % limit)
-
-    @staticmethod
-    def _blockers(before: Sequence[Entry], key: bytes) -> Sequence[Entry]:
-        """Return enough earlier waiters, including the strictest, that one of them must leave to make room."""
-        limits = [_limit(entry.key) for entry in before]
-        # If no key states a limit, one holder is always safe.
-        least = min((limit for limit in (_limit(key), *limits) if limit), default=1)
-        if len(before) < least:
-            return ()
-        strictest = limits.index(least) if least in limits else len(before) - 1
-        others = [*before[:strictest], *before[strictest + 1 :]]
-        return [before[strictest], *others[len(others) - least + 1 :]]
-
-
-def _limit(key: bytes) -> int | None:
-    """Return the limit in a waiter's key, or None if an older client wrote the key."""
-    _, _, limit = key.rpartition(b".")
-    return int(limit) or None if limit.isdigit() else None
-
-
-RULES: Mapping[str, Rule] = {
-    "lock": Lock._blockers,
-    "election": Holding._blockers,
-    "rwlock": _Half._blockers,
-    "semaphore": Semaphore._blockers,
-}
-"""The rule for each kind of waiting line, for code that inspects a line without joining it."""

@@ -1,14 +1,8 @@
-"""Reads who holds or awaits a name: the waiters of one recipe, and those of etcd's clients.
-
-All of them take turns in the order in which their keys were created. A client of etcd waits for every older key under
-`NAME/`, and our recipes wait for every older key of etcd's clients. Nobody waits for a newer key, so the two kinds
-exclude each other (P27). An older key that stays, such as data, blocks etcd's client and all waiters behind it.
-"""
+"""Reads who holds or awaits a name: the waiters of one recipe, and those of etcd's clients. See `paxoskv.kv.lines`."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 from weakref import WeakSet
@@ -22,15 +16,10 @@ from paxoskv.client.transport.connection import Connection
 from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import BadRequest, Compacted, PermissionDenied
 from paxoskv.kv import lines
+from paxoskv.kv.lines import split
 from paxoskv.net import protocol
 
 log = logging.getLogger(__name__)
-
-Rule = Callable[[Sequence[Entry], bytes], Sequence[Entry]]
-"""Maps the earlier waiters and a waiter's own key to its blockers. One of them must leave before it can proceed.
-
-No blockers means that it is this waiter's turn. No waiter gets its turn before an earlier one.
-"""
 
 _CANNOT_SKIP: WeakSet[Connection] = WeakSet()
 """The connections to nodes that cannot skip the data around a line."""
@@ -43,24 +32,6 @@ class Waiters(NamedTuple):
     entries: list[Entry]
     revision: int
     where: Interval
-
-
-def with_etcd(rule: Rule, directory: bytes) -> Rule:
-    """Extend the rule of a recipe's directory to etcd's waiters, each of which excludes everybody else."""
-
-    def blockers(before: Sequence[Entry], key: bytes) -> Sequence[Entry]:
-        if not key.startswith(directory):
-            return before[-1:]
-        ours = [entry for entry in before if entry.key.startswith(directory)]
-        return rule(ours, key) or [entry for entry in before if not entry.key.startswith(directory)][-1:]
-
-    return blockers
-
-
-def split(directory: bytes) -> tuple[bytes, bytes]:
-    """Return NAME and KIND of a directory `NAME/.KIND/`."""
-    name, _, kind = directory[:-1].rpartition(b"/.")
-    return name, kind
 
 
 async def waiters_now(kv: Store, directory: bytes, *, keys_only: bool = True) -> Waiters:

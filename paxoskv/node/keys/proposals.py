@@ -11,6 +11,7 @@ from operator import attrgetter
 from paxoskv.histogram import Histogram
 from paxoskv.kv.commands import CLOSE_SESSION, encode_batch
 from paxoskv.kv.gate import Decoded, Entry, admit_own, features_needed
+from paxoskv.kv.operations import LEASED_TXNS
 from paxoskv.kv.replies import Reply
 from paxoskv.kv.schema import Command
 from paxoskv.kv.weights import WEIGHTY, skips_too_many
@@ -144,6 +145,10 @@ class Proposals:
     def _is_supported(self, fields: Command, waiter: Waiter) -> bool:
         """Whether all members can apply a command. If not, the waiter is failed with the remedy (P35)."""
         for feature in sorted(features_needed(fields)):
+            if feature == LEASED_TXNS and feature not in self._engine.machine.features:
+                why = f"the command {fields.name} is refused until `paxoskv upgrade finish`"
+                waiter.fail(protocol.BAD_REQUEST, why, 0)  # the client then takes the steps one by one
+                return False
             if lacking := self.who_lacks(feature):
                 node, has_spoken = lacking
                 if has_spoken:

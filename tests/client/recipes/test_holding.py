@@ -10,9 +10,9 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client import Lock, Queue, RWLock, Semaphore, ops
-from paxoskv.client.recipes.locks import RULES, Holding
-from paxoskv.client.results import Entry
+from paxoskv.client.recipes.locks import Holding
 from paxoskv.errors import BadRequest, GuardFailed, LeaseLost, OutcomeUnknown, Unavailable
+from paxoskv.kv.lines import count_holders
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, apply_and_drop, drop, hold, refuse
 from tests.support import Clock, eventually
@@ -360,9 +360,7 @@ async def test_a_semaphore_lets_so_many_in(node: FakeNode, kv: client.Client, ot
 
 def test_a_semaphore_is_shown_whatever_else_has_put_a_key_into_its_line() -> None:
     """Anybody who may write there can, and everybody looks at it on the page."""
-    [first, second] = [Entry(b"name/.semaphore/" + key, b"", at, at, 1, 1) for at, key in enumerate((b"x", b"y.0"), 1)]
-    assert RULES["semaphore"]([], first.key) == ()
-    assert RULES["semaphore"]([first], second.key) == [first]
+    assert count_holders(b"name/.semaphore/", [b"name/.semaphore/x", b"name/.semaphore/y.0"]) == 1
 
 
 async def test_a_waiter_reads_the_line_again_after_a_compaction(node: FakeNode, kv: client.Client) -> None:
