@@ -15,7 +15,7 @@ TROUBLES = {
     "memory for a higher quota": FULL_STORE | {"quota_safe_bytes": 90_000_000},
     "a quota of an older version": FULL_STORE,
     "a quota above the memory": FULL_STORE | {"quota_safe_bytes": 2_000_000, "quota_is_set": True},
-    "short of memory": FULL_STORE | {"short_of_memory": [1, 2]},
+    "short of memory": FULL_STORE | {"short_of_memory": [1]},
     "a limit of a node": {"limits": [{"name": "watches_max", "used": 9, "limit": 10, "node": 1}]},
     "a limit of the cluster": {"limits": [{"name": "leases_max", "used": 9, "limit": 10}]},
     "another version": {"version": "9.0"},
