@@ -12,6 +12,8 @@ x-node: &node
   image: localhost/paxoskv    # never pulled from a public registry
   pull_policy: never
   restart: on-failure
+  mem_limit: 1g    # the quota follows it; without a limit, each node would count on all memory of the host
+  memswap_limit: 1g
   stop_grace_period: 30s
   healthcheck:
     test: ["CMD-SHELL", "python3 -c 'import urllib.request as u; u.urlopen(\"http://127.0.0.1:7500/livez\", timeout=2)'"]

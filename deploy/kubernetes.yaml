@@ -110,6 +110,8 @@ spec:
             timeoutSeconds: 3
           resources:
             requests: {cpu: "1", memory: 1Gi}
+            # The quota follows this limit. Without one, it would follow the memory of the host.
+            limits: {memory: 1Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

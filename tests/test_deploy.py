@@ -260,6 +260,7 @@ def test_the_composed_nodes_have_valid_configurations_that_agree() -> None:
         assert configs[name].advertise_client == published[configs[name].listen_client]
         assert configs[name].advertise_http == published[configs[name].listen_http]
     assert [config.node for config in configs.values()] == [1, 2, 3]
+    assert all(service["mem_limit"] == service["memswap_limit"] for service in services.values())
     assert {name: f"{name}:7400" for name in configs} == dict(
         zip(configs, configs["node1"].cluster.values(), strict=True)
     )
@@ -298,6 +299,7 @@ def test_each_pod_starts_its_own_node(resources, ordinal, tmp_path) -> None:
     assert len(config.cluster) == resources["StatefulSet"]["spec"]["replicas"]
     assert config.tls_cert == Path("/certs/node-any.pem")
     assert config.rejoin
+    assert container["resources"]["limits"]["memory"] == container["resources"]["requests"]["memory"]
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}
     listening = (config.listen_client, config.listen_peer, config.listen_http)
     assert [address.rpartition(":")[2] for address in listening] == [str(port) for port in ports.values()]

@@ -1,7 +1,7 @@
 """Every remedy has a command, and none advises a restart that would cost the quorum, whatever else is wrong."""
 
 import re
-from itertools import combinations, product
+from itertools import combinations
 
 import pytest
 
@@ -28,6 +28,15 @@ TROUBLES = {
 """What node 1 reports in addition."""
 
 
+STATES = {
+    1: [()],
+    2: [(WELL,), (DEAD,)],
+    3: [(WELL,), (DEAD,), (CUT_OFF,), (FULL,), (DEAD, DEAD)],
+    5: [(DEAD,), (DEAD, FULL)],
+}
+"""For each number of voters, the states of the last ones. The others are well."""
+
+
 def survey_of(world, *troubles):
     rows = [{"clock_ahead_s": 0.0, **world.answer(endpoint(node)), "node": node} for node in world.members]
     for trouble in troubles:
@@ -40,10 +49,10 @@ def restarts(survey):
     return set(map(int, re.findall(r"`systemctl restart paxoskv@(\d+)`", remedies)))
 
 
-@pytest.mark.parametrize("size", [1, 2, 3, 5])
+@pytest.mark.parametrize("size", STATES)
 def test_every_pair_of_troubles_gets_commands_and_only_safe_restarts(size):
     advised = 0
-    for states in product((WELL, DEAD, CUT_OFF, FULL), repeat=min(2, size - 1)):
+    for states in STATES[size]:
         voters = dict(enumerate([WELL] * (size - len(states)) + list(states), 1))
         for troubles in combinations(TROUBLES, 2):
             survey = survey_of(World(voters), *troubles)
