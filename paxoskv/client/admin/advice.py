@@ -29,6 +29,7 @@ from paxoskv.client.admin.availability import (
 from paxoskv.client.admin.quota import quota_use
 from paxoskv.client.admin.remedies import named, with_restart
 from paxoskv.client.admin.survey import Survey
+from paxoskv.kv.operations import LARGE_STORE
 from paxoskv.kv.quota import WARNING_SHARE
 
 SLOW_SYNC_MS = 100
@@ -172,7 +173,7 @@ def _limits(survey: Survey) -> Iterator[Problem]:
                 remedy = with_restart(survey, [node], f"Raise the setting {name} of node {node}")
                 yield Problem(WARNING, f"{what} on node {node}", remedy, (node,))
             else:
-                finish = " Or lift the default with `paxoskv upgrade finish`." if survey.can_downgrade else ""
+                finish = " Or lift the default with `paxoskv upgrade finish`." if survey.lacks(LARGE_STORE) else ""
                 yield Problem(WARNING, what, f"Raise it with `paxoskv limit set {name} NUMBER`.{finish}")
 
 
@@ -185,30 +186,30 @@ def versions(survey: Survey) -> str | None:
 
 
 def way_back(survey: Survey) -> str | None:
-    """Return whether the nodes can go back to the previous release, or None if they do not report it.
+    """Return whether the nodes can go back to the previous release, or None if the cluster has never run that.
 
     An open way back is not among the problems, because an operator may want to keep it open for a while.
     """
-    if survey.can_downgrade is None:
+    older = _older(survey)
+    if not survey.newest or not (older or any(row.get("was_upgraded") is True for row in survey.newest)):
         return None
     way = "the way back to the previous release is"
     if not survey.can_downgrade:
         return f"{way} closed"
-    if older := _older(survey):
+    if older:
         return f"{way} open. Not upgraded yet: {named(older)}"
-    if not any(row.get("was_upgraded") is True for row in survey.rows):
-        return f"{way} open until the first lease or TTL"
-    return f"{way} open. To close it and turn on strict expiry and the larger limits, run `paxoskv upgrade finish`"
+    gains = "strict expiry and the larger limits" if survey.lacks(LARGE_STORE) else "the new features"
+    return f"{way} open. To close it and turn on {gains}, run `paxoskv upgrade finish`"
 
 
 def _older(survey: Survey) -> list[int]:
-    """Return the nodes that run an earlier release, which reports nothing about the way back."""
-    return [row["node"] for row in filter(answers, survey.rows) if "can_downgrade" not in row]
+    """Return the nodes that run an earlier release than others."""
+    return [row["node"] for row in filter(answers, survey.rows) if row not in survey.newest]
 
 
 def _shut_out(survey: Survey) -> Iterator[Problem]:
     if survey.can_downgrade is False and (older := _older(survey)):
-        what = f"The way back to the previous release is closed, so the members refuse {named(older)}"
+        what = f"The cluster needs a newer release, so the members refuse {named(older)}"
         remedy = f"No data is lost. {with_restart(survey, older, f'Upgrade {named(older)}')}"
         yield Problem(ERROR, what, remedy, tuple(older))
 

@@ -28,6 +28,17 @@ async def test_a_node_of_the_previous_release_is_named(shell: Shell) -> None:
         assert (outcome.code, words in outcome.out.decode()) == (code, True)
 
 
+async def test_only_upgraded_nodes_say_whether_the_way_back_is_open(shell: Shell) -> None:
+    """For a node of 0.3.0 it is the way back to 0.2.0."""
+    for node, role in zip(shell.nodes, ("leader", "follower", "follower"), strict=True):
+        node.always["status"] = reports(role=role, leader=1, can_downgrade=False, was_upgraded=True)
+    upgraded = {"can_downgrade": True, "was_upgraded": True, "missing_features": ["new"]}
+    shell.nodes[1].always["status"] = reports(role="follower", leader=1, **upgraded)
+    outcome = await shell("doctor", "-o", "json")
+    assert (outcome.code, outcome.document["can_downgrade"]) == (0, True)
+    assert "Not upgraded yet: nodes 1, 3" in outcome.document["notes"][0]
+
+
 async def test_a_node_that_is_gone_is_named_with_what_to_do(shell: Shell) -> None:
     play(shell.nodes, "leader", "follower", "follower")
     await shell.nodes[2].stop()

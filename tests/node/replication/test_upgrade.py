@@ -77,7 +77,7 @@ async def test_a_new_cluster_needs_no_step_and_says_nothing_of_a_way_back(tmp_pa
     assert (status["can_downgrade"], list(status["missing_features"])) == (False, [])
     printed = capfd.readouterr().out
     assert "nothing to finish" in printed
-    assert "way back" not in caplog.text
+    assert "way back" not in printed + caplog.text
 
 
 NEXT = gate.FEATURES | {"a", "b"}
