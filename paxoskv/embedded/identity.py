@@ -155,7 +155,7 @@ class Replica:
         values = {name: value for name, value in self._values.items() if name.startswith(("tls_", "rejoin_"))}
         values |= {"directory": self._directory, "listen_peer": self._me, "join": ",".join(self._others)}
         values = {"rejoin": True, "rejoin_delay_s": 0.0, **values}
-        join(values, settings(), log.warning, self._joining, waits_if_removed=True)
+        join(values, settings(), log.warning, self._joining, is_replica=True)
 
     @asynccontextmanager
     async def _joining(self, _: Mapping[str, Any]) -> AsyncIterator[None]:

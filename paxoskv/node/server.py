@@ -27,8 +27,9 @@ from paxoskv.node.admin import Admin
 from paxoskv.node.api import NodeApi
 from paxoskv.node.client_port.clients import SIGN_OF_LIFE_S, Clients, ClientStream
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.members import member_changes
+from paxoskv.node.members import member_changes, resizer
 from paxoskv.node.members.member_changes import MemberChanges
+from paxoskv.node.members.resizer import Resizer
 from paxoskv.node.members.tolerance import Views
 from paxoskv.node.metrics import Metrics
 from paxoskv.node.peers.handshake import Handshake
@@ -142,6 +143,7 @@ async def serve(
             supervisor.spawn(guard(config.directory), "guard of the files")
             try:
                 await supervisor.wait(stop)
+                await supervisor.wait(node.resizer.leave())
             except Quarantined as failure:
                 if directory_id(config.directory) == started_on:  # a disk mounted since belongs to another member
                     quarantine(config.directory, str(failure))
@@ -208,6 +210,7 @@ class Node:
         self.service = service = Service(config, engine, mesh, scheduler, self.status)
         self.changes = MemberChanges(config, engine, mesh, journal, service.proposals, supervisor)
         views = Views(engine, mesh, self._health)
+        self.resizer = Resizer(config, engine, mesh, journal, self.changes, self._health, service.freshness, supervisor)
 
         times = Times(service.proposals.times, service.gate.times, writer.times)
         self.recent = Recent(config.directory, lambda: (machine.revision, service.counts.reads), times, clock)
@@ -217,13 +220,14 @@ class Node:
         self._clients = Clients(self.api)
         service.on_rights.append(self._clients.on_rights)
         service.on_leader.append(self._clients.on_leader)
-        for part in (self._health, checkpointer, service, self.changes, views, self.recent):
+        for part in (self._health, checkpointer, service, self.changes, views, self.resizer, self.recent):
             self.status.gauges.update(part.gauges())
         self.status.gauges.update(clients=self._clients.__len__, journal_bytes=journal.file_bytes)
 
         self._ticker = Ticker(engine, service, self.watchdog, scheduler.loop, TICK_S)
         self._ticker.every(redial.CHECK_S, redial.Redial(config, engine, mesh).check)
         self._ticker.every(member_changes.CHECK_S, self.changes.advance)
+        self._ticker.every(resizer.CHECK_S, self.resizer.advance)
         self._ticker.every(SIGN_OF_LIFE_S, self._clients.reassure)
         self._ticker.every(BACKLOG_CHECK_S, self.api.backlog.check)
         self._ticker.every(VIEW_S, views.send)
@@ -243,6 +247,7 @@ class Node:
         self.mesh.start()
         self._ticker.start()
         self._supervisor.spawn(self.mesh.handshake.memory.run(), "memory of peers")
+        self._supervisor.spawn(self.resizer.run(), "record of removed members")
         self._supervisor.inform(self._health.watch, "health")
         self._supervisor.spawn(self.checkpointer.run(), "checkpoints")
         self._supervisor.spawn(self.checkpointer.serve(), "states for peers")

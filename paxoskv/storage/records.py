@@ -25,7 +25,7 @@ Row = tuple[Any, ...]
 META = "CREATE TABLE meta(name TEXT PRIMARY KEY, payload BLOB, checksum INTEGER) WITHOUT ROWID"
 """Holds the rows `identity`, `promise` and `compaction`, which are created with the journal, and the NOTES."""
 
-ANNOUNCEMENTS, CONFIRMED = NOTES = ("announcements", "confirmed")
+ADDRESSES, ANNOUNCEMENTS, CONFIRMED = NOTES = ("addresses", "announcements", "confirmed")
 """The names of optional rows in `meta`. They may be lost without harm, and earlier versions ignore them."""
 
 PEERS = "CREATE TABLE peers(node INTEGER PRIMARY KEY, incarnation BLOB, seq INTEGER, checksum INTEGER)"

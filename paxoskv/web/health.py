@@ -47,6 +47,7 @@ async def readiness(node: NodeApi | None) -> list[Check]:
         Check("leader", leader != 0, found),
         read,
         *_rejoined(status["predecessor"]),
+        *([Check("arrived", False, why_not)] if (why_not := status["why_not_arrived"]) else []),
         Check("failure_tolerance", True, tolerated(status["failure_tolerance"], status["failure_tolerance_max"])),
     ]
 

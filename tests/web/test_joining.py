@@ -43,7 +43,13 @@ async def test_a_node_that_serves_reads_is_not_ready_while_it_has_a_predecessor(
         return health.Check("linearizable_read", True)
 
     monkeypatch.setattr(health, "_linearizable_read", read)
-    report = {"leader": 1, "failure_tolerance": 0, "failure_tolerance_max": 1, "predecessor": predecessor}
+    report = {
+        "leader": 1,
+        "failure_tolerance": 0,
+        "failure_tolerance_max": 1,
+        "predecessor": predecessor,
+        "why_not_arrived": None,
+    }
     passed, text = health.report("readyz", await health.readiness(SimpleNamespace(report=lambda: report)), True)
     assert passed == is_ready
     assert ("has not taken the place of node 3" in text) != is_ready

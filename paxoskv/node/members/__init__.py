@@ -1,5 +1,5 @@
 """Changes of the cluster.
 
 Where to start reading: `member_changes`, with `tolerance` (how many nodes can fail). `leader_transfer` moves the
-leadership.
+leadership. `resizing` has the rules by which embedded replicas grow and shrink their cluster, and `resizer` runs them.
 """

@@ -83,7 +83,10 @@ class MemberList(NamedTuple):
 
 
 class MemberChanges:
-    """Serves requests about members, and drives each change until it has settled."""
+    """Serves requests about members, and drives each change until it has settled.
+
+    is_invited: whether the replica at an address has joined without an operator.
+    """
 
     def __init__(
         self,
@@ -94,6 +97,7 @@ class MemberChanges:
         proposals: Proposals,
         supervisor: Supervisor,
     ) -> None:
+        self.is_invited: Callable[[str], bool] = lambda address: False
         self._config = config
         self._engine = engine
         self._mesh = mesh
@@ -144,7 +148,7 @@ class MemberChanges:
         step, wherever an earlier attempt was interrupted.
         """
         leader = self._engine.replica.leader or 0
-        member = next((one for one in self._known().members if one.node == node), None)
+        member = next((one for one in self.known().members if one.node == node), None)
         if member is None or self._is_asking:
             return "another change of members is under way", leader
         self._ask(ChangeRequest(ADD, 0, member.address, node))
@@ -173,6 +177,12 @@ class MemberChanges:
         self._is_asking, self._why_refused = True, ""
         self.request(request, False, done)
 
+    @property
+    def has_settled(self) -> bool:
+        """Whether no change is under way."""
+        changes = self._engine.machine.members
+        return not changes or self._has_settled(changes[-1])
+
     def _has_settled(self, last: Change) -> bool:
         replica = self._engine.replica
         known = {**self._durable, replica.node: self._journal.commit_slot}
@@ -186,7 +196,8 @@ class MemberChanges:
 
     # Listing the members
 
-    def _known(self) -> Membership:
+    def known(self) -> Membership:
+        """Return the members after the last change that this node has applied."""
         changes = self._engine.machine.members
         if not changes:
             founders = self._handshake.roster.founders
@@ -197,9 +208,8 @@ class MemberChanges:
 
     def listed(self) -> MemberList:
         """Return the members as this node knows them."""
-        known, changes = self._known(), self._engine.machine.members
-        has_settled = not changes or self._has_settled(changes[-1])
-        return self._listed(PlannedChange(known.phase2, known.members, 0), has_settled)
+        known = self.known()
+        return self._listed(PlannedChange(known.phase2, known.members, 0), self.has_settled)
 
     def _listed(self, planned: PlannedChange, has_settled: bool) -> MemberList:
         rows = [MemberRow(one.node, one.part, one.address, *self._seen(one)) for one in planned.members]
@@ -220,7 +230,7 @@ class MemberChanges:
         """
         changes = self._engine.machine
         return {
-            "members": lambda: [self._described(member) for member in self._known().members if member.part != FORMER],
+            "members": lambda: [self._described(member) for member in self.known().members if member.part != FORMER],
             "members_slot": lambda: changes.members[-1].slot if changes.members else 0,
             "predecessor": lambda: self.predecessor,
         }
@@ -254,7 +264,9 @@ class MemberChanges:
         if changes and not self._has_settled(changes[-1]):
             done(Refusal(protocol.UNAVAILABLE, "the last change of members is still under way"))
             return
-        known = self._known()
+        known = self.known()
+        if request.kind == ADD and request.node and self.is_invited(request.address):
+            request = request._replace(node=0)  # the operator could not know which number it would get
         try:
             planned = plan(known, request)
         except Refused as refused:
@@ -330,7 +342,7 @@ class MemberChanges:
         is_repair = any(node in about and not handshake.has_spoken(node) for node in nodes)
         for node in nodes:
             may_wait = is_repair and not handshake.has_spoken(node)
-            if node not in about and not may_wait and not handshake.supports(node, features.MEMBERS):
+            if node not in about and not may_wait and not handshake.will_support(node, features.MEMBERS):
                 return node
         return None
 

@@ -11,6 +11,7 @@ from paxoskv.net.flow import Pieces
 from paxoskv.net.founding import decode_question
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX, FrameError
 from paxoskv.net.node_names import PeerNames
+from paxoskv.net.offers import Offer, decode_offer
 from paxoskv.net.peering import Hello, Refused, Request, decode_hello, decode_request, encode_refusal
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act, FrameStream
@@ -34,6 +35,9 @@ class Host(Protocol):
 
     def on_newcomer(self, inbound: Inbound, request: Request) -> None:
         """Answer a request to join."""
+
+    def on_offer(self, inbound: Inbound, offer: Offer) -> None:
+        """Answer a replica that asks to be added."""
 
     def on_question(self, inbound: Inbound) -> None:
         """Tell a node with an empty directory that this cluster exists."""
@@ -83,6 +87,8 @@ class Inbound(FrameStream):
         self._introduced = True
         if decode_question(payload) is not None:
             return partial(self._mesh.on_question, self)
+        if (offer := decode_offer(payload)) is not None:
+            return partial(self._mesh.on_offer, self, offer)
         request = decode_request(payload)
         if request is not None:
             return partial(self._mesh.on_newcomer, self, request)

@@ -20,6 +20,7 @@ from paxoskv.net.founding import Answer
 from paxoskv.net.frames import frame
 from paxoskv.net.link import PeerLink
 from paxoskv.net.node_names import PeerNames
+from paxoskv.net.offers import Offer
 from paxoskv.net.peering import Hello, Refused, Request
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.shapes import Messages
@@ -82,6 +83,13 @@ class Newcomer(NamedTuple):
     request: Request
 
 
+class Volunteer(NamedTuple):
+    """An embedded replica that is no member asks to be added."""
+
+    inbound: Inbound
+    offer: Offer
+
+
 class Mesh:
     """The links to all peers, and one incoming connection from each.
 
@@ -118,8 +126,8 @@ class Mesh:
     def on(self, kind: type[M], handler: Callable[[NodeId, M], object]) -> None:
         """Call `handler(peer, message)` for each message of a class, after the handlers that were added before.
 
-        `Disconnected`, `Gone` and `Newcomer` arrive like messages. A handler may raise Implausible, which ends the
-        connection.
+        `Disconnected`, `Gone`, `Newcomer` and `Volunteer` arrive like messages. A handler may raise Implausible, which
+        ends the connection.
         """
         self._handlers[kind].append(handler)
 
@@ -303,6 +311,10 @@ class Mesh:
     def on_newcomer(self, inbound: Inbound, request: Request) -> None:
         """Answer a request to join."""
         self._deliver(0, Newcomer(inbound, request))
+
+    def on_offer(self, inbound: Inbound, offer: Offer) -> None:
+        """Answer a replica that asks to be added."""
+        self._deliver(0, Volunteer(inbound, offer))
 
     def on_question(self, inbound: Inbound) -> None:
         """Tell a node with an empty directory that this cluster exists."""

@@ -12,7 +12,7 @@ from typing import Annotated, Any, ClassVar
 from msgspec import Meta, Struct, ValidationError, convert
 
 from paxoskv.kv.machine import MARKS_MAX
-from paxoskv.kv.members import MEMBERS_MAX
+from paxoskv.kv.members import ADDRESS_CHARS_MAX, MEMBERS_MAX
 from paxoskv.net import checks, flow
 from paxoskv.net.codec import Number
 from paxoskv.net.protocol import ProtocolError
@@ -23,6 +23,7 @@ FORWARD = 20
 FORWARDED = 21
 
 Digest = Annotated[str, Meta(min_length=16, max_length=16)]
+Address = Annotated[str, Meta(max_length=ADDRESS_CHARS_MAX)]
 
 
 class PeerMessage(Struct, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -132,6 +133,16 @@ class CopyProgress(PeerMessage, tag=37):
     size_bytes: Number
     received_bytes: Number
     read_bytes: Number  # back from its disk, in all passes
+
+
+class Listing(PeerMessage, tag=38):
+    """The sender's `Report`; see `paxoskv.node.members.resizing`. A record is [address, node, event]."""
+
+    feature = features.MEMBER_LISTS
+    listed: Annotated[tuple[Address, ...], Meta(max_length=256)]
+    records: Annotated[tuple[tuple[Address, Number, Number], ...], Meta(max_length=2 * MEMBERS_MAX)]
+    intent: Number
+    leavers: Annotated[tuple[Number, ...], Meta(max_length=2 * MEMBERS_MAX)]
 
 
 _BY_TAG = {kind.__struct_config__.tag: kind for kind in PeerMessage.__subclasses__()}

@@ -25,6 +25,7 @@ from paxoskv.net.addresses import is_wildcard
 from paxoskv.net.checks import items, number, text, words
 from paxoskv.net.dialling import Dialler
 from paxoskv.net.node_names import names_a_node
+from paxoskv.net.offers import Offer
 from paxoskv.net.peering import ADDRESSES, JOIN, NO_MEMBER, PEER_MAGIC, REJOIN, Refused, decode_hello, decode_roster
 from paxoskv.net.protocol import ProtocolError, decode, encode
 from paxoskv.net.stream import FrameStream
@@ -50,7 +51,7 @@ class JoinRequest(NamedTuple):
     through: the peer addresses of members. node: the number of this node, or 0 if none was given. has_lost: the node
     was a member at this address and has lost its directory. founded_at: its address in the cluster list, or "".
     delay_s: how long a lost directory may take to appear. is_obsolete: the directory is there, but its member is gone.
-    waits_if_removed: an obsolete directory waits until its address is added again.
+    is_replica: the node is embedded. If no member has its address, it asks to be added, and waits for that.
     """
 
     address: str
@@ -60,7 +61,7 @@ class JoinRequest(NamedTuple):
     founded_at: str = ""
     delay_s: float = 0.0
     is_obsolete: bool = False
-    waits_if_removed: bool = False
+    is_replica: bool = False
 
     def encode(self) -> bytes:
         """Return the payload of the request."""
@@ -79,11 +80,11 @@ def join(
     report: Callable[[str], None],
     waiting: Waiting = lambda values: nullcontext(),
     *,
-    waits_if_removed: bool = False,
+    is_replica: bool = False,
 ) -> dict[str, Any]:
     """Join the cluster if the settings require it and the node has not joined yet. Return the result of `completed`.
 
-    report: called with the reason for waiting whenever it changes. waits_if_removed: see `JoinRequest`.
+    report: called with the reason for waiting whenever it changes. is_replica: see `JoinRequest`.
     Raises: ConfigError; StorageError.
     """
     wanted = _wanted(values)
@@ -91,7 +92,7 @@ def join(
         return completed(values, settings)
     directory = values["directory"]
     with DirectoryLock(directory):  # only one process waits, and other commands can find it
-        joined = asyncio.run(_wait(wanted._replace(waits_if_removed=waits_if_removed), values, report, waiting))
+        joined = asyncio.run(_wait(wanted._replace(is_replica=is_replica), values, report, waiting))
         if joined is not None:
             if wanted.is_obsolete:
                 set_aside(directory)
@@ -101,7 +102,7 @@ def join(
         if wanted.is_obsolete:
             check_quarantine(directory)
     # The directory that has appeared may be obsolete.
-    return join(values, settings, report, waiting, waits_if_removed=waits_if_removed)
+    return join(values, settings, report, waiting, is_replica=is_replica)
 
 
 def must_rejoin(values: Mapping[str, Any]) -> bool:
@@ -214,7 +215,7 @@ async def _wait_for_answer(
         except ProtocolError as error:
             raise ConfigError(f"unexpected answer from {member}: {error}") from None
         except (_NotYet, Refused, OSError, TimeoutError) as error:
-            if isinstance(error, _NoPlace) and wanted.is_obsolete and not wanted.waits_if_removed:
+            if isinstance(error, _NoPlace) and wanted.is_obsolete and not wanted.is_replica:
                 return None
             if isinstance(error, _NotYet) and error.leader != member:
                 leader = error.leader
@@ -295,7 +296,18 @@ async def _ask_for_own_place(member: Dialler, wanted: JoinRequest, is_secure: bo
         except Refused as refused:
             reasons.append(str(refused))
     kind = _NoPlace if all(reason.startswith(NO_MEMBER) for reason in reasons) else Refused
+    if kind is _NoPlace and wanted.is_replica:
+        reasons = await _offer(member, Offer(wanted.address, wanted.is_obsolete), is_secure) or reasons
     raise kind(reasons[-1] if kind is _NoPlace and wanted.node else "; ".join(dict.fromkeys(reasons)))
+
+
+async def _offer(member: Dialler, offer: Offer, is_secure: bool) -> list[str]:
+    """Ask to be added. Return why only an operator can do that, unless the member is older. Raises: as `_ask`."""
+    try:
+        await _ask(member, offer, is_secure)
+    except Refused as refused:
+        return [str(refused)] if str(refused).startswith(NO_MEMBER) else []
+    raise ProtocolError("it has answered an offer with a number")
 
 
 async def _ask_as_known(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
@@ -315,7 +327,7 @@ async def _ask_as_known(member: Dialler, wanted: JoinRequest, is_secure: bool) -
         raise ProtocolError(f"it takes {own[0]} for a wildcard") from None
 
 
-async def _ask(member: Dialler, wanted: JoinRequest, is_secure: bool) -> Joined:
+async def _ask(member: Dialler, wanted: JoinRequest | Offer, is_secure: bool) -> Joined:
     """Raises: Refused, _NotYet, _WhichAddress, ProtocolError; OSError, TimeoutError."""
     question = _JoinConnection(wanted.encode(), is_secure)
     try:

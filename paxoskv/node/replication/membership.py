@@ -93,7 +93,8 @@ def plan(known: Membership, request: ChangeRequest) -> PlannedChange:
     elif request.kind == REMOVE:
         now[node] = now[node]._replace(part=FORMER)
     elif request.kind == MOVE:
-        _check_free(now, request.address)
+        if now[node].address != request.address:
+            _check_free(now, request.address)
         now[node] = now[node]._replace(address=request.address)
     else:
         raise Refused(f"unknown kind of membership change {request.kind}: upgrade all nodes")

@@ -93,7 +93,7 @@ def test_two_nodes_that_are_gone_do_not_hold_up_each_others_replacement(
     replica = SimpleNamespace(node=1, behind=lambda node: 0, hears=lambda node, now: node < 4)
     engine: Any = SimpleNamespace(replica=replica, clock=lambda: 0.0, machine=SimpleNamespace(members=()))
     handshake: Any = SimpleNamespace(
-        has_spoken=spoken.__contains__, supports=lambda node, feature: node in spoken - {5}
+        has_spoken=spoken.__contains__, will_support=lambda node, feature: node in spoken - {5}
     )
     mesh = FakeMesh()
     mesh.handshake = handshake
