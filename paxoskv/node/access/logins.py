@@ -183,8 +183,14 @@ class Logins:
 
 
 def sign(key: bytes, claim: Sequence[object]) -> str:
-    """Return a claim with its signature, as text."""
-    packed = pack(claim)
+    """Return a claim of at most 15 fields with its signature, as text.
+
+    The text has no "=", which a subprotocol of WebSocket must not have. Nodes of 0.3.0 cannot decode base64 whose
+    padding is cut off. So the claim gets the one of msgpack's three array headers with which it needs no padding.
+    """
+    short, count = pack(claim), len(claim)
+    forms = (head + short[1:] for head in (short[:1], b"\xdc" + count.to_bytes(2), b"\xdd" + count.to_bytes(4)))
+    packed = next(form for form in forms if not (len(form) + _SIGNATURE_BYTES) % 3)
     return urlsafe_b64encode(packed + hmac.digest(key, packed, "sha256")).decode()
 
 
