@@ -209,8 +209,10 @@ class Api:
         if not context.identify() and (route.needs_login or route.method is methods.WATCH):
             await context.fresh()  # this node may not have heard of the user yet
             if not context.identify() and route.needs_login:
-                raise context.denial()
+                raise self._node.denial(context.caller, action=protocol.KINDS[route.kind])
         if route.needs_store and not self._is_ready:
+            if route.kind != protocol.STATUS:  # over HTTP/1, the port cannot tell etcd's clients from probes
+                await context.fresh(is_serializable=True)
             await self._prepare_store(context)
         work = route.handler(context, request)
         return None if work is None else await work
@@ -233,7 +235,7 @@ class Api:
                 text = f"the first use of etcd's API needs the consent of every member: {remedy} node {lacking.node}"
                 raise errors.own(Code.FAILED_PRECONDITION, text) from None
             await context.fresh()
-        self._is_ready = True
+        self._is_ready = self._node.has_been_current
 
     # Calls that require a leader
 

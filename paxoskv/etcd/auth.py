@@ -17,6 +17,7 @@ from paxoskv.kv.replies import ALREADY_EXISTS, APPLIED, DENIED, NO_SUCH_USER
 from paxoskv.kv.rights import ADMIN, READ, WRITE, Rights, User
 from paxoskv.net import protocol
 from paxoskv.net.passwords import make_verifier
+from paxoskv.node.admin import CHANGES
 from paxoskv.node.answers import Caller, Refusal, result_of
 from paxoskv.node.api import SECRET_CHARS_MAX, TOKEN_PREFIX, Login
 
@@ -24,6 +25,7 @@ ROOT = "root"
 _ACCESS = (READ, WRITE, READ | WRITE)
 """By `PermissionType`."""
 _SECRET_BYTES = 32
+_LOOK = protocol.KINDS[protocol.RIGHTS]
 
 
 def swapped(role: str) -> str:
@@ -35,10 +37,10 @@ def swapped(role: str) -> str:
     return {ROOT: ADMIN, ADMIN: ROOT}.get(role, role)
 
 
-async def _administer(context: Context) -> Rights:
-    """Return the current users and roles to an administrator. Raises: RpcError."""
+async def _administer(context: Context, change: int | None = None, *subjects: object) -> Rights:
+    """Return the current users and roles to an administrator. change, subjects: for the audit. Raises: Refusal."""
     await context.fresh()
-    context.check_admin()
+    context.node.admin.require(context.caller, _LOOK if change is None else CHANGES[change], *subjects)
     return context.machine.rights
 
 
@@ -48,8 +50,7 @@ async def _change(context: Context, *action: object, conflict: Callable[[], RpcE
     if code in (NO_SUCH_USER, ALREADY_EXISTS):
         raise conflict()
     if code == DENIED:
-        context.check_admin()
-        raise errors.invalid_management()
+        raise errors.invalid_management() if context.node.admin.allows(context.caller) else context.denial()
     if code != APPLIED:
         raise errors.of_reply(code)
     return context.header()
@@ -74,7 +75,7 @@ def _role(known: Rights, name: str) -> dict[tuple[bytes, bytes], int]:
 
 async def enable(context: Context, _: object) -> bytes:
     """Answer AuthEnable."""
-    known = await _administer(context)
+    known = await _administer(context, rights.ENFORCE, 1)
     if known.is_enforced:
         return context.header()
     if ROOT not in known.users:
@@ -89,7 +90,8 @@ async def enable(context: Context, _: object) -> bytes:
 
 async def disable(context: Context, _: object) -> bytes:
     """Answer AuthDisable."""
-    return await _change(context, rights.ENFORCE, 0) if (await _administer(context)).is_enforced else context.header()
+    known = await _administer(context, rights.ENFORCE, 0)
+    return await _change(context, rights.ENFORCE, 0) if known.is_enforced else context.header()
 
 
 async def status(context: Context, _: object) -> m.AuthStatusResponse:
@@ -138,7 +140,7 @@ async def _verifier(context: Context, request: m.AuthUserAddRequest | m.AuthUser
 
 async def add_user(context: Context, request: m.AuthUserAddRequest) -> bytes:
     """Answer UserAdd."""
-    await _administer(context)
+    await _administer(context, rights.ADD_USER, request.name)
     if not request.name:
         raise errors.empty_user()
     verifier = b"" if request.options and request.options.no_password else await _verifier(context, request)
@@ -149,9 +151,8 @@ async def add_user(context: Context, request: m.AuthUserAddRequest) -> bytes:
 async def get_user(context: Context, request: m.NameRequest) -> m.RolesResponse:
     """Answer UserGet. Users may look at themselves."""
     await context.fresh()
-    context.check_login()
     if request.name != context.user:
-        context.check_admin()
+        context.node.admin.require(context.caller, _LOOK, request.name)
     return m.RolesResponse(roles=sorted(map(swapped, _user(context.machine.rights, request.name).roles)))
 
 
@@ -162,7 +163,7 @@ async def list_users(context: Context, _: object) -> m.AuthUserListResponse:
 
 async def delete_user(context: Context, request: m.NameRequest) -> bytes:
     """Answer UserDelete."""
-    known = await _administer(context)
+    known = await _administer(context, rights.DROP_USER, request.name)
     _user(known, request.name)
     if known.is_enforced and request.name == ROOT:
         raise errors.invalid_management()
@@ -171,13 +172,13 @@ async def delete_user(context: Context, request: m.NameRequest) -> bytes:
 
 async def change_password(context: Context, request: m.AuthUserChangePasswordRequest) -> bytes:
     """Answer UserChangePassword."""
-    _user(await _administer(context), request.name)
+    _user(await _administer(context, rights.SET_PASSWORD, request.name), request.name)
     return await _change(context, rights.SET_PASSWORD, request.name, await _verifier(context, request), 0)
 
 
 async def grant_role(context: Context, request: m.AuthUserGrantRoleRequest) -> bytes:
     """Answer UserGrantRole."""
-    known = await _administer(context)
+    known = await _administer(context, rights.GIVE, request.user, swapped(request.role))
     _user(known, request.user)
     _role(known, request.role)
     return await _change(context, rights.GIVE, request.user, swapped(request.role))
@@ -185,7 +186,7 @@ async def grant_role(context: Context, request: m.AuthUserGrantRoleRequest) -> b
 
 async def revoke_role(context: Context, request: m.AuthUserRevokeRoleRequest) -> bytes:
     """Answer UserRevokeRole."""
-    known = await _administer(context)
+    known = await _administer(context, rights.TAKE, request.name, swapped(request.role))
     if swapped(request.role) not in _user(known, request.name).roles:
         raise errors.role_not_granted()
     if known.is_enforced and request.name == request.role == ROOT:
@@ -198,7 +199,7 @@ async def revoke_role(context: Context, request: m.AuthUserRevokeRoleRequest) ->
 
 async def add_role(context: Context, request: m.NameRequest) -> bytes:
     """Answer RoleAdd."""
-    await _administer(context)
+    await _administer(context, rights.ADD_ROLE, swapped(request.name))
     if not request.name:
         raise errors.empty_role()
     if request.name == ROOT:
@@ -209,10 +210,9 @@ async def add_role(context: Context, request: m.NameRequest) -> bytes:
 async def get_role(context: Context, request: m.RoleRequest) -> m.AuthRoleGetResponse:
     """Answer RoleGet. Users may look at their own roles."""
     await context.fresh()
-    context.check_login()
     known = context.machine.rights
     if (user := context.user) not in known.users or swapped(request.role) not in known.users[user].roles:
-        context.check_admin()
+        context.node.admin.require(context.caller, _LOOK, swapped(request.role))
     first = b"" if request.role == ROOT else b"\0"  # as in etcd; undoes `_bounds`
     permissions = []
     for (start, end), access in sorted(_role(known, request.role).items()):
@@ -230,7 +230,7 @@ async def list_roles(context: Context, _: object) -> m.RolesResponse:
 
 async def delete_role(context: Context, request: m.RoleRequest) -> bytes:
     """Answer RoleDelete."""
-    known = await _administer(context)
+    known = await _administer(context, rights.DROP_ROLE, swapped(request.role))
     _role(known, request.role)
     if request.role != ROOT:
         return await _change(context, rights.DROP_ROLE, swapped(request.role), conflict=errors.role_not_found)
@@ -249,7 +249,7 @@ def _bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
 
 async def grant_permission(context: Context, request: m.AuthRoleGrantPermissionRequest) -> bytes:
     """Answer RoleGrantPermission."""
-    _role(await _administer(context), request.name)
+    _role(await _administer(context, rights.ALLOW, swapped(request.name)), request.name)
     if (permission := request.perm) is None:
         raise errors.no_permission_given()
     start, end = _bounds(permission.key, permission.range_end)
@@ -262,7 +262,8 @@ async def grant_permission(context: Context, request: m.AuthRoleGrantPermissionR
 
 async def revoke_permission(context: Context, request: m.AuthRoleRevokePermissionRequest) -> bytes:
     """Answer RoleRevokePermission."""
-    granted, bounds = _role(await _administer(context), request.role), _bounds(request.key, request.range_end)
+    known = await _administer(context, rights.ALLOW, swapped(request.role))
+    granted, bounds = _role(known, request.role), _bounds(request.key, request.range_end)
     if request.role == ROOT:
         return context.header()
     if bounds not in granted:

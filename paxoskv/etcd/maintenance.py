@@ -14,6 +14,7 @@ from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv.members import FORMER, LEARNER
 from paxoskv.kv.queries import Query
+from paxoskv.node.api import NodeApi
 
 VERSION = "3.5.30"
 """The version of etcd that clients are told. kubeadm requires 3.5.24.
@@ -47,7 +48,7 @@ async def status(context: Context, _: object) -> bytes:
     leadership, health, header = context.node.leadership, context.node.status(), context.header()
     size_bytes = max(1, machine.usage().used_bytes)
     problems = [errors.no_leader().message if leadership.leader is None else None, health.error]
-    problems += [f"memberID:{one.memberID} alarm:{m.AlarmType(one.alarm).name} " for one in _alarms(context)]
+    problems += [f"memberID:{one.memberID} alarm:{m.AlarmType(one.alarm).name} " for one in alarms(context.node)]
     response = m.StatusResponse(
         version=VERSION,
         dbSize=size_bytes,
@@ -68,22 +69,23 @@ async def alarm(context: Context, request: m.AlarmRequest) -> m.AlarmResponse:
         raise errors.own(Code.UNIMPLEMENTED, "alarms cannot be raised by hand: `paxoskv doctor` shows what is wrong")
     if request.action != m.AlarmAction.GET:
         return m.AlarmResponse()
-    return m.AlarmResponse(alarms=[one for one in _alarms(context) if request.alarm in (m.AlarmType.NONE, one.alarm)])
+    present = alarms(context.node)
+    return m.AlarmResponse(alarms=[one for one in present if request.alarm in (m.AlarmType.NONE, one.alarm)])
 
 
-def _alarms(context: Context) -> list[m.AlarmMember]:
+def alarms(node: NodeApi) -> list[m.AlarmMember]:
     """Return the present alarms. That of a full store belongs to the member with the smallest quota."""
-    health = context.node.status()
-    full = {*health.full_disks, *([context.node.report()["quota_node"]] if context.machine.usage().is_full else [])}
-    alarms = [m.AlarmMember(node, m.AlarmType.NOSPACE) for node in sorted(full)]
+    health = node.status()
+    full = {*health.full_disks, *([node.report()["quota_node"]] if node.state.usage().is_full else [])}
+    present = [m.AlarmMember(member, m.AlarmType.NOSPACE) for member in sorted(full)]
     if health.is_distrusted:
-        alarms.append(m.AlarmMember(context.node.config.node, m.AlarmType.CORRUPT))
-    return alarms
+        present.append(m.AlarmMember(node.config.node, m.AlarmType.CORRUPT))
+    return present
 
 
 async def defragment(context: Context, _: object) -> m.Response:
     """Answer Defragment. This node frees the disk space of deleted data, which it would otherwise do a little later."""
-    context.check_admin()
+    context.node.admin.require(context.caller, "defragment")
     if context.node.leadership.leader is not None:
         await context.fresh()  # a follower may not have applied the latest deletes
     await context.node.admin.defragment()
@@ -93,7 +95,7 @@ async def defragment(context: Context, _: object) -> m.Response:
 async def hash_state(context: Context, _: object) -> m.HashResponse:
     """Answer Hash, from the digest that the store keeps of its records."""
     await context.fresh(is_serializable=True)
-    context.check_admin()
+    context.node.admin.require(context.caller, "hash")
     return m.HashResponse(hash=context.machine.store.contents & 0xFFFFFFFF)
 
 
@@ -101,7 +103,7 @@ async def hash_keys(context: Context, request: m.HashKVRequest) -> bytes:
     """Answer HashKV with a checksum of the keys at a revision. It is the same on all nodes."""
     machine = context.machine
     await context.fresh(is_serializable=request.revision <= machine.revision)
-    context.check_admin()
+    context.node.admin.require(context.caller, "hash")
     async with scanning(context, machine.keys):
         check_revision(context, request.revision)
         header, revision, checksum = context.header(), max(request.revision, 0) or machine.revision, 0
@@ -117,7 +119,7 @@ async def hash_keys(context: Context, request: m.HashKVRequest) -> bytes:
 
 async def move_leader(context: Context, request: m.MoveLeaderRequest) -> m.Response:
     """Answer MoveLeader, on any node."""
-    context.check_admin()
+    context.node.admin.require(context.caller, "transfer", request.targetID)
     if not any(request.targetID == member.ID and not member.isLearner for member in _members(context)):
         raise errors.bad_transferee()
     await context.administer(partial(context.node.admin.transfer, context.caller, request.targetID))
@@ -125,14 +127,18 @@ async def move_leader(context: Context, request: m.MoveLeaderRequest) -> m.Respo
 
 
 async def check_health(context: Context, request: m.HealthCheckRequest) -> bytes:
-    """Answer Check of gRPC's health service: a node serves as soon as it has loaded its state, as in etcd."""
+    """Answer Check of gRPC's health service: a node serves once it has been current, as in etcd."""
     if request.service:
         raise RpcError(Code.NOT_FOUND, "unknown service")
-    return encode(m.HealthCheckResponse(m.ServingStatus.SERVING))
+    is_serving = context.node.has_been_current
+    return encode(m.HealthCheckResponse(m.ServingStatus.SERVING if is_serving else m.ServingStatus.NOT_SERVING))
 
 
 async def watch_health(context: Context, request: m.HealthCheckRequest) -> None:
     """Answer Watch of the same service. The call ends when the node stops serving."""
+    if not request.service and not context.node.has_been_current:  # only a proxy's call gets here so early
+        context.call.send(encode(m.HealthCheckResponse(m.ServingStatus.NOT_SERVING)))
+        await context.node.until_current()
     state = m.ServingStatus.SERVICE_UNKNOWN if request.service else m.ServingStatus.SERVING
     context.call.send(encode(m.HealthCheckResponse(state)))
     await asyncio.Event().wait()

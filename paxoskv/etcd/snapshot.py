@@ -32,7 +32,7 @@ async def save(context: Context, _: object) -> None:
     path = context.node.config.directory / NAME
     if context.node.leadership.leader is not None:
         await context.fresh()
-    _check_permission(context)
+    context.node.admin.require_backup(context.caller)
     async with context.backend.snapshot_turn:
         try:
             await _write(context, path)
@@ -45,11 +45,6 @@ async def save(context: Context, _: object) -> None:
         finally:
             await asyncio.to_thread(_remove, path)
     context.call.end()
-
-
-def _check_permission(context: Context) -> None:
-    if not context.node.admin.allows_backup(context.caller):
-        raise context.denial()
 
 
 async def _write(context: Context, path: Path) -> None:
@@ -95,7 +90,7 @@ async def _send(context: Context, path: Path) -> None:
         while blob := await asyncio.to_thread(file.read, _BLOB_BYTES):
             async with asyncio.timeout(PATIENCE_S):
                 await context.writable()
-            _check_permission(context)
+            context.node.admin.require_backup(context.caller)
             left -= len(blob)
             context.call.send(encode(SnapshotResponse(None, left, blob)))
 

@@ -2,24 +2,59 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple, cast
+
+from paxoskv.kv.commands import PUT
 from paxoskv.kv.leases import Leases
-from paxoskv.kv.rights import WRITE, Rights
+from paxoskv.kv.rights import WRITE, Need, Rights
 from paxoskv.kv.schema import Command, Compact, Govern, RaiseRevision, Revoke, SetLimit
+
+_FOR_ADMINS = frozenset({Compact.op, RaiseRevision.op, SetLimit.op})
+
+
+class Lack(NamedTuple):
+    """What a user lacks for a command. Without either field, that is a login or the role of an administrator."""
+
+    need: Need | None = None
+    lease: int = 0  # it has ended, or the user may not use it
 
 
 def may(rights: Rights, leases: Leases, command: Command) -> bool:
     """Whether a command's user may do everything that it does, while permissions are enforced."""
-    user = command.user
-    if rights.is_admin(user):
+    if (
+        _is_allowed_put(rights, command)
+        or (lack := lack_of(rights, command, partial(may_use_lease, rights, leases))) is None
+    ):
         return True
-    if isinstance(command, Govern):
-        return rights.may_change(user, command.action)
-    if user not in rights.users or isinstance(command, Compact | RaiseRevision | SetLimit):
-        return False
-    if isinstance(command, Revoke):  # another user's lease is answered as if it did not exist
-        return not leases.is_shared(command.lease) or may_use_lease(rights, leases, user, command.lease)
-    may_attach = all(may_use_lease(rights, leases, user, lease) for lease in dict.fromkeys(command.attaches_to()))
-    return may_attach and rights.allows_all(user, command.needs())
+    # To revoke another user's lease is answered as if that did not exist.
+    return command.op == Revoke.op and lack.lease != 0 and not leases.is_shared(lack.lease)
+
+
+def lack_of(rights: Rights, command: Command, may_use: Callable[[str | None, int], bool]) -> Lack | None:
+    """Return what a command's user lacks for it, or None. may_use: `may_use_lease` for a user and a lease."""
+    user, op = command.user, command.op
+    if _is_allowed_put(rights, command) or rights.is_admin(user):
+        return None
+    if user not in rights.users or op in _FOR_ADMINS:
+        return Lack()
+    if op == Govern.op:
+        return None if rights.may_change(user, cast(Govern, command).action) else Lack()
+    for need in command.needs():  # first, so that a user without permission learns nothing about leases
+        if not rights.allows(user, *need):
+            return Lack(need)
+    for lease in dict.fromkeys([cast(Revoke, command).lease] if op == Revoke.op else command.attaches_to()):
+        if lease and not may_use(user, lease):
+            return Lack(lease=lease)
+    return None
+
+
+def _is_allowed_put(rights: Rights, command: Any) -> bool:
+    """Check a put without a lease in a third of the time. It is checked twice: when it arrives, and in the log."""
+    return (
+        command.op == PUT and not command.lease and rights.allows(command.user, WRITE, command.key, command.key + b"\0")
+    )
 
 
 def may_use_lease(rights: Rights, leases: Leases, user: str | None, lease: int) -> bool:

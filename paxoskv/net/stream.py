@@ -217,7 +217,7 @@ class FrameStream(asyncio.Protocol, ABC):
         self._transport = transport = cast(asyncio.Transport, transport)
         host_port = transport.get_extra_info("peername")
         self.peername = f"{host_port[0]}:{host_port[1]}" if host_port else "unknown"
-        _detect_dead_peer(transport, self.stuck_s)
+        detect_dead_peer(transport, self.stuck_s)
         _share_port(transport)
         self._hello_timer = self._loop.call_later(self.hello_s or HELLO_TIMEOUT_S, self._no_hello)
 
@@ -272,8 +272,8 @@ class FrameStream(asyncio.Protocol, ABC):
         self.refuse(f"no hello within {self.hello_s or HELLO_TIMEOUT_S:g} s")
 
 
-def _detect_dead_peer(transport: asyncio.Transport, stuck_s: float) -> None:
-    """Let the kernel end a connection whose other end has vanished silently (R22)."""
+def detect_dead_peer(transport: asyncio.Transport, stuck_s: float) -> None:
+    """Let the kernel end a connection whose other end has vanished silently (R22). All ports call this."""
     sock = transport.get_extra_info("socket")
     if sock is None or sock.family not in (socket.AF_INET, socket.AF_INET6):
         return

@@ -1,4 +1,4 @@
-"""The part of the node's interface that needs an administrator. What changes or copies anything is audited."""
+"""The part of the node's interface that needs an administrator. Changes, copies and denials are audited."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from paxoskv.net import protocol
 from paxoskv.node.access import audit
+from paxoskv.node.access.audit import CHANGES as CHANGES
 from paxoskv.node.answers import Caller, Done, Receiver, Refusal, Waiter
 from paxoskv.node.members.member_changes import MemberChanges, MemberList as MemberList
 from paxoskv.node.replication.membership import (
@@ -25,7 +26,7 @@ from paxoskv.paxos.ballot import Ballot, NodeId
 
 T = TypeVar("T")
 
-_CHANGES = {
+_MEMBER_CHANGES = {
     ADD: "add member",
     PROMOTE: "promote member",
     REMOVE: "remove member",
@@ -52,10 +53,15 @@ class Admin:
         rights = self._machine.rights
         return not rights.is_enforced or rights.is_admin(caller.user_in(rights))
 
-    def allows_backup(self, caller: Caller) -> bool:
-        """Return whether a caller may copy the whole state."""
-        rights = self._machine.rights
-        return rights.may_copy(caller.user_in(rights))
+    def require(self, caller: Caller, action: str, *subjects: object) -> None:
+        """Audit and refuse a request unless its caller may do everything. Raises: Refusal."""
+        if not self.allows(caller):
+            raise self._denial(caller, action, subjects)
+
+    def require_backup(self, caller: Caller) -> None:
+        """Audit and refuse a backup unless its caller may copy the whole state. Raises: Refusal."""
+        if not self._allows_backup(caller):
+            raise self._denial(caller, "backup", ())
 
     def transfer(self, caller: Caller, successor: NodeId, done: Done[Ballot]) -> None:
         """Make another node the leader. The result is its ballot."""
@@ -73,14 +79,16 @@ class Admin:
 
     def list_members(self, caller: Caller, mode: int, done: Done[MemberList]) -> None:
         """List the members, from a state that is fresh enough for `mode`."""
-        if self._check(self.allows, caller, done):
+        if self.allows(caller):
             self._when_fresh(mode, lambda: done(self._changes.listed()), done)
+        else:
+            done(self._denial(caller, "list members", ()))
 
     def change_members(self, caller: Caller, change: ChangeRequest, is_dry_run: bool, done: Done[MemberList]) -> None:
         """Change the members. Only the leader does that."""
-        if not is_dry_run:
+        if not is_dry_run or not self.allows(caller):
             subjects = filter(None, (change.node, change.address, change.other))
-            done = self._audited(caller, _CHANGES.get(change.kind, "change members"), subjects, done)
+            done = self._audited(caller, _MEMBER_CHANGES.get(change.kind, "change members"), subjects, done)
         if not self._check(self.allows, caller, done):
             return
         carry_out = partial(self._changes.request, change, is_dry_run, done)
@@ -91,7 +99,7 @@ class Admin:
 
     def finish_upgrade(self, caller: Caller, is_dry_run: bool, done: Done[bool]) -> None:
         """Let the log use the features of this release. The result says whether it does; until then, ask again."""
-        if not is_dry_run:
+        if not is_dry_run or not self.allows(caller):
             done = self._audited(caller, "finish upgrade", (), done)
         if self._check(self.allows, caller, done):
             self._when_fresh(protocol.LINEARIZABLE, partial(self._finish_upgrade, is_dry_run, done), done)
@@ -117,29 +125,41 @@ class Admin:
         done = self._audited(caller, "backup", (), done)
 
         def begin() -> None:
-            if not self._check(self.allows_backup, caller, done):  # the rights may have changed meanwhile
+            if not self._check(self._allows_backup, caller, done):  # the rights may have changed meanwhile
                 return
             if is_old_client and not self._machine.is_plain:
                 done(Refusal(protocol.UNAVAILABLE, _TOO_OLD))
             else:
                 self._backups.begin(caller, uses_crc, done)
 
-        if self._check(self.allows_backup, caller, done):
+        if self._check(self._allows_backup, caller, done):
             self._when_fresh(self._service.reads.without_lease(mode), begin, done)
 
     def read_backup(
         self, caller: Caller, backup: int, offset: int, receiver: Receiver | None, done: Done[bytes]
     ) -> None:
         """Read the part of a copy that begins at `offset`, once the receiver has room for it."""
-        if self._check(self.allows_backup, caller, done):
+        if self._allows_backup(caller):
             self._backups.read(backup, offset, receiver, done)
+        else:
+            done(self._denial(caller, "backup", ()))
 
     def abandon_backups(self, caller: Caller) -> None:
         """Free the copies that this very caller began."""
         self._backups.abandon(caller)
 
+    def _allows_backup(self, caller: Caller) -> bool:
+        rights = self._machine.rights
+        return rights.may_copy(caller.user_in(rights))
+
+    def _denial(self, caller: Caller, action: str, subjects: Iterable[object]) -> Refusal:
+        """Audit a request that is denied, and return its refusal."""
+        user = caller.user_in(self._machine.rights)
+        audit.log_denial(user, caller.address, action, subjects)
+        return Refusal.denied(user)
+
     def _check(self, allows: Callable[[Caller], bool], caller: Caller, done: Done[T]) -> bool:
-        """Return whether a request is allowed, and refuse it if not."""
+        """Return whether an audited request is allowed, and refuse it if not."""
         if not (is_allowed := allows(caller)):
             done(Refusal.denied(caller.user_in(self._machine.rights)))
         return is_allowed

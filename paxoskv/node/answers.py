@@ -10,8 +10,9 @@ from typing import Any, Protocol, TypeVar
 from msgspec import Struct
 
 from paxoskv.kv.history import Compacted, FutureRevision
-from paxoskv.kv.rights import Rights
+from paxoskv.kv.rights import ADMIN, READ, Need, Rights
 from paxoskv.net import protocol
+from paxoskv.untrusted import shown
 
 RETRY_AFTER_MS = 20
 
@@ -43,9 +44,21 @@ class Refusal(Exception):
         self.detail = detail
 
     @staticmethod
-    def denied(user: str | None) -> Refusal:
-        """Return the refusal for a missing permission. user: None without a login."""
-        text = "this connection is not logged in" if user is None else f"no role of the user {user} allows that"
+    def denied(user: str | None, need: Need | None = None, lease: int = 0) -> Refusal:
+        """Return the refusal for a missing permission. user: None without a login.
+
+        need, lease: what the user may not use. Without them, the request is for administrators.
+        """
+        if user is None:
+            text = "this connection is not logged in"
+        elif need is not None:
+            access, start, end = need
+            verb = "read" if access == READ else "write"
+            text = f"no role of the user {user} may {verb} {_keys(start, end)}: see `paxoskv role allow`"
+        elif lease:
+            text = f"the user {user} may not use the lease {lease}: it has ended, or belongs to another user"
+        else:
+            text = f"no role of the user {user} allows that: it needs the role {ADMIN}"
         return Refusal(protocol.DENIED, text, 0)
 
     @staticmethod
@@ -54,6 +67,16 @@ class Refusal(Exception):
         if isinstance(error, Compacted):
             return Refusal(protocol.COMPACTED, str(error), 0, error.compacted_revision)
         return Refusal(protocol.FUTURE_REVISION, str(error), detail=error.current)
+
+
+def _keys(start: bytes, end: bytes) -> str:
+    """Describe an interval as its user has probably named it."""
+    first, after = (shown(bound.decode(errors="backslashreplace")) for bound in (start, end))
+    if end == start + b"\0":
+        return f"the key {first}"
+    if end == protocol.prefix_end(start):
+        return f"all keys with the prefix {first}" if start else "all keys"
+    return f"all keys from {first} up to {after}" if end else f"all keys from {first} on"
 
 
 Done = Callable[[T | Refusal], object]

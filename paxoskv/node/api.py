@@ -8,6 +8,7 @@ it. Our own clients repeat their requests themselves and send many at once, so t
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
@@ -17,7 +18,7 @@ from msgspec import Struct
 from paxoskv.backlog import Backlog, budget_bytes
 from paxoskv.kv.members import Member
 from paxoskv.kv.operations import Operation
-from paxoskv.kv.rights import READ
+from paxoskv.kv.rights import READ, Need
 from paxoskv.kv.schema import Govern
 from paxoskv.net import protocol
 from paxoskv.net.stream import Act
@@ -41,6 +42,8 @@ from paxoskv.node.metrics import Metrics
 from paxoskv.node.peers.handshake import Handshake, Lacking
 from paxoskv.node.service import Service
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot
+
+_CURRENT_S = 0.02
 
 
 class Leadership(Protocol):
@@ -98,7 +101,7 @@ class NodeApi:
         self._retries.is_closed = True
         await self.logins.close()
 
-    # Permissions. Those of a write are checked when it is applied, and those of a read when it is answered.
+    # Permissions. Those of a write are checked when it arrives and when it is applied, those of a read at its answer.
 
     def user_of(self, caller: Caller) -> str | None:
         """Return the user of a caller whose login counts now, or None."""
@@ -115,12 +118,14 @@ class NodeApi:
             raise Refusal(protocol.UNAVAILABLE, self._engine.distrusted)
         readable = Readable.of(self.state.rights, self.user_of(caller), start, end)
         if readable is None:
-            raise self.denial(caller)
+            raise self.denial(caller, (READ, start, end))
         return readable
 
-    def denial(self, caller: Caller) -> Refusal:
-        """Return the refusal for a caller who lacks a permission."""
-        return Refusal.denied(self.user_of(caller))
+    def denial(self, caller: Caller, need: Need | None = None, action: str = "read") -> Refusal:
+        """Audit a request that is denied, and return its refusal. need: None if the request is for administrators."""
+        user = self.user_of(caller)
+        audit.log_denial(user, caller.address, action, [] if need is None else [audit.keys_of(*need[1:])])
+        return Refusal.denied(user, need)
 
     # Writes
 
@@ -140,16 +145,23 @@ class NodeApi:
     def prepare_write(self, caller: Caller, command: bytes, waiter: Waiter) -> Act | None:
         """Return the action that makes one attempt at an encoded command, or fail the waiter.
 
-        Validating and acting are two steps. `paxoskv.net.stream` explains why.
+        Every write is admitted here, in this order: login, permission and audit; then the leader checks its memory and
+        the quota, and only then does a batch name features. `paxoskv.net.stream` explains why acting is a second step.
         """
-        user = caller.user and caller.user_in(self.state.rights)
+        rights = self.state.rights
+        user = caller.user and caller.user_in(rights)
         if self.config.audit_writes:
             waiter = audit.writing(user, caller.address, waiter, command)
         if (entry := self._router.admit(command, user, waiter)) is None:
             return None
         _, fields = entry
+        lack = self._router.lack_of(fields) if rights.is_enforced else None
         if isinstance(fields, Govern):
             waiter = audit.governing(user, caller.address, waiter, fields.action)
+        elif lack is not None and (fields.op in audit.UNAUDITED or not self.config.audit_writes):
+            waiter = audit.denying(user, caller.address, waiter, fields)
+        if lack is not None:
+            return partial(self._router.deny, entry, lack, waiter)
         return partial(self._router.route, entry, waiter)
 
     def prepare_puts(self, caller: Caller, commands: Sequence[bytes], waiters: Iterable[Waiter]) -> Act | None:
@@ -170,7 +182,7 @@ class NodeApi:
         is_serializable: the state of this node is enough, if it has been current once since the start. After a crash,
         it may lack writes that this very node has acknowledged.
         """
-        is_local = is_serializable and self.freshness.age_ms() is not None
+        is_local = is_serializable and self.has_been_current
         self._retries.read(call, protocol.STALE if is_local else protocol.LINEARIZABLE, done, self._clock())
 
     def read(self, mode: int, least: int, serve: Serve, waiter: Waiter) -> None:
@@ -200,7 +212,7 @@ class NodeApi:
         if self._engine.distrusted is not None:
             raise Refusal(protocol.UNAVAILABLE, self._engine.distrusted)
         if not self.may_read(subscriber.caller, start, end):
-            raise self.denial(subscriber.caller)
+            raise self.denial(subscriber.caller, (READ, start, end), "watch")
         self._service.watches.begin(subscriber, number, start, end, first, options)
 
     def cancel_watch(self, subscriber: Subscriber, number: int) -> bool:
@@ -216,6 +228,16 @@ class NodeApi:
         self._service.watches.forget(subscriber)
 
     # The status, which anybody may see
+
+    @property
+    def has_been_current(self) -> bool:
+        """Whether this node has had all that the cluster had committed, at some time since its start."""
+        return self.freshness.age_ms() is not None
+
+    async def until_current(self) -> None:
+        """Wait for `has_been_current`."""
+        while not self.has_been_current:  # noqa: ASYNC110 - it follows from heartbeats, which notify nobody
+            await asyncio.sleep(_CURRENT_S)
 
     def status(self) -> NodeStatus:
         """Return how this node is doing."""

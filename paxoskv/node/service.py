@@ -56,7 +56,7 @@ class Service:
         self.watches = Watches(config, engine.machine, self.freshness, scheduler)
         self.reads = Reads(engine, self.gate, self.waits, scheduler.scans)
         self.timekeeper = Timekeeper(engine, self.freshness)
-        self.router = Router(engine, self.proposals, self.forwards, config.kv_limits)
+        self.router = Router(engine, self.proposals, self.forwards, self.reads, config.kv_limits)
         mesh.on_writes(self.router.write_forwarded, self.router.write_all_forwarded)
 
     @property

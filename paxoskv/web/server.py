@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Protocol, cast
 
 from paxoskv.etcd.api import Api
 from paxoskv.grpc.http2 import PREFACE
-from paxoskv.grpc.server import ServerConnection
+from paxoskv.grpc.server import STUCK_S, ServerConnection
 from paxoskv.net.handshakes import TlsServer
+from paxoskv.net.stream import detect_dead_peer
 from paxoskv.node.api import NodeApi
 from paxoskv.node.config import NodeConfig, is_loopback
 from paxoskv.node.runtime.credentials import Credentials
@@ -46,6 +47,11 @@ ETCD_IS_OFF = "paxoskv: etcd's API is switched off on this node: set etcd_api to
 
 SILENT_S = 15.0
 """A connection that has sent nothing for this long is closed."""
+HELD_S = 7.0
+"""A gRPC connection to a node that has not been current yet waits this long for that, and is then closed.
+
+Go's client uses all nodes that complete a connection in turn. A client that knows no other node waits for an election.
+"""
 _TELLING = PREFACE[:4]
 
 Choose = Callable[[asyncio.Transport, bool], asyncio.Protocol | None]
@@ -68,12 +74,16 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
     url = f"{'http' if credentials is None else 'https'}://{address}/"
     started: asyncio.Future[tuple[NodeApi, Api]] = asyncio.get_running_loop().create_future()
     api: Api | None = None
+    current: asyncio.Task[None] | None = None
 
     def open_site(node: NodeApi) -> None:
-        nonlocal api
+        nonlocal api, current
         api = Api(node, "" if config.etcd_url else ETCD_IS_OFF)
         node.announce_http(url, api.grpc.connections.__len__)
         stack.push_async_callback(api.close)
+        if config.etcd_url:  # otherwise its clients should hear at once that the API is off
+            current = asyncio.create_task(node.until_current(), name="admission of gRPC")
+            stack.callback(current.cancel)
         started.set_result((node, api))
 
     wants_certificate = credentials is not None and config.tls_client_auth == "required"
@@ -101,7 +111,8 @@ async def http_port(config: NodeConfig, credentials: Credentials | None) -> Asyn
         started.add_done_callback(lambda _: pages.open(*started.result()))
         return await http1.Http1.start(pages, _allowed_hosts(config, address), wants_certificate)
 
-    async with serving(start_http1, sock, credentials, accept_grpc, on_http1), AsyncExitStack() as stack:
+    port = serving(start_http1, sock, credentials, accept_grpc, on_http1, lambda: current)
+    async with port, AsyncExitStack() as stack:
         log.info("serving HTTP", extra={"address": address})
         yield open_site
 
@@ -184,14 +195,18 @@ async def serving(
     credentials: Serves | None,
     accept_grpc: Callable[[asyncio.Transport], asyncio.Protocol | None] = lambda transport: None,
     on_http1: Callable[[asyncio.Transport], None] = lambda transport: None,
+    prepare_grpc: Callable[[], asyncio.Future[None] | None] = lambda: None,
 ) -> AsyncIterator[None]:
-    """Answer on a socket until the block ends. on_http1: called with each new HTTP/1 connection."""
+    """Answer on a socket until the block ends.
+
+    on_http1: called with each new HTTP/1 connection. prepare_grpc: returns what a gRPC connection waits for.
+    """
     http1 = _OnDemand(start_http1, on_http1)
     undecided: set[Switch] = set()
     accept = partial(
         Switch,
         lambda transport, is_grpc: accept_grpc(transport) if is_grpc else http1.accept(transport),
-        http1.prepare,
+        lambda is_grpc: prepare_grpc() if is_grpc else http1.prepare(),
         undecided,
         lambda: len(undecided) < CONNECTIONS_MAX and has_files_left(),
     )
@@ -216,20 +231,21 @@ async def serving(
 class Switch(asyncio.Protocol):
     """A connection until its protocol is known.
 
-    prepare_http1: returns a future that must be done before `choose` is called for HTTP/1.
+    prepare: returns what must be done before `choose` is called. Its argument says whether the protocol is HTTP/2.
     undecided: all such connections of the port. has_room: whether the port takes another connection (H7).
     """
 
     def __init__(
         self,
         choose: Choose,
-        prepare_http1: Callable[[], asyncio.Future[None]],
+        prepare: Callable[[bool], asyncio.Future[None] | None],
         undecided: set[Switch],
         has_room: Callable[[], bool],
     ) -> None:
         self._has_room = has_room
         self._choose = choose
-        self._prepare_http1 = prepare_http1
+        self._prepare = prepare
+        self._preparing: asyncio.Future[None] | None = None
         self._undecided = undecided
         self._received = b""
 
@@ -238,6 +254,7 @@ class Switch(asyncio.Protocol):
         self._timer = asyncio.get_running_loop().call_later(SILENT_S, self.transport.abort)
         if self._has_room():
             self._undecided.add(self)
+            detect_dead_peer(self.transport, STUCK_S)
         else:
             self.transport.abort()
 
@@ -245,15 +262,19 @@ class Switch(asyncio.Protocol):
         self._received += data
         if _TELLING.startswith(self._received):
             return
-        if self._received.startswith(_TELLING) or (preparing := self._prepare_http1()).done():
+        is_grpc = self._received.startswith(_TELLING)
+        if (preparing := self._prepare(is_grpc)) is None or preparing.done():
             self._hand_over()
-        else:
-            self._timer.cancel()
-            self.transport.pause_reading()
-            preparing.add_done_callback(self._on_prepared)
+            return
+        self._timer.cancel()
+        if is_grpc:
+            self._timer = asyncio.get_running_loop().call_later(HELD_S, self.transport.abort)
+        self.transport.pause_reading()
+        self._preparing = preparing
+        preparing.add_done_callback(self._on_prepared)
 
-    def _on_prepared(self, _: object) -> None:
-        if self in self._undecided and not self.transport.is_closing():
+    def _on_prepared(self, prepared: asyncio.Future[None]) -> None:
+        if self in self._undecided and not self.transport.is_closing() and not prepared.cancelled():
             self.transport.resume_reading()
             self._hand_over()
 
@@ -269,4 +290,6 @@ class Switch(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._undecided.discard(self)
+        if self._preparing is not None:  # a node without a quorum may turn clients away for days
+            self._preparing.remove_done_callback(self._on_prepared)
         self._timer.cancel()

@@ -10,7 +10,8 @@ from aiohttp import web
 
 from paxoskv.etcd import errors
 from paxoskv.etcd.api import Api
-from paxoskv.etcd.maintenance import CLUSTER_VERSION, VERSION
+from paxoskv.etcd.maintenance import CLUSTER_VERSION, VERSION, alarms
+from paxoskv.etcd.messages import AlarmType
 from paxoskv.node.api import NodeApi
 from paxoskv.web import grpc_over_http1, health, metrics, websocket
 from paxoskv.web.gateway import Gateway, failure, json_response
@@ -65,10 +66,13 @@ class Site:
         return _probed("readyz", checks, request)
 
     async def _health(self, request: web.Request) -> web.Response:
-        """Answer the same question as /readyz in etcd's format. With ?serializable=true no quorum is needed."""
-        is_local = self.view is not None and request.query.get("serializable") == "true"
-        checks = [] if is_local else await health.readiness(None if self.view is None else self.view.node)
-        reason = next((f"{check.name}: {check.detail}" for check in checks if not check.is_ok), "")
+        """Answer as etcd does: alarms that ?exclude= does not name, then readiness, unless ?serializable=true."""
+        node, excluded = None if self.view is None else self.view.node, request.query.getall("exclude", ())
+        names = [] if node is None else [AlarmType(one.alarm).name for one in alarms(node)]
+        reason = next((f"ALARM {name}" for name in names if name not in excluded), "")
+        if not reason and (node is None or request.query.get("serializable") != "true"):
+            checks = await health.readiness(node)
+            reason = next((f"{check.name}: {check.detail}" for check in checks if not check.is_ok), "")
         return json_response({"health": "false" if reason else "true", "reason": reason}, 503 if reason else 200)
 
     async def _version(self, request: web.Request) -> web.Response:

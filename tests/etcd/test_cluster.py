@@ -4,6 +4,7 @@ import asyncio
 import subprocess
 import sys
 
+import aiohttp
 import pytest
 
 from paxoskv.etcd import methods
@@ -133,9 +134,11 @@ async def test_a_restarted_node_catches_up_before_its_first_serializable_read(cl
     last.pause()
     follower.start()
     await follower.serves()
-    async with await dial(address(follower)) as channel:
+    async with await dial(address(follower)) as channel, aiohttp.ClientSession(f"http://{address(follower)}") as http:
+        async with http.post("/v3/maintenance/status") as status:
+            assert "leader" not in await status.json()
         keys = asyncio.create_task(Etcd(channel).keys(serializable=True))
-        for _ in range(3):  # the read has arrived by then
-            assert (await Etcd(channel)(methods.STATUS)).leader == 0
+        await asyncio.sleep(0)
+        assert not channel.has_settings, "Go's client must not choose this node yet"
         last.resume()
         assert await keys == [b"a", b"b"]

@@ -177,7 +177,7 @@ async def test_what_is_being_read_is_not_told_once_the_right_is_taken(
     await users.govern(root, (rights.TAKE, "ana", "team"))
     may_tell.set()
     status, text = await asking
-    assert (status, "jobs" in text) == (403, False)
+    assert (status, "jobs/1" in text or "open" in text) == (403, False)
 
 
 async def test_keys_are_hidden_as_soon_as_users_count(

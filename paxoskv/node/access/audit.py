@@ -1,8 +1,9 @@
 """The audit log: which user requested what, from which address, and with what outcome.
 
-It never contains a value, a password or a token. The node that receives a request logs it: every request that needs an
-administrator, and every write if `audit_writes` is set. In addition, every node logs each change of rights when it
-applies that change (`RightsAudit`). These lines are written regardless of `log_level`.
+It never contains a value, a password or a token. The node that receives a request logs it: every request that is
+denied, changes users, roles, members or the leader, or copies the state, and every write if `audit_writes` is set. In
+addition, every node logs each change of rights when it applies that change (`RightsAudit`). These lines are written
+regardless of `log_level`.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ log.setLevel(logging.INFO)
 
 T = TypeVar("T")
 
-_WORDS = {
+CHANGES = {
     SET_USER: "set user",
     DROP_USER: "delete user",
     GIVE: "give role",
@@ -71,11 +72,13 @@ _WORDS = {
     ADD_USER: "add user",
     ADD_ROLE: "add role",
 }
+"""The names of the changes of users and roles."""
 
-_REPLIES = {APPLIED: "ok", COMPARE_FAILED: "compare_failed", DENIED: "denied", NO_SUCH_USER: "not_found"}
+_DENIED = protocol.STATUSES[protocol.DENIED]
+_REPLIES = {APPLIED: "ok", COMPARE_FAILED: "compare_failed", DENIED: _DENIED, NO_SUCH_USER: "not_found"}
 """The names of reply codes. All other codes are logged as "refused"."""
 
-_UNAUDITED = (OPEN_SESSION, CLOSE_SESSION, KEEP_ALIVE, FIRST_REVISION, GOVERN)
+UNAUDITED = (OPEN_SESSION, CLOSE_SESSION, KEEP_ALIVE, FIRST_REVISION, GOVERN)
 """Commands that change no user data, or that are logged separately."""
 
 
@@ -119,7 +122,7 @@ class RightsAudit:
             return
         while self._unlogged:
             then_ms, user, action, code = self._unlogged.popleft()
-            entry = {"by": user, "change": _WORDS[action[0]], "on": Untruncated(map(_text, _harmless(action)))}
+            entry = {"by": user, "change": CHANGES[action[0]], "on": Untruncated(map(_text, _harmless(action)))}
             entry["result"] = "done" if code == APPLIED else "refused"
             if (ago_ms := self._machine.now_ms - then_ms) > CURRENT_MS:
                 then = datetime.now(UTC) - timedelta(milliseconds=ago_ms)
@@ -144,9 +147,20 @@ def administering(user: str | None, address: str, action: str, on: Iterable[obje
     return answer
 
 
+def log_denial(user: str | None, address: str, action: str, on: Iterable[object]) -> None:
+    """Log a request that has just been denied."""
+    _logger(user, address, action, on)(_DENIED)
+
+
 def governing(user: str | None, address: str, waiter: Waiter, action: Action) -> Waiter:
     """Return a waiter that also logs the outcome of a change of users or roles."""
-    return _logging(waiter, _logger(user, address, _WORDS[action[0]], _harmless(action)))
+    return _logging(waiter, _logger(user, address, CHANGES[action[0]], _harmless(action)))
+
+
+def denying(user: str | None, address: str, waiter: Waiter, command: Command) -> Waiter:
+    """Return a waiter that also logs a write if it is denied."""
+    log_outcome = _logger(user, address, command.name, _written(command))
+    return _logging(waiter, lambda outcome: log_outcome(outcome) if outcome == _DENIED else None)
 
 
 def writing(user: str | None, address: str, waiter: Waiter, command: bytes) -> Waiter:
@@ -155,9 +169,7 @@ def writing(user: str | None, address: str, waiter: Waiter, command: bytes) -> W
         fields = decode_command(command)
     except BadCommand:
         return _logging(waiter, _logger(user, address, "write", ()))
-    return (
-        waiter if fields.op in _UNAUDITED else _logging(waiter, _logger(user, address, fields.name, _written(fields)))
-    )
+    return waiter if fields.op in UNAUDITED else _logging(waiter, _logger(user, address, fields.name, _written(fields)))
 
 
 def _logging(waiter: Waiter, log_outcome: Callable[[str], None]) -> Waiter:
@@ -184,11 +196,16 @@ def _logger(user: str | None, address: str, action: str, on: Iterable[object]) -
     return log_outcome
 
 
+def keys_of(start: bytes, end: bytes) -> bytes:
+    """Return a key or a range as the log shows it."""
+    return start if end == start + b"\0" else b"[%b, %b)" % (start, end)
+
+
 def _written(command: Command) -> Iterator[Any]:
     """Yield the keys and ranges that a command may write, or the lease or revision that it refers to."""
     for access, start, end in command.needs():
         if access == WRITE:
-            yield start if end == start + b"\0" else b"[%b, %b)" % (start, end)
+            yield keys_of(start, end)
     if command.op in (GRANT, GRANT_WITH, REVOKE, COMPACT, RAISE_REVISION):
         yield as_tuple(command)[4]
     elif command.op == SET_LIMIT:

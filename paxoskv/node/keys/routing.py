@@ -1,4 +1,8 @@
-"""The way of a write into the log: through the gate, then to the proposals of this node or to the leader."""
+"""The way of a write into the log: through the gate and the permissions, then to the proposals or to the leader.
+
+The state machine checks permissions too, and has the last word. They are checked here first, so that a denied command
+takes no room in the log, learns nothing about the quota or the members, and cannot make the log require a feature.
+"""
 
 from __future__ import annotations
 
@@ -7,17 +11,21 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import repeat
 
-from paxoskv.kv.commands import KEEP_ALIVE, BadCommand, CommandTooLarge, keep_alive
+from paxoskv.kv import access
+from paxoskv.kv.access import Lack
+from paxoskv.kv.commands import CLOSE_SESSION, KEEP_ALIVE, OPEN_SESSION, BadCommand, CommandTooLarge, keep_alive
 from paxoskv.kv.gate import Entry, admit, admit_puts
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.records import DEADLINE
-from paxoskv.kv.schema import KeepAlive
+from paxoskv.kv.rights import Rights
+from paxoskv.kv.schema import Command, KeepAlive
 from paxoskv.net import protocol
 from paxoskv.net.shapes import Messages
 from paxoskv.net.stream import Act
-from paxoskv.node.answers import Sink, Waiter
+from paxoskv.node.answers import Refusal, Sink, Waiter
 from paxoskv.node.keys.forwards import Forwards
 from paxoskv.node.keys.proposals import Proposals
+from paxoskv.node.keys.reads import Reads
 from paxoskv.node.replication.engine import Engine
 
 FORWARDED_MAX = 4096
@@ -30,15 +38,18 @@ NO_LEASE = DEADLINE
 class Router:
     """Routes the writes of this node's clients, and those that followers have forwarded."""
 
-    def __init__(self, engine: Engine, proposals: Proposals, forwards: Forwards, limits: KvLimits) -> None:
+    def __init__(
+        self, engine: Engine, proposals: Proposals, forwards: Forwards, reads: Reads, limits: KvLimits
+    ) -> None:
         self._engine = engine
         self._proposals = proposals
         self._forwards = forwards
+        self._reads = reads
         self._limits = limits
         self._forwarded: OrderedDict[int, None] = OrderedDict()
 
     def admit(self, command: bytes, user: str | None, waiter: Waiter, is_forwarded: bool = False) -> Entry | None:
-        """Return a command that may enter the log, or fail the waiter. Permissions are checked when it is applied."""
+        """Return a valid command, or fail the waiter."""
         try:
             return admit(command, self._limits, user, is_forwarded, self._engine.machine.rights.changes > 0)
         except CommandTooLarge as error:
@@ -46,6 +57,38 @@ class Router:
         except BadCommand as error:
             waiter.fail(protocol.BAD_REQUEST, str(error), 0)
         return None
+
+    def lack_of(self, fields: Command) -> Lack | None:
+        """Return why this node's state denies a command, or None. Permissions are enforced."""
+        is_checked = fields.op != CLOSE_SESSION if fields.has_session else fields.op == OPEN_SESSION
+        machine = self._engine.machine
+        return access.lack_of(machine.rights, fields, machine.may_use_lease) if is_checked else None
+
+    def deny(self, entry: Entry, lack: Lack, waiter: Waiter) -> None:
+        """Answer a command that this node's state denies."""
+        machine, (_, fields) = self._engine.machine, entry
+        user, session, seq, changes = fields.user, fields.session, fields.seq, machine.rights.changes
+        has_run = partial(self._has_run, user, session, seq)
+        had_run = has_run()
+        # Only the log has the first reply for a retry (P25). Nodes of 0.3.0 also need its reply to report a lost lease.
+        if (had_run or lack.lease) and machine.features.issuperset(fields.features()):
+            self.route(entry, waiter)
+            return
+
+        def confirm(waiter: Waiter) -> None:  # it does not keep the command, which counts against no limit
+            has_lease = lack.lease and machine.may_use_lease(user, lack.lease)
+            if machine.rights.changes != changes or has_lease or has_run() != had_run:
+                waiter.unavailable("this node has caught up with a change of permissions: try again")
+            else:
+                waiter.refuse(Refusal.denied(user, lack.need, lack.lease))
+
+        # The state may be behind, even on a leader. A client that has just been given a permission must not be denied.
+        self._reads.read(protocol.LINEARIZABLE, 0, confirm, waiter)
+
+    def _has_run(self, user: str | None, session: int, seq: int) -> bool:
+        """Whether the log would only repeat a reply to a write with these numbers, or say that its session is gone."""
+        machine = self._engine.machine
+        return machine.rights.owns(user, Rights.SESSION, session) and machine.session_table.has_executed(session, seq)
 
     def route(self, entry: Entry, waiter: Waiter) -> None:
         """Propose a command here, or forward it to the leader."""
@@ -63,7 +106,8 @@ class Router:
 
     def prepare_puts(self, commands: Sequence[bytes], waiters: Iterable[Waiter]) -> Act | None:
         """Return the action that proposes plain puts without a user together, or None if each needs `admit`."""
-        puts = admit_puts(commands, self._limits) if self._engine.takes_writes else None
+        is_open = self._engine.takes_writes and not self._engine.machine.rights.is_enforced
+        puts = admit_puts(commands, self._limits) if is_open else None
         return None if puts is None else partial(self._proposals.submit_puts, commands, puts, waiters)
 
     def write_forwarded(self, command: bytes, waiter: Waiter) -> Act | None:
@@ -77,8 +121,13 @@ class Router:
         if not self._engine.takes_writes:
             waiter.unavailable("the request was forwarded to a node that does not lead")
             return None
-        entry = self.admit(command, None, waiter, is_forwarded=True)
-        return None if entry is None else partial(self.route, entry, waiter)
+        if (entry := self.admit(command, None, waiter, is_forwarded=True)) is None:
+            return None
+        _, fields = entry
+        # The follower may be behind, or of a release that forwards everything.
+        if self._engine.machine.rights.is_enforced and (lack := self.lack_of(fields)) is not None:
+            return partial(self.deny, entry, lack, waiter)
+        return partial(self.route, entry, waiter)
 
     def write_all_forwarded(self, writes: Messages, sink: Sink) -> Act | None:
         """Return the action that proposes forwarded plain puts together, or None if each needs `write_forwarded`."""

@@ -126,7 +126,8 @@ class Watches:
             for watch in list(subscription.watches.values()):
                 if not rights.allows(user, READ, watch.start, watch.end):
                     self._end(watch)
-                    subscription.subscriber.on_watch_ended(watch.number, Refusal.denied(user))
+                    refusal = Refusal.denied(user, (READ, watch.start, watch.end))
+                    subscription.subscriber.on_watch_ended(watch.number, refusal)
 
     def forget(self, subscriber: Subscriber) -> None:
         """End the watches of a connection that has closed."""

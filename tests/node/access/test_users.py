@@ -262,6 +262,7 @@ async def test_who_was_asked_tells_who_did_what_from_where_and_what_came_of_it(
     told = [one for one in caplog.records if one.message == "audit"]
     assert [(one.user, one.action, one.on, one.outcome) for one in told] == [
         ("ana", "give role", ["ana", "admin"], "denied"),
+        ("ana", "read", [], "denied"),  # the client first asks for the users and roles
         ("ana", "backup", [], "denied"),
         ("root", "remove member", ["1"], "bad_request"),
         ("ana", "put", ["a/1"], "ok"),
