@@ -37,6 +37,7 @@ MAY_IMPORT = {
     "backup": {"packing", "storage", "kv", "paxos"},
     "environment": {"errors", "net", "textfiles"},
     "client": {"backup", "environment", "garbage", "net", "kv", "errors", "packing", "untrusted"},
+    "ops": {"client"},
     "sync": {"client", "embedded", "errors"},
     "node": {"garbage", "histogram", "net", "packing", "storage", "kv", "paxos", "textfiles", "untrusted", "version"}
     | {"backlog", "errors", "grpc", "scheduler"},

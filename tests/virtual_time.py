@@ -142,10 +142,9 @@ class BorrowedLoop(thread.LoopThread):
         self._loop = loop
         self._submitting = threading.RLock()
         self._is_stopped = False
-        self._thread = threading.main_thread()
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
-        assert threading.current_thread() is not self._thread, "call a blocking client with `asyncio.to_thread`"
+        assert threading.current_thread() is not threading.main_thread(), "call a blocking client with `asyncio.to_thread`"
         outcome = self.submit(work)
         self._loop.call_soon_threadsafe(self._loop.release_clock_until, outcome)
         return outcome.result()

@@ -67,6 +67,8 @@ class View(WatchCalls):
 class TypedStore(Generic[T]):
     """A view created by `typed`. Use the store itself for other calls. Decoding may raise InvalidValue."""
 
+    # The blocking client runs these coroutines on its caller's thread, so they may await only calls of `_store`.
+
     def __init__(self, keys: View, ranges: RangeCalls, codec: Codec[T]) -> None:
         self._store = keys
         self._ranges = ranges
@@ -158,14 +160,12 @@ class TypedStore(Generic[T]):
         The keys of locks and other recipes are skipped, unless `prefix` names their directory `NAME/.KIND/`.
         """
         async for page in self._pages(prefix):
-            for item in page:
-                yield item
+            for entry in page:
+                yield entry.key, self._decoded(entry)
 
-    async def _pages(self, prefix: Text | None = None) -> AsyncIterator[Sequence[tuple[bytes, T]]]:
+    async def _pages(self, prefix: Text | None = None) -> AsyncIterator[Sequence[Entry]]:
         async for page in self._ranges._pages(prefix):
-            yield [
-                (entry.key, self._decoded(entry)) for entry in page if is_data(self._store, prefix, entry.key, entry)
-            ]
+            yield [entry for entry in page if is_data(self._store, prefix, entry.key, entry)]
 
     def watch(
         self,
@@ -208,6 +208,9 @@ class TypedStore(Generic[T]):
     def _entry(self, entry: Entry) -> TypedEntry[T]:
         return TypedEntry(entry.key, self._decoded(entry), entry.modified)
 
+    def _event(self, event: Event) -> TypedEvent[T]:
+        return TypedEvent(event.key, None if event.entry is None else self._decoded(event.entry), event)
+
     def _decoded(self, entry: Entry) -> T:
         """Decode the value of an entry. Raises: the codec's ValueError, with the key added to its message."""
         try:
@@ -247,9 +250,7 @@ class TypedWatch(Generic[T]):
         return self
 
     async def __anext__(self) -> TypedEvent[T]:
-        if self._watch._is_closed:
-            raise StopAsyncIteration
-        return await self._next()
+        return self._view._event(await self._next_unless_closed())
 
     @property
     def revision(self) -> int:
@@ -258,12 +259,7 @@ class TypedWatch(Generic[T]):
 
     async def next(self, timeout_s: float | None = None) -> TypedEvent[T]:
         """Return the next change. Raises: TimeoutError if none arrives in time. See `Watch.next`."""
-        await self._watch._begun()
-        try:
-            async with asyncio.timeout(to_patience_s(timeout_s)):
-                return await self._next()
-        except TimeoutError:
-            raise TimeoutError(f"no change came within {timeout_s} s") from None
+        return self._view._event(await self._next_within(timeout_s))
 
     def close(self) -> None:
         """End the watch. It cannot be read any more."""
@@ -273,11 +269,25 @@ class TypedWatch(Generic[T]):
         """End the watch. This alias of `close` is for `contextlib.aclosing`."""
         self.close()
 
-    async def _next(self) -> TypedEvent[T]:
+    async def _next_unless_closed(self) -> Event:
+        if self._watch._is_closed:
+            raise StopAsyncIteration
+        return await self._next()
+
+    async def _next_within(self, timeout_s: float | None) -> Event:
+        await self._watch._begun()
+        try:
+            async with asyncio.timeout(to_patience_s(timeout_s)):
+                return await self._next()
+        except TimeoutError:
+            raise TimeoutError(f"no change came within {timeout_s} s") from None
+
+    async def _next(self) -> Event:
+        """Return the next change undecoded, because a blocking client decodes on its caller's thread."""
         while True:
             event = await self._watch.next()
             if is_data(self._view._store, self._prefix, event.key, event.entry):
-                return TypedEvent(event.key, None if event.entry is None else self._view._decoded(event.entry), event)
+                return event
 
 
 def is_data(kv: View, prefix: Text | None, key: bytes, entry: Entry | None) -> bool:

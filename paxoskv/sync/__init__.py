@@ -14,8 +14,9 @@ applied at most once, and a lock acquired at that moment is released. The client
 A forked child must create its own clients. Inherited ones raise an error, but keep the parent's connections open until
 the child exits or calls exec.
 
-The client never reads ahead of an iteration. Its thread runs no user code except codecs, the checks of settings and
-the function passed to `update`.
+The client never reads ahead of an iteration. Its thread renews all leases, so it runs no user code. Functions, codecs
+and generators run on the caller's thread, and the checks of settings on one of their own. With gevent, the loop still
+has a real thread, and a call blocks only its own greenlet.
 
 Where to start reading: `client` (connecting), `store`, `recipes` and `mirrors` (one line per call), `facade` (wraps
 coroutines), `thread` (the loop, and cleanup after an interrupt), `embedded` (a client with its own node).

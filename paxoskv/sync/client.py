@@ -7,17 +7,17 @@ import os
 import sys
 import weakref
 from collections.abc import Awaitable, Callable, Sequence
-from concurrent.futures import wait
 from functools import partial
 from ssl import SSLContext
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 from paxoskv.client import client as aio
+from paxoskv.client.threads import wait_for
 from paxoskv.client.transport import probe
 from paxoskv.sync.facade import blocking
 from paxoskv.sync.store import Store
-from paxoskv.sync.thread import SHARED, Acquisition, left
+from paxoskv.sync.thread import NOTICE_S, SHARED, Acquisition, left
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -79,7 +79,8 @@ class OpenClients:
     def close(self) -> None:
         """Close all clients concurrently."""
         clients = [client for client in self._clients if client._is_ours()] if self._process == os.getpid() else []
-        wait([client._running().submit(client._aio.close()) for client in clients])
+        for closing in [client._running().submit(client._aio.close()) for client in clients]:
+            wait_for(closing, NOTICE_S)
         for client in clients:
             client.close()
 

@@ -6,7 +6,17 @@ import asyncio
 import functools
 import inspect
 import re
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import suppress
 from functools import partial
 from operator import attrgetter
@@ -21,6 +31,7 @@ T = TypeVar("T")
 FacadeT = TypeVar("FacadeT", bound="Facade[Any]")
 
 _END: Any = object()
+_INERT = (str, bytes, list, tuple, dict, int, type(None), bytearray, memoryview)
 
 
 class Facade(Generic[A_co]):
@@ -152,6 +163,65 @@ def blocking(method: Callable[Concatenate[A, P], Awaitable[T]]) -> Callable[Conc
     return call
 
 
+def gathering(method: Callable[Concatenate[A, P], Awaitable[T]]) -> Callable[Concatenate[Facade[A], P], T]:
+    """Wrap a method like `blocking`, for one that takes collections. A generator or a query runs on this thread."""
+
+    @_named_after(method)
+    def call(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return _call_gathered(self._running(), method, self._aio, *args, **kwargs)
+
+    return call
+
+
+def _call_gathered(thread: LoopThread, method: Callable[..., Awaitable[T]], /, *args: Any, **kwargs: Any) -> T:
+    named = {name: _gathered(value) for name, value in kwargs.items()}
+    return thread.call(_ended(method, *map(_gathered, args), **named))
+
+
+def _gathered(given: object) -> object:
+    """Return the items of a collection that may compute them. Return any other argument as it is."""
+    if isinstance(given, _INERT) or not isinstance(given, Iterable):
+        return given
+    return dict(given.items()) if isinstance(given, Mapping) else list(given)
+
+
+class StandIn:
+    """Replaces an asyncio object for a coroutine that runs on the caller's thread: awaiting one of its calls blocks."""
+
+    def __init__(self, aio: object, whole: Facade[Any]) -> None:
+        self.__aio = aio
+        self.__whole = whole
+
+    def __getattr__(self, name: str) -> Any:
+        found = getattr(self.__aio, name)
+        return partial(self.__call, found) if inspect.iscoroutinefunction(found) else found
+
+    async def __call(self, method: Callable[..., Awaitable[T]], /, *args: Any, **kwargs: Any) -> T:
+        return _call_gathered(self.__whole._running(), method, *args, **kwargs)
+
+
+class Local(Part[A_co]):
+    """A part whose methods call user code. _local: a copy of the asyncio object that awaits only a `StandIn`."""
+
+    _local: A_co
+
+
+def here(method: Callable[Concatenate[A, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Local[A], P], T]:
+    """Wrap a method that calls user code, so that it runs on the caller's thread. Only its requests go to the loop."""
+
+    @_named_after(method)
+    def call(self: Local[A], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        steps = method(self._local, *args, **kwargs)
+        try:
+            while True:
+                awaited = steps.send(None)
+                assert awaited is None, "it awaits only a stand-in, or `asyncio.sleep(0)`"
+        except StopIteration as end:
+            return cast(T, end.value)
+
+    return call
+
+
 def iterating(
     method: Callable[Concatenate[A, P], AsyncIterator[T]],
 ) -> Callable[Concatenate[Facade[A], P], Iterator[T]]:
@@ -177,14 +247,14 @@ def iterating_pages(
 
     @_named_after(method)
     def iterate(self: Facade[A], /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
-        thread = self._running()
-        return _flattened(thread, items_of(thread, pages(self._aio, *args, **kwargs)))
+        return flattened(self._running(), pages(self._aio, *args, **kwargs))
 
     return iterate
 
 
-def _flattened(thread: LoopThread, pages: Iterator[Sequence[T]]) -> Iterator[T]:
-    for page in pages:
+def flattened(thread: LoopThread, pages: AsyncIterator[Sequence[T]]) -> Iterator[T]:
+    """Yield the items of the pages that are fetched on the loop of `thread`."""
+    for page in items_of(thread, pages):
         for item in page:
             thread.check()
             yield item
@@ -211,7 +281,7 @@ def awaiting(
     return call
 
 
-async def _ended(method: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any) -> T:
+async def _ended(method: Callable[..., Awaitable[T]], /, *args: Any, **kwargs: Any) -> T:
     """Call a method on the loop's thread, the only place where an asyncio object may be used."""
     return await method(*args, **kwargs)
 

@@ -41,7 +41,7 @@ class Cache(Part[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[Entry
 
     def changes(self) -> Iterator[EventT]:
         """Return an iterator over all changes after this call. See `paxoskv.Cache.changes`."""
-        return items_of(self._running(), self._aio.changes())
+        return (self._aio._event(event) for event in items_of(self._running(), self._aio._undecoded_changes()))
 
     def refreshed(self) -> Self:
         """Wait until the cache includes every write that completed before this call. Raises: Unavailable."""

@@ -13,7 +13,7 @@ from paxoskv.client.recipes.locks import Holding as AioHolding
 from paxoskv.client.recipes.partitioner import NameT
 from paxoskv.client.recipes.terms import check_work
 from paxoskv.errors import LeaseLost
-from paxoskv.sync.facade import Attribute, Part, acquiring, blocking, direct, entering, iterating, making
+from paxoskv.sync.facade import Attribute, Part, acquiring, blocking, direct, entering, gathering, iterating, making
 from paxoskv.sync.mirrors import Cache as Cache  # a released import path
 from paxoskv.sync.store import Lost, Store, asyncio_store
 from paxoskv.sync.thread import left
@@ -241,7 +241,7 @@ class Claim(Part[aio.Claim]):
 
     __enter__ = acquiring(aio.Claim.__aenter__, left)
     __exit__ = blocking(aio.Claim.__aexit__)
-    finish = blocking(aio.Claim.finish)
+    finish = gathering(aio.Claim.finish)
     guard = Attribute[Compare](aio.Claim.guard)
     is_lost = Attribute[bool](aio.Claim.is_lost)
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
-from typing import Generic, Self, TypeVar
+from typing import Any, Generic, Self, TypeVar
 
 from paxoskv import client as aio
 from paxoskv.client.arguments import to_patience_s
@@ -16,7 +17,23 @@ from paxoskv.client.calls.keys import Items
 from paxoskv.client.ops import Compare
 from paxoskv.client.transaction import pause_s
 from paxoskv.errors import Compacted
-from paxoskv.sync.facade import Attribute, Facade, Part, blocking, direct, entering, iterating, iterating_pages, making
+from paxoskv.sync.facade import (
+    Attribute,
+    Facade,
+    Local,
+    Part,
+    StandIn,
+    blocking,
+    direct,
+    entering,
+    flattened,
+    gathering,
+    here,
+    items_of,
+    iterating,
+    iterating_pages,
+    making,
+)
 
 T = TypeVar("T")
 
@@ -90,16 +107,20 @@ class TypedWatch(Part[aio.TypedWatch[T]], Generic[T]):
 
     __enter__ = entering(aio.TypedWatch.__aenter__)
     __exit__ = blocking(aio.TypedWatch.__aexit__)
-    next = blocking(aio.TypedWatch[T].next)
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> aio.TypedEvent[T]:
         try:
-            return self._running().call(self._aio.__anext__())
+            event = self._running().call(self._aio._next_unless_closed())
         except StopAsyncIteration:
             raise StopIteration from None
+        return self._aio._view._event(event)
+
+    def next(self, timeout_s: float | None = None) -> aio.TypedEvent[T]:
+        """Return the next change. Raises: TimeoutError if none arrives in time. See `Watch.next`."""
+        return self._aio._view._event(self._running().call(self._aio._next_within(timeout_s)))
 
     def close(self) -> None:
         """End the watch. It cannot be read any more."""
@@ -110,21 +131,38 @@ class TypedWatch(Part[aio.TypedWatch[T]], Generic[T]):
     revision = Attribute[int](aio.TypedWatch.revision)
 
 
-class TypedStore(Part[aio.TypedStore[T]], Generic[T]):
+class TypedStore(Local[aio.TypedStore[T]], Generic[T]):
     """A view whose values are Python values: `paxoskv.TypedStore`, blocking."""
 
-    get = blocking(aio.TypedStore[T].get)
-    find = blocking(aio.TypedStore[T].find)
-    cas = blocking(aio.TypedStore[T].cas)
-    get_many = blocking(aio.TypedStore[T].get_many)
-    put_many = blocking(aio.TypedStore[T].put_many)
+    def __init__(self, view: aio.TypedStore[T], whole: Facade[Any]) -> None:
+        super().__init__(view, whole)
+        stand_in: Any = StandIn(view._store, whole)
+        self._local = copy.copy(view)
+        self._local._store = stand_in
+
+    get = here(aio.TypedStore[T].get)
+    find = here(aio.TypedStore[T].find)
+    cas = here(aio.TypedStore[T].cas)
+    get_many = here(aio.TypedStore[T].get_many)
+    put_many = here(aio.TypedStore[T].put_many)
     watch = making(aio.TypedStore[T].watch, TypedWatch[T])
     watch_key = making(aio.TypedStore[T].watch_key, TypedWatch[T])
-    observe = iterating(aio.TypedStore[T].observe)
-    put = blocking(aio.TypedStore[T].put)
-    delete = blocking(aio.TypedStore[T].delete)
-    update = blocking(aio.TypedStore[T].update)
-    scan = iterating_pages(aio.TypedStore[T].scan, aio.TypedStore[T]._pages)
+    put = here(aio.TypedStore[T].put)
+    delete = here(aio.TypedStore[T].delete)
+    update = here(aio.TypedStore[T].update)
+
+    def scan(self, prefix: Text | None = None) -> Iterator[tuple[bytes, T]]:
+        """Yield all keys that begin with `prefix`, with their values, at one revision.
+
+        The keys of locks and other recipes are skipped, unless `prefix` names their directory `NAME/.KIND/`.
+        """
+        entries = flattened(self._running(), self._aio._pages(prefix))
+        return ((entry.key, self._aio._decoded(entry)) for entry in entries)
+
+    def observe(self, key: Text) -> Iterator[T | None]:
+        """Yield the value of `key` and then every change to it, with None while it does not exist."""
+        entries = items_of(self._running(), self._aio._store.observe(key))
+        return (None if entry is None else self._aio._decoded(entry) for entry in entries)
 
     def scoped(self, prefix: Text) -> TypedStore[T]:
         """Return a view in which every key is relative to `prefix`."""
@@ -157,7 +195,7 @@ class Store(Facade[aio.Store]):
 
     put = blocking(aio.Store.put)
     attach = blocking(aio.Store.attach)
-    put_many = blocking(aio.Store.put_many)
+    put_many = gathering(aio.Store.put_many)
     touch = blocking(aio.Store.touch)
     ttl = blocking(aio.Store.ttl)
     delete = blocking(aio.Store.delete)
@@ -165,7 +203,7 @@ class Store(Facade[aio.Store]):
     incr = blocking(aio.Store.incr)
     append = blocking(aio.Store.append)
     get = blocking(aio.Store.get)
-    get_many = blocking(aio.Store.get_many)
+    get_many = gathering(aio.Store.get_many)
     range = blocking(aio.Store.range)
     scan = iterating_pages(aio.Store.scan, aio.Store._pages)
     count = blocking(aio.Store.count)
@@ -174,7 +212,7 @@ class Store(Facade[aio.Store]):
     history = blocking(aio.Store.history)
     delete_range = blocking(aio.Store.delete_range)
     compact = blocking(aio.Store.compact)
-    txn = blocking(aio.Store.txn)
+    txn = gathering(aio.Store.txn)
     lease = making(aio.Store.lease, Lease)
     grant = blocking(aio.Store.grant)
     keep_alive = blocking(aio.Store.keep_alive)

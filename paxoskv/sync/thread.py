@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from paxoskv.client.caller import BLOCKED, acting_holder
+from paxoskv.client.threads import Outcome, RealLock, start_thread, wait_for
 from paxoskv.errors import OutcomeUnknown, PaxoskvError
 
 LINGER_S = 2.0
@@ -34,13 +35,19 @@ class LoopThread:
     def __init__(self, what: str) -> None:
         self._what = what
         self._pid = os.getpid()
-        self._loop = asyncio.new_event_loop()
         self._stopped = asyncio.Event()
-        self._submitting = threading.RLock()  # a signal handler may call while its thread is in `submit`
+        self._submitting = RealLock()  # a signal handler may call while its thread is in `submit`
         self._is_stopped = False
-        self._ended: Future[None] = Future()
-        self._thread = threading.Thread(target=self._run, name=f"paxoskv {what}", daemon=True)
-        self._thread.start()
+        self._ended: Future[None] = Outcome()
+        self._thread_id = 0
+        created: Outcome[asyncio.AbstractEventLoop] = Outcome()
+        self._join = start_thread(partial(self._run, created), f"paxoskv {what}")
+        try:
+            wait_for(created, NOTICE_S, may_switch=False)  # the caller may hold a `RealLock`
+        except BaseException:
+            created.add_done_callback(lambda _: created.result().call_soon_threadsafe(self._stopped.set))
+            raise
+        self._loop = created.result()
 
     @property
     def is_inherited(self) -> bool:
@@ -64,13 +71,14 @@ class LoopThread:
         If a signal handler raises in the meantime, `work` is cancelled.
         Raises: RuntimeError as `submit` does; OutcomeUnknown if the loop was stopped before `work` ended.
         """
-        if threading.current_thread() is self._thread:
+        if threading.get_ident() == self._thread_id:
             work.close()
             raise RuntimeError("this call would wait for its own thread: make it from another one")
-        outcome: Future[T] = Future()  # created first, so that an interrupt has something to cancel
+        outcome: Future[T] = Outcome()  # created first, so that an interrupt has something to cancel
         try:
             self._begin(work, outcome)
-            return _result(outcome)
+            wait_for(outcome, NOTICE_S)
+            return outcome.result()
         except BaseException as error:
             if isinstance(error, CancelledError) and outcome.done():
                 raise OutcomeUnknown(
@@ -87,7 +95,7 @@ class LoopThread:
 
         Raises: RuntimeError after `stop`, and in a forked child.
         """
-        outcome: Future[T] = Future()
+        outcome: Future[T] = Outcome()
         self._begin(work, outcome)
         return outcome
 
@@ -95,7 +103,7 @@ class LoopThread:
         """Call `begin_stop`, and wait until the thread has ended."""
         if not self.is_inherited:
             self.begin_stop()
-            self._thread.join()
+            self._join()
 
     def begin_stop(self) -> Future[None]:
         """Refuse new work, and cancel what still runs after LINGER_S. The future completes when the loop has ended."""
@@ -132,11 +140,20 @@ class LoopThread:
         if outcome.cancelled():
             self._loop.call_soon_threadsafe(task.cancel)
 
-    def _run(self) -> None:
+    def _run(self, created: Future[asyncio.AbstractEventLoop]) -> None:
+        """Create the loop and run it. With gevent, its sockets belong to the thread that creates them."""
         try:
-            with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+            loop = asyncio.new_event_loop()
+        except Exception as error:  # noqa: BLE001 - the constructor raises it
+            created.set_exception(error)
+            return
+        self._thread_id = threading.get_ident()
+        created.set_result(loop)
+        try:
+            with asyncio.Runner(loop_factory=lambda: loop) as runner:
                 runner.run(self._serve())
         finally:
+            self._thread_id = 0  # a later thread may get the same number
             self._ended.set_result(None)
 
     async def _serve(self) -> None:
@@ -144,20 +161,6 @@ class LoopThread:
         others = asyncio.all_tasks() - {asyncio.current_task()}
         if others:
             await asyncio.wait(others, timeout=LINGER_S)
-
-
-def _result(outcome: Future[T]) -> T:
-    """Wait for a result, and wake up regularly, because a signal just before a wait does not interrupt it.
-
-    The wait itself raises nothing. Any exception therefore comes from a signal handler, including a TimeoutError from a
-    program that limits a call with `signal.alarm`.
-    """
-    running = threading.Lock()
-    running.acquire()
-    outcome.add_done_callback(lambda _: running.release())
-    while not running.acquire(timeout=NOTICE_S):
-        pass
-    return outcome.result()
 
 
 def _report(outcome: Future[T], task: asyncio.Task[T]) -> None:
@@ -175,7 +178,7 @@ class SharedLoop:
     """The loop that all blocking clients of this process share. It runs while any of them uses it."""
 
     def __init__(self) -> None:
-        self._lock = threading.RLock()  # for a signal handler, as above
+        self._lock = RealLock()  # for a signal handler, as above
         self._thread: LoopThread | None = None
         self._users = 0
         self._inherited: list[LoopThread] = []
@@ -219,7 +222,7 @@ class SharedLoop:
         """
         if self._thread is not None:
             self._inherited.append(self._thread)
-        self._lock = threading.RLock()
+        self._lock = RealLock()
         self._thread = None
         self._users = 0
 

@@ -69,3 +69,26 @@ def test_a_child_uses_clients_of_its_own_and_its_parent_goes_on(node: FakeNode, 
     assert (done.returncode, complaints(done.stderr)) == (0, "")
     assert done.stdout.splitlines()[0] == "child"
     assert len(node.received("close")) == 2, "the parent's client and the child's own, each once"
+
+
+IMPORTS = """
+import sys, threading
+from paxoskv import sync
+
+def note(event, arguments):
+    if event == "import" and threading.current_thread() is not threading.main_thread():
+        print(arguments[0])
+
+sys.addaudithook(note)
+with sync.connect(sys.argv[1].replace("127.0.0.1", "localhost"), wait=False, timeout_s=60) as kv:
+    with sync.Lock(kv, "name"), sync.Cache(kv, "k") as cache:
+        kv.typed(int).put("k", 1)
+        cache.refreshed()
+"""
+
+
+def test_background_threads_import_nothing(node: FakeNode) -> None:
+    """A child that is forked during an import inherits half a module, and a lock that nobody releases."""
+    command = [sys.executable, "-c", IMPORTS, node.endpoint]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")

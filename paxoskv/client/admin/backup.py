@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from _queue import SimpleQueue  # gevent replaces the one in `queue`, with one that real threads cannot share
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
-from queue import SimpleQueue
-from threading import Thread
 from typing import Any, NamedTuple, Self, TypeVar
 
 from paxoskv.backup.draft import Draft, StateDamaged, StateTooNew
 from paxoskv.backup.reader import Backup
 from paxoskv.client.arguments import Endpoint
 from paxoskv.client.results import BackupResult
+from paxoskv.client.threads import Outcome, start_thread, user_code
 from paxoskv.client.transport import answers
 from paxoskv.client.transport.connection import Connection, LoginDoubted, check_cluster
 from paxoskv.client.transport.login import Security
@@ -40,7 +40,7 @@ class _Drafting:
     def __init__(self, path: Path, overwrite: bool) -> None:
         self._draft = Draft(path, overwrite)
         self._jobs: SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = SimpleQueue()
-        Thread(target=self._work, name="paxoskv-backup", daemon=True).start()
+        start_thread(self._work, "paxoskv-backup")
 
     async def __aenter__(self) -> Self:
         try:
@@ -67,7 +67,7 @@ class _Drafting:
 
     async def _do(self, work: Callable[..., T], *args: Any) -> T:
         """Run `work` after all earlier work. It completes even if the caller is cancelled."""
-        outcome: Future[T] = Future()
+        outcome: Future[T] = Outcome()
         outcome.set_running_or_notify_cancel()
         self._jobs.put((partial(work, *args), outcome))
         return await asyncio.shield(asyncio.wrap_future(outcome))
@@ -137,6 +137,6 @@ async def _copy(probe: Probe, silence_s: float, mode: int, draft: _Drafting, pro
         data = await probe.ask(silence_s, answers.part_answer, protocol.PART, backup, at)
         took_s = loop.time() - began_s
         at += len(data)
-        progress(at, size)
+        await user_code(partial(progress, at, size))
         await draft.take(data)
         await asyncio.sleep(began_s + max(2 * took_s, len(data) / BYTES_PER_S_MAX) - loop.time())

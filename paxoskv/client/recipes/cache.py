@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 from abc import abstractmethod
 from collections.abc import AsyncGenerator, ItemsView, Iterator, Mapping, ValuesView
+from contextlib import aclosing
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast, overload
 
@@ -150,10 +151,18 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
         such as the address of a service that has left.
         Raises: Compacted during iteration, if a change was compacted before the reader asked for it.
         """
+        return self._events(self._undecoded_changes())
+
+    async def _events(self, changes: AsyncGenerator[Event, None]) -> AsyncGenerator[EventT, None]:
+        async with aclosing(changes):
+            async for event in changes:
+                yield self._event(event)
+
+    def _undecoded_changes(self) -> AsyncGenerator[Event, None]:
         self._mirror.check()
         return self._changes(self._mirror.unchanged)
 
-    async def _changes(self, seen: Unchanged) -> AsyncGenerator[Any, None]:
+    async def _changes(self, seen: Unchanged) -> AsyncGenerator[Event, None]:
         """Yield the changes that follow a state of the cache.
 
         The watch starts as late as the cache knows that state to last, so a compaction of other keys does not matter.
@@ -164,11 +173,12 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
         while True:
             first = seen.until + 1
             try:
-                async with (self._typed or self._kv).watch(self._prefix, revision=first, previous=True) as events:
+                async with self._kv.watch(self._prefix, revision=first, previous=True) as events:
                     async for event in events:
-                        await mirror.reach(event.revision)
-                        has_yielded = True
-                        yield event
+                        if self._typed is None or is_data(self._kv, self._prefix, event.key, event.entry):
+                            await mirror.reach(event.revision)
+                            has_yielded = True
+                            yield event
             except Compacted as error:
                 await mirror.reach(error.revision)
                 if has_yielded or seen.until < max(first, error.revision):
@@ -189,6 +199,9 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
 
     def _decoded(self, entry: Entry) -> EntryT:
         return cast(EntryT, entry if self._typed is None else self._typed._entry(entry))
+
+    def _event(self, event: Event) -> EventT:
+        return cast(EventT, event if self._typed is None else self._typed._event(event))
 
     def _all_decoded(self, entries: dict[bytes, Entry]) -> dict[bytes, EntryT]:
         if self._typed is None:

@@ -1,0 +1,106 @@
+"""Threads of the operating system, also in a program that gevent has patched.
+
+gevent turns `threading.Thread` into a greenlet. An event loop in a greenlet is visible to the whole application, and it
+stands still while any other greenlet computes. gevent's locks are slow and fragile between real threads.
+"""
+
+from __future__ import annotations
+
+import _thread
+import asyncio
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextvars import copy_context
+from typing import Any, TypeVar
+
+from paxoskv.client.caller import BLOCKED
+
+T = TypeVar("T")
+
+RealLock = _thread.RLock  # type: ignore[attr-defined]  # the stubs omit it
+"""A reentrant lock that gevent leaves alone. Its holder must not wait for anything that switches greenlets."""
+
+
+def patched_gevent() -> Any:
+    """Return the module `gevent` if it has patched this program, or else None."""
+    monkey = sys.modules.get("gevent.monkey")
+    return sys.modules["gevent"] if monkey is not None and monkey.is_anything_patched() else None
+
+
+class Outcome(Future[T]):
+    """A future that real threads can share. Wait for it with `wait_for`, never in `result`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        if "gevent" in sys.modules:
+            self._condition = threading.Condition(RealLock())
+
+
+def wait_for(outcome: Future[Any], notice_s: float, *, may_switch: bool = True) -> None:
+    """Wait until a future is done. Other greenlets run meanwhile, if it may switch to them.
+
+    notice_s: how often to wake up, because a signal just before a wait does not interrupt it.
+    The wait itself raises nothing. Any exception therefore comes from a signal handler, including a TimeoutError from a
+    program that limits a call with `signal.alarm`, or from gevent's `kill` and `Timeout`.
+    """
+    gevent = patched_gevent()
+    if gevent is not None and may_switch and gevent.getcurrent() is not (hub := gevent.get_hub()):
+        done = gevent.event.Event()
+        outcome.add_done_callback(lambda _: hub.loop.run_callback_threadsafe(done.set))
+        while not done.wait(notice_s):
+            pass
+        return
+    running = _thread.allocate_lock() if gevent is None else gevent.monkey.get_original("_thread", "allocate_lock")()
+    running.acquire()
+    outcome.add_done_callback(lambda _: running.release())
+    while not running.acquire(timeout=notice_s):
+        pass
+
+
+def start_thread(run: Callable[[], None], name: str) -> Callable[[], None]:
+    """Run a function in a real daemon thread. Return a function that waits for its end. Raises: RuntimeError."""
+    gevent = patched_gevent()
+    if gevent is None:
+        thread = threading.Thread(target=run, name=name, daemon=True)
+        thread.start()
+        return thread.join
+    ended: Outcome[None] = Outcome()
+
+    def run_with_hub() -> None:
+        hub = gevent.get_hub()  # patched sockets and selectors need one in each thread
+        try:
+            run()
+        finally:
+            hub.destroy(destroy_loop=True)
+            ended.set_result(None)
+
+    gevent.monkey.get_original("_thread", "start_new_thread")(run_with_hub, ())
+    return lambda: wait_for(ended, threading.TIMEOUT_MAX)
+
+
+def in_thread(function: Callable[[], T]) -> asyncio.Future[T]:
+    """Call a function in a thread of its own, with the caller's context. Cancelling the future does not stop it."""
+    outcome: Outcome[T] = Outcome()
+    outcome.set_running_or_notify_cancel()
+
+    def run() -> None:
+        BLOCKED.set(None)
+        try:
+            result = function()
+        except StopIteration as error:  # a future of asyncio refuses it, and would never end
+            outcome.set_exception(RuntimeError(f"the function raised {error!r}"))
+        except BaseException as error:  # noqa: BLE001 - the future raises it
+            outcome.set_exception(error)
+        else:
+            outcome.set_result(result)
+
+    context = copy_context()
+    start_thread(lambda: context.run(run), "paxoskv user code")
+    return asyncio.wrap_future(outcome)
+
+
+async def user_code(function: Callable[[], T]) -> T:
+    """Call a function of the user. For a blocking client, it gets a thread: the loop renews every client's leases."""
+    return function() if BLOCKED.get() is None else await in_thread(function)

@@ -1,0 +1,78 @@
+"""The blocking client in a program that gevent has patched, before or after it imported paxoskv."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+PROGRAM = """
+import sys
+if sys.argv[2] == "preloaded":  # as with gunicorn --preload
+    import paxoskv.sync
+from gevent import monkey
+import warnings
+warnings.simplefilter("ignore", monkey.MonkeyPatchWarning)
+monkey.patch_all()
+import asyncio, os, time, gevent
+from paxoskv import sync
+
+def sees_a_loop():
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+
+def count_files():
+    return len(os.listdir("/dev/fd"))
+
+def add():
+    with lock:
+        kv.put("n", str(int(kv.get("n").value or 0) + 1))
+
+endpoint = sys.argv[1].replace("127.0.0.1", "localhost")
+files = []
+for _ in range(2):
+    with sync.connect(endpoint, timeout_s=60) as kv:
+        assert not gevent.spawn(sees_a_loop).get()
+    files.append(count_files())
+assert files[1] <= files[0], "a loop leaves no file open"
+
+kv = sync.connect(endpoint, timeout_s=60).open()
+lock = sync.Lock(kv, "n")
+gevent.joinall([gevent.spawn(add) for _ in range(10)], raise_error=True)
+assert kv.get("n").value == b"10", "each greenlet is a holder, and waits without blocking the others"
+
+with lock:
+    waiter = gevent.spawn(lock.acquire)
+    while len(lock.contenders()) < 2:
+        gevent.sleep(0.01)
+    waiter.kill()
+    while len(lock.contenders()) > 1:
+        gevent.sleep(0.01)
+
+with kv.lease(ttl_s=3) as lease:
+    left_s, pause = lease.left_s, monkey.get_original("time", "sleep")
+    while (now_s := lease.left_s) <= left_s:  # no other greenlet runs until it was renewed
+        assert now_s > 0, "the lease has expired"
+        left_s = now_s
+        pause(0.01)
+
+if (child := os.fork()) == 0:
+    with sync.connect(endpoint, timeout_s=60) as own:
+        own.incr("n")
+    os._exit(0)
+assert os.waitpid(child, 0)[1] == 0
+assert kv.get("n").value == b"11"
+lock.acquire()  # the exit releases it
+"""
+
+
+@pytest.mark.parametrize("order", ["patched first", "preloaded"])
+def test_greenlets_share_a_client_whose_loop_they_neither_see_nor_stop(node, kv, order):
+    pytest.importorskip("gevent")
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", PROGRAM, node.endpoint, order]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert [entry.key for entry in kv.scan("n")] == [b"n"]
