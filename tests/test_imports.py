@@ -48,7 +48,7 @@ MAY_IMPORT = {
     "testbed": {"launcher", "client", "errors", "interpreter", "node", "net", "storage", "kv"},
     "verifier": JUDGING
     | {"", "launcher", "client", "errors", "interpreter", "node", "net", "storage", "paxos", "sync", "testbed"}
-    | {"etcd", "grpc"},
+    | {"etcd", "grpc", "ops"},
     "proof": set(),
     "testing": {"", "client", "errors", "node", "sync", "launcher", "testbed"},
     "pytest_plugin": {"", "testing"},

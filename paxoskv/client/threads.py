@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import _thread
 import asyncio
+import encodings.idna  # noqa: F401 - else the first lookup imports it in the background, and a fork inherits half of it
 import sys
 import threading
 from collections.abc import Callable

@@ -156,14 +156,16 @@ def test_a_signals_handler_may_use_the_client_in_the_middle_of_a_call(node: Fake
 @pytest.fixture
 def too_late(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
     """Let an interrupt come when the next call has its result, and before its thread has seen that."""
-    hand_over = thread_module._result
+    hand_over = thread_module.wait_for
 
-    def interrupt(outcome: Future[Any]) -> Any:
-        monkeypatch.setattr(thread_module, "_result", hand_over)
+    def interrupt(outcome: Future[Any], notice_s: float, may_switch: bool = True) -> Any:
+        if not may_switch:  # a loop starts
+            return hand_over(outcome, notice_s)
+        monkeypatch.setattr(thread_module, "wait_for", hand_over)
         wait([outcome])
         raise KeyboardInterrupt
 
-    return lambda: monkeypatch.setattr(thread_module, "_result", interrupt)
+    return lambda: monkeypatch.setattr(thread_module, "wait_for", interrupt)
 
 
 GAINS: dict[str, Callable[[sync.Client], Callable[[], object]]] = {

@@ -66,7 +66,7 @@ def from_mapping(kv, user):
 
 CALLS = {
     "get": (lambda kv, user: kv.typed(user).get("k"), "v"),
-    "find": (lambda kv, user: kv.typed(user).scoped("k").find("").value, "v"),
+    "find": (lambda kv, user: kv.typed(user).guarded().find("k").value, "v"),
     "get_many": (lambda kv, user: kv.typed(user).get_many(user.each("k")), {b"k": "v"}),
     "put": (lambda kv, user: kv.typed(user).with_timeout(60).put("k", "w").revision, 2),
     "put_many": (lambda kv, user: kv.typed(user).put_many(user.each(("k", "w"))).revision, 2),
