@@ -12,7 +12,7 @@ This module exports the client (`paxoskv.client`) and its errors (`paxoskv.error
 
 - The pure core: `paxos` (the algorithm) and `kv` (the state machine).
 - The server: `storage`, `net`, `node`, `backup`, `web`, and etcd's API in `etcd` and `grpc`.
-- Clients: `client`, `sync` and `cli`, with their defaults in `environment`.
+- Clients: `client`, `sync` and `cli`, with their defaults in `environment`, and `ops` for transactions.
 - `embedded`, which implements `serve`: a client with a node of its own.
 - Support for users' tests: `testing` and `pytest_plugin`.
 - `proof`, which implements the commands `simulate`, `check` and `verify`.

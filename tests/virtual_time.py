@@ -144,7 +144,9 @@ class BorrowedLoop(thread.LoopThread):
         self._is_stopped = False
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
-        assert threading.current_thread() is not threading.main_thread(), "call a blocking client with `asyncio.to_thread`"
+        assert threading.current_thread() is not threading.main_thread(), (
+            "call a blocking client with `asyncio.to_thread`"
+        )
         outcome = self.submit(work)
         self._loop.call_soon_threadsafe(self._loop.release_clock_until, outcome)
         return outcome.result()

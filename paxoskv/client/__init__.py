@@ -23,7 +23,7 @@ Where to start reading: `client` (connecting) and `store` (the API, with `calls`
 - A request passes through `arguments` (validation) and `transport`, which uses `tls`. Its reply is one of `results`.
 - Transactions: `ops`, `steps`, `outcomes`, `transaction` (read-modify-write).
 - Watches: `watch` and `events`.
-- Leases: `lease`, and `caller` (the calling thread or task).
+- Leases: `lease`, `caller` (the calling thread or task), and `threads` (keeps user code away from renewals).
 - Built on the API: `typed` with `codecs` (Python values), `recipes`, and `admin` (for operators).
 """
 
